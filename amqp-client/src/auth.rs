@@ -164,7 +164,7 @@ pub enum AuthError {
     /// The mechanism has no answer to the server's challenge.
     #[error("the server sent a challenge that the authentication mechanism cannot answer")]
     UnexpectedChallenge,
-    /// The reason of a mechanism that the program added.
+    /// A custom [`Mechanism`] failed, for this reason.
     #[error("authentication mechanism failed: {0}")]
     Mechanism(String),
 }

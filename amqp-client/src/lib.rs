@@ -32,7 +32,7 @@
 //! - [`Consumer`] is a stream of [`Delivery`]s. A delivery is acked, requeued or rejected by its own methods, or by its
 //!   [`Acker`].
 //! - [`error`] has the error types. Their causes are typed too.
-//! - [`proto`] is the connection as a state machine without I/O, for programs that bring their own. It does not need
+//! - [`proto`] is the connection as a state machine, for programs that do their own I/O. It does not need
 //!   the feature `tokio`.
 //!
 //! Names, routing keys and other short texts have at most 255 bytes. Calls accept `&str`, `String` or
@@ -45,16 +45,16 @@
 //! The futures must be polled in a tokio runtime with time enabled. Elsewhere a call that has to wait panics, like
 //! tokio's timers.
 //!
-//! Every call ends: [`ConnectOptions`] has the deadlines for connecting, replies, confirms and closing. Every future
-//! can be dropped. Its documentation describes the effect under "Cancel safety".
+//! No call waits forever: [`ConnectOptions`] has the deadlines for connecting, replies, confirms and closing. Every
+//! future can be dropped. Its documentation describes the effect under "Cancel safety".
 //!
 //! Spans and events go to `tracing`. The spans follow OpenTelemetry's messaging conventions. There is a span for each
 //! connection, for each channel, for each synchronous method until its reply, and for each publish until its outcome
 //! (target `amqp_client::publish`). [`Consumer::process_span`] creates one for processing a delivery. Each frame is an
 //! event at `TRACE` (target `amqp_client::frames`). Payloads, header values and secrets are never logged.
 //!
-//! No code of the program runs while a connection is locked. `tracing` subscribers, wakers and the owners of message
-//! bodies may therefore call into the connection.
+//! The library never runs your code while it holds a connection's lock. `tracing` subscribers, wakers and the
+//! destructors of message bodies (`Bytes::from_owner`) may therefore call into the connection.
 
 #![forbid(unsafe_code)]
 // docs.rs shows which feature an item needs.

@@ -8,12 +8,12 @@ use amqp_codec::content::{Property, PropertyBuf};
 use amqp_codec::{Array, DecodeError, Limits, RawTable, ShortStr, Table, TooLong, Value};
 use bytes::Bytes;
 
-/// The longest time that brokers accept for messages and queues: ten years.
+/// The longest TTL that brokers accept for messages and queues: ten years.
 pub(crate) const MAX_TTL: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
 
-/// The header with the number of a mandatory message on its channel. A return is recognised by it. The client adds the
-/// header when it sends the message, and removes it from messages that come back to the publisher and from messages that
-/// are forwarded. Consumers see it.
+/// The header that holds the publish sequence number of a mandatory message. The client uses the number to match a
+/// basic.return to its publish. The client adds the header when it sends the message, and removes the header from
+/// returned and forwarded messages. Consumers see the header.
 pub const RETURN_NUMBER: &str = "x-return-number";
 
 /// A message to publish: body, properties, and the mandatory flag.
@@ -67,7 +67,7 @@ impl Message {
     }
 
     /// A message with exactly these properties. Only their size and the headers are checked (encoding, infinite floats
-    /// and NaN), so that a program can send properties that a broker refuses.
+    /// and NaN). Other values are sent unchecked, even if a broker would refuse them.
     pub fn with_properties(body: impl Into<Bytes>, properties: &Properties<'_>) -> Self {
         let message = Message::new(body);
         match PropertyBuf::try_from(properties) {
@@ -342,7 +342,7 @@ impl fmt::Debug for Message {
     }
 }
 
-/// A message and its address. Every outcome except acked has it, and it can be published again.
+/// A message and its address. Every outcome except `Acked` gives the publication back, so that you can retry.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Publication {
     /// The exchange. The empty name is the default exchange, which routes to the queue that the routing key names.
@@ -372,8 +372,8 @@ impl Publication {
     }
 }
 
-/// A publication that is not sent yet. It is large, so it is moved only once, from here to the publishes in
-/// flight.
+/// A publication that is not sent yet. Functions pass this wrapper by `&mut`, so that the large [`Publication`] is
+/// moved only once, when it is sent or refused.
 #[derive(Debug)]
 pub struct Unsent(Option<Publication>);
 

@@ -93,7 +93,7 @@ pub enum UnknownReason {
     TimedOut,
     /// The broker closed the channel or connection because of this publish: a 403 or 404 names its address, or no other
     /// publish was in flight. The broker would refuse the same publish again. If the exchange was deleted while several
-    /// publishes to it were in flight, the first of them may be in their queues.
+    /// publishes to it were in flight, the earlier messages may still have reached their queues.
     Refused(Arc<Closed>),
     /// The channel ended before the confirm came. If the broker closed it because of an error, another request on the
     /// channel probably caused that error.
@@ -112,7 +112,7 @@ pub enum UnknownReason {
     Untracked,
 }
 
-/// The reason alone. [`closed`](UnknownReason::closed) has the end of the channel or connection.
+/// Shows only the reason. [`closed`](UnknownReason::closed) returns how the channel or connection ended.
 impl fmt::Display for UnknownReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -209,7 +209,7 @@ fn split_scheme(text: &str) -> Result<(Scheme, &str), UriError> {
     }
 }
 
-/// The text after `://`, cut where every URI parser cuts it.
+/// The text after `://`, split at the delimiters of RFC 3986.
 struct Components<'a> {
     userinfo: Option<&'a str>,
     host_and_port: &'a str,
@@ -238,8 +238,8 @@ impl<'a> Components<'a> {
         self.path.contains('@') || self.query_and_fragment.contains('@')
     }
 
-    /// Whether this looks like `user:12/secret@host`, a password with an unescaped `/`, and not like a host, a port and
-    /// a virtual host with an unescaped `@`.
+    /// Whether the URI looks like `user:12/secret@host`. This could mean host `user`, port 12 and virtual host
+    /// `secret@host`, but a password with an unescaped `/` is more likely.
     fn looks_like_userinfo_cut_in_two(&self) -> bool {
         let after_address = self.host_and_port.rsplit(']').next();
         let has_port = after_address.is_some_and(|text| text.contains(':'));

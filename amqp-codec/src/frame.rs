@@ -122,8 +122,8 @@ impl<'a> RawFrame<'a> {
         }
     }
 
-    /// The id of the method in a method frame. Also available if [`decode`](Self::decode) fails, because
-    /// `connection.close` names the method that caused the error.
+    /// The id of the method in a method frame. Works even if [`decode`](Self::decode) fails. Use the id to name the
+    /// invalid method in `connection.close`.
     pub fn method_id(&self) -> Option<MethodId> {
         let &[c0, c1, m0, m1] = self.payload.first_chunk()?;
         (self.kind == METHOD).then_some(MethodId {
@@ -236,8 +236,7 @@ pub trait OwnedMethod: MethodFields + TryFrom<Method<'static>> + 'static {}
 
 impl<M: MethodFields + TryFrom<Method<'static>> + 'static> OwnedMethod for M {}
 
-/// The number of bytes that are missing after `input` before [`RawFrame::parse`] can make progress; 0 if nothing is
-/// missing.
+/// Returns how many more bytes [`RawFrame::parse`] needs to make progress; 0 if the frame is complete.
 ///
 /// The size in the frame's header is not checked here. Call `parse` first, and do not reserve memory for bytes that are
 /// only announced.
@@ -323,7 +322,7 @@ impl Frame<'_> {
     /// The length of the encoded frame in bytes.
     #[expect(
         clippy::arithmetic_side_effects,
-        reason = "the length of a value in memory, and a few bytes"
+        reason = "an in-memory length plus a few bytes cannot overflow"
     )]
     pub fn encoded_len(&self) -> usize {
         FRAME_OVERHEAD
@@ -375,7 +374,7 @@ impl fmt::Display for Frame<'_> {
 /// The length of an encoded frame with this method, in bytes.
 #[expect(
     clippy::arithmetic_side_effects,
-    reason = "the length of a value in memory, and a few bytes"
+    reason = "an in-memory length plus a few bytes cannot overflow"
 )]
 pub fn method_frame_len(method: &impl MethodFields) -> usize {
     4 + method.fields_len() + FRAME_OVERHEAD
@@ -393,7 +392,7 @@ pub fn encode_method<M: MethodFields>(
 ) -> Result<(), EncodeError> {
     #[expect(
         clippy::arithmetic_side_effects,
-        reason = "the length of a value in memory, and four bytes"
+        reason = "an in-memory length plus four bytes cannot overflow"
     )]
     let len = 4 + method.fields_len();
     // Only checks that the frame fits. `put_method` writes the frame header.

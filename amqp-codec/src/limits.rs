@@ -42,8 +42,8 @@ limits! {
         /// The largest body frame in bytes, including the eight bytes around the payload: the negotiated `frame_max`.
         /// Zero refuses all body frames; it does not mean "unlimited". Default: 131,072.
         frame_max: u32 = 131_072,
-        /// The largest method or header frame in bytes. If `frame_max` is larger, that applies. Brokers send headers
-        /// that are larger than the negotiated `frame_max`. Default: 1 MiB.
+        /// The largest method or header frame in bytes. The effective limit is the larger of this field and
+        /// `frame_max`. Brokers send headers that are larger than the negotiated `frame_max`. Default: 1 MiB.
         method_frame_max: u32 = 1 << 20,
         /// How deep tables and arrays may be nested. A table without a nested one has depth 1. Default: 64.
         table_depth: u16 = 64,

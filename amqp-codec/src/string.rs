@@ -28,7 +28,7 @@ pub struct ShortStr<'a>(ByteStr<'a>);
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LongStr<'a>(ByteStr<'a>);
 
-/// A short string of more than 255 bytes.
+/// The error for a string that exceeds the 255 bytes of a [`ShortStr`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("{len} bytes do not fit a short string of at most 255")]
 pub struct TooLong {
@@ -95,7 +95,7 @@ impl<'a> ShortStr<'a> {
         }
     }
 
-    /// The start of the text, as much as fits, without splitting a character. For reply texts, which must not fail
+    /// Truncates the text to at most 255 bytes, at a character boundary. For reply texts, which must not fail
     /// because of their length.
     ///
     /// ```
@@ -391,7 +391,7 @@ impl<'a> ByteStr<'a> {
         ByteStr::Borrowed(self.as_bytes())
     }
 
-    /// The bytes with their own lifetime. `None` if they are owned.
+    /// Returns the borrowed slice with its original lifetime `'a`. `None` if the bytes are owned.
     pub(crate) fn into_borrowed(self) -> Option<&'a [u8]> {
         match self {
             Self::Borrowed(bytes) => Some(bytes),

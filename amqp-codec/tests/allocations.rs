@@ -1,5 +1,5 @@
-//! The allocations of decoding and encoding. They are counted for the whole process, so that no test harness and no
-//! other thread may run.
+//! The allocations of decoding and encoding. They are counted for the whole process, so this test must run without a
+//! test harness or other threads.
 #![allow(clippy::unwrap_used)]
 
 use std::alloc::System;
@@ -34,7 +34,7 @@ fn main() {
     encoding_into_a_buffer_with_room_allocates_nothing();
     a_small_content_is_one_allocation();
     a_whole_content_is_one_allocation();
-    a_large_content_is_its_strings_and_properties();
+    a_large_body_is_copied_only_if_it_comes_in_pieces();
     scratch_space_is_kept_up_to_16_kib();
     announced_sizes_reserve_nothing();
 }
@@ -188,7 +188,7 @@ fn a_whole_content_is_one_allocation() {
     assert_eq!(content.body(), [b'x'; 16]);
 }
 
-fn a_large_content_is_its_strings_and_properties() {
+fn a_large_body_is_copied_only_if_it_comes_in_pieces() {
     let mut assembler = Assembler::new();
     let body = Bytes::from(vec![b'x'; 100_000]);
     assemble(&mut assembler, &body, usize::MAX);

@@ -13,9 +13,9 @@ use rand::{RngCore as _, SeedableRng as _};
 fn each(mut make: impl FnMut(&mut Unstructured<'_>)) {
     let mut random = StdRng::seed_from_u64(17);
     let mut bytes = [0; 2048];
-    for lot in 0..1000 {
+    for round in 0..1000 {
         random.fill_bytes(&mut bytes);
-        make(&mut Unstructured::new(&bytes[..lot * 2]));
+        make(&mut Unstructured::new(&bytes[..round * 2]));
     }
 }
 
@@ -96,7 +96,7 @@ fn raw_tables_are_valid_or_not() {
 }
 
 #[test]
-fn the_rest_is_a_string() {
+fn arbitrary_take_rest_uses_all_bytes_for_a_long_string() {
     let rest = LongStr::arbitrary_take_rest(Unstructured::new(b"\xffrest"));
     assert_eq!(rest.unwrap(), LongStr::from(b"\xffrest"));
 }

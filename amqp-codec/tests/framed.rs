@@ -33,7 +33,7 @@ fn frames_come_out_when_their_last_byte_is_there() {
 }
 
 #[test]
-fn what_is_no_frame_fails() {
+fn invalid_bytes_fail_to_decode() {
     let mut codec = FrameCodec::new(Limits::server(4096));
     let error = codec.decode(&mut BytesMut::from(&b"HTTP/1.1"[..]));
     assert!(matches!(error, Err(FramedError::Decode(_))));

@@ -14,7 +14,7 @@ fn cargo(arguments: &[&str]) -> Output {
         .unwrap()
 }
 
-/// Runs `cargo check`, which is faster than a build. The compiler already finds std when it loads the crates.
+/// Runs `cargo check`, which is faster than a build. A check is enough to detect a dependency on std.
 fn build_check(more: &[&str]) -> Output {
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("no-std-check");
     let target = target.to_str().unwrap();

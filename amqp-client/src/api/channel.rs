@@ -37,7 +37,7 @@ use crate::proto::PublishSeq;
 /// basic.publish, `prefetch_size` of basic.qos, basic.recover without requeue, and channel.flow from the client. The
 /// client obeys a channel.flow from the broker.
 ///
-/// [`no_wait`](Self::no_wait) has the methods that also exist without a reply.
+/// [`no_wait`](Self::no_wait) sends methods with the no-wait flag, so that the broker does not reply.
 ///
 /// # Cancel safety
 /// Dropping the future of any call leaves the channel usable. The reply is ignored. If the reply brings a consumer or a
@@ -71,7 +71,7 @@ pub struct Confirms {
     pub(super) reported: Mutex<Counts>,
 }
 
-/// The clone continues from the same counts.
+/// The clone's `wait_for_confirms` skips the outcomes that the original has already reported.
 impl Clone for Confirms {
     fn clone(&self) -> Self {
         Confirms {

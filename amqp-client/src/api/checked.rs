@@ -30,7 +30,7 @@ pub(super) fn exchange_delete(
     Ok(method)
 }
 
-/// Checks a binding. Returns the method for an exchange, even if the destination is a queue.
+/// Checks a binding. Returns its fields as an `exchange::Bind`, even if the destination is a queue.
 pub(super) fn binding(
     binding: Binding,
 ) -> Result<(Destination, exchange::Bind<'static>), UsageError> {

@@ -12,8 +12,8 @@ use crate::proto::PublishSeq;
 /// A future of the [`Outcome`] of a publish. It always completes, at the latest with the confirm timeout or the end of
 /// the connection.
 ///
-/// Dropping it does not affect the publish, which keeps its place in flight until it is settled. If the broker returns
-/// the message, [`returns`](super::Channel::returns) has it.
+/// Dropping it does not affect the publish, which counts toward the in-flight limits until it is settled. If the broker
+/// returns the message, [`returns`](super::Channel::returns) has it.
 ///
 /// # Cancel safety
 /// Polling it by reference loses nothing. Dropping it loses the outcome.

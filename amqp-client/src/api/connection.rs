@@ -121,8 +121,8 @@ impl Connection {
 
     /// Closes the connection (connection.close with reply code 200), and waits until it has ended.
     ///
-    /// Publishes that wait for their confirms have half of the close deadline. The server has the rest of it to reply.
-    /// All other calls on the connection fail.
+    /// First waits for outstanding confirms, for at most half of the close deadline. Then waits for the server's
+    /// close-ok until the deadline. All other calls on the connection fail.
     ///
     /// # Errors
     /// The connection ended in another way: the server closed it first, the transport failed, or the server did not

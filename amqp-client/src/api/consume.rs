@@ -131,8 +131,9 @@ impl Consume {
     /// beyond that. Up to twice as many bytes may be in use for a moment. Default:
     /// [`Limits::undelivered_bytes`](crate::Limits::undelivered_bytes), and the channel is closed.
     ///
-    /// Deliveries within the [prefetch limit](Self::prefetch) may always wait. The budget therefore only matters for
-    /// consumers without acks or without a prefetch limit, and for a broker that ignores the limit.
+    /// Deliveries within the [prefetch limit](Self::prefetch) are always buffered, even beyond the budget. The budget
+    /// therefore only matters for consumers without acks or without a prefetch limit, and for a broker that ignores the
+    /// limit.
     pub fn budget(mut self, bytes: usize, overflow: Overflow) -> Self {
         self.budget = Some(bytes);
         self.overflow = overflow;
@@ -142,7 +143,8 @@ impl Consume {
     /// Requeues a [`Delivery`] that is dropped without being settled, for example when its task panics. By default such
     /// a delivery stays unsettled until the channel closes, and the first one is logged.
     ///
-    /// Not for consumers that settle many deliveries with one call: they would have to keep all of them until then.
+    /// Avoid this option if you use [`Delivery::ack_multiple`]: a delivery that is dropped before that call is
+    /// requeued.
     pub fn requeue_dropped(mut self) -> Self {
         self.requeue_dropped = true;
         self
@@ -181,8 +183,8 @@ impl Consume {
 /// consumer, and with an error when the channel closes. Deliveries that arrived before are returned first.
 ///
 /// Dropping it cancels the consumer in the background, and requeues the deliveries that it has not returned yet.
-/// Without acks these are lost. Deliveries that it has returned can still be settled. Those from a stream queue can
-/// only be acked: RabbitMQ before 4.0 ends the connection if one is requeued or rejected.
+/// Without acks these are lost. Deliveries that it has returned can still be settled. Deliveries from a stream queue
+/// can only be acked: RabbitMQ before 4.0 ends the connection if one is requeued or rejected.
 pub struct Consumer {
     core: Arc<ChannelCore>,
     id: ConsumerId,

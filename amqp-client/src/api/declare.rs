@@ -72,7 +72,7 @@ impl Refused {
         }
     }
 
-    /// Sets an argument, unless `value` is `None` because brokers would refuse it.
+    /// Sets an argument. `None` stands for a value that brokers would refuse, and records an error instead.
     pub(super) fn set_checked<'v>(
         &mut self,
         arguments: &mut Table<'static>,

@@ -243,7 +243,7 @@ impl<M> Channel<M> {
     /// limit. [`Consume::prefetch`] limits each consumer separately. Neither applies to consumers without acks.
     ///
     /// RabbitMQ 4.3 applies this limit to each consumer instead. With earlier versions, give all consumers of the
-    /// channel the same prefetch: when it changes, RabbitMQ lifts this limit for a moment.
+    /// channel the same prefetch: when the per-consumer prefetch changes, RabbitMQ lifts the shared limit for a moment.
     ///
     /// # Errors
     /// The channel or connection ended. RabbitMQ 3.10 and 4.0 end the connection (540) if a quorum queue is consumed
@@ -357,7 +357,7 @@ impl<M> Channel<M> {
 
     // ----- returns -----
 
-    /// The returned messages of this channel for which no confirm waits.
+    /// A stream of this channel's returned messages, except those that a [`Confirm`](super::Confirm) reports.
     pub fn returns(&self) -> Returns {
         Returns::new(self.core.clone())
     }

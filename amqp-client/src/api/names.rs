@@ -4,7 +4,7 @@ use amqp_codec::{ShortStr, TooLong};
 
 use crate::error::UsageError;
 
-/// Converts a name for sending. `field` is its name in errors.
+/// Converts a name for sending. `field` says in an error what was too long, for example "queue".
 #[inline]
 pub(super) fn short<'a>(
     field: &'static str,

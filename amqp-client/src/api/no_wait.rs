@@ -17,8 +17,8 @@ use crate::error::UsageError;
 /// The calls are not futures. After `Ok` the method is in the outgoing buffer:
 ///
 /// - The server processes it after everything that was sent on the channel before, including publishes and acks, and
-///   before everything that is sent later. A synchronous call that still waits for an earlier one is sent after these
-///   methods.
+///   before everything that is sent later. A no-wait method overtakes synchronous calls that are still queued behind an
+///   unanswered call.
 /// - The method has taken effect when a later synchronous call of the same channel succeeds.
 /// - If the server refuses the method, it closes the channel. [`Channel::close_reason`](super::Channel::close_reason)
 ///   and the errors of later calls then name the method. Publishes that are not confirmed by then have an unknown
@@ -160,8 +160,8 @@ impl<'c> NoWait<'c> {
     /// [`Consumer::cancel_no_wait`] cancels a consumer without waiting.
     ///
     /// # Errors
-    /// There is no tag; the channel has, starts or cancels a consumer with this tag; a name is too long; an argument is
-    /// invalid; the channel is not open.
+    /// There is no tag; the tag belongs to a consumer of the channel that is starting, running or being cancelled; a
+    /// name is too long; an argument is invalid; the channel is not open.
     pub fn consume(self, consume: Consume) -> Result<Consumer, UsageError> {
         Consumer::start_no_wait(self.core, consume)
     }

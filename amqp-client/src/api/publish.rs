@@ -19,7 +19,7 @@ impl<M: Mode> Channel<M> {
     /// Waits while too many publishes have no confirm yet, while the outgoing buffer is full, and while the broker has
     /// blocked the connection. It waits at most 30 seconds, or as long as
     /// [`ConfirmOptions::wait`](crate::ConfirmOptions::wait) says. Waiting tasks are woken in the order of
-    /// their calls, but a new call may take the room first.
+    /// their calls, but a new publish may overtake them.
     ///
     /// When this returns, the message is in the outgoing buffer. A program that ends before
     /// [`Connection::close`](super::Connection::close) has returned may lose it.

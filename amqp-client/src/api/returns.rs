@@ -1,4 +1,4 @@
-//! Returned messages for which no confirm waits.
+//! Returned messages that no `Confirm` future reports.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub struct Missed(pub u64);
 ///
 /// [`Limits::returned_messages`](crate::Limits::returned_messages) and
 /// [`Limits::returned_bytes`](crate::Limits::returned_bytes) bound the messages that wait to be read. Beyond them the
-/// oldest messages are dropped, and an `Err` has their number.
+/// oldest messages are dropped, and the stream yields [`Missed`] with their count.
 pub struct Returns {
     core: Arc<ChannelCore>,
     /// Identifies the stream's waker. `None` until the stream waits.

@@ -15,11 +15,11 @@ impl ConfirmChannel {
     ///
     /// # Errors
     /// [`ErrorKind::NotAcked`](crate::error::ErrorKind::NotAcked) if some publishes were not acked;
-    /// [`Error::not_acked`] has the counts. A timeout if the deadline passes first; the next call then includes these
-    /// counts.
+    /// [`Error::not_acked`] has the counts. A timeout if the deadline passes first; the next call then also counts the
+    /// outcomes that this call did not report.
     ///
     /// # Cancel safety
-    /// Safe: the next call includes the counts.
+    /// Safe: the next call reports the outcomes instead.
     pub async fn wait_for_confirms(&self, deadline: Duration) -> Result<u64, Error> {
         let last = PublishSeq(self.status().last);
         if tokio::time::timeout(deadline, self.core.settled(last))

@@ -37,7 +37,7 @@ impl TxChannel {
         let operation = Operation::Reply(MethodId::TX_COMMIT);
         match call.answer_within(deadline, operation).await {
             Some(Ok(Reply::Committed(returned))) => Ok(Committed { returned }),
-            // proto has matched the reply to its request.
+            // Cannot happen: `proto` checks that a reply matches its request.
             Some(Ok(_)) => Err(CommitError::unknown(UsageError::WrongMode)),
             Some(Err(error)) => Err(CommitError::from_request(error)),
             None => Err(CommitError::unknown(Error::timeout(operation, deadline))),

@@ -7,8 +7,8 @@ use tokio::time::Instant;
 use super::random::random;
 use crate::config::NEVER;
 
-/// Exponential backoff with full jitter: each delay is a random part of a span, which doubles up to a maximum.
-/// Thousands of clients that lost the same broker therefore reconnect at different times.
+/// Exponential backoff with full jitter: each delay is random, between zero and `span`. The span doubles with each
+/// attempt, up to a maximum. Thousands of clients that lost the same broker therefore reconnect at different times.
 #[derive(Debug, Clone)]
 pub(super) struct Backoff {
     first: Duration,

@@ -20,7 +20,7 @@ pub(super) struct Channels {
     open: Mutex<Vec<Open>>,
     /// Held while a channel is opened, so that only one is opened for an exchange.
     opening: Arc<tokio::sync::Mutex<()>>,
-    /// Limits the channels that are used for a single publish.
+    /// Limits how many publishes are retried on a channel of their own at the same time.
     pub(super) alone: Semaphore,
     /// The time and the error of the last attempt to open a channel, if it failed.
     refused: Mutex<Option<(Instant, Arc<Error>)>>,
@@ -38,8 +38,8 @@ const MAX: usize = 64;
 /// The largest number of publishes that have a channel of their own at the same time.
 const ALONE: usize = 16;
 
-/// How long the health reports a failed attempt to open a channel. A publish that waits for a channel tries again within this
-/// time, so that the health does not change in between.
+/// How long `Health` reports a failure to open a channel. Longer than the delay between the attempts of a publish, so
+/// that the client does not appear ready between two failures.
 const RECENT: Duration = Duration::from_secs(10);
 
 impl Channels {
@@ -80,7 +80,8 @@ impl Channels {
         }
         let (channels, connection) = (self.clone(), connection.clone());
         let (exchange, options) = (exchange.clone(), options.clone());
-        // If the deadline of this caller is too short, the next one finds the channel.
+        // A separate task finishes opening the channel even if this caller times out. The next caller can then use the
+        // channel.
         let opened = tokio::spawn(async move {
             let _opening = opening;
             let channel = Arc::new(channels.open(&connection, &options).await?);
@@ -109,7 +110,7 @@ impl Channels {
         drop(oldest);
     }
 
-    /// The channel for this exchange. Gives it up if it has ended.
+    /// The channel for this exchange. If the channel has ended, removes it and returns `None`.
     fn get_open(
         &self,
         exchange: &ShortStr<'_>,

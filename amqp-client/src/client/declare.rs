@@ -26,10 +26,10 @@ pub(super) struct Declared {
     inner: Mutex<Inner>,
     /// Whether the topology has queues that the server names.
     names_queues: AtomicBool,
-    /// What the application and the repair declare or delete at present.
+    /// The declarations and deletions in progress, by the application or by [`Self::repair`].
     changes: watch::Sender<Vec<Change>>,
     /// Wakes the repair.
-    is_missing: Notify,
+    wake_repair: Notify,
 }
 
 #[derive(Default)]
@@ -40,7 +40,7 @@ struct Inner {
     names: HashMap<ShortStr<'static>, Option<ShortStr<'static>>>,
     /// The items that could not be restored on the present connection.
     not_restored: Vec<Item>,
-    /// The items of `not_restored` because of which the broker has closed a connection. They are not tried again.
+    /// The items of `not_restored` whose declaration made the broker close the connection. They are not tried again.
     refused: Vec<Item>,
     /// The item that the recovery declares at present.
     restoring: Option<Item>,
@@ -108,7 +108,7 @@ impl Declared {
         let mut declaring = Declaring::new(self, connection, options, options.call_deadline());
         let mut failures = Vec::new();
         for item in &**items {
-            match declaring.declare_held(item).await? {
+            match declaring.declare_when_unlocked(item).await? {
                 Ok(()) => self.inner.lock().remember(item),
                 Err(error) => failures.push(NotDeclared::new(item, error)),
             }
@@ -117,8 +117,7 @@ impl Declared {
     }
 
     /// Declares everything again on a new connection. Reports the items that fail, and leaves them to
-    /// [`repair`](Self::repair). Together, the items that the broker does not answer take at most the deadline
-    /// of one call.
+    /// [`repair`](Self::repair). The total wait for unanswered declarations is at most one RPC deadline.
     ///
     /// # Errors
     /// The connection ended, or no channel can be opened.
@@ -137,7 +136,7 @@ impl Declared {
                 continue;
             }
             self.inner.lock().restoring = Some(item.clone());
-            if let Err(error) = declaring.declare_held(&item).await? {
+            if let Err(error) = declaring.declare_when_unlocked(&item).await? {
                 let error = Arc::new(NotDeclared::new(&item, error));
                 options.report(ClientEvent::NotRestored(error));
                 self.inner.lock().failed(item);
@@ -148,7 +147,7 @@ impl Declared {
     }
 
     /// The connection has ended. If the broker closed it because of the item that was being restored, returns the error of
-    /// that item. It is not restored again, because it would end each connection.
+    /// that item. The item is not declared again, because the broker would close every new connection too.
     pub(super) fn refused(&self, closed: &Arc<Closed>) -> Option<NotDeclared> {
         let mut inner = self.inner.lock();
         let item = inner.restoring.take()?;
@@ -169,8 +168,9 @@ impl Declared {
         items.iter().map(Item::to_string).collect()
     }
 
-    /// A subscription cannot start again. If its queue does not exist, the repair declares it as the topology says. The broker
-    /// may have deleted it with the last consumer of the lost connection, after it was restored.
+    /// Called when a subscription fails to restart. If its queue is in the topology but does not exist, schedules the
+    /// queue for repair. The broker may notice the lost connection late, and delete an auto-delete queue that the
+    /// client has already restored.
     pub(super) fn not_consuming(&self, queue: &ShortStr<'_>, error: &Error) {
         if !is_missing(error) {
             return;
@@ -181,7 +181,7 @@ impl Declared {
             && !inner.is_not_restored(&item)
         {
             inner.not_restored.push(item);
-            self.is_missing.notify_one();
+            self.wake_repair.notify_one();
         }
     }
 
@@ -191,7 +191,7 @@ impl Declared {
         let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
         loop {
             if self.inner.lock().to_repair().is_empty() {
-                self.is_missing.notified().await;
+                self.wake_repair.notified().await;
                 backoff.reset();
             }
             tokio::time::sleep(backoff.next()).await;
@@ -232,10 +232,10 @@ impl Declared {
             items: items.clone(),
         };
         let mut changes = self.changes.subscribe();
-        let is_repaired = |change: &Change| change.is_repair && change.concerns(items);
+        let is_repairing = |change: &Change| change.is_repair && change.concerns(items);
         // The sender lives as long as `self`.
         let _ = changes
-            .wait_for(|changes| !changes.iter().any(is_repaired))
+            .wait_for(|changes| !changes.iter().any(is_repairing))
             .await;
         changing
     }
@@ -320,7 +320,7 @@ impl Declared {
         };
         for item in items.iter().rev() {
             match item {
-                // The server has not named this queue. Its local name may be the name of another one.
+                // The server has not named this queue. Deleting by the local name could delete an unrelated queue.
                 Item::Queue { local, .. } if is_unnamed(local) => {}
                 Item::Binding(binding)
                     if binding.is_of_queue() && is_unnamed(&binding.method.destination) => {}
@@ -396,7 +396,8 @@ impl Inner {
         items
     }
 
-    /// An item is declared. It replaces the one of the same name, unless it only checks that one.
+    /// Records a declared item, and replaces the item of the same name. A passive declaration only replaces another
+    /// passive declaration.
     fn remember(&mut self, item: &Item) {
         // Keeps the position, because later items may depend on this one.
         match self.items.iter_mut().find(|other| other.is_same(item)) {
@@ -434,8 +435,8 @@ impl Inner {
         items.cloned().collect()
     }
 
-    /// The repair has declared an item. Returns its bindings, which the repair declares next: somebody may have deleted an
-    /// exchange or queue that was in the way, and its bindings with it.
+    /// The repair has declared an item. Returns its bindings, which the repair declares next: somebody may have deleted
+    /// a conflicting exchange or queue of the same name, which also deletes the bindings.
     fn repaired(&mut self, item: &Item) -> Vec<Item> {
         self.restored(item);
         let bindings = self.items.iter().filter(|other| other.is_binding_of(item));
@@ -493,8 +494,8 @@ struct Declaring<'d> {
     channel: Option<Channel>,
     /// Until when an exclusive queue of another connection is tried again.
     locked_until: Instant,
-    /// How long the next item may take. Halved by each timeout, so that all items that the broker does not answer take
-    /// less than twice the time of the first one.
+    /// How long the next item may take. Halved by each timeout, so that all timeouts add up to less than twice the
+    /// initial value.
     patience: Duration,
 }
 
@@ -516,7 +517,7 @@ impl<'d> Declaring<'d> {
     }
 
     /// Declares an item like [`declare`](Self::declare). Waits a short time if it is the exclusive queue of another connection.
-    async fn declare_held(&mut self, item: &Item) -> Result<Result<(), Error>, Error> {
+    async fn declare_when_unlocked(&mut self, item: &Item) -> Result<Result<(), Error>, Error> {
         let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(500));
         loop {
             match self.declare(item).await? {

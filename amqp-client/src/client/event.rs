@@ -57,7 +57,7 @@ pub enum ClientEvent {
         name: ShortStr<'static>,
     },
     /// A part of the topology could not be restored. The client tries again, unless the broker has closed the connection
-    /// because of this part: [`Client::declare`](super::Client::declare) has to declare it then.
+    /// because of this part. In that case, call [`Client::declare`](super::Client::declare) to declare the part again.
     NotRestored(Arc<NotDeclared>),
     /// A consumer could not be started again. The client tries again.
     NotConsuming {

@@ -58,8 +58,8 @@ pub enum FailureReason {
     /// The message or its address is invalid, for example because the exchange does not exist. The broker would refuse
     /// the same publish again.
     ///
-    /// If the exchange was deleted while several messages to it were in flight, the broker may have routed the first of
-    /// them. It does not tell which. If you publish them again later, keep their ids.
+    /// If the exchange was deleted while several messages to it were in flight, the broker may have routed the earlier
+    /// messages. The broker does not say how many. If you publish the messages again later, keep their ids.
     Invalid(UsageError),
 }
 
@@ -142,7 +142,7 @@ impl FailureReason {
     }
 }
 
-/// Whether the channel that gave this reason can send no other message either: it has ended, or is full of messages
+/// Whether this reason means that the channel is unusable: the channel has ended, or is full of messages
 /// whose confirms are overdue.
 pub(super) fn needs_new_channel(reason: &NotSent) -> bool {
     match reason {

@@ -29,8 +29,8 @@ where
     let consume = Consume::new(queue).prefetch(at_once);
     let mut subscription = client.consume(consume).await?;
     let mut running = JoinSet::new();
-    // Drops `stop` at the end of this block. The tasks of a worker notice that, and no longer wait for another attempt to
-    // move a failed message.
+    // Drops `stop` at the end of this block. The drop signals a worker's tasks: if they cannot move a failed message to
+    // the retry or parked queue, they now requeue it instead of trying again.
     {
         let mut stop = pin!(stop);
         loop {
@@ -57,7 +57,8 @@ where
     error.map_or(Ok(()), Err)
 }
 
-/// The handler's future. Calls the function only when it is polled, because the function may panic too.
+/// The handler's future. Calls `handle` at the first poll, so that a panic in the call is caught like a panic in the
+/// future.
 pub(super) fn start<H, F>(
     handle: &Arc<H>,
     delivery: &Arc<Delivery>,

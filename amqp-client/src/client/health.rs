@@ -14,7 +14,7 @@ use crate::error::{OneLine, short_text};
 /// The health of a client, for example to answer a health check. Returned by [`Client::health`](super::Client::health).
 ///
 /// It includes the connection, its channels, the topology, and whether the broker has blocked the connection. The
-/// caller can add limits for more:
+/// caller can add further checks, each with a limit:
 ///
 /// ```no_run
 /// use std::time::Duration;

@@ -27,13 +27,13 @@ pub struct Metrics {
     pub confirm_latency: Histogram,
     /// The total time during which the broker has blocked the connection.
     pub blocked: Duration,
-    /// Messages that subscriptions have returned.
+    /// Messages that subscriptions have passed to the application.
     pub delivered: u64,
     /// Messages among them that may have been delivered before.
     pub redelivered: u64,
     /// Deliveries that the application holds and has not settled.
     pub unacked: u64,
-    /// The time from returning a delivery until it was settled.
+    /// The time from passing a delivery to the application until the delivery was settled.
     pub processing: Histogram,
     /// Messages that the application had already handled: see
     /// [`Delivery::ack_duplicate`](super::Delivery::ack_duplicate).
@@ -130,8 +130,8 @@ impl Histogram {
         self.sum += time;
     }
 
-    /// The buckets, shortest times first: the limit of each, and how many times are below it but not below the previous
-    /// limit. The last limit is [`Duration::MAX`].
+    /// The buckets, shortest times first: the upper limit of each (exclusive), and the number of measurements in it.
+    /// The counts are not cumulative. The last limit is [`Duration::MAX`].
     pub fn buckets(&self) -> impl Iterator<Item = (Duration, u64)> + '_ {
         let limit = |bucket| match bucket {
             _ if bucket == BUCKETS - 1 => Duration::MAX,

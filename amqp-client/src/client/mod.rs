@@ -29,7 +29,7 @@
 //! |---|---|---|---|
 //! | the broker nacks a publish | is repeated after a delay; at the deadline `Rejected` | stays valid | continues |
 //! | the broker returns a publish | `Unroutable` at once, or is published where [`Publisher::on_unroutable`] says | stays valid | continues |
-//! | a confirm or an ack takes too long | `Unknown` at the deadline | the broker closes the channel, or cancels the consumer (RabbitMQ 4.3): see below | see below |
+//! | a confirm or an ack takes too long | `Unknown` at the deadline | the broker closes the channel, or cancels the consumer (RabbitMQ 4.3): see the next two rows | see the next two rows |
 //! | the broker closes a channel | is repeated with the same id; `Invalid` if it is the one that the broker refused | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on a new channel |
 //! | the broker cancels a consumer | continues | stays valid | continues when the queue exists |
 //! | the connection is lost | is repeated with the same id on the next connection | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on the next connection |
@@ -39,7 +39,7 @@
 //!
 //! RabbitMQ blocks a connection that publishes while memory or disk space is short. It then reads nothing from that connection,
 //! and the acks wait too: subscriptions get messages only up to their prefetch limit. To empty the queues meanwhile,
-//! consume with another client than you publish with.
+//! use separate clients for consuming and publishing.
 //!
 //! A publish that is repeated after an unknown outcome may arrive twice. Both messages have the same id, by which
 //! consumers can recognise duplicates. If no later attempt is acked, the publish fails with `Unknown`, or with
@@ -164,7 +164,7 @@ impl Client {
     ///
     /// # async fn example(topology: amqp_client::Topology) -> Result<(), Box<dyn std::error::Error>> {
     /// let client = Client::start("amqp://localhost")?;
-    /// // It also ends if another task closes the client. Then `declare` fails.
+    /// // The wait also ends if another task closes the client. Then `declare` fails.
     /// client.state().wait_for(|state| state.is_ready() || state.is_closed()).await?;
     /// client.declare(topology).await?;
     /// # Ok(())
@@ -194,15 +194,16 @@ impl Client {
         }
     }
 
-    /// Declares a topology, and declares it again after each reconnect. It also declares a queue again that a subscription
-    /// of this client misses.
+    /// Declares a topology, and declares it again after each reconnect. The client also declares a queue again if a
+    /// restarting subscription finds that the queue is gone.
     ///
     /// The client stops declaring a part of the topology again if it could not be declared, if [`delete`](Self::delete)
     /// deletes it, or if it is an automatically deleted queue whose last subscription was dropped.
     ///
     /// # Errors
-    /// Some parts could not be declared; the other parts are. An exclusive queue of another connection fails after 5 seconds,
-    /// because the broker may not have noticed yet that the connection is lost. Or the client is closed, or was not connected in time.
+    /// The client is closed, was not connected in time, or could not declare some parts. In the last case the other
+    /// parts are declared. If another connection holds an exclusive queue, the client first retries for 5 seconds: that
+    /// connection may be lost, and the broker may not have noticed yet.
     ///
     /// # Cancel safety
     /// The parts that were already declared stay, and are declared again after a reconnect.
@@ -278,8 +279,8 @@ impl Client {
         self.requester.clone()
     }
 
-    /// The state of the client. A program can read it or wait for a change. A closed client is never ready again, so wait
-    /// for both:
+    /// The state of the client. A program can read it or wait for a change. A closed client is never ready again, so
+    /// wait until the state is ready or closed:
     ///
     /// ```no_run
     /// use amqp_client::Client;
@@ -312,10 +313,10 @@ impl Client {
         self.handle.coming_again.load(Ordering::Relaxed)
     }
 
-    /// Closes the client after its work is done. Subscriptions end, and requeue the deliveries that they have not
-    /// returned. Without acks these are lost. Then the client waits until the application has settled or dropped its
-    /// deliveries, and until the messages in flight are confirmed. Each may take the close deadline, by default 30 seconds.
-    /// A running recovery ends at once.
+    /// Closes the client after its work is done. Subscriptions end, and requeue the deliveries that the application has
+    /// not read. With `no_ack` these deliveries are lost. Then the client waits until the application has settled or
+    /// dropped its deliveries, and until the messages in flight are confirmed. Each of the two waits may take the close
+    /// deadline, by default 30 seconds. A running recovery ends at once.
     ///
     /// # Errors
     /// The connection ended in another way. The client is closed even so.
@@ -343,7 +344,7 @@ impl Client {
         };
         // The broker also delivers again what is not settled by then.
         let _ = timeout(options.close_deadline(), settled).await;
-        // Other calls wait for the same connection.
+        // Stores the connection, so that other calls of `close` also wait until it has closed.
         let mut closing = self.handle.closing.lock().await;
         if let Some(connection) = self.handle.close() {
             *closing = Some(connection);

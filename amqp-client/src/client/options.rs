@@ -46,7 +46,7 @@ type Opening = Pin<Box<dyn Future<Output = Result<Connection, Error>> + Send>>;
 const EVENTS: usize = 256;
 
 impl ClientOptions {
-    /// The default options of a client that connects with these options.
+    /// Connects as `connect` says. All other settings have their defaults.
     pub fn new(connect: ConnectOptions) -> Self {
         ClientOptions {
             connect,
@@ -99,8 +99,8 @@ impl ClientOptions {
         self
     }
 
-    /// The delay between attempts to connect. It is a random part of a span, which starts with `first` and doubles up
-    /// to `longest`. Default: 200 milliseconds and 10 seconds.
+    /// The delay between attempts to connect. Each delay is random, between zero and a limit. The limit starts at
+    /// `first` and doubles up to `longest`. Default: 200 milliseconds and 10 seconds.
     pub fn backoff(mut self, first: Duration, longest: Duration) -> Self {
         self.backoff = Backoff::new(first, longest);
         self
@@ -108,7 +108,7 @@ impl ClientOptions {
 
     /// How long a subscription tries to consume again while the broker refuses it, for example because the queue does
     /// not exist. After this time the stream ends, and [`Subscription::error`](super::Subscription::error) has the
-    /// reason. Default: 5 minutes. The time begins anew if the broker does not answer in between, for example because it has
+    /// reason. Default: 5 minutes. The timer restarts if an attempt gets no reply, for example because the broker has
     /// blocked the connection.
     pub fn give_up_consuming(mut self, after: Duration) -> Self {
         self.give_up_consuming = after;

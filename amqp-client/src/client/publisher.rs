@@ -218,7 +218,8 @@ impl Publisher {
         self.with(|options| options.confirm = options.confirm.clone().without_return_numbers())
     }
 
-    /// Lets the broker drop messages that no queue takes. [Mandatory](Message::mandatory) messages are still returned.
+    /// Lets the broker drop messages that no queue takes. A message on which you call [`Message::mandatory`] is still
+    /// returned.
     #[must_use]
     pub fn not_mandatory(self) -> Self {
         self.with(|options| options.mandatory = false)
@@ -365,7 +366,7 @@ impl Publisher {
             let watched = Watched::new(&self.client, unsent.publication());
             let mut first = None;
             // Nearly every publish is acked at the first attempt.
-            if let Some(channel) = self.open_channel(unsent.publication(), &invalid) {
+            if let Some(channel) = self.cached_channel(unsent.publication(), &invalid) {
                 let outcome = match channel.send(&mut unsent) {
                     Ok(confirm) => match confirm.await {
                         Outcome::Acked => return watched.end(id, Ok(())),
@@ -383,14 +384,14 @@ impl Publisher {
 
     /// The open channel for this message, if the message can be sent unchanged.
     #[inline]
-    fn open_channel(
+    fn cached_channel(
         &self,
         publication: &Publication,
         invalid: &Invalid,
     ) -> Option<Arc<ConfirmChannel>> {
         let Options { confirm, .. } = &*self.options;
         let as_it_is = invalid.is_none() && !self.client.declared.may_rename(&publication.message);
-        // The wait for a return may take longer than the deadline, which only `Call` checks.
+        // With `wait_for_returns`, the outcome may come after the deadline. Only `Call` enforces the deadline then.
         (as_it_is && confirm.late_returns.is_none())
             .then(|| self.channels.get(&publication.exchange, confirm))
             .flatten()
@@ -456,7 +457,7 @@ impl Publisher {
         }
     }
 
-    /// The reason for which a message was not sent. Gives the channel up if it cannot send others either.
+    /// The reason for which a message was not sent. Removes the channel if it is unusable.
     fn not_sent(&self, reason: NotSent, channel: &Arc<ConfirmChannel>) -> FailureReason {
         if needs_new_channel(&reason) {
             self.channels.give_up(channel);

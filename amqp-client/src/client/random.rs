@@ -1,5 +1,5 @@
-//! Random numbers from the standard library. The system seeds them. They are good enough to spread clients and to make
-//! ids unique.
+//! Random numbers from the standard library, seeded by the system. They are good enough for retry jitter, for shuffling
+//! addresses and for unique ids.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -51,7 +51,7 @@ impl Ids {
     }
 }
 
-/// The lowest digits of a number, most significant first.
+/// Fills `digits` with the lowest base-64 digits of `number`, most significant first.
 #[inline]
 fn write_digits(mut number: u64, digits: &mut [u8]) {
     for digit in digits.iter_mut().rev() {

@@ -33,7 +33,7 @@ struct Began {
     count: u64,
 }
 
-const TOGETHER: Duration = Duration::from_millis(100);
+const BUCKET_WIDTH: Duration = Duration::from_millis(100);
 
 /// The confirm latencies of the present and the previous period.
 struct Recent {
@@ -69,7 +69,7 @@ impl Recorder {
         }
     }
 
-    /// The present metrics. The recorder of the crate `metrics` gets them too.
+    /// Returns the current metrics. With the feature `metrics`, also exports them through that crate.
     pub(super) fn metrics(&self) -> Metrics {
         let read = || self.state.lock().read();
         #[cfg(feature = "metrics")]
@@ -107,7 +107,7 @@ impl Recorder {
         let mut state = self.state.lock();
         state.metrics.in_flight += 1;
         state.metrics.in_flight_bytes += bytes;
-        let together = match state.began.back_mut() {
+        let bucket = match state.began.back_mut() {
             Some(last) if began < last.until => {
                 last.count += 1;
                 last.at
@@ -115,7 +115,7 @@ impl Recorder {
             _ => {
                 state.began.push_back(Began {
                     at: began,
-                    until: began + TOGETHER,
+                    until: began + BUCKET_WIDTH,
                     count: 1,
                 });
                 began
@@ -124,7 +124,7 @@ impl Recorder {
         Publishing {
             recorder: self,
             began,
-            together,
+            bucket,
             bytes,
             has_ended: false,
         }
@@ -150,7 +150,8 @@ impl Recorder {
         metrics.unacked += u64::from(needs_ack);
     }
 
-    /// Counts a delivery that was settled, with its processing time. `None` if it was dropped.
+    /// Counts the end of a delivery. `processing` is the time until it was settled, or `None` if it was dropped
+    /// unsettled.
     pub(super) fn settle(&self, processing: Option<Duration>) {
         let mut state = self.state.lock();
         state.metrics.unacked -= 1;
@@ -166,7 +167,7 @@ impl Recorder {
     pub(super) async fn watch(&self, connection: &Connection) {
         let mut events = connection.events();
         self.blocked(connection.blocked().is_some());
-        // The event itself may be lost, if others follow quickly.
+        // Checks the state after every event, because a lagging subscriber can miss `Blocked` or `Unblocked`.
         while events.next().await.is_some() {
             self.blocked(connection.blocked().is_some());
         }
@@ -229,12 +230,12 @@ impl State {
 
     /// Removes a publish from those in flight.
     #[inline]
-    fn take(&mut self, together: Instant, bytes: u64) {
+    fn take(&mut self, bucket: Instant, bytes: u64) {
         self.metrics.in_flight -= 1;
         self.metrics.in_flight_bytes -= bytes;
         let place = match self.began.front() {
-            Some(first) if first.at == together => 0,
-            _ => self.began.partition_point(|began| began.at < together),
+            Some(first) if first.at == bucket => 0,
+            _ => self.began.partition_point(|began| began.at < bucket),
         };
         if let Some(began) = self.began.get_mut(place) {
             began.count -= 1;
@@ -249,8 +250,8 @@ impl State {
 pub(super) struct Publishing<'c> {
     recorder: &'c Recorder,
     began: Instant,
-    /// The start time under which the publish is counted.
-    together: Instant,
+    /// The `at` of the [`Began`] entry that counts this publish.
+    bucket: Instant,
     bytes: u64,
     has_ended: bool,
 }
@@ -272,7 +273,7 @@ impl Publishing<'_> {
             return time;
         }
         let mut state = self.recorder.state.lock();
-        state.take(self.together, self.bytes);
+        state.take(self.bucket, self.bytes);
         *state.metrics.published.of(ending) += 1;
         if ending == Ending::Confirmed {
             state.confirmed(self.began, time);

@@ -88,7 +88,7 @@ async fn recover(shared: &Arc<Shared>, mut connection: Option<Connection>) {
         let began = Instant::now();
         let serving = async {
             if let Err(error) = serve(shared, &connection, number).await {
-                tracing::warn!(error = %format_args!("{error:#}"), "the connection is given up: it does not answer");
+                tracing::warn!(error = %format_args!("{error:#}"), "closing the connection: the broker does not answer");
                 // The connection is closed even if this fails.
                 let _ = connection.close().await;
             }
@@ -135,14 +135,14 @@ async fn connect_again(options: &ClientOptions, backoff: &mut Backoff) -> Connec
     }
 }
 
-/// Restores everything on a new connection, and sets the state to ready. Then continues with the parts that could not
-/// be restored.
+/// Restores the topology and the consumers on a new connection, and sets the state to ready. Then retries the parts of
+/// the topology that could not be restored.
 ///
 /// # Errors
 /// No channel can be opened on the connection.
 async fn serve(shared: &Shared, connection: &Connection, number: u64) -> Result<(), Error> {
     let options = &shared.options;
-    // There is nothing to restore on the first connection. The application may already declare its topology there.
+    // The first connection has nothing to restore, and the application may be declaring its topology right now.
     if number > 1 {
         shared.declared.restore(connection, options).await?;
     }

@@ -52,7 +52,7 @@ pub enum RequestFailure {
     NotPublished(FailureReason),
     /// The handler of the server failed with this error.
     Failed(String),
-    /// No reply came within the deadline, or before the channel or connection ended for this reason. It is unknown
+    /// No reply came before the deadline (`None`), or before the channel or connection ended (`Some`). It is unknown
     /// whether a server has handled the request.
     NoReply(Option<Arc<Closed>>),
 }
@@ -110,7 +110,7 @@ impl Requester {
             Some(error) => Err(FailureReason::Invalid(*error).into()),
         };
         if let Err(failure) = &reply {
-            watched.failed(&failure.of_the_publish(), &request);
+            watched.failed(&failure.publish_failure(), &request);
         }
         reply
     }
@@ -141,7 +141,8 @@ impl Requester {
         }
     }
 
-    /// The open line. If there is none, or only the one that has `ended`, waits for a connection and opens a new one.
+    /// Returns the shared [`Line`], the channel for requests and replies. Discards it first if it is `ended`, on which
+    /// the caller failed to send. If no line is left, waits for a connection and opens a new line.
     async fn line(&self, ended: Option<Arc<Line>>) -> Result<Arc<Line>, RequestFailure> {
         let mut line = self.line.clone().lock_owned().await;
         line.take_if(|line| ended.is_some_and(|ended| Arc::ptr_eq(line, &ended)));
@@ -149,7 +150,7 @@ impl Requester {
             return Ok(line.clone());
         }
         let client = self.client.0.clone();
-        // If the deadline of this caller is too short, the next one finds the line.
+        // A separate task opens the line, so that the next request can use it even if this request times out.
         let opened = tokio::spawn(async move {
             loop {
                 let error = match client.on_connection(Line::open).await {
@@ -232,7 +233,7 @@ impl Line {
                 if outcome.is_acked() {
                     watched.confirmed();
                 }
-                judge(&outcome)
+                check_outcome(&outcome)
             });
             let reply = tokio::select! {
                 // The reply may arrive before the confirm.
@@ -275,7 +276,7 @@ enum Ended {
 }
 
 /// Whether a reply may come after this outcome.
-fn judge(outcome: &Outcome) -> Result<(), Ended> {
+fn check_outcome(outcome: &Outcome) -> Result<(), Ended> {
     if outcome.is_acked() {
         return Ok(());
     }
@@ -290,7 +291,7 @@ fn judge(outcome: &Outcome) -> Result<(), Ended> {
     })
 }
 
-/// A request that waits for its reply.
+/// Removes a request from the waiting requests when dropped.
 struct Place<'a> {
     line: &'a Line,
     id: &'a ShortStr<'static>,
@@ -339,8 +340,9 @@ impl From<FailureReason> for RequestFailure {
 }
 
 impl RequestFailure {
-    /// The result of publishing the request, if its confirm had not come before this failure.
-    fn of_the_publish(&self) -> FailureReason {
+    /// Returns the reason to record for the publish of the request. It is used only if the publish is still
+    /// unconfirmed.
+    fn publish_failure(&self) -> FailureReason {
         match self {
             RequestFailure::NotPublished(reason) => reason.clone(),
             RequestFailure::NoReply(Some(closed)) => {

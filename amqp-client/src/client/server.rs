@@ -24,8 +24,8 @@ const QUEUE_EXPIRES: Duration = Duration::from_secs(60);
 /// panics, or if its reply is invalid, the reply has the text of the error and the header [`REQUEST_FAILED`]. A request is
 /// acked after its reply was published. If the server crashes before, the request is handled again.
 ///
-/// The server tries to publish a reply until the default deadline of a [`Publisher`]. If that fails, it logs a warning and
-/// acks the request even so: by then the requester no longer waits, and another handling would have no use.
+/// Publishing a reply has the default deadline of a [`Publisher`]. If the publish fails, the server logs a warning and
+/// still acks the request. The requester has given up by then, so handling the request again would not help.
 ///
 /// The server declares its queue. The broker deletes the queue after a minute without a server. Until then, requests
 /// wait for a server that restarts. Afterwards they fail at once.

@@ -48,8 +48,9 @@ pub(super) struct Session {
 /// The client's record of a subscription.
 pub(super) struct Subscribed {
     pub(super) queue: ShortStr<'static>,
-    /// The last session on which the subscription has tried to consume. The recovery waits until this is the new session.
-    /// `u64::MAX` if it need not wait: before the first consumer has started, and after the end of the subscription.
+    /// The number of the last session on which the subscription has tried to consume. The recovery waits until this
+    /// reaches the new session. It is `u64::MAX` before the first consumer has started and after the subscription has
+    /// ended, so that the recovery does not wait.
     pub(super) tried: watch::Sender<u64>,
     /// Whether the subscription has a consumer, or starts its first one.
     pub(super) consumes: AtomicBool,
@@ -136,8 +137,8 @@ impl Shared {
     /// Runs a call on the connection. If the connection is lost meanwhile, runs it again on the next one. Waits for a
     /// connection until the deadline of a call has passed. The call itself has its own deadline.
     ///
-    /// Some faults of a call make the broker close the connection. The call fails if that happens three times in a row.
-    /// Before that, it may be the fault of another call.
+    /// An invalid call can make the broker close the connection. The call fails only after three such closes in a row,
+    /// because another call may have caused a single close.
     pub(super) async fn on_connection<T, F>(
         &self,
         act: impl Fn(Connection) -> F,
@@ -191,7 +192,8 @@ impl Shared {
     }
 }
 
-/// Whether the broker closed the connection because of a fault, not because an operator or its own end demanded it.
+/// Whether the broker closed the connection because of an error. A shutdown or a close by an operator (320) does not
+/// count.
 fn is_refused(error: &Error) -> bool {
     (error.closed()).is_some_and(|closed| {
         closed.initiator == Initiator::Server && closed.code != ReplyCode::CONNECTION_FORCED

@@ -27,13 +27,14 @@ use crate::proto::{self, STREAM_OFFSET};
 /// A stream of deliveries that continues after a reconnect, a cancel by the server, or an error on its channel. It
 /// always consumes with the same tag, arguments and prefetch limit.
 ///
-/// In a stream queue, a consumer with a [`stream_offset`](Consume::stream_offset) continues with the first message that is
-/// not settled. One without it, or without a delivery so far, misses what is published in between.
+/// On a stream queue, a consumer with a [`stream_offset`](Consume::stream_offset) resumes at the first unsettled
+/// message. If the consumer has no offset, or has had no delivery yet, it may miss the messages that are published
+/// during the interruption.
 ///
 /// The stream ends when the client closes, or when the broker has refused the consumer for [too
 /// long](super::ClientOptions::give_up_consuming). [`error`](Self::error) has the reason.
 ///
-/// Dropping the stream cancels the consumer, and requeues the deliveries that it has not returned.
+/// Dropping the stream cancels the consumer, and requeues the deliveries that the application has not read.
 pub struct Subscription {
     entry: Entry,
     feed: Arc<Feed>,
@@ -122,7 +123,7 @@ impl Feed {
         }
     }
 
-    /// The application reads from a new consumer, which delivers unsettled messages of a stream again.
+    /// Rewinds the position to the first unsettled offset. Called when the subscription switches to a new consumer.
     fn begin_again(&self) {
         if let Some(position) = &self.position {
             let mut position = position.lock();
@@ -160,8 +161,9 @@ impl Feed {
         }
     }
 
-    /// Ends the stream, unless it has ended. Cancels a consumer that the stream has not taken. It would not be dropped
-    /// with the stream, because the deliveries that the application holds share the feed.
+    /// Ends the subscription. Only the first call sets the error. Also cancels a consumer that still waits in the slot.
+    /// Otherwise that consumer would live as long as the application holds a delivery, because deliveries share the
+    /// feed.
     fn end(&self, error: Option<Arc<Error>>) {
         self.change(|slot| {
             if !std::mem::replace(&mut slot.ended, true) {
@@ -223,7 +225,8 @@ impl Subscription {
             true => consume.tag(client.ids.next()),
             false => consume,
         };
-        // The queue must not be forgotten if another subscription to it is dropped meanwhile.
+        // Registers the subscription first. Otherwise, dropping another subscription to the same auto-delete queue
+        // could remove the queue from the topology that the client restores.
         let entry = Entry::new(client, consume.method.queue.clone());
         let Entry { client, subscribed } = &entry;
         let wanted = &consume;
@@ -331,8 +334,8 @@ impl Subscription {
         }
         if let Some(interruption) = slot.interrupted.take() {
             drop(slot);
-            // The broker delivers the messages of the old consumer again. Without acks it does not. The stream then
-            // first returns those that the old consumer still has.
+            // The broker redelivers the messages that the old consumer buffers, so they can be dropped. With `no_ack`
+            // there is no redelivery, so the old consumer is kept until its buffer is read.
             if !self.feed.consume.method.no_ack {
                 self.current = None;
             }
@@ -498,7 +501,7 @@ impl Keeper {
                 refused_since = None;
                 continue;
             }
-            // A call without an answer is not refused. The broker answers nothing while it blocks a connection.
+            // A timeout does not count as a refusal: the broker answers nothing while it blocks a connection.
             if error.kind() != ErrorKind::ChannelClosed {
                 refused_since = None;
             } else if refused_since.get_or_insert_with(Instant::now).elapsed() >= give_up_after {
@@ -641,7 +644,8 @@ impl Delivery {
         }
     }
 
-    /// The body, without the rest. The delivery can no longer be settled. For consumers without acks.
+    /// Consumes the delivery and returns its body. Meant for consumers without acks, because the delivery can no longer
+    /// be settled.
     pub fn into_body(self) -> Bytes {
         self.message.into_parts().0
     }

@@ -18,7 +18,7 @@ const OUTCOMES: &str = "amqp_client::outcomes";
 /// A publish that is counted and logged, once. If it is dropped before it has ended, the application has abandoned it.
 pub(super) struct Watched<'c> {
     counted: Publishing<'c>,
-    /// A copy for the log, if a subscriber wants it. Only failures return the message.
+    /// A copy for the log, if a `tracing` subscriber wants it. A successful publish does not give its message back.
     copy: Option<Box<Publication>>,
 }
 
@@ -72,7 +72,7 @@ impl<'c> Watched<'c> {
         self.log_copy(time, "sent");
     }
 
-    /// The publish failed, unless it has already ended.
+    /// Counts and logs the publish as failed. Does nothing if its outcome is already recorded.
     pub(super) fn failed(&mut self, reason: &FailureReason, publication: &Publication) {
         if !self.counted.has_ended() {
             let time = self.counted.end(reason.into());

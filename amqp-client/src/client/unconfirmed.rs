@@ -12,7 +12,7 @@ use crate::api::{Channel, Committed, Mode, TxChannel};
 use crate::error::{CommitError, Error, Operation};
 use crate::message::{Message, Publication};
 
-/// Publishes messages without an outcome, for data of which some may be lost. Returned by
+/// Publishes messages without confirms, for data that tolerates loss. Returned by
 /// [`Client::fire_and_forget`](super::Client::fire_and_forget).
 ///
 /// Clones share a channel, which is opened by the first publish, and again after an error.

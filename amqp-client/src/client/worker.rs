@@ -33,8 +33,8 @@ const MAX_ERROR: usize = 1000;
 /// A message is acked when its handler succeeds. If the handler fails or panics, the message waits in the queue
 /// `NAME.retry`, and is then handled again. After the last retry it goes to the queue `NAME.parked`, for manual
 /// inspection. The worker declares both queues. A message leaves its queue only when the next queue has it. It may
-/// therefore be handled twice, but is never lost. Until it leaves its queue, it counts as one of the messages that are
-/// [handled](Self::at_once).
+/// therefore be handled twice, but is never lost. A failed message counts towards [`at_once`](Self::at_once) until it
+/// has left its queue.
 ///
 /// A worker does not handle [server-named queues](Topology::server_named_queue), because retries need a fixed name.
 ///
@@ -96,8 +96,8 @@ impl Worker {
     /// have ended.
     ///
     /// # Errors
-    /// The server names the queue. A queue could not be declared or consumed from, or the broker has refused the consumer for [too
-    /// long](super::ClientOptions::give_up_consuming).
+    /// Fails if the queue is server-named, if a queue could not be declared or consumed from, or if the broker has
+    /// refused the consumer for [too long](super::ClientOptions::give_up_consuming).
     ///
     /// # Cancel safety
     /// Dropping the future stops the handlers. The broker delivers their messages again.
@@ -161,7 +161,7 @@ impl Failures {
         );
         let topology = Topology::new()
             .queue(
-                // Keeps a message until the worker's queue takes it back, which may be full.
+                // The worker's queue may be full. The retry queue then keeps the message until there is room.
                 QueueDeclare::new(&retry)
                     .durable()
                     .queue_type(QueueType::Quorum)
@@ -200,8 +200,8 @@ impl Failures {
             false => &self.parked,
         };
         tracing::warn!(%error, queue, retries, "a message was not handled");
-        // The header `CC` would route the message to further queues again. With `x-death`, RabbitMQ before 4.0 may take the
-        // way back from the retry queue for a cycle, and drop the message.
+        // The header `CC` would route the message to further queues again. With `x-death`, RabbitMQ before 4.0 may
+        // detect a dead-letter cycle when the message leaves the retry queue, and drop the message.
         headers.remove("CC");
         headers.remove("x-death");
         let message = copy(delivery, headers).header(RETRIES, retries.saturating_add(1));
@@ -211,8 +211,8 @@ impl Failures {
         while !delivery.comes_again()
             && let Err(failure) = self.publish(queue, message.clone(), error).await
         {
-            tracing::warn!(failure = %Chain(&failure), "a message that was not handled cannot leave its queue");
-            // The worker keeps the message, because the broker would deliver it again at once.
+            tracing::warn!(failure = %Chain(&failure), "cannot move a failed message to the retry or parked queue");
+            // Retries a refused publish after a delay. A requeue would make the broker redeliver the message at once.
             let is_refused = matches!(
                 failure.reason,
                 FailureReason::Unroutable { .. }

@@ -69,8 +69,8 @@ impl ConfirmOptions {
     /// therefore has the number of its publish in that header. Without the header, only one mandatory publish is in
     /// flight on the channel at a time, and others wait for its confirm.
     ///
-    /// Do not use this with a broker that acks a message before it returns it. A late return would be taken for that of
-    /// the next mandatory message.
+    /// Do not use this with a broker that acks a message before it returns it. A late return would be matched to the
+    /// next mandatory message.
     #[must_use]
     pub fn without_return_numbers(mut self) -> Self {
         self.number_returns = false;

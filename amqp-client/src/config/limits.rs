@@ -109,8 +109,8 @@ limits! {
         /// fails with [`NotSent::Full`](crate::error::NotSent::Full).
         outgoing_bytes: usize = 512 << 10,
         /// The bytes of outgoing frames other than publishes that may wait: replies to the server, acks and calls.
-        /// Default: 2 MiB. Beyond the limit the client reads nothing until the server has read enough of them. The
-        /// deadlines of calls and heartbeats continue.
+        /// Default: 2 MiB. Beyond the limit the client stops reading until it has written enough of these frames. Calls
+        /// and heartbeats can still time out meanwhile.
         owed_bytes: usize = 2 << 20,
         /// The bytes of replies to the server that one channel may hold back during a commit or rollback, when nothing
         /// may be sent on the channel. Default: 4 MiB. Beyond the limit the connection is closed, with

@@ -170,8 +170,8 @@ impl Tls {
         Tls::default()
     }
 
-    /// Uses a ready rustls configuration. It can have what this type has no method for: revocation lists, the verifier
-    /// of the operating system, keys in hardware, another cryptography provider. Only
+    /// Uses an existing rustls configuration. This allows settings that `Tls` does not offer: revocation lists, the
+    /// verifier of the operating system, keys in hardware, another cryptography provider. Only
     /// [`server_name`](Self::server_name) and [`without_server_name`](Self::without_server_name) can be combined with
     /// it.
     ///

@@ -288,7 +288,8 @@ impl ChannelCore {
         self.shared().with(|state| state.forget_publish(id));
     }
 
-    /// Requeues an unsettled delivery that the program has dropped, or logs the first one on the channel.
+    /// Handles a delivery that the program dropped unsettled. Requeues it if `requeue` is set. Otherwise logs a
+    /// warning, once per channel.
     #[cold]
     pub(crate) fn dropped_unsettled(&self, delivery: &Delivery, requeue: bool) {
         if requeue {

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
-/// A map with numbers of the client as keys. A peer cannot choose them to cause collisions, so a fast hash is enough.
+/// A map whose keys the client assigns. A peer cannot choose keys that collide, so a fast hash is enough.
 pub(super) type IdMap<K, V> = HashMap<K, V, BuildHasherDefault<IdHasher>>;
 
 /// Multiplies by an odd number. The low bits, which choose the bucket, stay distinct for consecutive numbers. The high

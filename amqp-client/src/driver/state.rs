@@ -67,7 +67,7 @@ impl Shared {
         result
     }
 
-    /// Publishes a message if there is room. Wakes only the task, because no handle waits for a publish.
+    /// Publishes a message if there is room. Wakes only the task, because buffering a publish makes no future ready.
     #[inline]
     pub(super) fn publish(
         &self,
@@ -267,7 +267,8 @@ impl State {
         }
     }
 
-    /// Whether the task may read: no consumer is over its budget, and the peer reads its replies.
+    /// Whether the task may read: the connection has not ended, no consumer stalls it, and the unsent replies are
+    /// within `Limits::owed_bytes`.
     pub(super) fn may_read(&self) -> bool {
         !self.conn.is_overfull() && !self.is_stalled() && self.conn.closed().is_none()
     }

@@ -29,12 +29,12 @@ const ROUNDS: usize = 4;
 /// The number of bytes to read before other tasks run. With this limit, the messages that wait for their consumers are still
 /// in the processor's cache, and the allocator need not return memory to the system each time.
 const READ_IN_A_TURN: usize = 64 * 1024;
-/// The time for the end of the stream. After the connection has ended, its last frames are written and the stream is
-/// closed within this time. After a failed write, the peer's last frames are read within this time.
+/// How long shutting down the stream may take. After the connection has ended, its last frames are written and the
+/// stream is closed within this time. After a failed write, the peer's last frames are read within this time.
 const LINGER: Duration = Duration::from_secs(1);
-/// After a deadline has passed, at most this many bytes are read before it takes effect. The receive buffer of a socket
-/// is smaller.
-const RECEIVED_IN_TIME: usize = 8 << 20;
+/// After a deadline has passed, at most this many bytes are read before the timeout is handled. This is more than a
+/// socket's receive buffer holds, so it covers all input that arrived in time.
+const MAX_OVERDUE_BYTES: usize = 8 << 20;
 
 /// Moves bytes between the transport and the state, and handles deadlines, until the connection has ended.
 pub(super) struct Task<T> {
@@ -53,7 +53,7 @@ pub(super) struct Task<T> {
     /// Whether some of them may still be in the transport, such as an incomplete TLS record.
     unflushed: bool,
     broken: Option<Broken>,
-    /// The bytes that may still be read before the deadline that has passed takes effect.
+    /// Set when a deadline has passed: the bytes that may still be read before the timeout is handled.
     overdue: Option<usize>,
     timer: Timer,
     /// After the connection has ended: the time until which its last frames may be written.
@@ -266,7 +266,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         let next = self.shared.with_task(&mut self.later, |state| {
             state.conn.stamp(now);
             // Wakes futures even if more input is waiting. Otherwise they could sleep until their deadlines.
-            let are_more_awaited = state.wake_awaited();
+            let has_more_to_wake = state.wake_awaited();
             if state.conn.closed().is_some() {
                 return Next::Round;
             }
@@ -292,7 +292,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
             };
             // A handle may have added frames since the buffer was taken.
             let may_write = broken_until.is_none() && batch.is_empty();
-            if may_go_on || are_more_awaited || (may_write && state.conn.poll_transmit(now, batch))
+            if may_go_on || has_more_to_wake || (may_write && state.conn.poll_transmit(now, batch))
             {
                 return Next::Round;
             }
@@ -318,7 +318,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
     fn poll_overdue(&mut self, cx: &mut Context<'_>, now: Instant, reading: Reading) -> Poll<()> {
         match (self.overdue, reading) {
             (None, _) => {
-                self.overdue = Some(RECEIVED_IN_TIME);
+                self.overdue = Some(MAX_OVERDUE_BYTES);
                 return pin!(tokio::task::yield_now()).poll(cx);
             }
             (Some(1..), Reading::MayGoOn) => return Poll::Ready(()),
@@ -364,7 +364,7 @@ enum Reading {
     Blocked,
     /// The transport may have more input.
     MayGoOn,
-    /// A consumer's buffer is full, or the peer does not read its replies.
+    /// A consumer's buffer is full, or too many replies to the peer are unsent.
     Paused,
 }
 

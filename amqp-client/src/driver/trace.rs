@@ -145,8 +145,8 @@ pub(crate) fn rpc_span(channel: ChannelId, operation: Operation) -> Span {
     )
 }
 
-/// The level of spans for processing a delivery. With the feature `opentelemetry` they connect the spans of the application
-/// to the trace of the publish, also in programs that record no details of the client.
+/// The level of spans for processing a delivery. With the feature `opentelemetry` these spans link the application's
+/// spans to the trace of the publish. They then use `INFO`, so that the link also exists when `DEBUG` is off.
 const PROCESS: Level = match cfg!(feature = "opentelemetry") {
     true => Level::INFO,
     false => Level::DEBUG,
@@ -221,7 +221,8 @@ pub(crate) fn settle_span(
     )
 }
 
-/// The name of a span. It does not include queues that the server names, because each client has its own.
+/// Returns the name of a span. Omits a destination with a server-generated name, to keep the number of distinct span
+/// names small.
 fn name(operation: &str, destination: &dyn fmt::Display) -> String {
     let destination = destination.to_string();
     let is_temporary = |prefix| destination.contains(prefix);

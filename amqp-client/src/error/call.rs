@@ -98,8 +98,8 @@ pub enum NotSent {
     /// broker has stopped the channel (channel.flow).
     #[error("there is no room for the message now")]
     Full,
-    /// All publishes that may be in flight have timed out, and keep their places until the broker confirms them. If it
-    /// never does, the channel takes no further message: open another channel. With
+    /// Publishes that have timed out fill the in-flight limit. They count towards the limit until the broker confirms
+    /// them. If it never does, the channel takes no further message: open another channel. With
     /// `ConfirmOptions::without_return_numbers` one mandatory publish without a confirm is enough to stop all further
     /// mandatory ones.
     #[error(

@@ -10,8 +10,8 @@ use amqp_codec::{DecodeError, MethodId, ReplyCode, ShortStr};
 use super::text::{OneLine, short_text};
 use crate::message::Publication;
 
-/// A protocol violation by the peer. The channel is closed with [`Violation::code`], or the connection if the violation
-/// is not confined to a channel.
+/// A protocol violation by the peer. The client closes the channel with [`Violation::code`]. If the violation is not
+/// confined to a channel, the client closes the connection instead.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Violation {
@@ -49,14 +49,15 @@ pub enum Violation {
         /// The limit.
         max: u32,
     },
-    /// Parts of messages beyond [`Limits::assembly_bytes`](crate::Limits::assembly_bytes), on all channels together.
+    /// The incomplete messages of all channels together exceed
+    /// [`Limits::assembly_bytes`](crate::Limits::assembly_bytes).
     #[error("more than {max} bytes of incomplete messages")]
     TooMuchInAssembly {
         /// The limit.
         max: usize,
     },
-    /// More replies wait for the end of a commit or rollback than
-    /// [`Limits::held_answer_bytes`](crate::Limits::held_answer_bytes) allows.
+    /// The client holds back its replies to the server during a commit or rollback. These replies exceed
+    /// [`Limits::held_answer_bytes`](crate::Limits::held_answer_bytes).
     #[error("more than {max} bytes of replies wait for the end of a commit or rollback")]
     TooManyAnswers {
         /// The limit.
@@ -120,7 +121,7 @@ pub struct Closed {
     pub text: ShortStr<'static>,
     /// The method that the server objected to, if it named one.
     pub method: Option<MethodId>,
-    /// The cause, if no close method of the server tells it.
+    /// The cause that this library detected, such as a protocol violation, an I/O error or a timeout.
     pub cause: Option<CloseCause>,
 }
 
@@ -315,7 +316,7 @@ impl Closed {
     }
 }
 
-/// `Display` already shows the cause. The source is therefore what led to the cause.
+/// `Display` already shows `cause`, so `source` skips it and returns `cause.source()`.
 impl std::error::Error for Closed {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         self.cause.as_ref()?.source()

@@ -38,7 +38,7 @@ pub enum ErrorKind {
     ConnectionClosed,
     /// The channel is not open any more. See [`Error::closed`].
     ChannelClosed,
-    /// A deadline has passed. Source, if it was for connecting: [`ConnectError`].
+    /// A deadline has passed. For the connect deadline, the source is [`ConnectError`].
     Timeout,
     /// The call is invalid, and nothing was sent. Source: [`UsageError`].
     Usage,
@@ -154,7 +154,7 @@ pub enum CommitError {
 }
 
 impl CommitError {
-    /// For a commit without commit-ok: how the channel or connection ended shows whether it took effect.
+    /// Classifies a commit that got no commit-ok, by the way in which the channel or connection ended.
     pub(crate) fn from_request(error: RequestError) -> Self {
         match error {
             RequestError::ChannelClosed { closed, .. } if closed.initiator == Initiator::Server => {

@@ -1,4 +1,4 @@
-//! Errors and texts of the peer on one line.
+//! Formats error chains and the peer's reply texts as single lines.
 
 use std::fmt;
 

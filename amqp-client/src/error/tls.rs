@@ -22,8 +22,9 @@ pub enum TlsReason {
     WrongName,
     /// The server's certificate comes from none of the trusted authorities.
     UnknownAuthority,
-    /// A signature is wrong. Either a trusted authority has the name of the certificate's issuer but another key, for
-    /// example because the authority was created again. Or the server does not have the private key of its certificate.
+    /// A signature is wrong. The certificate's issuer may have the same name as a trusted authority but a different
+    /// key, for example because the authority was created again. Or the server does not have the private key of its
+    /// certificate.
     WrongSignature,
     /// The server's certificate was revoked.
     CertificateRevoked,

@@ -72,7 +72,7 @@ pub(super) struct Channel<P> {
     pub(super) flow: bool,
     /// The prefetch that the server has for new consumers; `None` if unknown.
     prefetch: Option<u16>,
-    /// The limit of unsettled deliveries on the whole channel that was last sent; 0 is no limit.
+    /// The prefetch of the last basic.qos with `global` set; 0 is no limit.
     shared_prefetch: u16,
     rpcs: RpcQueue,
     incoming: Assembler<DeliveryHead>,
@@ -193,7 +193,8 @@ impl<P: Keep> Channel<P> {
         matches!(&self.mode, Mode::Confirm(publishes) if publishes.unsettled() > 0)
     }
 
-    /// The number of publishes that the broker may not have handled yet. Outside confirm mode, they count as one.
+    /// The number of publishes that the broker may not have handled yet. Outside confirm mode the number is unknown:
+    /// returns 1 if the channel has ever published, otherwise 0.
     pub(super) fn unhandled(&self) -> usize {
         match &self.mode {
             Mode::Confirm(publishes) => publishes.in_flight(),
@@ -201,7 +202,7 @@ impl<P: Keep> Channel<P> {
         }
     }
 
-    /// Whether acked publishes wait for their return, which has a deadline of its own.
+    /// Whether acked publishes wait for a possible late basic.return. This wait has its own deadline.
     #[inline]
     pub(super) fn awaits_returns(&self) -> bool {
         matches!(&self.mode, Mode::Confirm(publishes) if publishes.awaits_returns())

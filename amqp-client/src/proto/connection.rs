@@ -33,14 +33,14 @@ mod time;
 
 /// A freed channel number is used again only when this many are free, or when there is no other. The server may have
 /// repeated its channel.close before it received close-ok, and that would close a new channel with the same number.
-const RESTING: usize = 64;
+const MIN_FREE: usize = 64;
 
 /// One connection as a state machine without a clock, a socket or a lock.
 ///
-/// Its owner passes in received bytes ([`handle_input`](Self::handle_input)) and the time. It takes out bytes to send
-/// ([`poll_transmit`](Self::poll_transmit)), events ([`poll_event`](Self::poll_event)) and the next deadline
-/// ([`poll_timeout`](Self::poll_timeout)). `P` is a value of the owner for each publish in confirm mode, which comes
-/// back with the outcome.
+/// Its owner passes in received bytes ([`handle_input`](Self::handle_input)) and the time. The owner takes out bytes to
+/// send ([`poll_transmit`](Self::poll_transmit)), events ([`poll_event`](Self::poll_event)) and the next deadline
+/// ([`poll_timeout`](Self::poll_timeout)). The owner attaches a value of type `P` to each publish in confirm mode, and
+/// gets the value back with the outcome.
 pub struct Connection<P> {
     id: u64,
     options: ConnectOptions,
@@ -60,7 +60,7 @@ pub struct Connection<P> {
     heartbeat: Heartbeat,
     /// The next deadline of each channel's publishes.
     timers: BTreeSet<(Instant, u16)>,
-    /// The publishes of closed channels whose outcomes the owner has not taken yet, by the incarnation of the channel.
+    /// Outcomes that the owner has not taken yet from closed channels. The key is [`ChannelId::incarnation`].
     ended: BTreeMap<u64, Publishes<P>>,
 }
 
@@ -187,8 +187,8 @@ impl<P: Keep> Connection<P> {
         slot.as_deref().filter(|channel| channel.id == id)
     }
 
-    /// Takes the outcome of a publish if it is acked and its channel has not ended, and returns whether it did.
-    /// [`standing`](Self::standing) covers all other cases.
+    /// Removes the outcome and returns `true` if the publish is acked and its channel has not ended. Otherwise returns
+    /// `false`; use [`standing`](Self::standing) then.
     #[inline]
     pub fn take_acked(&mut self, id: &ChannelId, seq: PublishSeq) -> bool {
         let slot = self.channels.get_mut(index(id.number));
@@ -276,7 +276,7 @@ impl<P: Keep> Connection<P> {
         let max = self
             .negotiated
             .map_or(0, |negotiated| negotiated.channel_max);
-        if self.free.len() < RESTING && self.channels.len() < usize::from(max) {
+        if self.free.len() < MIN_FREE && self.channels.len() < usize::from(max) {
             self.channels.push(None);
             #[expect(clippy::cast_possible_truncation, reason = "at most channel_max")]
             self.free.push_front(self.channels.len() as u16);
@@ -325,7 +325,8 @@ impl<P: Keep> Connection<P> {
         }
     }
 
-    /// Why the connection accepts no publishes, if it still accepts other requests.
+    /// For a connection that is not open. While it drains, returns the refusal for new publishes. In all other states,
+    /// returns the error for any request.
     #[cold]
     fn closing(state: &State) -> Result<Refusal<'_>, UsageError> {
         match state {
@@ -389,7 +390,7 @@ impl<P: Keep> Connection<P> {
         }
     }
 
-    /// The number of entries in memory, for tests that it does not grow.
+    /// The number of entries in memory. Tests use it to detect leaks.
     #[cfg(test)]
     pub(super) fn footprint(&self) -> Footprint {
         Footprint {

@@ -71,8 +71,8 @@ pub(super) enum Origin {
     Consumer(Option<ConsumerId>),
     /// basic.get-ok, with the number of messages left in the queue.
     Get { message_count: u32 },
-    /// basic.return. `before` is the number of the next publish when the return began: later publishes cannot be the
-    /// returned one.
+    /// basic.return. Only publishes with a number below `before` existed when the method frame arrived, so the return
+    /// belongs to one of them.
     Return { code: ReplyCode, before: u64 },
 }
 
@@ -182,7 +182,7 @@ impl Delivery {
             .collect()
     }
 
-    /// Whether the message has the header of messages from streams. A copy in another queue may have it too.
+    /// Whether the message has the header `x-stream-offset`. A message copied from a stream to a queue may have it too.
     pub(super) fn is_of_stream(&self) -> bool {
         self.header(STREAM_OFFSET).is_some()
     }
@@ -210,8 +210,8 @@ impl Delivery {
 }
 
 /// Makes a message for forwarding, with the body and the properties. The user id is left out, because brokers accept
-/// only the name of the publishing user. So is the header `x-stream-offset`, by which consumers recognise messages of a
-/// stream. The message is not mandatory unless you [make it so](Message::mandatory).
+/// only the name of the publishing user. The header `x-stream-offset` is also left out, because it marks a message as
+/// coming from a stream. The message is not mandatory unless you [make it so](Message::mandatory).
 ///
 /// The header `CC` is kept, so that the broker also routes the message by its keys.
 ///

@@ -36,8 +36,8 @@ pub enum Event<P> {
     Settled(PublishId, P, Outcome),
     /// The broker returned a message that belongs to no publish in flight.
     Returned(ChannelId, Box<Returned>),
-    /// A message for a consumer. It comes before all other events from the same input except [`Event::Settled`], even
-    /// before the reply that the consumer was started.
+    /// A message for a consumer. Among the events from the same input, [`Event::Settled`] comes first, then deliveries,
+    /// then the rest. A delivery can therefore come before the reply to its basic.consume.
     Delivered(ConsumerId, Delivery),
     /// basic.recover was sent. The deliveries with these tags, in order, can no longer be settled, and will be
     /// delivered again.

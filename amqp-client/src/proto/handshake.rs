@@ -85,7 +85,7 @@ impl Handshake {
                 HandshakeError::CredentialsProbablyRefused(closed)
             }
             Handshake::OpenOk { .. } if closed.code == ReplyCode::NOT_ALLOWED => {
-                // RabbitMQ has the same code for both.
+                // RabbitMQ sends 530 both for a connection limit and for a refused virtual host.
                 match closed.text.to_string_lossy().contains("connection limit (") {
                     true => HandshakeError::TooManyConnections(closed),
                     false => HandshakeError::VirtualHostRefused(closed),

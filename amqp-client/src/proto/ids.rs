@@ -6,7 +6,7 @@
 pub struct ChannelId {
     /// The number of the connection, unique in the process.
     pub connection: u64,
-    /// The number of the channel among all that were opened on the connection.
+    /// A counter that grows by one for each channel opened on the connection.
     pub incarnation: u64,
     /// The channel number on the wire.
     pub number: u16,

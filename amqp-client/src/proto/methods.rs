@@ -1,5 +1,5 @@
-//! Patterns for groups of methods. A match lists all methods, so that the compiler reports each match that lacks a new
-//! one.
+//! Patterns for groups of methods. They keep matches exhaustive without a wildcard, so that the compiler reports every
+//! match that does not handle a new method.
 
 /// Replies that change no state of the client.
 macro_rules! plain_replies {

@@ -13,7 +13,8 @@ const RETURN_HEADER: &[u8; 17] = b"\x0fx-return-numberl";
 pub(super) const RETURN_HEADER_LEN: usize = RETURN_HEADER.len() + size_of::<u64>();
 
 /// Encodes a publication into the outgoing buffer, with `number` in its headers. Returns the offset of its first byte
-/// in the stream. See [`Outgoing::content`] for `mark`, and for when the offset is not known yet.
+/// in the stream, or `u64::MAX` if the offset is not known yet. [`Outgoing::pump`] then reports the offset later,
+/// together with `mark`.
 ///
 /// The caller has checked that the method and the content header fit a frame.
 #[inline]

@@ -1,4 +1,4 @@
-//! The publishes of a channel in confirm mode, each from its number to its outcome.
+//! Tracks the publishes of a channel in confirm mode, and their outcomes.
 
 #![expect(
     clippy::arithmetic_side_effects,
@@ -53,8 +53,8 @@ pub(crate) enum Verdict {
     Nack,
 }
 
-/// The publishes of one channel, from their numbers until the owner has taken their outcomes. A publish is either in
-/// `open` or in `outcomes`.
+/// Tracks each publish of one channel until the owner has taken its outcome. A publish is either in `open` or in
+/// `outcomes`.
 #[derive(Debug)]
 pub(crate) struct Publishes<P> {
     options: ConfirmOptions,
@@ -112,7 +112,7 @@ pub(crate) struct IncomingReturn {
     pub(crate) text: ShortStr<'static>,
     /// The number in the headers of the message.
     pub(crate) number: Option<u64>,
-    /// The number of the next publish when the return began.
+    /// Only publishes with a lower number existed when the basic.return frame arrived.
     pub(crate) before: u64,
 }
 
@@ -196,7 +196,7 @@ impl<P: Keep> Publishes<P> {
         self.open.len() + self.outcomes.awaiting_return.len()
     }
 
-    /// Whether only the late confirm of a publish that timed out can make room for the message.
+    /// Whether timed-out publishes block the message. Only a late confirm can then make room.
     pub(crate) fn is_held_by_timed_out(&self, need: Need) -> bool {
         let one_at_a_time = need.mandatory && !self.options.number_returns;
         self.late.len() >= self.options.max_in_flight
@@ -222,7 +222,7 @@ impl<P: Keep> Publishes<P> {
         self.unsettled() == 0 && self.outcomes.acked.is_empty() && self.outcomes.settled.is_empty()
     }
 
-    /// Whether acked publishes wait for their return.
+    /// Whether acked publishes wait for a possible late basic.return.
     #[inline]
     pub(crate) fn awaits_returns(&self) -> bool {
         !self.outcomes.waits.is_empty()
@@ -344,7 +344,7 @@ impl<P: Keep> Publishes<P> {
             _ => return Err(Violation::UnknownConfirm { tag, last }),
         };
         let until = self.options.late_returns.map(|wait| after(now, wait));
-        // No publish is older than the oldest one, so its confirm can be handled like `multiple`.
+        // For the oldest open publish, a single confirm has the same effect as one with `multiple`.
         let first = self.open.first().unwrap_or(u64::MAX);
         if multiple || tag == first {
             let (open, outcomes) = (&mut self.open, &mut self.outcomes);
@@ -363,7 +363,7 @@ impl<P: Keep> Publishes<P> {
         Ok(())
     }
 
-    /// Late confirms make room in flight.
+    /// Removes the confirmed publishes from `late`, so that they no longer count against `max_in_flight`.
     #[cold]
     fn recv_late_confirm(&mut self, tag: u64, multiple: bool) {
         let before = self.late.len();
@@ -463,8 +463,8 @@ impl<P: Keep> Publishes<P> {
         }
     }
 
-    /// Removes deadlines without an open publish if they are many. A single publish that stays open would otherwise
-    /// keep all deadlines after its own.
+    /// Removes the deadlines of settled publishes when the list has grown long. Deadlines normally leave only from the
+    /// front, so one unconfirmed publish would keep all later deadlines in memory.
     fn compact_deadlines(&mut self) {
         if self.deadlines.len() <= DEADLINES_KEPT + 2 * self.open.len() {
             return;
@@ -515,9 +515,9 @@ impl<P: Keep> Publishes<P> {
         }
     }
 
-    /// The channel has ended, and nothing more will be confirmed. `alone`: at most one publish was in flight. If the
-    /// broker refused a publish, it was that one. `lost` gets the offset of a publish's first byte in the outgoing
-    /// stream, and returns the reason if the broker has not refused the publish.
+    /// Settles all remaining publishes because the channel has ended. `alone`: at most one publish was in flight, so a
+    /// refusal must concern that publish. `lost` returns the [`UnknownReason`] for a publish that was not refused,
+    /// given the offset of its first byte in the outgoing stream.
     pub(crate) fn end(
         &mut self,
         closed: &Arc<Closed>,
@@ -579,7 +579,7 @@ impl<P: Keep> Outcomes<P> {
         }
     }
 
-    /// Handles an ack or nack after which the publish may have another outcome than acked.
+    /// The slow path of `confirm`: handles nacks, returned messages, and channels that wait for late returns.
     #[cold]
     fn confirm_other(
         &mut self,
@@ -643,7 +643,7 @@ impl<P: Keep> Outcomes<P> {
     }
 }
 
-/// Deadlines are removed early only if there are more than this.
+/// A list of deadlines up to this length is not compacted.
 const DEADLINES_KEPT: usize = 64;
 
 /// The properties of a message that determine whether there is room for it.

@@ -14,8 +14,9 @@ use super::ids::RequestId;
 /// A synchronous method that waits for its turn or for its reply.
 #[derive(Debug)]
 pub(super) struct Rpc {
-    /// The request that waits for the reply, or `None` if there is none or its caller gave up. The client still waits
-    /// for the reply then. It must not match the reply to another method, and must undo its effects.
+    /// The request that waits for the reply, or `None` if there is none or its caller gave up. With `None` the client
+    /// still waits for the reply, to keep later replies matched to their methods. It also undoes an abandoned open,
+    /// consume or get.
     pub(super) request: Option<RequestId>,
     /// The method. Replies and errors are matched by it.
     pub(super) method: MethodId,
@@ -50,7 +51,7 @@ pub(super) enum Abandoned {
 /// pipelined methods of one channel out of order (queue.delete-ok before consume-ok).
 #[derive(Debug, Default)]
 pub(super) struct RpcQueue {
-    /// The first method was sent if `in_flight`.
+    /// If `in_flight` is set, the front method was sent and waits for its reply.
     queue: VecDeque<Rpc>,
     in_flight: bool,
     /// The number of basic.qos for consumers that were sent and not answered. They are not in the queue.
@@ -88,8 +89,8 @@ impl RpcQueue {
         self.prefetches += 1;
     }
 
-    /// Handles basic.qos-ok. Returns `true` if a basic.qos for a consumer was unanswered. No caller waits for such a
-    /// reply. A caller that waits for another basic.qos-ok gets the last one.
+    /// Handles basic.qos-ok. Returns `true` if it is counted as the reply to a consumer's basic.qos, for which no
+    /// caller waits. All qos-ok frames look alike, so a caller's own basic.qos completes only after those are answered.
     pub(super) fn recv_prefetch_ok(&mut self) -> bool {
         let answers = self.prefetches > 0;
         self.prefetches -= usize::from(answers);

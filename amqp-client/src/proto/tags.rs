@@ -169,8 +169,8 @@ impl<T> TagRing<T> {
         });
     }
 
-    /// Like [`remove_through`](Self::remove_through), but `visit` gets each value in its entry, and the values that it
-    /// does not take are dropped there. This avoids moving large values.
+    /// Like [`remove_through`](Self::remove_through), but `visit` borrows each entry. A value that `visit` does not
+    /// take is dropped in place. This avoids moving large values.
     #[inline]
     pub(crate) fn clear_through(&mut self, tag: u64, mut visit: impl FnMut(u64, &mut Option<T>)) {
         while let Some(entry) = self.stragglers.first_entry() {
@@ -327,7 +327,7 @@ mod tests {
                 assert!(ring.remove(tag).is_some());
             }
             assert!(ring.stragglers.is_empty(), "{pushed}");
-            // One more place, and one open tag less.
+            // Make the ring one entry longer, with the same number of values.
             let tag = ring.push_with(|| ());
             assert!(ring.remove(tag - 1).is_some());
             assert_eq!(ring.stragglers.len(), 1, "{pushed}");
@@ -374,7 +374,7 @@ mod tests {
                     Step::Insert(gap) => {
                         let tag = next + gap;
                         prop_assert!(ring.insert(tag, tag * 10));
-                        prop_assert!(!ring.insert(tag, 0), "it has been passed");
+                        prop_assert!(!ring.insert(tag, 0), "tags only grow");
                         model.insert(tag, tag * 10);
                         next = tag + 1;
                     }

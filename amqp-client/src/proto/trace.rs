@@ -1,7 +1,6 @@
 //! A trace event for each frame, with its type, channel and size, but not its content.
 //!
-//! A subscriber is code of the program. The owner of a connection therefore calls these functions when it holds no
-//! lock.
+//! These functions run the program's `tracing` subscriber. Do not call them while holding a lock.
 
 use amqp_codec::link::Batch;
 use amqp_codec::{Limits, MethodId, ProtocolHeader, RawFrame, frame};

@@ -3,7 +3,8 @@
 use crate::message::Message;
 use crate::outcome::Returned;
 
-/// At most this many deliveries are requeued again after a rollback. The server keeps others until the channel closes.
+/// A rollback undoes the client's requeues, so the client repeats up to this many. Further deliveries stay unacked
+/// until the channel closes.
 const MAX_REQUEUED: usize = 1 << 16;
 
 /// The open transaction of a channel, and a commit or rollback that is not answered.
@@ -52,8 +53,8 @@ impl Transaction {
         }
     }
 
-    /// Keeps a returned message for the end of the transaction. Gives it back if it was not published in the
-    /// transaction.
+    /// Stores a returned message until the transaction ends. Returns `Some(returned)` instead if the message exceeds
+    /// the count or the bytes of the transaction's mandatory publishes.
     pub(super) fn returned(&mut self, returned: Returned) -> Option<Returned> {
         let len = returned.publication.message.body().len();
         let (Some(returnable), Some(bytes)) = (

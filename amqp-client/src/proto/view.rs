@@ -135,7 +135,7 @@ impl<P: Keep> ChannelView<'_, P> {
         })
     }
 
-    /// Checks that the content header of the message fits a frame, with the message's number in it.
+    /// Checks that the content header fits a frame, including the `x-return-number` header if the channel adds it.
     #[expect(
         clippy::arithmetic_side_effects,
         reason = "the length of a message in memory, and a few bytes"
@@ -203,8 +203,9 @@ impl<P: Keep> ChannelView<'_, P> {
     /// [`Event::Reply`](super::Event::Reply) has the reply. Methods with `no_wait` have none, and need
     /// [`send`](Self::send).
     ///
-    /// Consume, cancel, get, select, commit, rollback and close have calls of their own. Those for consume send a
-    /// prefetch only if it differs from the last one that they sent. A basic.qos sent by this call does not count.
+    /// Consume, cancel, get, select, commit, rollback and close have their own functions. [`consume`](Self::consume)
+    /// and [`consume_no_wait`](Self::consume_no_wait) remember the last prefetch that they sent, and do not repeat it.
+    /// A basic.qos sent with `call` does not update the remembered prefetch.
     ///
     /// # Errors
     /// The channel is not open, or the method does not fit a frame.
@@ -385,8 +386,9 @@ impl<P: Keep> ChannelView<'_, P> {
         self.call(request, &tx::Rollback {})
     }
 
-    /// Gives up a request. Its reply is ignored, and the effects of the reply are undone. If a select, commit or
-    /// rollback was already sent, the channel is closed.
+    /// Gives up a request, so that its reply causes no event. If the reply opens a channel, starts a consumer or
+    /// carries a message, the client closes the channel, cancels the consumer or requeues the unsettled message. If a
+    /// select, commit or rollback was already sent, the channel is closed.
     pub fn abandon(&mut self, request: RequestId) {
         self.channel.abandon(request, self.shared);
     }

@@ -181,7 +181,7 @@ fn hosts_are_names_and_addresses() {
 }
 
 #[test]
-fn hosts_that_are_neither_are_refused() {
+fn invalid_hosts_are_refused() {
     for text in [
         "amqp://::1",
         "amqp://fe80::1:5672/",
@@ -558,7 +558,7 @@ prop_compose! {
 
 proptest! {
     #[test]
-    fn any_uri_survives_its_text(uri in any_uri()) {
+    fn any_uri_round_trips_through_text(uri in any_uri()) {
         let text = uri.with_password();
         prop_assert_eq!(text.parse::<Uri>(), Ok(uri), "{}", text);
     }

@@ -12,9 +12,9 @@ use crate::{DecodeError, EncodeError, Limits, MethodId, ReplyCode, Table};
 
 /// Assembles the contents that one side sends on one channel.
 ///
-/// `M` is what the caller keeps of the method. Frames in a wrong order are refused. A content owns its bytes: a single
-/// allocation, if the body has up to [`SMALL_BODY`](Self::SMALL_BODY) bytes. Memory grows with the bytes that have
-/// arrived, not with the announced size.
+/// `M` is the caller's data about the method, such as the method itself or its delivery tag. Frames in a wrong order
+/// are refused. A content owns its bytes. It needs a single allocation if the body has up to
+/// [`SMALL_BODY`](Self::SMALL_BODY) bytes. Memory grows with the bytes that have arrived, not with the announced size.
 #[derive(Debug)]
 pub struct Assembler<M> {
     state: State<M>,
@@ -23,8 +23,8 @@ pub struct Assembler<M> {
     scratch: Vec<u8>,
 }
 
-/// What has arrived of the current content. [`Assembler::start`] leads from `Idle` to `Header`, a content header to
-/// `Body`, and the last body frame to `Idle`. The header of an empty body leads to `Idle` at once.
+/// The frame that the assembler expects next: a method (`Idle`), a content header or a body frame. A header that
+/// announces an empty body skips `Body`.
 #[derive(Debug)]
 enum State<M> {
     Idle,
@@ -368,7 +368,7 @@ pub struct Content<M> {
     pub method: M,
     bytes: Bytes,
     layout: Layout,
-    /// The body, if it is not in `bytes`. Boxed to keep contents small: most of them have none here.
+    /// The body, if it is not in `bytes`. Usually `None`, so it is boxed to keep `Content` small.
     large: Option<Box<Bytes>>,
 }
 

@@ -70,7 +70,7 @@ impl<'a> ContentHeader<'a> {
 /// The length of class, weight and body size in bytes.
 pub(super) const FIXED: usize = 12;
 
-/// A content header without its properties, which are large.
+/// The class and body size of a content header. Cheaper to move than a [`ContentHeader`] with its properties.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Announced {
     /// The class of the method before the header.

@@ -248,8 +248,8 @@ fn value_end(flag: u16, values: &[u8], at: usize) -> Option<usize> {
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct PropertyBuf {
     flags: u16,
-    /// Not in `bytes`, because many programs set it first. The properties before it would then have to be inserted in
-    /// front of it.
+    /// Stored outside `bytes`. Many programs set the delivery mode first, and `content-type` would then have to be
+    /// inserted in front of it.
     delivery_mode: u8,
     /// The length of the values before the headers.
     before_headers: u16,
@@ -262,7 +262,7 @@ pub struct PropertyBuf {
 const HEADERS: u16 = Property::Headers.flag();
 const DELIVERY_MODE: u16 = Property::DeliveryMode.flag();
 
-/// The capacity after the first property. Common allocators are slower for larger blocks.
+/// The capacity of the first allocation. Common allocators are slower for larger blocks.
 const FIRST_CAPACITY: usize = 120;
 
 impl PropertyBuf {
@@ -451,7 +451,7 @@ impl PropertyBuf {
         self.len_with(&[])
     }
 
-    /// The flags if the encoded `header` is added. It may be empty.
+    /// The property flags after the encoded table entry `header` is added. An empty `header` adds nothing.
     #[inline]
     pub(super) fn flags_with(&self, header: &[u8]) -> u16 {
         match header {

@@ -122,8 +122,8 @@ impl Walk {
     }
 }
 
-/// The enclosing containers: up to six inline, more on the heap. Each has at least five bytes of input, which limits
-/// the memory.
+/// The enclosing containers: up to six inline, more on the heap. Each nesting level takes at least five bytes of input,
+/// so the length of the input limits the size of the stack.
 struct Stack {
     few: [Level; 6],
     len: usize,

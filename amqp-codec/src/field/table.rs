@@ -18,17 +18,17 @@ pub struct RawTable<'a>(ByteStr<'a>);
 
 /// A list of keys and values in its encoded form. If a key repeats, its first entry counts.
 ///
-/// `==` compares the bytes, and [`eq_as_map`](Self::eq_as_map) the meaning.
+/// `==` compares the bytes. [`eq_as_map`](Self::eq_as_map) compares the keys and values, in any order.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Table<'a>(ByteStr<'a>);
 
 impl<'a> RawTable<'a> {
-    /// Takes the bytes of a table, without the length before them on the wire.
+    /// Takes the bytes of a table, without the 32-bit length prefix.
     pub fn from_bytes(content: &'a [u8]) -> Self {
         Self(ByteStr::Borrowed(content))
     }
 
-    /// The bytes of the table, without the length before them on the wire.
+    /// The bytes of the table, without the 32-bit length prefix.
     pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
@@ -193,7 +193,7 @@ impl Table<'_> {
         Ok(Self(content.into()))
     }
 
-    /// The range of the first entry with this key, and the bytes that start with its value.
+    /// The range of the first entry with this key, and the rest of the table, starting at the entry's value.
     fn place(&self, key: &[u8]) -> Option<(Range<usize>, &[u8])> {
         place(self.as_bytes(), key)
     }
@@ -210,7 +210,7 @@ impl Table<'_> {
 }
 
 impl<'a> Table<'a> {
-    /// Checks the bytes of a table, without the length before them on the wire.
+    /// Checks the bytes of a table, without the 32-bit length prefix.
     ///
     /// # Errors
     /// The table is malformed or exceeds a limit. The offset counts from the start of its first entry.
@@ -239,7 +239,7 @@ impl<'a> Table<'a> {
         self.0.into_borrowed()
     }
 
-    /// The bytes of the table, without the length before them on the wire.
+    /// The bytes of the table, without the 32-bit length prefix.
     pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
@@ -292,8 +292,8 @@ macro_rules! encoded_table {
 encoded_table!(RawTable);
 encoded_table!(Table);
 
-/// The range of the first entry with this key in the content of a table, and the bytes that start with its value.
-/// `None` if there is no such entry, or if the table is malformed before it.
+/// The range of the first entry with this key in the content of a table, and the rest of the table, starting at the
+/// entry's value. `None` if there is no such entry, or if the table is malformed before it.
 #[expect(
     clippy::arithmetic_side_effects,
     reason = "the entry and its value are parts of the content"
@@ -306,9 +306,9 @@ pub(crate) fn place<'t>(content: &'t [u8], key: &[u8]) -> Option<(Range<usize>, 
     Some((start..end, at_value))
 }
 
-/// The bytes that start with the first entry with this key, and the bytes that start with its value.
+/// Finds the first entry with this key. Returns two suffixes of `content`: from the entry, and from its value.
 ///
-/// The compiler would not inline it, which costs 27 instructions for each header that is read.
+/// Forced inlining saves 27 instructions for each header that is read.
 #[inline(always)]
 fn find<'t>(content: &'t [u8], key: &[u8]) -> Option<(&'t [u8], &'t [u8])> {
     let mut rest = content;
@@ -322,7 +322,8 @@ fn find<'t>(content: &'t [u8], key: &[u8]) -> Option<(&'t [u8], &'t [u8])> {
     }
 }
 
-/// The value of the first entry with this key, in a table that was not checked. `None` also if it exceeds a limit.
+/// Returns the first value with this key in an unchecked table. `None` if the value is missing, is malformed or exceeds
+/// a limit.
 pub(crate) fn get<'t>(content: &'t [u8], key: &[u8], limits: &Limits) -> Option<Value<'t>> {
     let (entry, at_value) = find(content, key)?;
     if let [b'F' | b'A', ..] = at_value {

@@ -60,7 +60,7 @@ pub struct Decimal {
 }
 
 impl Value<'_> {
-    /// The boolean, if the value is one.
+    /// Returns the boolean, or `None` for another type.
     pub fn as_bool(&self) -> Option<bool> {
         match *self {
             Self::Bool(value) => Some(value),
@@ -128,7 +128,7 @@ impl Value<'_> {
         }
     }
 
-    /// The timestamp in seconds since 1970-01-01 UTC, if the value is one.
+    /// The timestamp in seconds since 1970-01-01 UTC, or `None` for another type.
     pub fn as_timestamp(&self) -> Option<u64> {
         match *self {
             Self::Timestamp(value) => Some(value),

@@ -56,7 +56,7 @@ impl Heartbeat {
             .is_some_and(|intervals| now >= after(self.last_sent, intervals.send_after))
     }
 
-    /// How long the peer has been silent, if it is gone. `None` if it is not.
+    /// Returns how long the peer has been silent, or `None` if the peer has not timed out.
     pub fn peer_gone(&self, now: Instant) -> Option<Duration> {
         let intervals = self.intervals?;
         (now >= after(self.last_received, intervals.gone_after))

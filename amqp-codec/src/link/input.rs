@@ -7,11 +7,11 @@ use bytes::{Buf, Bytes, BytesMut};
 use crate::content::Whole;
 use crate::{DecodeError, Limits, Method, MethodId, ProtocolHeader, RawFrame, basic, frame};
 
-/// A message can share the memory of a payload that is larger than this, instead of copying it.
+/// Payloads of up to this many bytes are always copied. A larger payload may share the memory of the read buffer.
 const SHARE_ABOVE: usize = 8 * 1024;
-/// A payload is only shared if it is larger than its memory block divided by this. A message that shares memory keeps
-/// the whole block allocated.
-const SHARE_ABOVE_PART: usize = 2;
+/// A shared payload must also be larger than `block / SHARE_DIVISOR`, because it keeps the whole allocation of the
+/// read buffer alive.
+const SHARE_DIVISOR: usize = 2;
 
 /// The offset of the payload in a frame.
 const PAYLOAD_OFFSET: usize = 7;
@@ -24,11 +24,11 @@ pub struct Input {
     /// The size of the memory block that `buffer` is a part of.
     block: usize,
     limits: Limits,
-    /// The method whose contents are passed on as one [`InputFrame::Content`].
+    /// Small messages with this method are decoded as one [`InputFrame::Content`].
     whole: MethodId,
     /// Nothing has been decoded yet. The first bytes may be a protocol header instead of a frame.
     first: bool,
-    /// The number of bytes before the buffer, for the offsets in errors.
+    /// The stream offset of the first byte in `buffer`. Used for the offsets in errors.
     consumed: u64,
     failed: bool,
     /// True if the end of the invalid frame is known.
@@ -58,7 +58,7 @@ pub enum InputFrame<'a> {
     },
     /// A small message whose frames have all arrived: method, header and body.
     ///
-    /// Only contents of the method given to [`Input::new`] are passed on like this. Others arrive frame by frame.
+    /// Used only for the method given to [`Input::new`]. Other messages arrive frame by frame.
     Content {
         /// The channel.
         channel: u16,
@@ -129,8 +129,8 @@ impl fmt::Debug for Input {
 }
 
 impl Input {
-    /// Returns an empty buffer. Small contents of the method `whole` are passed on as one [`InputFrame::Content`].
-    /// Clients pass `basic.deliver`, servers `basic.publish`.
+    /// Returns an empty buffer. `whole` names the method whose small messages are decoded as one
+    /// [`InputFrame::Content`]. Clients pass `basic.deliver`, servers `basic.publish`.
     ///
     /// `limits` applies until [`set_limits`](Self::set_limits).
     pub fn new(limits: Limits, whole: MethodId) -> Self {
@@ -226,9 +226,9 @@ impl Input {
         }
     }
 
-    /// Decodes up to `most` frames and passes each to `handle`. An [`InputFrame::Content`] counts as one. `handle` also
-    /// receives the memory block of the frame if a message may share it. Returns whether to call `decode` again before
-    /// reading.
+    /// Decodes up to `most` frames and passes each to `handle`. An [`InputFrame::Content`] counts as one. For a frame
+    /// that is large enough to share, `handle` also receives the frame as [`Bytes`], to slice instead of copy. Returns
+    /// whether to call `decode` again before reading.
     ///
     /// # Errors
     /// A frame is invalid. The frames before it have been handled. Nothing more is decoded unless
@@ -286,7 +286,7 @@ impl Input {
         // The length of the handled part of the buffer.
         let mut at = 0;
         let block = self.block.max(self.buffer.capacity());
-        let share_from = SHARE_ABOVE.max(block / SHARE_ABOVE_PART);
+        let share_from = SHARE_ABOVE.max(block / SHARE_DIVISOR);
         let mut result = Ok(true);
         for _ in 0..most {
             let offset = self.consumed + at as u64;
@@ -317,7 +317,7 @@ impl Input {
                         handle(frame, None);
                     });
                     match decoded {
-                        Ok(taken_with_it) => at += len + taken_with_it,
+                        Ok(extra_len) => at += len + extra_len,
                         Err(fault) => {
                             self.failed_method = raw.method_id();
                             self.can_resume = true;
@@ -347,8 +347,8 @@ impl Input {
         self.consumed = self.consumed.saturating_add(len as u64);
     }
 
-    /// Decodes a frame. If a complete content starts with it, takes the rest of the content from the bytes `behind` the
-    /// frame, and returns the length of that rest.
+    /// Decodes a frame. `behind` holds the bytes after the frame. If the frame starts an [`InputFrame::Content`], also
+    /// decodes the header and the body from `behind`. Returns the number of bytes used from `behind`.
     #[inline]
     fn decode_frame(
         &self,

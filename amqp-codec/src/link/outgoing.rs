@@ -21,7 +21,8 @@ const PUMP_TARGET: usize = 256 * 1024;
 /// A buffer shrinks to this capacity when it has been sent.
 const KEEP_CAPACITY: usize = 1 << 20;
 
-/// Frames to write to the transport. Large bodies are not copied into the buffer of frames, but sent in between.
+/// Frames to write to the transport. Large bodies are not copied into the buffer of frames, but spliced in at their
+/// offsets when the batch is written.
 ///
 /// A batch is a [`Buf`]: a transport can write it in parts, and with vectored writes.
 #[derive(Default)]
@@ -45,7 +46,7 @@ impl Batch {
         self.remaining == 0
     }
 
-    /// The frames, and the large bodies with their offsets in them, for a trace of what is sent.
+    /// Returns the buffer of frames, and each large body with its offset in that buffer. Used for tracing.
     pub fn parts(&self) -> (&[u8], impl Iterator<Item = (usize, &[u8])>) {
         let spliced = self.spliced.iter().map(|(place, body)| (*place, &body[..]));
         (&self.frames, spliced)
@@ -75,7 +76,7 @@ impl Batch {
     /// The bytes of `frames` to send before the next large body.
     #[expect(
         clippy::indexing_slicing,
-        reason = "bodies are spliced into `frames`, and sent from its start on"
+        reason = "`sent` and the splice offsets are ascending offsets in `frames`"
     )]
     fn head(&self) -> &[u8] {
         let end = self
@@ -110,7 +111,7 @@ impl Buf for Batch {
 
     #[expect(
         clippy::indexing_slicing,
-        reason = "bodies are spliced into `frames`, and sent from its start on"
+        reason = "`sent` and the splice offsets are ascending offsets in `frames`"
     )]
     fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
         let mut used = 0;
@@ -160,7 +161,7 @@ impl Buf for Batch {
 pub struct Backlog {
     pieces: VecDeque<Piece>,
     bytes: usize,
-    /// The bytes that were added since the backlog was last empty and count for [`Outgoing::is_overfull`].
+    /// The bytes of replies added since the backlog was last empty. See [`Outgoing::is_overfull`].
     owed: usize,
 }
 
@@ -215,7 +216,7 @@ pub struct Outgoing {
     owed_backlogged: usize,
     /// The channels with a backlog, in the order of their turns.
     turns: VecDeque<u16>,
-    /// Messages must wait while more than this many bytes are waiting.
+    /// There is no room for a new message while at least this many bytes are buffered.
     limit: usize,
     /// The peer must not be read from while more than this many bytes of replies are waiting.
     owed_limit: usize,
@@ -286,9 +287,9 @@ impl Outgoing {
     /// Whether too many bytes of replies are waiting. Do not read from the peer while this is true: a peer that sends
     /// requests, but does not read the replies, could fill the memory.
     ///
-    /// All frames except messages count as replies. A message counts only after [`owe`](Self::owe): the confirm of a
-    /// large message must be read while the message is still being sent. Always false after [`seal`](Self::seal),
-    /// because no more replies are sent.
+    /// All frames except messages count as replies. Messages do not count, because confirms must still be read while a
+    /// large message is being sent. Call [`owe`](Self::owe) to count a message as a reply. Always false after
+    /// [`seal`](Self::seal), because no more replies are sent.
     pub fn is_overfull(&self) -> bool {
         !self.sealed && self.owed + self.owed_backlogged > self.owed_limit
     }
@@ -384,8 +385,8 @@ impl Outgoing {
     /// Adds a message. `encode` appends the method and the header; the body follows in as many frames as it needs.
     ///
     /// Returns the offset of the message's first byte in the stream. If it is not known yet, returns [`u64::MAX`], and
-    /// [`pump`](Self::pump) reports the offset later with `mark`. After [`seal`](Self::seal) the message is dropped,
-    /// and has no offset.
+    /// [`pump`](Self::pump) reports the offset later if `mark` is set. The caller chooses `mark` to identify the
+    /// message. After [`seal`](Self::seal) the message is dropped, and has no offset.
     #[inline]
     pub fn content(
         &mut self,
@@ -466,8 +467,8 @@ impl Outgoing {
         self.turns.retain(|other| *other != channel);
     }
 
-    /// The first channel that may [`pump`](Self::pump) its backlog into a batch, even if the batch is full. Small
-    /// messages therefore cannot delay a large one forever.
+    /// Returns the next channel that may [`pump`](Self::pump) its backlog, even if the batch is full. Call it once for
+    /// each batch. Small messages therefore cannot delay a large one forever.
     pub fn first_turn(&mut self) -> Option<u16> {
         self.turns.pop_front()
     }
@@ -481,7 +482,7 @@ impl Outgoing {
     }
 
     /// Moves one part of a channel's backlog into the batch: one frame of a body, or the frames between two bodies. If
-    /// a message starts with it, calls `started` with the mark of the message and the offset of its first byte.
+    /// the part starts a message that has a mark, calls `started` with the mark and the offset of its first byte.
     pub fn pump(&mut self, channel: u16, backlog: &mut Backlog, started: impl FnOnce(u64, u64)) {
         match backlog.pieces.pop_front() {
             Some(Piece::Frames { bytes, mark }) => {

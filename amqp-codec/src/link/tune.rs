@@ -9,7 +9,7 @@ use core::num::NonZeroU16;
 use crate::connection::{Tune, TuneOk};
 use crate::frame::FRAME_MIN_SIZE;
 
-/// The largest frame in bytes that a client without a limit of its own accepts. The client must be able to keep a frame
+/// The upper bound for `frame_max`, in bytes, if the client sets no limit. The client must be able to keep a frame
 /// of this size in memory.
 pub const FRAME_MAX_CAP: u32 = 1024 * 1024;
 

@@ -62,7 +62,7 @@ fn one_call_takes_every_frame_of_a_channel() {
 }
 
 #[test]
-fn a_frame_out_of_order_says_what_to_close_with() {
+fn a_frame_out_of_order_fails_with_a_reply_code() {
     let limits = Limits::server(4096);
     let begun = method(&basic::Publish::default());
     for (next, code) in [
@@ -212,7 +212,7 @@ fn no_wait() {
 }
 
 #[test]
-fn frames_in_one_line() {
+fn display_of_frames() {
     let secret = basic::Publish {
         exchange: short!("secret"),
         ..Default::default()

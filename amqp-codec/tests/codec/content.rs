@@ -315,7 +315,7 @@ fn what_does_not_fit_is_refused_before_anything_is_written() {
         ..Properties::EMPTY
     };
     let mut buf = Vec::new();
-    // 8 around it, 12 before the flags, 2 flags, 4 for the length.
+    // Frame overhead 8, class, weight and body size 12, flags 2, table length 4, table 5000.
     let refused = EncodeError::FrameTooLarge {
         size: 5026,
         frame_max: 4096,
@@ -328,7 +328,7 @@ fn what_does_not_fit_is_refused_before_anything_is_written() {
     content::encode(1, &publish, &properties, b"", 5026, &mut buf).unwrap();
 
     let mut buf = Vec::new();
-    // 8 around it, 4 id, 2 reserved, 1 + 0, 1 + 255, 1 of bits.
+    // Frame overhead 8, method id 4, reserved 2, exchange 1 + 0, routing key 1 + 255, bits 1.
     let refused = EncodeError::FrameTooLarge {
         size: 272,
         frame_max: 271,
@@ -564,7 +564,7 @@ enum Event {
 
 /// `Whole::new` returns `None` for a content that is incomplete, not small or malformed.
 #[test]
-fn whole_is_a_good_header_and_all_of_a_small_body() {
+fn whole_needs_a_valid_header_and_a_complete_small_body() {
     let is_whole = |payload: &[u8], body: &[u8], limits: &Limits| {
         let whole = Whole::new(payload, body, limits);
         assert!(whole.is_none_or(|whole| whole.body() == body));

@@ -22,7 +22,7 @@ fn nested(levels: usize, tag: u8) -> Vec<u8> {
     for level in (0..levels).rev() {
         content.extend(entry(level * entry_len));
     }
-    // The outermost content belongs to a table in either case.
+    // The result is always a table, so the outermost array needs a key.
     match tag {
         b'F' => content,
         _ => [b"\0", &content[..]].concat(),
@@ -106,7 +106,8 @@ fn poison_headers_pass_through() {
 
 #[test]
 fn lengths_of_four_gigabytes() {
-    // Of a long string, a table and a nested table. `tests/allocations.rs` shows that they allocate nothing.
+    // A long string, a table and a nested table announce 4 GiB each. `tests/allocations.rs` shows that they allocate
+    // nothing.
     for payload in [
         &b"\x00\x0a\x00\x14\xff\xff\xff\xff"[..],
         b"\x00\x0a\x00\x0b\xff\xff\xff\xff",

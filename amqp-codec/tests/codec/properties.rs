@@ -83,7 +83,7 @@ fn all() -> Vec<Property> {
 }
 
 proptest! {
-    /// The order in which properties are set, once or again, does not change the encoded properties.
+    /// The encoding does not depend on the order in which properties are set or overwritten.
     #[test]
     fn built_in_any_order(
         first in properties(),
@@ -146,7 +146,7 @@ proptest! {
         prop_assert_eq!(raw.header(b"none has this name", &limits), None);
     }
 
-    /// A header that is set replaces those of its name and leaves the others alone.
+    /// `set_header` replaces the headers with the same name, and keeps all other headers.
     #[test]
     fn headers_one_by_one(before in any_table(), properties in properties()) {
         let mut buf = PropertyBuf::try_from(&properties).expect("small");
@@ -168,7 +168,7 @@ proptest! {
 
     /// `encode_publish` writes the same bytes as `encode_head`, with the added header before the others.
     #[test]
-    fn published_in_few_steps(
+    fn encode_publish_agrees_with_encode_head(
         properties in properties(),
         mandatory: bool,
         added: bool,

@@ -71,7 +71,7 @@ fn long_strings_on_the_wire() {
 
 /// Conversions into strings, and comparisons with `str`.
 #[test]
-fn made_from_and_compared_with() {
+fn conversions_and_comparisons() {
     for text in [
         LongStr::from_static("text"),
         "text".into(),

@@ -129,7 +129,7 @@ fn nested_in_turn(levels: usize, cut: Option<usize>) -> Vec<u8> {
 }
 
 #[test]
-fn ends_are_kept_at_any_depth() {
+fn nested_lengths_are_checked_at_any_depth() {
     let limits = Limits::default();
     for levels in 1..60 {
         assert!(
@@ -157,14 +157,14 @@ fn limits() {
     let depth = |depth| Limits::default().table_depth(depth);
     let content = b"\x01aF\0\0\0\x09\x01bA\0\0\0\x01V";
     let content = &content[..content.len()];
-    // The length above is wrong. The nested table has 8 bytes: key, tag, length and one value.
+    // `fixed` corrects the nested table's length from 9 to 8 bytes: key, tag, length and one value.
     let fixed = [&b"\x01aF\0\0\0\x08"[..], &content[7..]].concat();
     assert!(Table::decode(&fixed, &depth(3)).is_ok());
     assert_eq!(
         failure(&fixed, depth(2)),
         (DecodeErrorKind::TableTooDeep(2), 14)
     );
-    // An empty table is not entered.
+    // An empty table does not count towards the depth.
     assert!(Table::decode(b"", &depth(0)).is_ok());
     assert_eq!(
         failure(b"\x01aV", depth(0)),

@@ -44,8 +44,8 @@ fn handle(database: &mut Connection, order: &Delivery) -> Result<(), Box<dyn Err
     let id = order.properties().message_id;
     let id = id.as_ref().and_then(|id| id.as_str().ok());
     let (Some(id), Ok(item)) = (id, std::str::from_utf8(order.body())) else {
-        // Without an id, a duplicate cannot be recognised. An error would end the program, and the broker would deliver the
-        // message again.
+        // Without an id, a duplicate cannot be recognised. The message is rejected, because returning an error would
+        // end the program, and the broker would deliver the message again.
         order.reject();
         return Ok(());
     };

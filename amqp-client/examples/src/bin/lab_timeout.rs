@@ -17,9 +17,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     if let Err(failure) = publisher.publish("", "orders", Message::new("tea")).await {
         println!("after 200 ms: {}", failure.reason);
         println!("the queue has {}", broker.queue("orders").ready());
-        println!(
-            "whoever calls this a failure and orders again, without the same id, gets two teas"
-        );
+        println!("publishing again with a new message id would create a second order for the tea");
     }
     late.release();
     client.close().await?;

@@ -21,7 +21,7 @@ use crate::error::UsageError;
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Binding {
-    /// The method for an exchange. The method for a queue has the same fields.
+    /// Stored as exchange.bind even for a queue, because queue.bind has the same fields.
     pub(crate) method: exchange::Bind<'static>,
     destination: Destination,
     refused: Refused,
@@ -95,7 +95,7 @@ impl Binding {
         matches!(self.destination, Destination::Queue)
     }
 
-    /// The method for an exchange, or the error for an invalid value.
+    /// The destination's type and the binding as exchange.bind, or the error for an invalid value.
     pub(in crate::api) fn method(
         self,
     ) -> Result<(Destination, exchange::Bind<'static>), UsageError> {

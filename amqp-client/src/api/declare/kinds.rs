@@ -18,7 +18,8 @@ pub enum ExchangeKind {
     Topic,
     /// Routes to the bindings whose arguments match the headers: see [`HeadersMatch`].
     Headers,
-    /// The type of a plugin. An unknown type closes the channel, or the connection (RabbitMQ before 4.0).
+    /// An exchange type that a plugin adds. An unknown type closes the channel, or the connection (RabbitMQ before
+    /// 4.0).
     Other(ShortStr<'static>),
 }
 

@@ -10,9 +10,9 @@ use crate::error::UsageError;
 
 /// A queue to declare (queue.declare). By default it is not durable, not exclusive, and not deleted automatically.
 ///
-/// An invalid value, such as a name that is too long, is reported by the call that declares the queue. The arguments
-/// with a setter are those of RabbitMQ. Some need a certain queue type or RabbitMQ version. The broker refuses the
-/// declaration (406) if the queue exists with other arguments.
+/// An invalid value, such as a name that is too long, is reported by the call that declares the queue. The setters for
+/// `x-` arguments are specific to RabbitMQ. Some arguments need a certain queue type or RabbitMQ version. The broker
+/// refuses the declaration (406) if the queue exists with other arguments.
 ///
 /// ```
 /// use amqp_client::{QueueDeclare, QueueOverflow, QueueType};

@@ -26,7 +26,7 @@ pub(super) struct Call<'p> {
     /// Whether the broker closed the channel because of a publish that may be this one. The next attempt uses a channel
     /// of its own to find out.
     alone: bool,
-    /// The address that the application gave, after the message was published to another one.
+    /// The original exchange and routing key, if the message was rerouted.
     rerouted_from: Option<(ShortStr<'static>, ShortStr<'static>)>,
 }
 
@@ -64,7 +64,7 @@ impl<'p> Call<'p> {
             }
             (None, Some((channel, Err(reason)))) => {
                 let reason = self.publisher.not_sent(reason, &channel);
-                // After the other reasons the next attempt can start at once.
+                // Only `Invalid` is final. For any other reason, the next attempt starts without a delay.
                 let is_final = matches!(reason, FailureReason::Invalid(_));
                 (unsent.take(), is_final.then_some(reason))
             }
@@ -107,7 +107,7 @@ impl<'p> Call<'p> {
         match timeout_at(until, confirm).await {
             Ok(Outcome::Acked) => Ok(()),
             Ok(outcome) => Err(self.judge(&outcome, &channel)),
-            Err(_) => Err(self.lost(UnknownReason::TimedOut)),
+            Err(_) => Err(self.record_unknown(UnknownReason::TimedOut)),
         }
     }
 
@@ -138,12 +138,12 @@ impl<'p> Call<'p> {
             Outcome::Acked | Outcome::Returned(_) | Outcome::Nacked(_) => {}
         }
         match FailureReason::of(outcome) {
-            FailureReason::Unknown(reason) => self.lost(reason),
+            FailureReason::Unknown(reason) => self.record_unknown(reason),
             reason => reason,
         }
     }
 
-    fn lost(&mut self, reason: UnknownReason) -> FailureReason {
+    fn record_unknown(&mut self, reason: UnknownReason) -> FailureReason {
         self.unknown = Some(reason.clone());
         FailureReason::Unknown(reason)
     }
@@ -207,7 +207,7 @@ impl<'p> Call<'p> {
     }
 }
 
-/// The publication for an outcome without one. This cannot happen, because only an ack has none.
+/// An empty placeholder that is never used: every outcome except `Acked` contains its publication.
 fn nothing() -> Publication {
     Publication {
         exchange: ShortStr::EMPTY,

@@ -41,7 +41,7 @@ use crate::message::Publication;
 /// # }
 /// ```
 ///
-/// A failure contains its message until it is read. For an endless stream of messages, read the outcomes while you send
+/// Each unread failure keeps its message in memory. For an endless stream of messages, read the outcomes while you send
 /// (`split`). If sending should wait for the reader, use `buffer_unordered` as [`Publisher`] shows.
 ///
 /// The messages may arrive in any order.
@@ -93,7 +93,7 @@ impl PublishSink {
         }
     }
 
-    /// Takes the outcomes of the publishes that have ended. The end of the next one wakes both tasks.
+    /// Takes the outcomes of the publishes that have ended. The next publish that ends wakes the sender and the reader.
     fn collect(&mut self) {
         let both = Waker::from(self.waiting.clone());
         let mut cx = Context::from_waker(&both);

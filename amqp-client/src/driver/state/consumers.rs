@@ -198,9 +198,9 @@ impl State {
         }
     }
 
-    /// Adds the default budget to that of a consumer that is about to end. The server may still send deliveries before
-    /// its reply. If they exceed this budget too, the channel is closed. A stalled connection would never read the
-    /// reply.
+    /// Raises the budget of a consumer that is about to end by the default budget, because deliveries may still arrive
+    /// before cancel-ok or close-ok. From then on an overflow always closes the channel, because a stalled connection
+    /// would never read that reply.
     pub(super) fn lift_budget(&mut self, consumer: ConsumerId) {
         let more = self.conn.limits().undelivered_bytes;
         if let Some(slot) = self.consumers.get_mut(&consumer)

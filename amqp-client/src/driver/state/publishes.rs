@@ -75,7 +75,8 @@ impl State {
     }
 }
 
-/// Each publish has a single handle, which takes the outcome once, so this cannot happen.
+/// Returns the outcome for a publish without a record. Unreachable: each publish has a single handle, which takes the
+/// outcome once.
 #[cold]
 fn untracked() -> Outcome {
     debug_assert!(false, "a publish without a record");

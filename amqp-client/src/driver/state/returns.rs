@@ -46,10 +46,11 @@ impl State {
         self.kept.messages += 1;
         self.kept.bytes += size(&returned);
         self.channels[slot].returns.push(returned, &mut self.later);
-        while self.keeps_too_much() && self.give_up_returned() {}
+        while self.keeps_too_much() && self.evict_returned() {}
     }
 
-    /// Drops a returned message. Its body may be the program's own, and is dropped after the state is unlocked.
+    /// Drops a returned message. The body is dropped after the state is unlocked, because its destructor may be code of
+    /// the program.
     fn discard(&mut self, returned: Returned) {
         self.conn.spend(returned.publication.message.into_body());
     }
@@ -71,7 +72,7 @@ impl State {
 
     /// Drops the oldest message of the channel that buffers most, so that channels that are read lose nothing. Returns
     /// whether there was a message.
-    fn give_up_returned(&mut self) -> bool {
+    fn evict_returned(&mut self) -> bool {
         let too_many = self.kept.messages > self.conn.limits().returned_messages;
         let share = |returns: &&mut ReturnsQueue| match too_many {
             true => returns.queue.len(),

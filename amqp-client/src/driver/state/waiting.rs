@@ -56,11 +56,12 @@ impl<T> Queue<T> {
 /// Publishes that wait for room: they would exceed the limits of publishes in flight, or the outgoing buffer.
 ///
 /// Any publish that finds room may take it. A woken future may never be polled again, so it must not reserve room.
-/// While there is room, more and more futures are therefore woken.
+/// The task therefore wakes the futures in waves of growing size, until the room is taken.
 #[derive(Default)]
 pub(super) struct RoomWaiters {
     queue: Queue<Need>,
-    /// The number of futures that were woken for the present room.
+    /// The number of futures woken since the last wave that ran out of room or of futures. Sets the size of the next
+    /// wave.
     woken: usize,
 }
 

@@ -131,8 +131,8 @@ impl<P: Keep> Channel<P> {
         self.report_end(closed.clone(), shared);
     }
 
-    /// Ends the channel because the connection ended, after `written` bytes of the outgoing stream. `alone`: at most
-    /// one publish of the connection was in flight.
+    /// Ends the channel because the connection ended. `written`: how many bytes of the outgoing stream may have reached
+    /// the broker. `alone`: at most one publish of the connection was in flight.
     pub(in crate::proto) fn connection_closed(
         &mut self,
         connection: &Arc<Closed>,

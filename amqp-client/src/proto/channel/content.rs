@@ -44,8 +44,8 @@ impl<P: Keep> Channel<P> {
             .start(head, &strings.map(ShortStr::as_bytes))?)
     }
 
-    /// Does at once what [`recv_deliver`](Self::recv_deliver), [`recv_header`](Self::recv_header) and
-    /// [`recv_body`](Self::recv_body) do for the three frames.
+    /// Handles a delivery whose method, header and body arrived together. Has the same effect as
+    /// [`recv_deliver`](Self::recv_deliver), [`recv_header`](Self::recv_header) and [`recv_body`](Self::recv_body).
     #[inline]
     pub(super) fn recv_whole_delivery(
         &mut self,
@@ -225,8 +225,8 @@ impl<P: Keep> Channel<P> {
         requeues
     }
 
-    /// Requeues a message that the program has dropped. After a rollback the program cannot settle it, so the client
-    /// requeues it again.
+    /// Requeues a message that the program has dropped. A rollback undoes the nack, so a transaction records the tag,
+    /// and the client repeats the nack after a rollback.
     pub(super) fn requeue(&mut self, tag: u64, shared: &mut Shared<P>) {
         if let Mode::Tx(transaction) = &mut self.mode {
             transaction.requeued(tag);
@@ -290,7 +290,7 @@ impl<P: Keep> Channel<P> {
     }
 }
 
-/// The strings of the method that a delivery keeps.
+/// Returns the exchange and the routing key, which are stored with the delivery.
 #[inline]
 fn strings_of<'a>(deliver: &'a basic::Deliver<'_>) -> [&'a [u8]; 2] {
     [deliver.exchange.as_bytes(), deliver.routing_key.as_bytes()]

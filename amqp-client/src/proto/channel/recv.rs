@@ -292,7 +292,7 @@ impl<P: Keep> Channel<P> {
         let tag = ok.consumer_tag.clone().into_owned();
         // The tag of a consumer whose cancel is queued can be used again.
         let is_taken = self.consumers.has(tag.as_bytes()) && !self.rpcs.cancels(&tag);
-        if is_taken || self.names_another(&tag) {
+        if is_taken || self.is_wrong_tag(&tag) {
             return Err(self.unexpected(method.id()));
         }
         let rpc = self.answered(method)?;
@@ -307,7 +307,7 @@ impl<P: Keep> Channel<P> {
     }
 
     /// Whether the reply names another consumer than the request.
-    fn names_another(&self, tag: &ShortStr<'_>) -> bool {
+    fn is_wrong_tag(&self, tag: &ShortStr<'_>) -> bool {
         let asked = self.rpcs.awaited().map(|rpc| &rpc.consumer_tag);
         asked.is_some_and(|asked| !asked.is_empty() && asked != tag)
     }
@@ -318,7 +318,7 @@ impl<P: Keep> Channel<P> {
         method: &Method<'_>,
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
-        if self.names_another(&ok.consumer_tag) {
+        if self.is_wrong_tag(&ok.consumer_tag) {
             return Err(self.unexpected(method.id()));
         }
         let rpc = self.answered(method)?;

@@ -14,7 +14,7 @@ use crate::proto::ids::{ConsumerId, PublishId, PublishSeq};
 use crate::proto::publishes::{Keep, Standing};
 
 impl<P: Keep> Connection<P> {
-    /// Takes the bytes to send, in exchange for a batch that was sent. Returns `false` if there are none.
+    /// Swaps the bytes to send into `batch`, which must be empty. Returns `false` if there is nothing to send.
     pub fn poll_transmit(&mut self, now: Instant, batch: &mut Batch) -> bool {
         self.stamp(now);
         self.pump();
@@ -37,8 +37,8 @@ impl<P: Keep> Connection<P> {
         true
     }
 
-    /// The transport accepts no more bytes. Input that arrived before is still handled, because it may contain the
-    /// reason, but it is not answered.
+    /// Stops output because the transport accepts no more bytes. Received input is still handled, because it may tell
+    /// why the server closed the connection. The client sends no replies to this input.
     pub fn stop_sending(&mut self) {
         self.shared.outgoing.seal();
     }
@@ -65,8 +65,8 @@ impl<P: Keep> Connection<P> {
         }
     }
 
-    /// The next event. The outcome of a publish comes with its event, and [`standing`](Self::standing) no longer has
-    /// it.
+    /// Returns the next event. [`Event::Settled`] moves the outcome out of the connection, so
+    /// [`standing`](Self::standing) then returns [`Standing::Missing`] for that publish.
     pub fn poll_event(&mut self) -> Option<Event<P>> {
         while let Some((id, keep)) = self.shared.events.next_settled() {
             if let Standing::Settled(outcome) = self.standing(&id.channel, id.seq) {
@@ -87,8 +87,9 @@ impl<P: Keep> Connection<P> {
         !self.shared.events.is_empty()
     }
 
-    /// Swaps the list of settled publishes with `taken`, which must be empty. [`standing`](Self::standing) has their
-    /// outcomes. [`poll_event`](Self::poll_event) returns both at once.
+    /// Swaps the list of settled publishes with `taken`, which must be empty. Get their outcomes from
+    /// [`standing`](Self::standing). Alternatively, [`poll_event`](Self::poll_event) returns each publish with its
+    /// outcome.
     pub fn take_settled(&mut self, taken: &mut VecDeque<(PublishId, P)>) {
         self.shared.events.take_settled(taken);
     }
@@ -107,7 +108,7 @@ impl<P: Keep> Connection<P> {
         std::mem::swap(self.shared.outgoing.spent(), taken);
     }
 
-    /// Adds a body to those of [`take_spent`](Self::take_spent), because the owner no longer needs it.
+    /// Stores a body that the owner no longer needs. [`take_spent`](Self::take_spent) returns it for dropping.
     pub fn spend(&mut self, body: Bytes) {
         self.shared.outgoing.spent().push(body);
     }

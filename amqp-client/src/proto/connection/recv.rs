@@ -184,7 +184,8 @@ impl<P: Keep> Connection<P> {
 
     pub(super) fn recv_close(&mut self, close: &connection::Close<'_>) {
         let closed = match &self.state {
-            // Both sides closed at the same time. The client's close counts, and its close-ok may never come.
+            // Both sides closed at the same time. Report the client's close as the reason, and do not wait for the
+            // server's close-ok, which may never come.
             State::Closing {
                 closed, sent: true, ..
             } => closed.clone(),

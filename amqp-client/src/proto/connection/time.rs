@@ -11,8 +11,8 @@ use crate::proto::channel::Mode;
 use crate::proto::publishes::Keep;
 
 impl<P: Keep> Connection<P> {
-    /// Sets the deadlines of all publishes since the last call. [`poll_transmit`](Self::poll_transmit) does this too.
-    /// The owner calls it while the transport accepts nothing.
+    /// Starts the confirm timeout of all publishes since the last call. [`poll_transmit`](Self::poll_transmit) does
+    /// this too, so the owner needs `stamp` only while the transport is not writable.
     pub fn stamp(&mut self, now: Instant) {
         while let Some(number) = self.shared.unstamped.pop() {
             if let Some(Some(channel)) = self.channels.get_mut(index(number)) {
@@ -96,8 +96,7 @@ impl<P: Keep> Connection<P> {
         self.heartbeat.sent(now);
     }
 
-    /// How the connection ends because the peer was silent. If the connection was already closing, the reason for that
-    /// remains.
+    /// Returns the [`Closed`] for a timeout. A connection that was already closing keeps its original reason.
     fn closed_for(&self, cause: CloseCause) -> Arc<Closed> {
         Arc::new(match &self.state {
             State::Closing { closed, .. } => Closed {

@@ -536,7 +536,7 @@ fn a_close_ok_to_a_close_that_was_not_sent_is_a_violation() {
     let id = session.channel();
     let large = plain(vec![0; 10_000]);
     session.publish(id, large);
-    // The client closes the channel for a confirm outside confirm mode. The close waits for the body.
+    // An ack outside confirm mode makes the client close the channel. The close is queued behind the large body.
     session.feed(wire().ack(1, 1, false));
     session.feed(wire().method(1, channel::CloseOk {}));
     session.events();

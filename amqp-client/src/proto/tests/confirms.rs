@@ -103,7 +103,7 @@ fn a_single_ack_overtakes_a_multiple_one() {
 }
 
 #[test]
-fn multiple_is_bit_0_alone() {
+fn only_bit_0_means_multiple() {
     let (mut session, _) = with_publishes(3);
     let mut nack = wire().nack(1, 2, false);
     let octet = nack.0.len() - 2;
@@ -205,7 +205,7 @@ fn publishes_before_the_select_do_not_count() {
 }
 
 #[test]
-fn one_open_publish_does_not_pin_what_settles_after_it() {
+fn one_open_publish_does_not_keep_later_publishes_in_memory() {
     let (mut session, id) = with_publishes(1);
     for tag in 2..=100_001 {
         session.publish(id, plain("x"));

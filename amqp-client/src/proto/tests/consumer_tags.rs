@@ -151,7 +151,7 @@ fn a_cancelled_consumer_is_not_cancelled_again() {
     assert!(matches!(session.events()[..], [Event::Delivered(of, _)] if of == second));
 }
 
-/// RabbitMQ before 4.0 ends the connection for such a requeue. A stream keeps its messages anyway.
+/// RabbitMQ before 4.0 ends the connection if a stream's message is nacked. A stream keeps its messages anyway.
 #[test]
 fn a_message_of_a_stream_is_not_requeued() {
     let mut session = Session::open();

@@ -364,9 +364,9 @@ fn the_prefetch_is_sent_with_consume() {
     assert_closes_with(&mut session, ReplyCode::COMMAND_INVALID);
 }
 
-/// RabbitMQ drops the limit of the channel when the limit of a consumer is set.
+/// RabbitMQ drops the channel's prefetch limit when it receives a basic.qos for a consumer.
 #[test]
-fn the_limit_of_the_channel_is_sent_again_after_that_of_a_consumer() {
+fn the_channel_prefetch_is_sent_again_after_a_consumer_prefetch() {
     let mut session = Session::open();
     let id = session.channel();
     let (share, start) = (session.conn.next_request(), session.conn.next_request());
@@ -387,7 +387,7 @@ fn the_limit_of_the_channel_is_sent_again_after_that_of_a_consumer() {
     let answers = wire().method(1, basic::QosOk {}).method(1, basic::QosOk {});
     session.feed(answers.method(1, ok));
     assert!(matches!(&session.events()[..], [Event::Reply(request, Ok(_))] if *request == start));
-    // An unchanged prefetch is not sent, because that would drop the limit of the channel for a moment.
+    // An unchanged prefetch is not sent again. A basic.qos would drop the channel's limit for a moment.
     let second = session.conn.next_request();
     let started = session.view(id).consume(second, &consume, Some(100));
     started.expect("open");
@@ -395,7 +395,7 @@ fn the_limit_of_the_channel_is_sent_again_after_that_of_a_consumer() {
 }
 
 #[test]
-fn an_abandoned_limit_of_the_channel_is_not_sent_with_that_of_a_consumer() {
+fn an_abandoned_channel_prefetch_is_not_sent_with_a_consumer_prefetch() {
     let mut session = Session::open();
     let id = session.channel();
     let first = session.conn.next_request();
@@ -497,7 +497,8 @@ fn the_parts_of_a_delivery() {
     }
 }
 
-/// basic.deliver, then a frame of this type and channel. Its payload is a content header with this body size.
+/// basic.deliver on `channel`, then a frame of type `kind` on `of_channel`. The payload of the second frame is a
+/// content header that announces `body_size`.
 fn head(channel: u16, (kind, of_channel): (u8, u16), body_size: u64) -> Wire {
     let deliver = basic::Deliver {
         consumer_tag: text("c"),
@@ -518,7 +519,7 @@ fn head(channel: u16, (kind, of_channel): (u8, u16), body_size: u64) -> Wire {
 
 /// Feeds these bytes in pieces that end at these offsets, then a delivery and a heartbeat. Returns the events, and the
 /// frames that the client has sent.
-fn comes_of(bytes: &[u8], cuts: &[usize]) -> (Vec<String>, Vec<String>) {
+fn effects_of(bytes: &[u8], cuts: &[usize]) -> (Vec<String>, Vec<String>) {
     let mut session = Session::open();
     let (id, other) = (session.channel(), session.channel());
     session.consumer(id, "c", false);
@@ -674,11 +675,11 @@ fn a_whole_delivery_has_the_same_effect_as_its_frames() {
         ),
     ];
     for (case, Wire(bytes)) in cases {
-        let at_once = comes_of(&bytes, &[]);
+        let at_once = effects_of(&bytes, &[]);
         let singly: Vec<usize> = (1..bytes.len()).collect();
-        assert_eq!(comes_of(&bytes, &singly), at_once, "{case}");
+        assert_eq!(effects_of(&bytes, &singly), at_once, "{case}");
         for cut in (1..bytes.len()).take(200) {
-            assert_eq!(comes_of(&bytes, &[cut]), at_once, "{case}, cut at {cut}");
+            assert_eq!(effects_of(&bytes, &[cut]), at_once, "{case}, cut at {cut}");
         }
     }
 }
@@ -700,7 +701,7 @@ fn an_incomplete_delivery_is_requeued_when_its_consumer_is_dropped() {
     }
 }
 
-/// Only reading malformed headers fails. The message is complete, and can be settled.
+/// Malformed headers cause an error only when the program reads them. The message is delivered and can be settled.
 #[test]
 fn headers_of_a_delivery() {
     let mut session = Session::open();

@@ -192,7 +192,7 @@ impl Report {
         match event {
             Event::Opened => {
                 let request = session.conn.next_request();
-                // The connection may have ended with the same bytes.
+                // The input that opened the connection may also have been the last input before the cut.
                 let _ = session.conn.open_channel(request);
             }
             Event::Reply(_, Ok(Reply::Channel(opened))) => {
@@ -295,9 +295,11 @@ fn publish_offsets(sent: &[u8]) -> (Vec<u64>, Vec<u64>) {
     (starts, ends)
 }
 
-/// Whether each of two publishes counts as written. The first has a body of many frames. `written` computes how many
-/// bytes the transport has accepted, from the lengths of the first batch and of all batches.
-fn large_and_behind_it(written: impl FnOnce(u64, u64) -> u64) -> Vec<bool> {
+/// Publishes a large and a small message, then ends the transport. Returns the `written` flag of both outcomes.
+///
+/// The closure receives the length of the first batch and of all batches. It returns the number of bytes that the
+/// transport has accepted.
+fn written_flags(written: impl FnOnce(u64, u64) -> u64) -> Vec<bool> {
     let tune = connection::Tune {
         frame_max: 4096,
         ..tune()
@@ -344,11 +346,11 @@ fn a_publish_behind_a_large_body_is_not_written() {
         b"behind",
     );
     let behind = behind.0.len() as u64;
-    assert_eq!(large_and_behind_it(|_, _| 0), [false, false]);
-    assert_eq!(large_and_behind_it(|_, _| 1), [true, false]);
-    assert_eq!(large_and_behind_it(|first, _| first), [true, false]);
-    assert_eq!(large_and_behind_it(|_, all| all - behind), [true, false]);
-    assert_eq!(large_and_behind_it(|_, all| all - behind + 1), [true, true]);
+    assert_eq!(written_flags(|_, _| 0), [false, false]);
+    assert_eq!(written_flags(|_, _| 1), [true, false]);
+    assert_eq!(written_flags(|first, _| first), [true, false]);
+    assert_eq!(written_flags(|_, all| all - behind), [true, false]);
+    assert_eq!(written_flags(|_, all| all - behind + 1), [true, true]);
 }
 
 #[test]

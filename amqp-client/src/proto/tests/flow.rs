@@ -125,7 +125,7 @@ fn a_blocked_connection_refuses_only_publishes() {
     session.feed(wire().method(0, connection::Unblocked {}));
     assert!(matches!(session.events()[..], [Event::Unblocked]));
     session.publish(id, plain("x"));
-    // A close ends within its deadline, even if a server that blocks the connection does not read it.
+    // A close ends by its deadline, even if the server blocks the connection and never reads connection.close.
     session.feed(wire().method(0, connection::Blocked { reason }));
     session
         .conn
@@ -239,7 +239,7 @@ fn owing_at_most(owed_bytes: usize) -> ConnectOptions {
 }
 
 #[test]
-fn a_peer_that_does_not_read_its_replies_is_not_read() {
+fn the_client_stops_reading_while_the_peer_reads_no_replies() {
     let mut session = Session::open_with(owing_at_most(2000), tune());
     let id = session.channel();
     session.transmit();
@@ -331,7 +331,7 @@ fn invalid_messages_are_refused_without_an_effect() {
 }
 
 #[test]
-fn the_number_of_a_message_must_fit_the_frame_too() {
+fn the_return_number_header_must_fit_the_frame_too() {
     let tune = connection::Tune {
         frame_max: 4096,
         ..tune()

@@ -262,7 +262,7 @@ fn a_handshake_that_is_too_long_fails() {
     session.feed(wire().method(0, start()));
     session.sent();
     let said = wire().method(0, start()).0.len();
-    // Half of the rest is in frames, the other half is the beginning of a frame.
+    // Uses up the remaining `handshake_bytes`: half with heartbeats, half with an incomplete frame.
     let left = FRAME_MIN_SIZE as usize - said;
     let frames = left / 16;
     session.feed_bytes(&[8, 0, 0, 0, 0, 0, 0, frame::FRAME_END].repeat(frames));

@@ -67,7 +67,8 @@ fn a_transaction_keeps_no_more_returns_than_it_published() {
     session.publish(id, sent.clone());
     session.publish(id, sent.clone());
     let request = session.commit_it(id);
-    // The second message has more bytes than can still be returned. The fourth is one message too many.
+    // Two mandatory messages with 6 bytes in total were published. The second return exceeds these bytes, and the
+    // fourth return exceeds the count.
     session.feed(wire().returned(1, &sent, 1));
     session.feed(wire().returned(1, &mandatory("abcd"), 1));
     session.feed(wire().returned(1, &sent, 1));

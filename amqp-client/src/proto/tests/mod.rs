@@ -156,7 +156,7 @@ impl Wire {
     }
 }
 
-/// The headers of a message with this number.
+/// The encoded headers of the message, with `x-return-number` inserted first.
 fn numbered_headers(message: &Message, number: u64) -> Vec<u8> {
     let number = table! { "x-return-number" => number as i64 };
     let others = message.properties().headers;
@@ -321,7 +321,7 @@ impl Session {
             .handle_transport_end(self.written, CloseCause::EndOfStream);
     }
 
-    /// Time passes. The owner handles each deadline on the way.
+    /// Advances the clock, and calls `handle_timeout` at each deadline that passes.
     fn pass(&mut self, time: Duration) {
         let end = self.now + time;
         let mut turns = 0;

@@ -7,7 +7,7 @@ use crate::counts::Counts;
 use crate::proto::event::Events;
 use crate::proto::publishes::{self, IncomingReturn, Report, Verdict};
 
-/// Whether there is to be an event when the publish has its outcome.
+/// Whether the outcome of the publish causes an event.
 #[derive(Debug, Default, Clone, Copy, PartialEq)]
 struct Asked(bool);
 
@@ -145,7 +145,7 @@ fn acks_of_many() {
 }
 
 #[test]
-fn acks_of_one_each_in_order_and_out_of_it() {
+fn single_acks_in_order_and_out_of_order() {
     let mut fixture = Fixture::new(4);
     fixture.ack(1, false);
     fixture.expect(&[], &["acked", "open", "open", "open"], counts(1, 0, 0));
@@ -158,7 +158,7 @@ fn acks_of_one_each_in_order_and_out_of_it() {
 }
 
 #[test]
-fn the_first_word_is_final() {
+fn the_first_ack_or_nack_is_final() {
     let mut fixture = Fixture::new(6);
     fixture.nack(5, false);
     fixture.nack(2, true);
@@ -170,7 +170,7 @@ fn the_first_word_is_final() {
 }
 
 #[test]
-fn returns_beside_others() {
+fn a_return_affects_only_its_own_publish() {
     for multiple in [false, true] {
         let mut fixture = Fixture::new(2);
         fixture.returned(1);
@@ -187,7 +187,7 @@ fn returns_beside_others() {
 }
 
 #[test]
-fn what_is_kept_can_be_changed_until_the_outcome() {
+fn the_keep_value_can_be_changed_until_the_outcome() {
     let mut fixture = Fixture::new(2);
     let Standing::Open(kept) = fixture.publishes.standing(PublishSeq(1)) else {
         panic!("it is open");
@@ -225,7 +225,7 @@ fn late_confirms_are_counted() {
     }
 }
 
-/// A publish that stays open keeps its own deadline, but not the deadlines of later publishes.
+/// The deadlines of settled publishes are freed, even while an earlier publish stays unsettled.
 #[test]
 fn deadlines_are_tidied_up() {
     let start = Instant::now();
@@ -234,7 +234,7 @@ fn deadlines_are_tidied_up() {
     fixture.publishes.stamp(start);
     for turn in 1..=10_000 {
         fixture.publish(turn + 1, false);
-        // A turn without a publish makes no deadline.
+        // The second `stamp` finds no new publish, so it adds no deadline.
         fixture.publishes.stamp(at(turn));
         fixture.publishes.stamp(at(turn + 20_000));
         if turn < 10_000 {
@@ -257,7 +257,7 @@ fn deadlines_are_tidied_up() {
     assert_eq!(expired(40_000), (1, None));
 }
 
-/// A returned message has its outcome, and no longer waits for its return.
+/// When the return arrives, the `wait_for_returns` deadline of the publish is freed.
 #[test]
 fn waits_of_returned_messages_are_tidied_up() {
     let mut fixture = Fixture::new(0);

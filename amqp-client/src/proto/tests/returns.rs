@@ -193,7 +193,7 @@ fn only_mandatory_messages_are_numbered() {
     }
 }
 
-/// A message from another publisher has the number of that publisher when it is forwarded.
+/// A forwarded message still has the `x-return-number` header that its first publisher set.
 #[test]
 fn a_number_from_elsewhere_is_replaced() {
     let (mut session, id) = confirm_session();
@@ -321,7 +321,7 @@ fn an_acked_publish_may_wait_for_its_return() {
     assert!(!session.conn.settled_through(id, PublishSeq(1)));
     assert_eq!(session.status(id).in_flight, 3);
 
-    // The ack is final, and the return belongs to it. Another confirm changes nothing.
+    // Publish 3 was acked, so the later nack is ignored. The return then settles the publish.
     session.feed(wire().nack(1, 3, true).returned(1, &same, 3));
     assert_eq!(returns(&mut session), [(3, Followed::Ack)]);
     session.pass(wait / 2);
@@ -345,7 +345,7 @@ fn an_acked_publish_may_wait_for_its_return() {
     );
 }
 
-/// The publish has its outcome, so the channel does not wait for the rest of the period.
+/// The return settles the publish, so the channel closes before `wait_for_returns` has passed.
 #[test]
 fn a_channel_closes_when_the_last_return_has_come() {
     let options = ConfirmOptions::default().wait_for_returns(seconds(9));

@@ -68,7 +68,7 @@ fn decode(
 }
 
 #[test]
-fn the_fast_way_to_an_ack_says_what_the_long_way_says() {
+fn fast_ack_agrees_with_method_decode() {
     for bits in 0..=u8::MAX {
         let payload = [0, 60, 0, 80, 1, 2, 3, 4, 5, 6, 7, 8, bits];
         let Ok(Method::BasicAck(ack)) = Method::decode(&payload, &Limits::default()) else {
@@ -117,7 +117,7 @@ fn a_complete_delivery_is_passed_on_as_one_content() {
 }
 
 #[test]
-fn what_is_nearly_an_ack_goes_the_long_way() {
+fn frames_similar_to_an_ack_skip_the_fast_path() {
     let ack = [0, 60, 0, 80, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0];
     for (channel, len, method) in [(0, 13, true), (9, 12, false), (9, 14, false)] {
         let mut methods = 0;
@@ -127,7 +127,7 @@ fn what_is_nearly_an_ack_goes_the_long_way() {
         });
         assert_eq!((decoded.is_ok(), methods == 1), (method, method), "{len}");
     }
-    // basic.reject is as long.
+    // basic.reject has the same length as basic.ack.
     let reject = [0, 60, 0, 90, 0, 0, 0, 0, 0, 0, 0, 1, 0];
     let decoded = decode(9, &reject, |frame| {
         assert!(matches!(frame, InputFrame::Method { .. }), "{frame:?}");
@@ -136,7 +136,7 @@ fn what_is_nearly_an_ack_goes_the_long_way() {
 }
 
 #[test]
-fn a_fault_within_a_frame_may_be_passed_over() {
+fn resume_skips_an_invalid_frame_if_its_end_is_known() {
     let flow = [1, 0, 1, 0, 0, 0, 5, 0, 20, 0, 20, 1, frame::FRAME_END];
     let unknown = [1, 0, 1, 0, 0, 0, 4, 0, 20, 0, 99, frame::FRAME_END];
     let mut input = input();

@@ -14,7 +14,7 @@ fn agreed(server: Tune, ours: Wanted) -> TuneOk {
 }
 
 #[test]
-fn without_wishes_the_servers_values_hold() {
+fn the_servers_values_apply_by_default() {
     assert_eq!(
         agreed(RABBITMQ, Wanted::default()),
         TuneOk {
@@ -144,7 +144,7 @@ fn zero_seconds_is_off() {
 }
 
 #[test]
-fn a_heartbeat_in_words() {
+fn display_of_wanted_heartbeat() {
     let shown = [
         WantedHeartbeat::ServerChoice,
         WantedHeartbeat::Off,
