@@ -31,6 +31,7 @@ mod view;
 pub use crate::error::RequestError;
 pub use amqp_codec::link::Batch;
 pub use connection::Connection;
+#[cfg(feature = "tokio")]
 pub(crate) use delivery::STREAM_OFFSET;
 pub use delivery::{Death, Delivery, DeliveryTag, Settle};
 pub use event::{Event, Reply};
