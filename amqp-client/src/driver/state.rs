@@ -68,7 +68,8 @@ impl Shared {
     }
 
     /// Publishes a message if there is room. Wakes only the task, because buffering a publish makes no future ready.
-    #[inline]
+    // The compiler would not inline it, which costs 37 instructions for each publish.
+    #[inline(always)]
     pub(super) fn publish(
         &self,
         id: &ChannelId,

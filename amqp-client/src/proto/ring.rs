@@ -95,9 +95,11 @@ impl<T> Ring<T> {
     #[inline]
     pub(super) fn drop_front(&mut self, count: usize, mut visit: impl FnMut(&mut Option<T>)) {
         let count = count.min(self.len);
-        let (wrapped, front) = self.places.split_at_mut(self.head);
-        // The queue may continue at the start of the buffer.
-        for place in front.iter_mut().chain(wrapped).take(count) {
+        for index in 0..count {
+            let at = self.at(index);
+            let Some(place) = self.places.get_mut(at) else {
+                break;
+            };
             visit(place);
             *place = None;
         }

@@ -171,7 +171,6 @@ pub fn encode_publish(
     let (exchange, routing_key) = (publish.exchange.as_bytes(), publish.routing_key.as_bytes());
     // Ids, a reserved field, two strings with their lengths, the flags.
     let method_len = 4 + 2 + (1 + exchange.len()) + (1 + routing_key.len()) + 1;
-    let header_len = FIXED + properties.len_with(header);
     let mut start = [0; PREFIX + 8];
     start[..PREFIX].copy_from_slice(&frame::prefix_bytes(METHOD, channel, method_len as u32));
     let MethodId { class, method } = MethodId::BASIC_PUBLISH;
@@ -190,17 +189,21 @@ pub fn encode_publish(
     buf.extend_from_slice(routing_key);
 
     // The octet with `mandatory`, the header frame up to the properties, and the property flags.
-    let mut middle = [FRAME_END; MIDDLE + 1];
-    middle[0] = u8::from(publish.mandatory);
-    let header_start = header_start(MethodId::BASIC_PUBLISH, channel, header_len, body_len);
-    middle[1..=HEADER_START].copy_from_slice(&header_start);
     let flags = properties.flags_with(header);
-    middle[1 + HEADER_START..MIDDLE].copy_from_slice(&flags.to_be_bytes());
+    let middle = || {
+        let header_len = FIXED + properties.len_with(header);
+        let mut middle = [FRAME_END; MIDDLE + 1];
+        middle[0] = u8::from(publish.mandatory);
+        let header_start = header_start(MethodId::BASIC_PUBLISH, channel, header_len, body_len);
+        middle[1..=HEADER_START].copy_from_slice(&header_start);
+        middle[1 + HEADER_START..MIDDLE].copy_from_slice(&flags.to_be_bytes());
+        middle
+    };
     if flags == 0 {
         // The end of the frame comes next, and is part of the same write.
-        buf.extend_from_slice(&middle);
+        buf.extend_from_slice(&middle());
     } else {
-        buf.extend_from_slice(&middle[..MIDDLE]);
+        buf.extend_from_slice(&middle()[..MIDDLE]);
         properties.write_values(header, buf);
         buf.push(FRAME_END);
     }

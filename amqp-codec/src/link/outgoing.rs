@@ -32,7 +32,8 @@ pub struct Batch {
     sent: usize,
     /// Large bodies, each with the offset in `frames` that it goes before. Sorted by offset.
     spliced: VecDeque<(usize, Bytes)>,
-    remaining: usize,
+    /// The number of bytes of the bodies in `spliced`.
+    spliced_len: usize,
 }
 
 impl Batch {
@@ -43,7 +44,7 @@ impl Batch {
 
     /// Whether all of the batch has been written.
     pub fn is_empty(&self) -> bool {
-        self.remaining == 0
+        !self.has_remaining()
     }
 
     /// Returns the buffer of frames, and each large body with its offset in that buffer. Used for tracing.
@@ -52,17 +53,8 @@ impl Batch {
         (&self.frames, spliced)
     }
 
-    /// The buffer that the next frame is appended to. Call [`grown`](Self::grown) afterwards.
-    fn tail(&mut self) -> &mut Vec<u8> {
-        &mut self.frames
-    }
-
-    fn grown(&mut self, by: usize) {
-        self.remaining += by;
-    }
-
     fn splice(&mut self, body: Bytes) {
-        self.remaining += body.len();
+        self.spliced_len += body.len();
         self.spliced.push_back((self.frames.len(), body));
     }
 
@@ -91,15 +83,16 @@ impl Batch {
 impl fmt::Debug for Batch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Batch")
-            .field("remaining", &self.remaining)
+            .field("remaining", &self.remaining())
             .field("spliced", &self.spliced.len())
             .finish_non_exhaustive()
     }
 }
 
 impl Buf for Batch {
+    #[inline]
     fn remaining(&self) -> usize {
-        self.remaining
+        self.frames.len() - self.sent + self.spliced_len
     }
 
     fn chunk(&self) -> &[u8] {
@@ -135,8 +128,7 @@ impl Buf for Batch {
     /// # Panics
     /// If `count` is more than `remaining`, as [`Buf`] requires.
     fn advance(&mut self, mut count: usize) {
-        assert!(count <= self.remaining, "advanced beyond the end");
-        self.remaining -= count;
+        assert!(count <= self.remaining(), "advanced beyond the end");
         while count > 0 {
             let of_head = count.min(self.head().len());
             self.sent += of_head;
@@ -146,6 +138,7 @@ impl Buf for Batch {
             {
                 let of_body = count.min(body.len());
                 body.advance(of_body);
+                self.spliced_len -= of_body;
                 count -= of_body;
                 if body.is_empty() {
                     self.spliced.pop_front();
@@ -179,8 +172,9 @@ impl Backlog {
         self.pieces.is_empty()
     }
 
+    /// Appends the frames that `write` encodes, and returns their length in bytes.
     #[expect(clippy::unreachable, reason = "does not depend on received bytes")]
-    fn push_frames(&mut self, mark: Option<u64>) -> &mut Vec<u8> {
+    fn push_frames(&mut self, mark: Option<u64>, write: impl FnOnce(&mut Vec<u8>)) -> usize {
         let extends = mark.is_none() && matches!(self.pieces.back(), Some(Piece::Frames { .. }));
         if !extends {
             self.pieces.push_back(Piece::Frames {
@@ -188,10 +182,14 @@ impl Backlog {
                 mark,
             });
         }
-        match self.pieces.back_mut() {
-            Some(Piece::Frames { bytes, .. }) => bytes,
-            _ => unreachable!("a piece of frames was just pushed"),
-        }
+        let Some(Piece::Frames { bytes, .. }) = self.pieces.back_mut() else {
+            unreachable!("a piece of frames was just pushed");
+        };
+        let before = bytes.len();
+        write(bytes);
+        let grown = bytes.len() - before;
+        self.bytes += grown;
+        grown
     }
 }
 
@@ -270,14 +268,10 @@ impl Outgoing {
     /// messages.
     ///
     /// A message whose body fits one frame does not wait for the large bodies of other channels.
+    #[inline]
     pub fn has_room(&self, backlog: &Backlog, body_len: usize) -> bool {
-        let passes_backlogs = backlog.is_empty() && self.fits_a_frame(body_len);
-        let waiting = if passes_backlogs {
-            self.batch.remaining
-        } else {
-            self.waiting()
-        };
-        waiting < self.limit
+        let passes_backlogs = || backlog.is_empty() && self.fits_a_frame(body_len);
+        self.waiting() < self.limit || (self.batch.remaining() < self.limit && passes_backlogs())
     }
 
     fn fits_a_frame(&self, body_len: usize) -> bool {
@@ -306,7 +300,7 @@ impl Outgoing {
 
     /// The number of bytes that wait in the batch and in the backlogs.
     pub fn waiting(&self) -> usize {
-        self.batch.remaining + self.backlogged
+        self.batch.remaining() + self.backlogged
     }
 
     /// The number of bytes that have been handed out.
@@ -316,7 +310,7 @@ impl Outgoing {
 
     /// The offset of the next byte in the stream to the peer.
     fn position(&self) -> u64 {
-        self.handed_out + self.batch.remaining as u64
+        self.handed_out + self.batch.remaining() as u64
     }
 
     /// Adds complete frames of a channel, after the channel's backlog.
@@ -324,7 +318,8 @@ impl Outgoing {
         if backlog.is_empty() {
             self.write(write);
         } else if !self.sealed {
-            let grown = self.put_backlog(backlog, None, write);
+            let grown = backlog.push_frames(None, write);
+            self.backlogged += grown;
             backlog.owed += grown;
             self.owed_backlogged += grown;
         }
@@ -350,36 +345,15 @@ impl Outgoing {
 
     /// Like [`write`](Self::write), but also after [`seal`](Self::seal).
     pub fn write_last(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
-        self.owed += self.put(write);
+        let before = self.batch.frames.len();
+        write(&mut self.batch.frames);
+        self.owed += self.batch.frames.len() - before;
     }
 
     /// Drops all later frames, except for those of [`write_last`](Self::write_last). Call it after connection.close, or
     /// when the transport has failed.
     pub fn seal(&mut self) {
         self.sealed = true;
-    }
-
-    fn put(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> usize {
-        let before = self.batch.frames.len();
-        write(self.batch.tail());
-        let grown = self.batch.frames.len() - before;
-        self.batch.grown(grown);
-        grown
-    }
-
-    fn put_backlog(
-        &mut self,
-        backlog: &mut Backlog,
-        mark: Option<u64>,
-        write: impl FnOnce(&mut Vec<u8>),
-    ) -> usize {
-        let frames = backlog.push_frames(mark);
-        let before = frames.len();
-        write(frames);
-        let grown = frames.len() - before;
-        backlog.bytes += grown;
-        self.backlogged += grown;
-        grown
     }
 
     /// Adds a message. `encode` appends the method and the header; the body follows in as many frames as it needs.
@@ -399,21 +373,13 @@ impl Outgoing {
         if self.sealed {
             return u64::MAX;
         }
-        let (start, waits) = (self.position(), !backlog.is_empty());
-        let frames = match waits {
-            true => backlog.push_frames(mark),
-            false => self.batch.tail(),
-        };
-        let before = frames.len();
-        encode(frames);
-        let grown = frames.len() - before;
-        if waits {
-            backlog.bytes += grown;
-            self.backlogged += grown;
+        let (start, head) = (self.position(), self.batch.frames.len());
+        encode(&mut self.batch.frames);
+        if !backlog.is_empty() {
+            self.backlog_head(backlog, mark, head);
             self.backlog_body(backlog, body);
             return u64::MAX;
         }
-        self.batch.grown(grown);
         if self.fits_a_frame(body.len()) {
             self.body_frame(channel, body);
         } else {
@@ -421,6 +387,13 @@ impl Outgoing {
             self.backlog_body(backlog, body);
         }
         start
+    }
+
+    /// Moves the method and the header of the last message, which start at `head`, from the batch to the backlog.
+    #[cold]
+    fn backlog_head(&mut self, backlog: &mut Backlog, mark: Option<u64>, head: usize) {
+        let frames = self.batch.frames.drain(head..);
+        self.backlogged += backlog.push_frames(mark, |buf| buf.extend(frames));
     }
 
     #[cold]
@@ -442,17 +415,13 @@ impl Outgoing {
             reason = "the body fits a frame, and frame_max has 32 bits"
         )]
         let prefix = frame::body_frame_prefix(channel, body.len() as u32);
+        self.batch.frames.extend_from_slice(&prefix);
         if body.len() < SPLICE_FROM {
-            self.put(|buf| {
-                buf.extend_from_slice(&prefix);
-                buf.extend_from_slice(body);
-                buf.push(FRAME_END);
-            });
+            self.batch.frames.extend_from_slice(body);
         } else {
-            self.put(|buf| buf.extend_from_slice(&prefix));
             self.batch.splice(body.clone());
-            self.put(|buf| buf.push(FRAME_END));
         }
+        self.batch.frames.push(FRAME_END);
     }
 
     /// Drops the backlog of a channel that has closed.
@@ -475,7 +444,7 @@ impl Outgoing {
 
     /// The next channel that may [`pump`](Self::pump) its backlog. `None` if there is none, or the batch is full.
     pub fn next_turn(&mut self) -> Option<u16> {
-        match self.batch.remaining < PUMP_TARGET {
+        match self.batch.remaining() < PUMP_TARGET {
             true => self.turns.pop_front(),
             false => None,
         }
@@ -491,7 +460,7 @@ impl Outgoing {
                 }
                 backlog.bytes -= bytes.len();
                 self.backlogged -= bytes.len();
-                self.put(|buf| buf.extend_from_slice(&bytes));
+                self.batch.frames.extend_from_slice(&bytes);
             }
             Some(Piece::Body(mut body)) => {
                 let chunk = body.split_to(body.len().min(self.frame_max - FRAME_OVERHEAD));
@@ -527,7 +496,7 @@ impl Outgoing {
             sent.is_empty(),
             "a batch is exchanged when it has been written"
         );
-        self.handed_out += self.batch.remaining as u64;
+        self.handed_out += self.batch.remaining() as u64;
         self.owed = 0;
         sent.reset();
         std::mem::swap(sent, &mut self.batch);

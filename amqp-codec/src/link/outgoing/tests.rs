@@ -124,7 +124,7 @@ fn small_messages_pass_a_large_one_and_do_not_stop_it() {
     assert!(outgoing.waiting() - large.bytes < 10_000 + HEAD + 1_008);
 
     // The large message has one turn in each batch, even if small messages have filled the batch.
-    while outgoing.batch.remaining < PUMP_TARGET {
+    while outgoing.batch.remaining() < PUMP_TARGET {
         publish(&mut outgoing, 2, &mut small, None, &body.slice(..4_000));
     }
     assert_eq!(outgoing.next_turn(), None);
