@@ -119,16 +119,16 @@ impl Limits {
 /// The kinds of publishes, how the broker acks them, and the limits for amqp-client. A message with properties needs
 /// one allocation.
 const CONFIRMS: [(Kind, u64, Limits); 6] = [
-    (Kind::Standard, 1, Limits::new(1.05, Some(2_200.0), 2_045.0)),
+    (Kind::Standard, 1, Limits::new(1.05, Some(2_200.0), 1_990.0)),
     (
         Kind::Standard,
         100,
-        Limits::new(1.05, Some(1_800.0), 1_580.0),
+        Limits::new(1.05, Some(1_800.0), 1_540.0),
     ),
-    (Kind::Traced, 1, Limits::new(1.05, Some(2_600.0), 2_220.0)),
-    (Kind::Traced, 100, Limits::new(1.05, Some(2_200.0), 1_840.0)),
-    (Kind::Empty, 1, Limits::new(0.05, Some(1_250.0), 1_280.0)),
-    (Kind::Empty, 100, Limits::new(0.05, Some(850.0), 905.0)),
+    (Kind::Traced, 1, Limits::new(1.05, Some(2_600.0), 2_160.0)),
+    (Kind::Traced, 100, Limits::new(1.05, Some(2_200.0), 1_800.0)),
+    (Kind::Empty, 1, Limits::new(0.05, Some(1_250.0), 1_220.0)),
+    (Kind::Empty, 100, Limits::new(0.05, Some(850.0), 850.0)),
 ];
 /// How the client acks deliveries, and the limits for amqp-client. A delivery needs one allocation.
 const ACKS: [(u64, Limits); 2] = [
