@@ -264,7 +264,8 @@ impl<'a> Components<'a> {
             (true, Some(host)) => Some(parse_host(host)?),
             _ => None,
         };
-        if url.port() == Some(0) {
+        // `url` ends a port at a backslash, and takes the rest for a path.
+        if url.port() == Some(0) || self.host_and_port.contains('\\') {
             return Err(UriError::Port);
         }
         Ok(Uri {

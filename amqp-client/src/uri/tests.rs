@@ -227,6 +227,9 @@ fn ports_are_from_1_to_65535() {
         "amqp://h:-1",
         "amqp://h:+1",
         "amqp://h:5672x",
+        "amqp://h:5672\\prod",
+        "amqp://h:\\prod",
+        "amqp://[::1]:5672\\prod/v",
     ] {
         assert_eq!(error(text), UriError::Port, "{text}");
     }
