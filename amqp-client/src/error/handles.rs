@@ -240,6 +240,7 @@ impl Error {
         match &*self.0 {
             Repr::ConnectTimeout { .. } => Some(Operation::Connect),
             Repr::Timeout { operation, .. } => Some(*operation),
+            Repr::Commit(CommitError::Unknown(error)) => error.operation(),
             _ => None,
         }
     }
@@ -249,7 +250,12 @@ impl Error {
         match &*self.0 {
             Repr::ConnectionClosed(closed)
             | Repr::ChannelClosed(closed)
-            | Repr::Commit(CommitError::Refused(closed)) => Some(closed),
+            | Repr::Commit(
+                CommitError::Refused(closed)
+                | CommitError::NotCommitted(
+                    UsageError::ChannelClosed(closed) | UsageError::ConnectionClosed(closed),
+                ),
+            ) => Some(closed),
             Repr::Commit(CommitError::Unknown(error)) => error.closed(),
             Repr::NotSent { reason, .. } => reason.closed(),
             Repr::Outcome(outcome) => outcome.closed(),
@@ -262,7 +268,7 @@ impl Error {
             | Repr::ConnectTimeout { .. }
             | Repr::Timeout { .. }
             | Repr::Usage(_)
-            | Repr::Commit(_)
+            | Repr::Commit(CommitError::NotCommitted(_))
             | Repr::NotAcked(_)
             | Repr::Other(_) => None,
         }
@@ -558,5 +564,29 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn a_failed_commit_tells_how_its_channel_ended() {
+        for usage in [
+            UsageError::ChannelClosed(closed()),
+            UsageError::ConnectionClosed(closed()),
+        ] {
+            let errors: [Error; 3] = [
+                usage.clone().into(),
+                CommitError::unknown(usage.clone()).into(),
+                CommitError::NotCommitted(usage).into(),
+            ];
+            for error in errors {
+                assert_eq!(error.closed(), Some(&*closed()), "{error:#}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_failed_commit_tells_what_took_too_long() {
+        let operation = Operation::Reply(MethodId::TX_COMMIT);
+        let late = CommitError::unknown(Error::timeout(operation, Duration::from_secs(1)));
+        assert_eq!(Error::from(late).operation(), Some(operation));
     }
 }
