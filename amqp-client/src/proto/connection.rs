@@ -77,7 +77,7 @@ enum State {
         until: Instant,
         deadline: Instant,
     },
-    /// connection.close was sent, or will be when the backlogs of the channels are empty.
+    /// connection.close was sent, or will be when the transport has accepted all earlier frames.
     Closing {
         closed: Arc<Closed>,
         sent: bool,

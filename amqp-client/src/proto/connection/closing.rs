@@ -75,13 +75,19 @@ impl<P: Keep> Connection<P> {
                 let error = self.handshake_failure(closed);
                 self.fail_handshake(error);
             }
-            State::Open | State::Draining { .. } => {
+            State::Open | State::Draining { .. } | State::Closing { sent: false, .. } => {
                 // Frames that the transport has not taken are discarded, so that their publishes are known to be
                 // unsent.
                 self.close_channels(&closed, self.shared.outgoing.handed_out());
                 self.shared.outgoing.discard();
                 self.send_close(&closed);
-                let deadline = after(now, self.options.deadlines.close);
+                // A violation does not extend a close that has begun.
+                let deadline = match self.state {
+                    State::Draining { deadline, .. } | State::Closing { deadline, .. } => deadline,
+                    State::Handshake { .. } | State::Open | State::Closed(_) => {
+                        after(now, self.options.deadlines.close)
+                    }
+                };
                 self.state = State::Closing {
                     closed,
                     sent: true,
@@ -89,7 +95,9 @@ impl<P: Keep> Connection<P> {
                 };
             }
             // The server has been sent a close already.
-            State::Closing { closed, .. } => {
+            State::Closing {
+                closed, sent: true, ..
+            } => {
                 let closed = closed.clone();
                 self.terminate(closed);
             }

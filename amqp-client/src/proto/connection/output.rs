@@ -25,9 +25,14 @@ impl<P: Keep> Connection<P> {
         } = &mut self.state
             && self.shared.outgoing.is_idle()
         {
-            *sent = true;
-            let closed = closed.clone();
-            self.send_close(&closed);
+            // Further replies to the server must not delay the close.
+            self.shared.outgoing.seal();
+            // The close has its own batch, so `sent` implies that the transport has accepted all publishes.
+            if self.shared.outgoing.is_empty() {
+                *sent = true;
+                let closed = closed.clone();
+                self.send_close(&closed);
+            }
         }
         if self.shared.outgoing.is_empty() {
             return false;

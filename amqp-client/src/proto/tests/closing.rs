@@ -396,3 +396,63 @@ fn after_a_close_only_close_ok_is_sent() {
         session.assert_over();
     }
 }
+
+/// The program has closed the connection, and a publish without confirms is still buffered.
+fn closing_with_buffered_publish() -> Session {
+    let mut session = Session::open();
+    let id = session.channel();
+    session.publish(id, plain("x"));
+    close(&mut session);
+    session
+}
+
+#[test]
+fn a_violation_before_the_close_is_sent_is_reported() {
+    let mut session = closing_with_buffered_publish();
+    session.feed(wire().raw(frame::BODY, 1, b"x"));
+    assert_closes_with(&mut session, ReplyCode::UNEXPECTED_FRAME);
+}
+
+#[test]
+fn a_close_is_not_clean_while_a_publish_is_unwritten() {
+    let ends: [fn(&mut Session); 4] = [
+        Session::cut,
+        |session| session.conn.handle_timeout(session.now + seconds(30)),
+        |session| session.feed(wire().connection_close(ReplyCode::CONNECTION_FORCED, "down")),
+        |session| session.feed_bytes(&[9; 8]),
+    ];
+    let mut clean = Vec::new();
+    for (number, end) in ends.into_iter().enumerate() {
+        for is_handed_out in [false, true] {
+            let mut session = closing_with_buffered_publish();
+            if is_handed_out {
+                assert!(session.conn.poll_transmit(session.now, &mut Batch::new()));
+            }
+            end(&mut session);
+            let closed = session.conn.closed().expect("ended");
+            if closed.initiator == Initiator::Client && closed.cause.is_none() {
+                clean.push((number, is_handed_out));
+            }
+        }
+    }
+    assert_eq!(clean, []);
+}
+
+#[test]
+fn replies_to_the_server_do_not_delay_the_close() {
+    let mut session = closing_with_buffered_publish();
+    assert!(session.conn.poll_transmit(session.now, &mut Batch::new()));
+    session.feed(wire().deliver(1, "nobody", 1));
+    assert_eq!(session.sent(), ["0 connection.close 200"]);
+}
+
+#[test]
+fn a_violation_does_not_extend_the_close_deadline() {
+    for mut session in [with_publish().0, closing_with_buffered_publish()] {
+        close(&mut session);
+        session.now += seconds(10);
+        session.feed(wire().raw(frame::BODY, 1, b"x"));
+        session.pass(seconds(20));
+        assert_eq!(closed(&session.events()).code, ReplyCode::UNEXPECTED_FRAME);
+    }
+}
