@@ -43,7 +43,7 @@ pub(super) struct ToSend {
 pub(super) enum Abandoned {
     /// It was not sent.
     Unsent(MethodId),
-    /// It was sent. Its reply will be ignored.
+    /// It was sent, or is a cancel that will be sent. Its reply will be ignored.
     Unanswered(MethodId),
 }
 
@@ -132,8 +132,9 @@ impl RpcQueue {
             .queue
             .iter()
             .position(|rpc| rpc.request == Some(request))?;
-        if index == 0 && self.in_flight {
-            let rpc = self.queue.front_mut()?;
+        let rpc = self.queue.get_mut(index)?;
+        // A cancel stays queued. A dropped consumer, or a later consume with the same tag, may rely on the cancel.
+        if (index == 0 && self.in_flight) || rpc.method == MethodId::BASIC_CANCEL {
             rpc.request = None;
             return Some(Abandoned::Unanswered(rpc.method));
         }

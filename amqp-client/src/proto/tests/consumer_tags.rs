@@ -173,3 +173,24 @@ fn a_message_of_a_stream_is_not_requeued() {
     session.feed(wire().content(1, deliver(2), &Properties::EMPTY, b"q"));
     assert_eq!(session.sent(), ["1 basic.nack 2 requeue"]);
 }
+
+#[test]
+fn a_queued_cancel_is_sent_although_it_is_abandoned() {
+    let mut session = Session::open();
+    let id = session.channel();
+    let consumer = session.consume_no_wait(id, "c").expect("open");
+    session.consume(id, "other").expect("open");
+    let request = session.conn.next_request();
+    session.view(id).cancel(request, text("c")).expect("open");
+    // Both calls rely on the queued cancel.
+    session.view(id).forget_consumer(consumer);
+    session.consume(id, "c").expect("behind the cancel");
+    session.view(id).abandon(request);
+    session.sent();
+    session.started("other");
+    assert_eq!(session.sent(), ["1 basic.cancel c"]);
+    session.events();
+    session.cancelled("c");
+    assert!(session.events().is_empty());
+    assert_eq!(session.sent(), ["1 basic.consume"]);
+}
