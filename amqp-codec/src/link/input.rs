@@ -164,7 +164,8 @@ impl Input {
     }
 
     /// Skips the frame that [`decode`](Self::decode) failed on, to receive the answer to connection.close. Returns
-    /// false if the end of that frame is unknown: then nothing more can be decoded.
+    /// false if the end of that frame is unknown, or if another call of `decode` has discarded bytes since the error.
+    /// Then nothing more can be decoded.
     pub fn resume(&mut self) -> bool {
         if self.can_resume {
             self.failed = false;
@@ -239,6 +240,8 @@ impl Input {
         mut handle: impl FnMut(InputFrame<'_>, Option<&Bytes>),
     ) -> Result<bool, InputError> {
         if self.failed {
+            // The discarded bytes may end in the middle of a frame.
+            self.can_resume &= self.buffer.is_empty();
             self.consume(self.buffer.len());
             return Ok(false);
         }
@@ -332,6 +335,7 @@ impl Input {
                     break;
                 }
                 Err(fault) => {
+                    self.failed_method = None;
                     self.can_resume = false;
                     result = Err(fault.shifted(offset).into());
                     break;

@@ -174,3 +174,29 @@ fn bytes_after_an_error_count_as_received() {
         assert_eq!(input.received(), received);
     }
 }
+
+/// An input that has failed on a complete frame with an unknown method.
+fn after_unknown_method() -> Input {
+    let mut input = input();
+    let unknown = [1, 0, 1, 0, 0, 0, 4, 0, 20, 0, 99, frame::FRAME_END];
+    input.buffer().extend_from_slice(&unknown);
+    input.decode(1, |_, _| {}).expect_err("an unknown method");
+    input
+}
+
+#[test]
+fn resume_fails_after_bytes_were_discarded() {
+    let mut input = after_unknown_method();
+    input.buffer().extend_from_slice(&[1, 0, 1]);
+    assert_eq!(input.decode(1, |_, _| {}), Ok(false));
+    assert!(!input.resume());
+}
+
+#[test]
+fn a_framing_error_does_not_name_the_method_of_an_earlier_error() {
+    let mut input = after_unknown_method();
+    assert!(input.resume());
+    input.buffer().extend_from_slice(b"no frame");
+    input.decode(1, |_, _| {}).expect_err("not a frame");
+    assert_eq!(input.failed_method(), None);
+}
