@@ -162,15 +162,18 @@ impl Table<'_> {
         Ok(())
     }
 
-    /// Removes all entries with this key. Returns the value of the first one.
+    /// Removes all entries with this key. Returns the value of the first one. Other entries keep their bytes.
     pub fn remove(&mut self, key: impl AsRef<[u8]>) -> Option<Value<'static>> {
         let key = key.as_ref();
         let value = self.get(key)?.into_owned();
-        self.0 = self
-            .iter()
-            .filter(|(name, _)| name.as_bytes() != key)
-            .collect::<Table<'_>>()
-            .0;
+        let mut rest = self.as_bytes();
+        let mut content = Vec::new();
+        while let Some((entry, _)) = place(rest, key) {
+            content.extend_from_slice(rest.get(..entry.start)?);
+            rest = rest.get(entry.end..)?;
+        }
+        content.extend_from_slice(rest);
+        self.0 = content.into();
         Some(value)
     }
 

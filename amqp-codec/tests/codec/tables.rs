@@ -218,6 +218,14 @@ fn first_of_duplicates_counts() {
 }
 
 #[test]
+fn remove_keeps_the_bytes_of_other_entries() {
+    let (long, flag) = (&b"\x01aL\0\0\0\0\0\0\0\x07"[..], &b"\x01bt\x02"[..]);
+    let mut table = decode(&[long, b"\x01kB\x01", flag, b"\x01kV", long].concat());
+    assert_eq!(table.remove("k"), Some(Value::U8(1)));
+    assert_eq!(table.as_bytes(), [long, flag, long].concat());
+}
+
+#[test]
 fn insert_and_remove() {
     let mut table = Table::default();
     table.insert("a", 1u8).unwrap();
