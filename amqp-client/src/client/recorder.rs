@@ -192,11 +192,11 @@ impl Recent {
     fn turn(&mut self, now: Instant) {
         if now >= self.until {
             let last = std::mem::take(&mut self.now);
-            self.before = match now < self.until + PERIOD {
-                true => last,
-                false => Latencies::default(),
+            let next_end = self.until + PERIOD;
+            (self.before, self.until) = match now < next_end {
+                true => (last, next_end),
+                false => (Latencies::default(), now + PERIOD),
             };
-            self.until = now + PERIOD;
         }
     }
 }

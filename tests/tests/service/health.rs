@@ -216,6 +216,21 @@ async fn publishes_in_flight_and_slow_confirms() {
 }
 
 #[tokio::test]
+async fn a_slow_confirm_counts_for_twenty_seconds_at_most() {
+    let (_broker, client) = stage().await;
+    let publisher = client.publisher();
+    publisher.publish("", "work", message("tea")).await.unwrap();
+    let is_ready = || client.health().confirm_latency(Duration::ZERO).is_ready();
+    tokio::time::pause();
+    assert!(!is_ready());
+    tokio::time::advance(Duration::from_secs(15)).await;
+    // A check in the middle of a period must not extend the period.
+    is_ready();
+    tokio::time::advance(Duration::from_secs(6)).await;
+    assert!(is_ready());
+}
+
+#[tokio::test]
 async fn a_backlog_of_the_application() {
     let (_broker, client) = stage().await;
     let health = |waiting| -> Health { client.health().backlog("outbox", waiting, 1000) };
