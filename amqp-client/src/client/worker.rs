@@ -18,13 +18,15 @@ use super::undeclared::TopologyError;
 use super::user_code;
 use super::{Client, Publisher};
 use crate::api::{DeadLetterStrategy, QueueDeclare, QueueOverflow, QueueType};
-use crate::error::{Chain, Error};
+use crate::error::{Chain, Error, UsageError};
 use crate::message::Message;
 
 /// The header that counts the retries of a message.
 const RETRIES: &str = "x-retries";
 /// The header that holds the last error of a message.
 const ERROR: &str = "x-error";
+/// The header that marks a message that was parked without its own headers.
+const HEADERS_DROPPED: &str = "x-headers-dropped";
 /// The largest number of characters of an error in the header.
 const MAX_ERROR: usize = 1000;
 
@@ -35,6 +37,10 @@ const MAX_ERROR: usize = 1000;
 /// inspection. The worker declares both queues. A message leaves its queue only when the next queue has it. It may
 /// therefore be handled twice, but is never lost. A failed message counts towards [`at_once`](Self::at_once) until it
 /// has left its queue.
+///
+/// The headers of a failed message may be impossible to publish, for example if they leave no room in a frame for the
+/// worker's own headers. The worker then logs an error and parks the message at once, without its headers. The parked
+/// message has its body, its other properties, and the header `x-headers-dropped`.
 ///
 /// A worker does not handle [server-named queues](Topology::server_named_queue), because retries need a fixed name.
 ///
@@ -209,7 +215,7 @@ impl Failures {
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
         // The broker delivers the message of a closed channel again. A copy would be one too many.
         while !delivery.comes_again()
-            && let Err(failure) = self.publish(queue, message.clone(), error).await
+            && let Err(failure) = self.publish_or_park(queue, &message, error).await
         {
             tracing::warn!(failure = %Chain(&failure), "cannot move a failed message to the retry or parked queue");
             // Retries a refused publish after a delay. A requeue would make the broker redeliver the message at once.
@@ -225,6 +231,28 @@ impl Failures {
             }
         }
         delivery.ack();
+    }
+
+    /// Publishes the message. If its headers can never be sent, parks the message without them.
+    async fn publish_or_park(
+        &self,
+        queue: &str,
+        message: &Message,
+        error: &str,
+    ) -> Result<Published, PublishFailure> {
+        match self.publish(queue, message.clone(), error).await {
+            Err(failure) if is_unsendable(&failure.reason) => {
+                tracing::error!(failure = %Chain(&failure), queue = self.parked, "parking a failed message without its headers");
+                let properties = Properties {
+                    headers: None,
+                    ..message.properties()
+                };
+                let bare = Message::with_properties(message.body().clone(), &properties);
+                self.publish(&self.parked, bare.header(HEADERS_DROPPED, true), error)
+                    .await
+            }
+            result => result,
+        }
     }
 
     /// Publishes the message with the error. If somebody has deleted the queue, declares it again.
@@ -254,6 +282,16 @@ impl Failures {
         };
         self.publisher.publish("", queue, again).await
     }
+}
+
+/// Whether the client refused the properties of a message, because they are invalid or do not fit a frame.
+fn is_unsendable(reason: &FailureReason) -> bool {
+    matches!(
+        reason,
+        FailureReason::Invalid(
+            UsageError::Encode(_) | UsageError::InvalidProperty(_) | UsageError::InvalidHeaders(_)
+        )
+    )
 }
 
 /// Copies the message for another queue.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use amqp_client::client::{Client, Delivery};
 use amqp_client::codec::ReplyCode;
 use amqp_client::error::ErrorKind;
-use amqp_client::{Connection, QueueDeclare, QueueDelete, Topology};
+use amqp_client::{Connection, Message, QueueDeclare, QueueDelete, Topology};
 use tokio::sync::{Notify, Semaphore, oneshot};
 
 use crate::support::*;
@@ -324,6 +324,34 @@ async fn parks_a_message_that_came_with_a_negative_number_of_retries() {
     publisher.publish("", "work", message).await.unwrap();
     broker.queue("work.parked").wait_for(1).await.unwrap();
     assert_eq!(calls.load(Ordering::SeqCst), 3);
+    drop(stop);
+    soon("the worker", running).await.unwrap();
+}
+
+#[tokio::test]
+async fn parks_a_message_without_its_headers_if_they_fill_a_frame() {
+    let (broker, client) = stage().await;
+    let calls = Arc::new(AtomicUsize::new(0));
+    let (stop, running) = run(&client, failing("no".to_owned(), calls.clone()));
+    let sender = Connection::open(broker.url()).await.unwrap();
+    let channel = sender.open_channel().await.unwrap();
+    // The rest of the header frame has 38 bytes.
+    let filling = "x".repeat(sender.negotiated().unwrap().frame_max as usize - 40);
+    let full = Message::new("tea").message_id("id").header("big", filling);
+    // One more than the worker handles at once.
+    for _ in 0..4 {
+        channel.publish("", "work", full.clone()).await.unwrap();
+    }
+    for parked in broker.queue("work.parked").wait_for(4).await.unwrap() {
+        assert_eq!(parked.body(), b"tea");
+        let properties = parked.properties();
+        assert_eq!(properties.message_id.as_ref().unwrap().as_bytes(), b"id");
+        let headers = properties.headers(&Default::default()).unwrap().unwrap();
+        assert_eq!(headers.get_str("x-error"), Some("no"));
+        assert_eq!(headers.get_bool("x-headers-dropped"), Some(true));
+    }
+    assert_eq!(calls.load(Ordering::SeqCst), 4);
+    until("the acks", || broker.queue("work").unacked() == 0).await;
     drop(stop);
     soon("the worker", running).await.unwrap();
 }
