@@ -88,7 +88,7 @@ fn lab_duplicate() {
 fn http(address: &str, request: &str, body: &str) -> String {
     let mut socket = TcpStream::connect(address).unwrap();
     let length = body.len();
-    write!(socket, "{request} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}").unwrap();
+    write!(socket, "{request} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\nidempotency-key: order-7\r\ncontent-length: {length}\r\n\r\n{body}").unwrap();
     let mut answer = String::new();
     socket.read_to_string(&mut answer).unwrap();
     answer
@@ -161,6 +161,7 @@ async fn service() {
 
     let ordered = http(address, "POST /orders", "tea");
     assert!(ordered.starts_with("HTTP/1.1 201"), "{ordered}");
+    assert!(ordered.ends_with("order-7"), "{ordered}");
     assert_eq!(broker.queue("orders").ready(), 1);
     let healthy = http(address, "GET /health", "");
     assert!(

@@ -1,6 +1,7 @@
 //! A web service whose handlers share one publisher.
 //!
-//! - `POST /orders` publishes an order, and responds after the broker's confirm.
+//! - `POST /orders` publishes an order, and responds after the broker's confirm. The header `Idempotency-Key` becomes
+//!   the id of the message, by which consumers recognise a repeated order.
 //! - `GET /health` responds with 200, or with 503 and the reasons.
 //! - `GET /metrics` returns metrics for Prometheus.
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
@@ -10,7 +11,7 @@ use std::time::Duration;
 use amqp_client::client::{FailureReason, Unroutable};
 use amqp_client::{Client, Message, Publisher, QueueDeclare, Topology};
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::routing::{get, post};
 use axum::{Router, body::Bytes};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
@@ -63,15 +64,21 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-async fn order(State(service): State<Service>, order: Bytes) -> (StatusCode, String) {
-    match service
-        .publisher
-        .publish("", "orders", Message::new(order))
-        .await
-    {
+async fn order(
+    State(service): State<Service>,
+    headers: HeaderMap,
+    order: Bytes,
+) -> (StatusCode, String) {
+    let key = headers.get("idempotency-key");
+    let Some(key) = key.filter(|key| (1..=255).contains(&key.len())) else {
+        let text = "the header Idempotency-Key must have 1 to 255 bytes";
+        return (StatusCode::BAD_REQUEST, text.to_owned());
+    };
+    let message = Message::new(order).message_id(key.as_bytes());
+    match service.publisher.publish("", "orders", message).await {
         Ok(published) => (StatusCode::CREATED, published.id.to_string()),
         Err(failure) => match failure.reason {
-            // A queue may have the order. A caller that tries again must use the same id.
+            // A queue may have the order. A caller that tries again must use the same key.
             FailureReason::Unknown(_) => (StatusCode::ACCEPTED, failure.to_string()),
             _ => (StatusCode::SERVICE_UNAVAILABLE, failure.to_string()),
         },
