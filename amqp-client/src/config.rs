@@ -142,7 +142,7 @@ impl Default for Deadlines {
 impl Deadlines {
     /// Shortens deadlines to [`NEVER`], so that adding them to an `Instant` does not overflow.
     #[cfg(feature = "tokio")]
-    pub(crate) fn countable(self) -> Self {
+    pub(crate) fn clamped(self) -> Self {
         Deadlines {
             connect: self.connect.min(NEVER),
             handshake: self.handshake.min(NEVER),

@@ -309,8 +309,8 @@ impl Client {
 
     /// The number of deliveries that were settled too late, after their channel had closed. The broker delivers them
     /// again.
-    pub fn coming_again(&self) -> u64 {
-        self.handle.coming_again.load(Ordering::Relaxed)
+    pub fn late_settlements(&self) -> u64 {
+        self.handle.late_settlements.load(Ordering::Relaxed)
     }
 
     /// Closes the client after its work is done. Subscriptions end, and requeue the deliveries that the application has

@@ -152,12 +152,12 @@ impl ClientOptions {
 
     /// The deadline of a call, and of waiting for a connection before it.
     pub(super) fn call_deadline(&self) -> Duration {
-        self.connect.deadlines.countable().rpc
+        self.connect.deadlines.clamped().rpc
     }
 
     /// The deadline for closing.
     pub(super) fn close_deadline(&self) -> Duration {
-        self.connect.deadlines.countable().close
+        self.connect.deadlines.clamped().close
     }
 }
 

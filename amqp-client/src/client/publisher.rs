@@ -359,7 +359,7 @@ impl Publisher {
         mut publication: Publication,
         invalid: Invalid,
     ) -> impl Future<Output = Result<Published, PublishFailure>> + Send {
-        let id = self.complete(&mut publication.message);
+        let id = self.apply_defaults(&mut publication.message);
         let mut unsent = Unsent::new(publication);
         // The message is large. It is moved into the future once, and from there to the publishes in flight.
         async move {
@@ -377,7 +377,7 @@ impl Publisher {
                 first = Some((channel, outcome));
             }
             let call = Call::new(self, watched.began());
-            let result = Box::pin(call.go_on(unsent, invalid, first)).await;
+            let result = Box::pin(call.finish(unsent, invalid, first)).await;
             watched.end(id, result)
         }
     }
@@ -466,7 +466,7 @@ impl Publisher {
     }
 
     /// Adds the missing properties to a message. Returns its id.
-    fn complete(&self, message: &mut Message) -> ShortStr<'static> {
+    fn apply_defaults(&self, message: &mut Message) -> ShortStr<'static> {
         let Options {
             mandatory,
             defaults,

@@ -35,7 +35,7 @@ pub(super) struct Shared {
     pub(super) busy: watch::Sender<()>,
     pub(super) ids: Ids,
     /// The number of deliveries that were settled after their channel had closed.
-    pub(super) coming_again: AtomicU64,
+    pub(super) late_settlements: AtomicU64,
     pub(super) recorder: Recorder,
 }
 
@@ -73,7 +73,7 @@ impl Shared {
             closing: tokio::sync::Mutex::default(),
             busy: watch::Sender::new(()),
             ids: Ids::new(),
-            coming_again: AtomicU64::new(0),
+            late_settlements: AtomicU64::new(0),
             recorder: Recorder::new(),
         }
     }
@@ -188,7 +188,7 @@ impl Shared {
     }
 
     pub(super) fn count_coming_again(&self) {
-        self.coming_again.fetch_add(1, Ordering::Relaxed);
+        self.late_settlements.fetch_add(1, Ordering::Relaxed);
     }
 }
 

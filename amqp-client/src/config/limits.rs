@@ -114,7 +114,7 @@ limits! {
         owed_bytes: usize = 2 << 20,
         /// The bytes of replies to the server that one channel may hold back during a commit or rollback, when nothing
         /// may be sent on the channel. Default: 4 MiB. Beyond the limit the connection is closed, with
-        /// [`Violation::TooManyAnswers`](crate::error::Violation::TooManyAnswers) (506).
+        /// [`Violation::TooManyHeldReplies`](crate::error::Violation::TooManyHeldReplies) (506).
         held_answer_bytes: usize = 4 << 20,
     }
 }

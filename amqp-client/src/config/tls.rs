@@ -161,7 +161,7 @@ pub enum TlsConfigError {
     },
     /// A ready rustls configuration is combined with options that it would override.
     #[error("a ready rustls configuration can only be combined with a server name")]
-    ReadyAndMore,
+    RustlsConfigConflict,
 }
 
 impl Tls {
@@ -260,7 +260,7 @@ impl Tls {
                 || self.verify != Verify::default()
                 || self.min_version != TlsVersion::default())
         {
-            return Err(TlsConfigError::ReadyAndMore);
+            return Err(TlsConfigError::RustlsConfigConflict);
         }
         Ok(())
     }

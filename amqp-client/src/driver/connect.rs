@@ -44,7 +44,7 @@ where
     F: Future<Output = io::Result<Vec<SocketAddr>>>,
 {
     options.validate()?;
-    let mut search = Search::new(options.deadlines.countable().connect);
+    let mut search = Search::new(options.deadlines.clamped().connect);
     let hosts = options.addresses_or_default();
     let opener = match tokio::time::timeout_at(search.until, Opener::new(options)).await {
         Ok(opener) => opener?,
@@ -95,7 +95,7 @@ where
     options.validate()?;
     let mut hosts = options.addresses_or_default();
     let (host, port) = hosts.swap_remove(0);
-    let limit = options.deadlines.countable().handshake;
+    let limit = options.deadlines.clamped().handshake;
     let opener = match tokio::time::timeout(limit, Opener::new(options)).await {
         Ok(opener) => opener?,
         Err(_) => return Err(Error::not_connected(Vec::new(), Some(limit))),
@@ -259,7 +259,7 @@ struct Opener {
 impl Opener {
     async fn new(mut options: ConnectOptions) -> Result<Self, Error> {
         options.addresses = Vec::new();
-        options.deadlines = options.deadlines.countable();
+        options.deadlines = options.deadlines.clamped();
         let tls = match options.tls.take() {
             Some(tls) => Some(Connector::new(tls).await.map_err(ConfigError::from)?),
             None => None,

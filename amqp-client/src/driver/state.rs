@@ -125,8 +125,8 @@ impl Shared {
         later::poll(cx.waker(), |wakeup| {
             let mut state = self.state.lock();
             let polled = look(&mut state, wakeup);
-            if state.unstalled || state.has_later() {
-                let wake_task = std::mem::take(&mut state.unstalled);
+            if state.wake_to_read || state.has_later() {
+                let wake_task = std::mem::take(&mut state.wake_to_read);
                 unlock(state, wake_task);
             }
             polled
@@ -189,7 +189,7 @@ pub(super) struct State {
     /// The number of consumers that keep the task from reading, because they are over their budget.
     stalled: usize,
     /// Whether such a consumer was read or has ended since the task was last woken.
-    unstalled: bool,
+    wake_to_read: bool,
     events: Events,
     handshake: Option<Result<(), HandshakeError>>,
     handshake_waker: Option<Waker>,
@@ -233,7 +233,7 @@ impl State {
             consumers: IdMap::default(),
             kept: Kept::default(),
             stalled: 0,
-            unstalled: false,
+            wake_to_read: false,
             events,
             handshake: None,
             handshake_waker: None,

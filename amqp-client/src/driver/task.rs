@@ -264,7 +264,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         let (batch, waker) = (&mut self.batch, cx.waker());
         let broken_until = self.broken.as_ref().map(|broken| broken.until);
         let next = self.shared.with_task(&mut self.later, |state| {
-            state.conn.stamp(now);
+            state.conn.start_confirm_timeouts(now);
             // Wakes futures even if more input is waiting. Otherwise they could sleep until their deadlines.
             let has_more_to_wake = state.wake_awaited();
             if state.conn.closed().is_some() {

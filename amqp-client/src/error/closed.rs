@@ -59,7 +59,7 @@ pub enum Violation {
     /// The client holds back its replies to the server during a commit or rollback. These replies exceed
     /// [`Limits::held_answer_bytes`](crate::Limits::held_answer_bytes).
     #[error("more than {max} bytes of replies wait for the end of a commit or rollback")]
-    TooManyAnswers {
+    TooManyHeldReplies {
         /// The limit.
         max: usize,
     },
@@ -77,7 +77,7 @@ impl Violation {
                 ReplyCode::PRECONDITION_FAILED
             }
             Violation::TooMuchInAssembly { .. } => ReplyCode::CONTENT_TOO_LARGE,
-            Violation::HandshakeTooLong { .. } | Violation::TooManyAnswers { .. } => {
+            Violation::HandshakeTooLong { .. } | Violation::TooManyHeldReplies { .. } => {
                 ReplyCode::RESOURCE_ERROR
             }
         }

@@ -300,7 +300,7 @@ impl<P: Keep> Channel<P> {
         if let MethodId::TX_COMMIT | MethodId::TX_ROLLBACK = method
             && let Mode::Tx(transaction) = &mut self.mode
         {
-            transaction.start_end();
+            transaction.commit_or_rollback_sent();
         }
         if method == MethodId::BASIC_RECOVER {
             let tags = self.consumers.start_recover();

@@ -19,7 +19,7 @@ use super::channel::{Bounds, Channel, Mode, Shared};
 use super::event::Events;
 use super::handshake::{Handshake, ServerInfo};
 use super::ids::{ChannelId, PublishId, PublishSeq, RequestId};
-use super::publishes::{ConfirmStatus, Keep, Publishes, Standing};
+use super::publishes::{ConfirmStatus, Keep, PublishState, Publishes};
 use super::rpc::{Rpc, RpcQueue};
 use super::view::{ChannelView, Refusal, frame_max};
 use crate::config::{ConnectOptions, Limits};
@@ -188,7 +188,7 @@ impl<P: Keep> Connection<P> {
     }
 
     /// Removes the outcome and returns `true` if the publish is acked and its channel has not ended. Otherwise returns
-    /// `false`; use [`standing`](Self::standing) then.
+    /// `false`; use [`publish_state`](Self::publish_state) then.
     #[inline]
     pub fn take_acked(&mut self, id: &ChannelId, seq: PublishSeq) -> bool {
         let slot = self.channels.get_mut(index(id.number));
@@ -202,14 +202,14 @@ impl<P: Keep> Connection<P> {
     }
 
     /// The state of a publish in confirm mode. An outcome is returned only once: the next call returns
-    /// [`Standing::Missing`].
-    pub fn standing(&mut self, id: &ChannelId, seq: PublishSeq) -> Standing<'_, P> {
+    /// [`PublishState::Missing`].
+    pub fn publish_state(&mut self, id: &ChannelId, seq: PublishSeq) -> PublishState<'_, P> {
         let slot = self.channels.get_mut(index(id.number));
         if let Some(Some(channel)) = slot
             && channel.id == *id
             && let Mode::Confirm(publishes) = &mut channel.mode
         {
-            return publishes.standing(seq);
+            return publishes.publish_state(seq);
         }
         standing_after_end(&mut self.ended, id, seq)
     }
@@ -377,7 +377,7 @@ impl<P: Keep> Connection<P> {
 
     #[expect(clippy::expect_used, reason = "the methods are this library's own")]
     fn send<M: MethodFields>(&mut self, method: &M) {
-        self.shared.outgoing.write_last(|buf| {
+        self.shared.outgoing.write_even_if_sealed(|buf| {
             frame::encode_method(0, method, buf).expect("methods of channel 0 are short");
         });
     }
@@ -410,17 +410,17 @@ fn standing_after_end<'a, P: Keep>(
     ended: &mut BTreeMap<u64, Publishes<P>>,
     id: &ChannelId,
     seq: PublishSeq,
-) -> Standing<'a, P> {
+) -> PublishState<'a, P> {
     let Some(publishes) = ended.get_mut(&id.incarnation) else {
-        return Standing::Missing;
+        return PublishState::Missing;
     };
-    let Standing::Settled(outcome) = publishes.standing(seq) else {
-        return Standing::Missing;
+    let PublishState::Settled(outcome) = publishes.publish_state(seq) else {
+        return PublishState::Missing;
     };
     if publishes.is_empty() {
         ended.remove(&id.incarnation);
     }
-    Standing::Settled(outcome)
+    PublishState::Settled(outcome)
 }
 
 /// The index of a channel in [`Connection::channels`]. Channel 0 has none.

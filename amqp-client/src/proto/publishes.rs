@@ -64,7 +64,7 @@ pub(crate) struct Publishes<P> {
     /// Publishes with an unknown outcome, which the broker may still confirm. They stay in flight.
     late: BTreeSet<u64>,
     /// The deadlines of the publishes, oldest first. Each is for all publishes up to a number, from one call of
-    /// `stamp`.
+    /// `start_confirm_timeouts`.
     deadlines: VecDeque<(u64, Instant)>,
     /// The last publish that has a deadline.
     stamped: u64,
@@ -128,7 +128,7 @@ pub(crate) enum ReturnOf {
 }
 
 /// The state of a publish.
-pub enum Standing<'a, P> {
+pub enum PublishState<'a, P> {
     /// The publish has no outcome yet. Has the value that the owner keeps for it.
     Open(&'a mut P),
     /// The outcome, which is only returned once.
@@ -291,16 +291,16 @@ impl<P: Keep> Publishes<P> {
     }
 
     /// The state of a publish. Returning an outcome removes the publish.
-    pub(crate) fn standing(&mut self, seq: PublishSeq) -> Standing<'_, P> {
+    pub(crate) fn publish_state(&mut self, seq: PublishSeq) -> PublishState<'_, P> {
         if self.take_acked(seq) {
-            return Standing::Settled(Outcome::Acked);
+            return PublishState::Settled(Outcome::Acked);
         }
         if let Some(outcome) = self.outcomes.settled.remove(&seq.0) {
-            return Standing::Settled(outcome);
+            return PublishState::Settled(outcome);
         }
         match self.unsettled_mut(seq.0) {
-            Some(open) => Standing::Open(&mut open.keep),
-            None => Standing::Missing,
+            Some(open) => PublishState::Open(&mut open.keep),
+            None => PublishState::Missing,
         }
     }
 
@@ -317,7 +317,7 @@ impl<P: Keep> Publishes<P> {
             open.forgotten = true;
             return std::mem::take(&mut open.keep);
         }
-        if let Standing::Settled(outcome) = self.standing(seq) {
+        if let PublishState::Settled(outcome) = self.publish_state(seq) {
             report.unwanted(outcome);
         }
         P::default()
@@ -452,7 +452,7 @@ impl<P: Keep> Publishes<P> {
     // ----- deadlines and the end -----
 
     /// Sets the deadline of all publishes since the last call.
-    pub(crate) fn stamp(&mut self, now: Instant) {
+    pub(crate) fn start_confirm_timeouts(&mut self, now: Instant) {
         let last = self.open.next_tag() - 1;
         if last > self.stamped {
             self.stamped = last;

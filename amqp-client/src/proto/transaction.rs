@@ -97,7 +97,7 @@ impl Transaction {
     }
 
     /// A commit or rollback was sent. Deliveries that are settled from now on belong to the next transaction.
-    pub(super) fn start_end(&mut self) {
+    pub(super) fn commit_or_rollback_sent(&mut self) {
         self.ending = Some(Ending {
             settled: std::mem::take(&mut self.settled),
             requeued: std::mem::take(&mut self.requeued),

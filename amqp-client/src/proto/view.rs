@@ -299,10 +299,10 @@ impl<P: Keep> ChannelView<'_, P> {
     fn check_consumer_tag(
         &self,
         consume: &basic::Consume<'_>,
-        behind_waiting: bool,
+        after_queued_methods: bool,
     ) -> Result<(), UsageError> {
         let tag = &consume.consumer_tag;
-        if self.channel.has_consumer(tag, behind_waiting) {
+        if self.channel.has_consumer(tag, after_queued_methods) {
             return Err(UsageError::ConsumerTagInUse(tag.clone().into_owned()));
         }
         Ok(())

@@ -20,7 +20,7 @@ impl Table<'_> {
     /// Whether this table has all entries of `sent`, compared as by [`eq_as_map`](Self::eq_as_map). Ignores the keys in
     /// `except`. The table may have more entries than `sent`.
     pub fn contains_as_map(&self, sent: &Table<'_>, except: &[&str]) -> bool {
-        self == sent || self.to_map().beyond(sent, except).is_some()
+        self == sent || self.to_map().count_extra_keys(sent, except).is_some()
     }
 
     /// The table as a map, to compare it with many tables.
@@ -41,7 +41,7 @@ pub struct TableMap<'t> {
 impl TableMap<'_> {
     /// The number of keys in this map that are not in `sent`. `None` if the map does not have all entries of `sent`,
     /// compared as by [`Table::contains_as_map`].
-    pub fn beyond(&self, sent: &Table<'_>, except: &[&str]) -> Option<usize> {
+    pub fn count_extra_keys(&self, sent: &Table<'_>, except: &[&str]) -> Option<usize> {
         let mut pending = Vec::new();
         let mut shared = 0_usize;
         for (key, value) in first_entries(sent.as_bytes()) {

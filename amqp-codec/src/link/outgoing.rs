@@ -155,7 +155,7 @@ pub struct Backlog {
     pieces: VecDeque<Piece>,
     bytes: usize,
     /// The bytes of replies added since the backlog was last empty. See [`Outgoing::is_overfull`].
-    owed: usize,
+    reply_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -209,15 +209,15 @@ pub struct Outgoing {
     /// The number of bytes in all backlogs.
     backlogged: usize,
     /// The bytes in the batch that count for [`is_overfull`](Self::is_overfull).
-    owed: usize,
+    reply_bytes: usize,
     /// The bytes in the backlogs that count for [`is_overfull`](Self::is_overfull).
-    owed_backlogged: usize,
+    reply_bytes_backlogged: usize,
     /// The channels with a backlog, in the order of their turns.
     turns: VecDeque<u16>,
     /// There is no room for a new message while at least this many bytes are buffered.
     limit: usize,
     /// The peer must not be read from while more than this many bytes of replies are waiting.
-    owed_limit: usize,
+    reply_limit: usize,
     frame_max: usize,
     /// True after [`seal`](Self::seal).
     sealed: bool,
@@ -226,19 +226,19 @@ pub struct Outgoing {
 }
 
 impl Outgoing {
-    /// Returns an empty output. `limit` applies to all waiting bytes, see [`has_room`](Self::has_room). `owed_limit`
+    /// Returns an empty output. `limit` applies to all waiting bytes, see [`has_room`](Self::has_room). `reply_limit`
     /// applies to waiting replies, see [`is_overfull`](Self::is_overfull).
-    pub fn new(limit: usize, owed_limit: usize) -> Self {
+    pub fn new(limit: usize, reply_limit: usize) -> Self {
         Outgoing {
             batch: Batch::new(),
             handed_out: 0,
             backlogged: 0,
-            owed: 0,
-            owed_backlogged: 0,
+            reply_bytes: 0,
+            reply_bytes_backlogged: 0,
             turns: VecDeque::new(),
             // One message always has room.
             limit: limit.max(1),
-            owed_limit,
+            reply_limit,
             frame_max: frame::FRAME_MIN_SIZE as usize,
             sealed: false,
             spent: Vec::new(),
@@ -282,10 +282,10 @@ impl Outgoing {
     /// requests, but does not read the replies, could fill the memory.
     ///
     /// All frames except messages count as replies. Messages do not count, because confirms must still be read while a
-    /// large message is being sent. Call [`owe`](Self::owe) to count a message as a reply. Always false after
+    /// large message is being sent. Call [`count_as_reply`](Self::count_as_reply) to count a message as a reply. Always false after
     /// [`seal`](Self::seal), because no more replies are sent.
     pub fn is_overfull(&self) -> bool {
-        !self.sealed && self.owed + self.owed_backlogged > self.owed_limit
+        !self.sealed && self.reply_bytes + self.reply_bytes_backlogged > self.reply_limit
     }
 
     /// Whether the next batch is empty.
@@ -320,37 +320,37 @@ impl Outgoing {
         } else if !self.sealed {
             let grown = backlog.push_frames(None, write);
             self.backlogged += grown;
-            backlog.owed += grown;
-            self.owed_backlogged += grown;
+            backlog.reply_bytes += grown;
+            self.reply_bytes_backlogged += grown;
         }
     }
 
     /// Counts `bytes` of the last message as a reply, see [`is_overfull`](Self::is_overfull). Call it for messages that
     /// the peer has requested, as with basic.get.
-    pub fn owe(&mut self, backlog: &mut Backlog, bytes: usize) {
+    pub fn count_as_reply(&mut self, backlog: &mut Backlog, bytes: usize) {
         if backlog.is_empty() {
-            self.owed += bytes;
+            self.reply_bytes += bytes;
         } else {
-            backlog.owed += bytes;
-            self.owed_backlogged += bytes;
+            backlog.reply_bytes += bytes;
+            self.reply_bytes_backlogged += bytes;
         }
     }
 
     /// Adds frames that need not wait for a channel's backlog, such as those of channel 0.
     pub fn write(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         if !self.sealed {
-            self.write_last(write);
+            self.write_even_if_sealed(write);
         }
     }
 
     /// Like [`write`](Self::write), but also after [`seal`](Self::seal).
-    pub fn write_last(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+    pub fn write_even_if_sealed(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         let before = self.batch.frames.len();
         write(&mut self.batch.frames);
-        self.owed += self.batch.frames.len() - before;
+        self.reply_bytes += self.batch.frames.len() - before;
     }
 
-    /// Drops all later frames, except for those of [`write_last`](Self::write_last). Call it after connection.close, or
+    /// Drops all later frames, except for those of [`write_even_if_sealed`](Self::write_even_if_sealed). Call it after connection.close, or
     /// when the transport has failed.
     pub fn seal(&mut self) {
         self.sealed = true;
@@ -427,7 +427,7 @@ impl Outgoing {
     /// Drops the backlog of a channel that has closed.
     pub fn drop_backlog(&mut self, channel: u16, backlog: &mut Backlog) {
         self.backlogged -= backlog.bytes;
-        self.owed_backlogged -= backlog.owed;
+        self.reply_bytes_backlogged -= backlog.reply_bytes;
         let pieces = std::mem::take(backlog).pieces.into_iter();
         self.spent.extend(pieces.filter_map(|piece| match piece {
             Piece::Frames { .. } => None,
@@ -475,8 +475,8 @@ impl Outgoing {
             None => {}
         }
         if backlog.is_empty() {
-            self.owed += backlog.owed;
-            self.owed_backlogged -= std::mem::take(&mut backlog.owed);
+            self.reply_bytes += backlog.reply_bytes;
+            self.reply_bytes_backlogged -= std::mem::take(&mut backlog.reply_bytes);
         } else {
             self.turns.push_back(channel);
         }
@@ -487,7 +487,7 @@ impl Outgoing {
         let batch = std::mem::take(&mut self.batch);
         self.spent
             .extend(batch.spliced.into_iter().map(|(_, body)| body));
-        self.owed = 0;
+        self.reply_bytes = 0;
     }
 
     /// Hands out the current batch, in exchange for one that has been written.
@@ -497,7 +497,7 @@ impl Outgoing {
             "a batch is exchanged when it has been written"
         );
         self.handed_out += self.batch.remaining() as u64;
-        self.owed = 0;
+        self.reply_bytes = 0;
         sent.reset();
         std::mem::swap(sent, &mut self.batch);
     }

@@ -315,16 +315,22 @@ fn contains_as_map() {
     assert!(back.contains_as_map(&Table::EMPTY, &[]));
     // The number of keys that only the map has. Ignored keys are not counted if both have them.
     let map = back.to_map();
-    assert_eq!(map.beyond(&sent, &["BCC"]), Some(1));
-    assert_eq!(map.beyond(&sent, &[]), None);
-    assert_eq!(map.beyond(&Table::EMPTY, &[]), Some(3));
+    assert_eq!(map.count_extra_keys(&sent, &["BCC"]), Some(1));
+    assert_eq!(map.count_extra_keys(&sent, &[]), None);
+    assert_eq!(map.count_extra_keys(&Table::EMPTY, &[]), Some(3));
     assert_eq!(
-        map.beyond(&table! { "added" => false, "a" => 1 }, &["added"]),
+        map.count_extra_keys(&table! { "added" => false, "a" => 1 }, &["added"]),
         Some(1)
     );
     let twice = table! { "a" => 1, "a" => 2, "b" => 1 };
-    assert_eq!(twice.to_map().beyond(&table! { "a" => 1 }, &[]), Some(1));
-    assert_eq!(twice.to_map().beyond(&table! { "a" => 2 }, &[]), None);
+    assert_eq!(
+        twice.to_map().count_extra_keys(&table! { "a" => 1 }, &[]),
+        Some(1)
+    );
+    assert_eq!(
+        twice.to_map().count_extra_keys(&table! { "a" => 2 }, &[]),
+        None
+    );
     // A nested table may not have more entries.
     let inner = |table: Table<'static>| table! { "t" => table };
     assert!(

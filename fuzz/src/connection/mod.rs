@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use amqp_client::ConnectOptions;
 use amqp_client::error::CloseCause;
-use amqp_client::proto::{Authenticator, Batch, ChannelId, Connection, Event, Input, Standing};
+use amqp_client::proto::{Authenticator, Batch, ChannelId, Connection, Event, Input, PublishState};
 use amqp_codec::basic::{self, Properties};
 use amqp_codec::{ContentHeader, Frame, ReplyCode, ShortStr, channel, connection, frame, short};
 use arbitrary::Unstructured;
@@ -383,9 +383,9 @@ impl Session {
             };
             match &event {
                 Event::Settled(id, ..) => {
-                    let standing = self.conn.standing(&id.channel, id.seq);
+                    let standing = self.conn.publish_state(&id.channel, id.seq);
                     assert!(
-                        matches!(standing, Standing::Missing),
+                        matches!(standing, PublishState::Missing),
                         "taken with the event"
                     );
                 }
@@ -400,9 +400,9 @@ impl Session {
     /// At the end of a channel, takes the outcomes without an event.
     fn settle_quietly(&mut self, id: ChannelId) {
         for (index, seq) in self.accounts.quiet(id) {
-            match self.conn.standing(&id, seq) {
-                Standing::Settled(outcome) => self.accounts.settled(index, outcome, self.now),
-                Standing::Open(_) | Standing::Missing => panic!("{seq:?} has no outcome"),
+            match self.conn.publish_state(&id, seq) {
+                PublishState::Settled(outcome) => self.accounts.settled(index, outcome, self.now),
+                PublishState::Open(_) | PublishState::Missing => panic!("{seq:?} has no outcome"),
             }
         }
     }

@@ -287,7 +287,7 @@ mod channel_error {
         let again = next(&mut subscription).await;
         assert!(again.redelivered());
         assert_eq!(again.ack(), Settled::Sent);
-        assert_eq!(client.coming_again(), 1);
+        assert_eq!(client.late_settlements(), 1);
     }
 }
 

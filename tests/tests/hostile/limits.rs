@@ -633,6 +633,6 @@ async fn held_answer_bytes() {
     };
     let (committed, (code, beyond)) = tokio::join!(channel.commit(), server);
     assert!(matches!(committed, Err(CommitError::Unknown(_))));
-    assert_eq!(beyond, Violation::TooManyAnswers { max: 26 });
+    assert_eq!(beyond, Violation::TooManyHeldReplies { max: 26 });
     assert_eq!(code, ReplyCode::RESOURCE_ERROR);
 }

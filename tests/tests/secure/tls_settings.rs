@@ -145,7 +145,10 @@ async fn settings_that_do_not_go_together() {
         ready().min_version(TlsVersion::V1_3),
         ready().client_certificate_files("c", "k"),
     ] {
-        assert_eq!(config_error(tls).await.0, TlsConfigError::ReadyAndMore);
+        assert_eq!(
+            config_error(tls).await.0,
+            TlsConfigError::RustlsConfigConflict
+        );
     }
     let uri = "amqps://127.0.0.1:1?keyfile=client.key";
     let error = connect(ConnectOptions::try_from(uri).unwrap())

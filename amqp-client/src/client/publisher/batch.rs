@@ -65,7 +65,7 @@ impl Batch {
         let channel = publisher.channel(None, until).await;
         let mut sent = Vec::with_capacity(messages.len());
         for (mut publication, invalid) in messages {
-            let id = publisher.complete(&mut publication.message);
+            let id = publisher.apply_defaults(&mut publication.message);
             let watched = Watched::new(&publisher.client, &publication);
             let confirm = match (invalid, &channel) {
                 (Some(error), _) => Err(FailureReason::Invalid(*error)),

@@ -43,7 +43,7 @@ impl<'p> Call<'p> {
 
     /// Publishes until the message is confirmed, the deadline passes, or another attempt would not help. `first` is the
     /// result of the first attempt, with its channel.
-    pub(super) async fn go_on(
+    pub(super) async fn finish(
         mut self,
         mut unsent: Unsent,
         invalid: Invalid,

@@ -194,7 +194,7 @@ impl State {
             && std::mem::take(&mut slot.stalls)
         {
             self.stalled -= 1;
-            self.unstalled = true;
+            self.wake_to_read = true;
         }
     }
 

@@ -9,7 +9,7 @@ use crate::driver::later::Wakeup;
 use crate::error::NotSent;
 use crate::message::{Message, Publication, Unsent};
 use crate::outcome::{Outcome, UnknownReason};
-use crate::proto::{ChannelId, Keep, PublishId, PublishSeq, Standing};
+use crate::proto::{ChannelId, Keep, PublishId, PublishSeq, PublishState};
 
 /// The waker of the future that waits for the outcome of a publish.
 #[derive(Debug, Default)]
@@ -57,13 +57,13 @@ impl State {
         seq: PublishSeq,
         wakeup: &mut Wakeup<'_>,
     ) -> Poll<Outcome> {
-        match self.conn.standing(channel, seq) {
-            Standing::Settled(outcome) => Poll::Ready(outcome),
-            Standing::Open(waiting) => {
+        match self.conn.publish_state(channel, seq) {
+            PublishState::Settled(outcome) => Poll::Ready(outcome),
+            PublishState::Open(waiting) => {
                 wakeup.keep(&mut waiting.0, &mut self.later);
                 Poll::Pending
             }
-            Standing::Missing => Poll::Ready(untracked()),
+            PublishState::Missing => Poll::Ready(untracked()),
         }
     }
 

@@ -52,7 +52,8 @@ impl State {
     /// Drops a returned message. The body is dropped after the state is unlocked, because its destructor may be code of
     /// the program.
     fn discard(&mut self, returned: Returned) {
-        self.conn.spend(returned.publication.message.into_body());
+        self.conn
+            .defer_drop(returned.publication.message.into_body());
     }
 
     /// Drops the messages that wait on a channel whose handles were dropped.

@@ -115,7 +115,7 @@ impl<P: Keep> Channel<P> {
     /// Ends the channel. All requests fail, except those to close it.
     fn end(&mut self, closed: &Arc<Closed>, shared: &mut Shared<P>) {
         self.incoming.reset();
-        self.assembled(shared);
+        self.release_assembly(shared);
         if let Mode::Confirm(publishes) = &mut self.mode {
             let alone = publishes.in_flight() == 1;
             let lost = |_| UnknownReason::ChannelClosed(closed.clone());

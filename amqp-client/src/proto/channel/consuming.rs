@@ -67,12 +67,16 @@ impl<P: Keep> Channel<P> {
         }
     }
 
-    /// Whether the server would find the tag in use if a consume was added now. `behind_waiting`: the consume is sent
+    /// Whether the server would find the tag in use if a consume was added now. `after_queued_methods`: the consume is sent
     /// after the queued methods, not at once.
-    pub(in crate::proto) fn has_consumer(&self, tag: &ShortStr<'_>, behind_waiting: bool) -> bool {
+    pub(in crate::proto) fn has_consumer(
+        &self,
+        tag: &ShortStr<'_>,
+        after_queued_methods: bool,
+    ) -> bool {
         match self.rpcs.last_of_consumer(tag) {
             _ if tag.is_empty() => false,
-            Some(_) if !behind_waiting => true,
+            Some(_) if !after_queued_methods => true,
             // If the program has dropped that consumer, its cancel is sent before the next consume.
             Some(last) => last.method == MethodId::BASIC_CONSUME && last.request.is_some(),
             None => self.consumers.has(tag.as_bytes()),

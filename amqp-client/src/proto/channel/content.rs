@@ -107,7 +107,7 @@ impl<P: Keep> Channel<P> {
             None => {
                 self.missing = announced.body_size;
                 if payload.len() > SMALL_HEADER {
-                    self.assemble(payload.len(), shared)?;
+                    self.charge_assembly(payload.len(), shared)?;
                 }
             }
         }
@@ -123,13 +123,13 @@ impl<P: Keep> Channel<P> {
         // The last part is not counted, because the message is complete then and leaves the channel.
         let missing = self.missing.saturating_sub(payload.len() as u64);
         if missing > 0 {
-            self.assemble(payload.len(), shared)?;
+            self.charge_assembly(payload.len(), shared)?;
             self.missing = missing;
         }
         if let Some(content) = self.incoming.body(payload, source)? {
             self.missing = 0;
             if self.assembling > 0 {
-                self.assembled(shared);
+                self.release_assembly(shared);
             }
             self.recv_content(content, shared)?;
         }
@@ -138,7 +138,7 @@ impl<P: Keep> Channel<P> {
 
     /// Counts bytes of an incomplete message.
     #[cold]
-    fn assemble(&mut self, bytes: usize, shared: &mut Shared<P>) -> Result<(), Violation> {
+    fn charge_assembly(&mut self, bytes: usize, shared: &mut Shared<P>) -> Result<(), Violation> {
         let max = shared.bounds.limits.assembly_bytes;
         let assembling = shared.bounds.assembling.saturating_add(bytes);
         if assembling > max {
@@ -150,7 +150,7 @@ impl<P: Keep> Channel<P> {
     }
 
     /// The message is complete or given up. Its bytes no longer count.
-    pub(super) fn assembled(&mut self, shared: &mut Shared<P>) {
+    pub(super) fn release_assembly(&mut self, shared: &mut Shared<P>) {
         self.missing = 0;
         let given_back = std::mem::take(&mut self.assembling);
         shared.bounds.assembling = shared.bounds.assembling.saturating_sub(given_back);

@@ -363,7 +363,7 @@ impl<P: Keep> Channel<P> {
             Mode::Plain | Mode::Selecting(_) | Mode::Confirm(_) => 0,
         };
         match held > max {
-            true => Err(Violation::TooManyAnswers { max }),
+            true => Err(Violation::TooManyHeldReplies { max }),
             false => Ok(()),
         }
     }

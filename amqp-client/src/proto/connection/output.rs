@@ -11,12 +11,12 @@ use crate::proto::channel::{Channel, Mode};
 use crate::proto::delivery::Delivery;
 use crate::proto::event::Event;
 use crate::proto::ids::{ConsumerId, PublishId, PublishSeq};
-use crate::proto::publishes::{Keep, Standing};
+use crate::proto::publishes::{Keep, PublishState};
 
 impl<P: Keep> Connection<P> {
     /// Swaps the bytes to send into `batch`, which must be empty. Returns `false` if there is nothing to send.
     pub fn poll_transmit(&mut self, now: Instant, batch: &mut Batch) -> bool {
-        self.stamp(now);
+        self.start_confirm_timeouts(now);
         self.pump();
         if let State::Closing {
             closed,
@@ -71,10 +71,10 @@ impl<P: Keep> Connection<P> {
     }
 
     /// Returns the next event. [`Event::Settled`] moves the outcome out of the connection, so
-    /// [`standing`](Self::standing) then returns [`Standing::Missing`] for that publish.
+    /// [`publish_state`](Self::publish_state) then returns [`PublishState::Missing`] for that publish.
     pub fn poll_event(&mut self) -> Option<Event<P>> {
         while let Some((id, keep)) = self.shared.events.next_settled() {
-            if let Standing::Settled(outcome) = self.standing(&id.channel, id.seq) {
+            if let PublishState::Settled(outcome) = self.publish_state(&id.channel, id.seq) {
                 return Some(Event::Settled(id, keep, outcome));
             }
         }
@@ -93,7 +93,7 @@ impl<P: Keep> Connection<P> {
     }
 
     /// Swaps the list of settled publishes with `taken`, which must be empty. Get their outcomes from
-    /// [`standing`](Self::standing). Alternatively, [`poll_event`](Self::poll_event) returns each publish with its
+    /// [`publish_state`](Self::publish_state). Alternatively, [`poll_event`](Self::poll_event) returns each publish with its
     /// outcome.
     pub fn take_settled(&mut self, taken: &mut VecDeque<(PublishId, P)>) {
         self.shared.events.take_settled(taken);
@@ -114,7 +114,7 @@ impl<P: Keep> Connection<P> {
     }
 
     /// Stores a body that the owner no longer needs. [`take_spent`](Self::take_spent) returns it for dropping.
-    pub fn spend(&mut self, body: Bytes) {
+    pub fn defer_drop(&mut self, body: Bytes) {
         self.shared.outgoing.spent().push(body);
     }
 

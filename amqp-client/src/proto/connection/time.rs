@@ -12,13 +12,13 @@ use crate::proto::publishes::Keep;
 
 impl<P: Keep> Connection<P> {
     /// Starts the confirm timeout of all publishes since the last call. [`poll_transmit`](Self::poll_transmit) does
-    /// this too, so the owner needs `stamp` only while the transport is not writable.
-    pub fn stamp(&mut self, now: Instant) {
+    /// this too, so the owner needs `start_confirm_timeouts` only while the transport is not writable.
+    pub fn start_confirm_timeouts(&mut self, now: Instant) {
         while let Some(number) = self.shared.unstamped.pop() {
             if let Some(Some(channel)) = self.channels.get_mut(index(number)) {
                 channel.unstamped = false;
                 if let Mode::Confirm(publishes) = &mut channel.mode {
-                    publishes.stamp(now);
+                    publishes.start_confirm_timeouts(now);
                 }
             }
             self.set_timer(number);
@@ -89,7 +89,7 @@ impl<P: Keep> Connection<P> {
         // Bytes that already wait to be sent serve as a heartbeat.
         if self.shared.outgoing.is_empty() {
             #[expect(clippy::expect_used, reason = "independent of the peer")]
-            self.shared.outgoing.write_last(|buf| {
+            self.shared.outgoing.write_even_if_sealed(|buf| {
                 frame::encode_heartbeat(buf).expect("a vector has room");
             });
         }

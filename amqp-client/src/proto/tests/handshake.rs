@@ -146,7 +146,7 @@ fn a_close_by_the_server_is_answered_and_reported() {
 }
 
 #[test]
-fn another_protocol_is_named_however_it_is_cut() {
+fn a_split_header_of_another_protocol_is_reported() {
     for bytes in [[3, 1, 0, 0], [0, 0, 9, 1], [1, 1, 0, 10]] {
         for cut in 0..8 {
             let mut session = at_step(Step::Start);

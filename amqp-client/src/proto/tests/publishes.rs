@@ -80,8 +80,8 @@ impl Fixture {
 
     /// The owner takes the outcome.
     fn take(&mut self, number: u64) {
-        let standing = self.publishes.standing(PublishSeq(number));
-        assert!(matches!(standing, Standing::Settled(Outcome::Acked)));
+        let standing = self.publishes.publish_state(PublishSeq(number));
+        assert!(matches!(standing, PublishState::Settled(Outcome::Acked)));
     }
 
     fn returned(&mut self, number: u64) {
@@ -105,14 +105,16 @@ impl Fixture {
         assert_eq!(events.into_iter().map(of).collect::<Vec<_>>(), report);
         let mut open = 0;
         let taken: Vec<_> = (1..=outcomes.len() as u64)
-            .map(|number| match self.publishes.standing(PublishSeq(number)) {
-                Standing::Open(_) => {
-                    open += 1;
-                    "open"
-                }
-                Standing::Settled(outcome) => name(&outcome),
-                Standing::Missing => "missing",
-            })
+            .map(
+                |number| match self.publishes.publish_state(PublishSeq(number)) {
+                    PublishState::Open(_) => {
+                        open += 1;
+                        "open"
+                    }
+                    PublishState::Settled(outcome) => name(&outcome),
+                    PublishState::Missing => "missing",
+                },
+            )
             .collect();
         assert_eq!(taken, outcomes);
         assert_eq!(self.publishes.counts(), counts);
@@ -189,7 +191,7 @@ fn a_return_affects_only_its_own_publish() {
 #[test]
 fn the_keep_value_can_be_changed_until_the_outcome() {
     let mut fixture = Fixture::new(2);
-    let Standing::Open(kept) = fixture.publishes.standing(PublishSeq(1)) else {
+    let PublishState::Open(kept) = fixture.publishes.publish_state(PublishSeq(1)) else {
         panic!("it is open");
     };
     *kept = Asked(true);
@@ -203,7 +205,7 @@ fn late_confirms_are_counted() {
     for (tag, multiple, late) in [(2, false, 1), (2, true, 2), (3, true, 3)] {
         let mut fixture = Fixture::new(3);
         let now = fixture.now;
-        fixture.publishes.stamp(now);
+        fixture.publishes.start_confirm_timeouts(now);
         fixture.with(|publishes, report| publishes.expire(now + seconds(30), report));
         assert_eq!(
             (fixture.publishes.unsettled(), fixture.publishes.in_flight()),
@@ -216,10 +218,10 @@ fn late_confirms_are_counted() {
         fixture.ack(tag, multiple);
         assert_eq!(fixture.publishes.counts().late, late);
         for number in 1..=3 {
-            let standing = fixture.publishes.standing(PublishSeq(number));
+            let standing = fixture.publishes.publish_state(PublishSeq(number));
             assert!(matches!(
                 standing,
-                Standing::Settled(Outcome::Unknown { .. })
+                PublishState::Settled(Outcome::Unknown { .. })
             ));
         }
     }
@@ -231,12 +233,12 @@ fn deadlines_are_tidied_up() {
     let start = Instant::now();
     let at = |milliseconds| start + Duration::from_millis(milliseconds);
     let mut fixture = Fixture::new(1);
-    fixture.publishes.stamp(start);
+    fixture.publishes.start_confirm_timeouts(start);
     for turn in 1..=10_000 {
         fixture.publish(turn + 1, false);
-        // The second `stamp` finds no new publish, so it adds no deadline.
-        fixture.publishes.stamp(at(turn));
-        fixture.publishes.stamp(at(turn + 20_000));
+        // The second `start_confirm_timeouts` finds no new publish, so it adds no deadline.
+        fixture.publishes.start_confirm_timeouts(at(turn));
+        fixture.publishes.start_confirm_timeouts(at(turn + 20_000));
         if turn < 10_000 {
             fixture.ack(turn + 1, false);
             fixture.take(turn + 1);
@@ -269,8 +271,11 @@ fn waits_of_returned_messages_are_tidied_up() {
         // The first one goes on waiting.
         if number > 1 {
             fixture.returned(number);
-            let standing = fixture.publishes.standing(PublishSeq(number));
-            assert!(matches!(standing, Standing::Settled(Outcome::Returned(_))));
+            let standing = fixture.publishes.publish_state(PublishSeq(number));
+            assert!(matches!(
+                standing,
+                PublishState::Settled(Outcome::Returned(_))
+            ));
         }
     }
     let footprint = fixture.publishes.footprint();
@@ -288,7 +293,9 @@ fn what_is_settled_has_no_deadline() {
     let mut fixture = Fixture::new(0);
     for number in 1..=3 {
         fixture.publish(number, false);
-        fixture.publishes.stamp(start + seconds(number));
+        fixture
+            .publishes
+            .start_confirm_timeouts(start + seconds(number));
     }
     for (tag, next) in [(1, Some(32)), (3, Some(32)), (2, None)] {
         fixture.ack(tag, false);
@@ -304,7 +311,7 @@ fn deadlines_of_a_burst_are_tidied_up() {
     let mut fixture = Fixture::new(0);
     for number in 1..=1_000 {
         fixture.publish(number, false);
-        fixture.publishes.stamp(now);
+        fixture.publishes.start_confirm_timeouts(now);
     }
     for number in 2..=1_000 {
         fixture.ack(number, false);
@@ -312,7 +319,7 @@ fn deadlines_of_a_burst_are_tidied_up() {
     }
     for number in 1_001..=20_000 {
         fixture.publish(number, false);
-        fixture.publishes.stamp(now);
+        fixture.publishes.start_confirm_timeouts(now);
         fixture.ack(number, false);
         fixture.take(number);
     }

@@ -462,8 +462,8 @@ fn the_outcome_of_a_dropped_confirm_is_not_kept() {
         (vec![(3, "acked"), (4, "nacked")], vec![Some(2)])
     );
     assert!(matches!(
-        session.conn.standing(&id, PublishSeq(1)),
-        Standing::Missing
+        session.conn.publish_state(&id, PublishSeq(1)),
+        PublishState::Missing
     ));
 }
 

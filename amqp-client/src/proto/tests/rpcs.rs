@@ -34,7 +34,7 @@ fn replies(session: &mut Session) -> Vec<(RequestId, Method<'static>)> {
 }
 
 #[test]
-fn one_is_on_the_wire_at_a_time() {
+fn one_request_is_on_the_wire_at_a_time() {
     let mut session = Session::open();
     let (id, other) = (session.channel(), session.channel());
     let requests = [

@@ -282,7 +282,7 @@ impl<D> Connection<D> {
         if self.heartbeat.is_due(now) {
             if self.outgoing.is_empty() {
                 #[expect(clippy::expect_used, reason = "does not depend on received bytes")]
-                self.outgoing.write_last(|buf| {
+                self.outgoing.write_even_if_sealed(|buf| {
                     frame::encode_heartbeat(buf).expect("a vector has room");
                 });
             }
@@ -401,7 +401,7 @@ impl<D> Connection<D> {
         match method {
             amqp_codec::Method::ConnectionClose(_) => {
                 self.outgoing
-                    .write_last(|buf| put(0, &connection::CloseOk {}, buf));
+                    .write_even_if_sealed(|buf| put(0, &connection::CloseOk {}, buf));
                 self.finish();
             }
             amqp_codec::Method::ConnectionCloseOk(_) => self.finish(),

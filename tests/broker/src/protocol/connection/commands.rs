@@ -373,7 +373,7 @@ fn send_owed<D>(
     let backlog = &mut channel.backlog;
     let before = outgoing.waiting();
     send(outgoing, backlog, channel.id.number, method, message);
-    outgoing.owe(backlog, outgoing.waiting().saturating_sub(before));
+    outgoing.count_as_reply(backlog, outgoing.waiting().saturating_sub(before));
 }
 
 /// Sends a method with a message. Copies the encoded properties. A header frame can exceed the client's `frame_max`, as

@@ -97,7 +97,7 @@ impl<D> Connection<D> {
     pub(super) fn closed_by_client(&mut self, close: &connection::Close<'_>) {
         self.end_channels();
         self.outgoing
-            .write_last(|buf| put(0, &connection::CloseOk {}, buf));
+            .write_even_if_sealed(|buf| put(0, &connection::CloseOk {}, buf));
         self.outgoing.seal();
         self.end(Ended::ByClient {
             code: close.reply_code,
