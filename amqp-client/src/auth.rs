@@ -69,10 +69,10 @@ impl Default for Credentials {
     }
 }
 
-/// A SASL mechanism: a name, and a login for each connection that uses it.
+/// A SASL mechanism. It creates one [`Login`] for each connection.
 ///
-/// [`Sasl`] has the usual mechanisms. A program can add its own. Its methods are called on a thread of the runtime, so
-/// they should not block for long:
+/// [`Sasl`] has the usual mechanisms. A program can implement others. The methods of this trait are called on a thread
+/// of the runtime, so they should not block for long:
 ///
 /// ```
 /// use amqp_client::{AuthError, Credentials, Login, Mechanism, Secret};
@@ -125,7 +125,8 @@ pub trait Login: Send {
     /// Returns the answer (secure-ok) to one challenge (secure).
     ///
     /// # Errors
-    /// There is no answer, which is the default. The connection is not opened.
+    /// The mechanism cannot answer the challenge. The default implementation always fails. The connection is not
+    /// opened.
     fn respond(&mut self, challenge: &[u8]) -> Result<Secret, AuthError> {
         let _ = challenge;
         Err(AuthError::UnexpectedChallenge)
@@ -203,7 +204,7 @@ impl Sasl {
         }
     }
 
-    /// The name in the URI parameter `auth_mechanism`, in lower case. A URI may have it in any case.
+    /// The name in the URI parameter `auth_mechanism`, in lower case. Parsing is case-insensitive.
     pub fn uri_name(self) -> &'static str {
         match self {
             Sasl::Plain => "plain",

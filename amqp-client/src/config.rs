@@ -217,8 +217,8 @@ impl ConnectOptions {
     }
 
     /// Adds client properties. They replace earlier properties of the same names, such as `product`, `version`,
-    /// `platform` and `capabilities`. Keep them short: the login is sent in one frame, of which RabbitMQ before 4.1
-    /// accepts at most 4096 bytes.
+    /// `platform` and `capabilities`. Keep them short: they are sent in the connection.start-ok frame. RabbitMQ before
+    /// 4.1 limits that frame to 4096 bytes.
     ///
     /// A table `capabilities` replaces all capabilities that this crate announces. The broker uses only what is
     /// announced.

@@ -39,8 +39,8 @@
 //! [`ShortStr`](codec::ShortStr). A text of up to 22 bytes is copied without an allocation. [`short!`] makes a
 //! `ShortStr` from a constant, which is never copied.
 //!
-//! A message has left the program when its outcome is known or [`Connection::close`] has returned. A program that ends
-//! earlier can lose messages that are not written yet.
+//! Publishes are buffered. Before the program exits, await their outcomes or [`Connection::close`]. Otherwise, messages
+//! that are not yet written to the socket are lost.
 //!
 //! The futures must be polled in a tokio runtime with time enabled. Elsewhere a call that has to wait panics, like
 //! tokio's timers.
@@ -59,8 +59,8 @@
 #![forbid(unsafe_code)]
 // docs.rs shows which feature an item needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
-// What a peer sends or a URI contains must not cause a panic or an overflow. Where an `expect` is safe, its reason says
-// why.
+// What a peer sends or a URI contains must not cause a panic or an overflow. Each `#[expect]` of these lints gives the
+// reason why the code is safe.
 #![cfg_attr(
     not(test),
     warn(

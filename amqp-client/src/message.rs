@@ -18,8 +18,8 @@ pub const RETURN_NUMBER: &str = "x-return-number";
 
 /// A message to publish: body, properties, and the mandatory flag.
 ///
-/// Setters copy any kind of text. Text of more than 255 bytes cannot be sent. A chain of setters needs no `?`: the
-/// message remembers the invalid property, and publishing fails with
+/// Text setters copy their argument, which can be a string or bytes. Text of more than 255 bytes cannot be sent. A
+/// chain of setters needs no `?`: the message remembers the invalid property, and publishing fails with
 /// [`UsageError::InvalidProperty`](crate::error::UsageError::InvalidProperty).
 ///
 /// A clone shares the body and copies the properties.
@@ -267,7 +267,7 @@ impl Message {
         self.mandatory
     }
 
-    /// The property that was set to an invalid value, if any. Publishing the message fails with it.
+    /// The property that was set to an invalid value, if any. Such a message cannot be published.
     pub fn invalid_property(&self) -> Option<Property> {
         self.invalid
     }

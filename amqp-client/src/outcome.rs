@@ -91,9 +91,10 @@ impl Outcome {
 pub enum UnknownReason {
     /// No confirm came within the channel's confirm timeout. A later confirm only counts as [`late`](Counts::late).
     TimedOut,
-    /// The broker closed the channel or connection because of this publish: a 403 or 404 names its address, or no other
-    /// publish was in flight. The broker would refuse the same publish again. If the exchange was deleted while several
-    /// publishes to it were in flight, the earlier messages may still have reached their queues.
+    /// The broker closed the channel or connection because of this publish. The client infers this if the text of a 403
+    /// or 404 names the exchange of the publish, or if no other publish was in flight. The broker would refuse the same
+    /// publish again. If the exchange was deleted while several publishes to it were in flight, the earlier messages
+    /// may still have reached their queues.
     Refused(Arc<Closed>),
     /// The channel ended before the confirm came. If the broker closed it because of an error, another request on the
     /// channel probably caused that error.

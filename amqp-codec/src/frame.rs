@@ -64,7 +64,7 @@ impl<'a> RawFrame<'a> {
         let [kind, channel @ .., s0, s1, s2, s3] = *prefix;
         let size = u32::from_be_bytes([s0, s1, s2, s3]);
         check_prefix(kind, size, limits)?;
-        // With a 16-bit `usize`, no input can become as long as this frame.
+        // The size can exceed a 16-bit `usize`. Such a frame never becomes complete.
         let Ok(size) = usize::try_from(size) else {
             return Ok(None);
         };

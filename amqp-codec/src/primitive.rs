@@ -9,7 +9,7 @@ pub(crate) type Parsed<'a, T> = IResult<&'a [u8], T, ParseError<'a>>;
 /// Where parsing stopped and why.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ParseError<'a> {
-    /// The input from the byte that caused the error.
+    /// The rest of the input, starting at the byte that caused the error.
     pub(crate) rest: &'a [u8],
     pub(crate) kind: DecodeErrorKind,
 }
@@ -37,7 +37,8 @@ pub(crate) fn finish<'a, T>(input: &'a [u8], parsed: Parsed<'a, T>) -> Result<T,
     Err(DecodeError { kind, offset })
 }
 
-// nom's own parsers for numbers are not inlined here, and would make up most of the cost of a frame.
+// These parsers replace nom's number parsers. The compiler does not inline nom's, so they would take most of the time
+// needed to decode a frame.
 
 #[inline]
 fn chunk<const N: usize>(input: &[u8]) -> Parsed<'_, [u8; N]> {

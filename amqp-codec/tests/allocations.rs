@@ -193,7 +193,7 @@ fn a_large_body_is_copied_only_if_it_comes_in_pieces() {
     let body = Bytes::from(vec![b'x'; 100_000]);
     assemble(&mut assembler, &body, usize::MAX);
     let (counted, content) = assemble(&mut assembler, &body, usize::MAX);
-    // Plus the `Bytes` that refers to the body.
+    // Two allocations: the head, and the `Bytes` that refers to the body.
     let size = HEAD + size_of::<Bytes>();
     assert_eq!(counted, (2, size), "a slice of the buffer, not a copy");
     assert_eq!(content.body(), body);

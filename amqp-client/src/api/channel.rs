@@ -65,7 +65,7 @@ pub struct Plain(());
 /// Confirm mode. See [`ConfirmChannel`].
 #[derive(Debug)]
 pub struct Confirms {
-    /// How long a publish waits until it can be sent.
+    /// The longest time that a publish waits to be sent.
     wait: Duration,
     /// The counts that [`wait_for_confirms`](Channel::wait_for_confirms) has already returned.
     pub(super) reported: Mutex<Counts>,
@@ -111,7 +111,7 @@ pub(super) mod sealed {
     use super::*;
 
     pub trait Mode {
-        /// How long a publish waits until it can be sent.
+        /// The longest time that a publish waits to be sent.
         fn wait(&self) -> Duration {
             DEFAULT_WAIT
         }

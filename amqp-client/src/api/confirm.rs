@@ -13,7 +13,7 @@ use crate::proto::PublishSeq;
 /// the connection.
 ///
 /// Dropping it does not affect the publish, which counts toward the in-flight limits until it is settled. If the broker
-/// returns the message, [`returns`](super::Channel::returns) has it.
+/// returns the message of a dropped `Confirm`, read the message from [`returns`](super::Channel::returns).
 ///
 /// # Cancel safety
 /// Polling it by reference loses nothing. Dropping it loses the outcome.

@@ -84,7 +84,7 @@ impl Connection {
     /// Opens a channel (channel.open).
     ///
     /// # Errors
-    /// The connection has as many channels as it allows, it ended, or there was no reply within the RPC deadline.
+    /// All channel numbers are in use, the connection ended, or there was no reply within the RPC deadline.
     ///
     /// # Cancel safety
     /// Dropping the future closes the channel.
@@ -131,7 +131,7 @@ impl Connection {
     /// # Cancel safety
     /// After the first poll the connection closes even if the future is dropped.
     pub async fn close(&self) -> Result<(), Error> {
-        self.close_saying(ReplyCode::REPLY_SUCCESS, ShortStr::default())
+        self.close_and_wait(ReplyCode::REPLY_SUCCESS, ShortStr::default())
             .await
     }
 
@@ -148,10 +148,10 @@ impl Connection {
         text: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>,
     ) -> Result<(), Error> {
         let text = short("text", text)?.into_owned();
-        self.close_saying(code, text).await
+        self.close_and_wait(code, text).await
     }
 
-    async fn close_saying(&self, code: ReplyCode, text: ShortStr<'static>) -> Result<(), Error> {
+    async fn close_and_wait(&self, code: ReplyCode, text: ShortStr<'static>) -> Result<(), Error> {
         self.core.start_close(code, text);
         closing(self.closed().await)
     }

@@ -18,8 +18,8 @@ use crate::proto::{ConsumerId, STREAM_OFFSET};
 /// The queue name for direct reply-to, with which RabbitMQ sends replies to the requesting channel without a queue.
 ///
 /// Consume from it with [`Consume::direct_reply_to`]. Then publish requests on the same channel, with this name as
-/// [`Message::reply_to`](crate::Message::reply_to). RabbitMQ replaces it in the request by a routing key, to which the
-/// receiver publishes its reply through the default exchange. `tests/examples/rpc.rs` shows both sides.
+/// [`Message::reply_to`](crate::Message::reply_to). RabbitMQ replaces that property with a generated routing key. The
+/// receiver publishes its reply to the default exchange with that key. `tests/examples/rpc.rs` shows both sides.
 pub const DIRECT_REPLY_TO: ShortStr<'static> = short!("amq.rabbitmq.reply-to");
 
 /// The default limit of unsettled deliveries of a consumer.
@@ -34,7 +34,7 @@ const DEFAULT_PREFETCH: u16 = 100;
 ///
 /// // Gets messages before other consumers of the queue, as long as it settles them fast enough.
 /// let first = Consume::new("orders").priority(10);
-/// // Without acks only the budget limits the deliveries that wait here.
+/// // A consumer without acks has no prefetch limit. Only the budget limits its buffered deliveries.
 /// let ticks = Consume::new("ticks").no_ack().budget(1 << 20, Overflow::CloseChannel);
 /// ```
 #[derive(Debug, Clone)]
@@ -179,8 +179,8 @@ impl Consume {
     }
 }
 
-/// A stream of the deliveries of one consumer. It ends after [`cancel`](Self::cancel), when the server cancels the
-/// consumer, and with an error when the channel closes. Deliveries that arrived before are returned first.
+/// A stream of the deliveries of one consumer. The stream ends after [`cancel`](Self::cancel), or when the server
+/// cancels the consumer. If the channel closes, the stream ends with an error. Buffered deliveries are returned first.
 ///
 /// Dropping it cancels the consumer in the background, and requeues the deliveries that it has not returned yet.
 /// Without acks these are lost. Deliveries that it has returned can still be settled. Deliveries from a stream queue

@@ -22,7 +22,7 @@ use super::names::{owned, short};
 use crate::error::UsageError;
 use crate::message::MAX_TTL;
 
-/// The setters for the arguments of a builder, which has the fields `method` and `refused`.
+/// Defines the argument setters of a builder. The builder must have the fields `method` and `refused`.
 macro_rules! argument_setters {
     () => {
         /// Sets an argument. Replaces an earlier one with the same name.
@@ -68,7 +68,7 @@ impl Refused {
         let set = short("argument name", name)
             .and_then(|name| Ok(arguments.insert(name.into_owned(), value)?));
         if let Err(error) = set {
-            self.because(error);
+            self.record(error);
         }
     }
 
@@ -81,11 +81,11 @@ impl Refused {
     ) {
         match value {
             Some(value) => self.set(arguments, name, value),
-            None => self.because(UsageError::InvalidArgument(name)),
+            None => self.record(UsageError::InvalidArgument(name)),
         }
     }
 
-    fn because(&mut self, error: UsageError) {
+    fn record(&mut self, error: UsageError) {
         self.0.get_or_insert_with(|| Box::new(error));
     }
 

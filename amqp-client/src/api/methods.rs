@@ -50,7 +50,7 @@ impl<M> Channel<M> {
     /// returns earlier messages before it replies.
     ///
     /// # Errors
-    /// The channel or connection ended in another way before, or there was no reply within the close deadline.
+    /// The channel or connection had already ended for another reason, or no reply came within the close deadline.
     ///
     /// # Cancel safety
     /// After the first poll the channel closes even if the future is dropped.
@@ -76,7 +76,7 @@ impl<M> Channel<M> {
             .await
     }
 
-    /// The calls that can be made without waiting for a reply. [`NoWait`] tells what is certain after them.
+    /// Returns a handle for calls that do not wait for a reply. See [`NoWait`] for their guarantees.
     pub fn no_wait(&self) -> NoWait<'_> {
         NoWait::new(&self.core)
     }

@@ -11,7 +11,7 @@ use super::{
 use crate::driver::ChannelCore;
 use crate::error::UsageError;
 
-/// The calls of a channel without a reply (the protocol's no-wait). [`Channel::no_wait`](super::Channel::no_wait)
+/// Sends methods with the no-wait flag, so the server does not reply. [`Channel::no_wait`](super::Channel::no_wait)
 /// returns this type.
 ///
 /// The calls are not futures. After `Ok` the method is in the outgoing buffer:
@@ -44,7 +44,8 @@ use crate::error::UsageError;
 /// ```
 ///
 /// # Errors
-/// The client refuses the same invalid calls as with a reply ([`UsageError`]), and then sends nothing.
+/// Each call makes the same checks as its counterpart on `Channel`. An invalid call returns a [`UsageError`] and sends
+/// nothing.
 #[derive(Clone, Copy)]
 pub struct NoWait<'c> {
     core: &'c Arc<ChannelCore>,
@@ -117,8 +118,8 @@ impl<'c> NoWait<'c> {
     /// [`Channel::unbind`](super::Channel::unbind) without a reply, for bindings of exchanges.
     ///
     /// # Errors
-    /// Like [`bind`](Self::bind). For a binding of a queue [`UsageError::NeedsAnswer`]: queue.unbind always has a
-    /// reply.
+    /// Like [`bind`](Self::bind). A queue binding fails with [`UsageError::NeedsAnswer`], because queue.unbind always
+    /// has a reply.
     pub fn unbind(self, binding: Binding) -> Result<(), UsageError> {
         match checked::binding(binding)? {
             (Destination::Queue, _) => Err(UsageError::NeedsAnswer(MethodId::QUEUE_UNBIND)),

@@ -1,5 +1,5 @@
-//! The channels of the publishers of a client. Publishers with the same options share a channel for each exchange, which
-//! is opened by the first publish to it.
+//! The channels of the publishers of a client. Publishers with the same options share one channel per exchange. The
+//! first publish to an exchange opens that channel.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -136,7 +136,7 @@ impl Channels {
         drop(given_up);
     }
 
-    /// Opens a channel for one caller.
+    /// Opens a channel in confirm mode. Does not add it to the shared channels.
     pub(super) async fn open(
         &self,
         connection: &Connection,

@@ -25,7 +25,7 @@ use crate::message::{Message, Publication};
 pub(super) struct Declared {
     inner: Mutex<Inner>,
     /// Whether the topology has queues that the server names.
-    names_queues: AtomicBool,
+    any_server_named: AtomicBool,
     /// The declarations and deletions in progress, by the application or by [`Self::repair`].
     changes: watch::Sender<Vec<Change>>,
     /// Wakes the repair.
@@ -35,8 +35,8 @@ pub(super) struct Declared {
 #[derive(Default)]
 struct Inner {
     items: Vec<Item>,
-    /// The queues that the server names: their local names, and their names at the broker. `None` until a queue is
-    /// restored.
+    /// Maps the local name of each server-named queue to its name at the broker. The value is `None` while the queue is
+    /// not restored.
     names: HashMap<ShortStr<'static>, Option<ShortStr<'static>>>,
     /// The items that could not be restored on the present connection.
     not_restored: Vec<Item>,
@@ -73,7 +73,7 @@ impl Declared {
     /// Whether `reply_to` of the message may be a queue that the server names.
     #[inline]
     pub(super) fn may_rename(&self, message: &Message) -> bool {
-        self.names_queues.load(Ordering::Relaxed)
+        self.any_server_named.load(Ordering::Relaxed)
             && message.encoded_properties().has(Property::ReplyTo)
     }
 
@@ -185,7 +185,7 @@ impl Declared {
         }
     }
 
-    /// Declares the items that could not be restored, or that are missing, with growing delays. The caller drops the future
+    /// Declares the items that are missing or could not be restored. Retries with backoff. The caller drops the future
     /// when the connection ends.
     pub(super) async fn repair(&self, connection: &Connection, options: &ClientOptions) {
         let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
@@ -219,8 +219,8 @@ impl Declared {
         }
     }
 
-    /// Prevents the [repair](Self::repair) of these items until the result is dropped. If the repair declares one of
-    /// them now, waits until that has ended.
+    /// Prevents the [repair](Self::repair) of these items until the result is dropped. If one of the items is being
+    /// repaired, waits for that repair to finish.
     async fn change(&self, items: &Arc<[Item]>) -> Changing<'_> {
         let change = Change {
             items: items.clone(),
@@ -270,15 +270,15 @@ impl Declared {
             Item::Queue { local, declare } if declare.method.queue.is_empty() => {
                 let old = self.server_name(local);
                 let declare = match &old {
-                    // The queue may still exist, with messages. Clients cannot declare its name, but can check that it
-                    // exists.
+                    // The queue may still exist, with messages. Its name is reserved (`amq.`), so only a passive
+                    // declaration is allowed.
                     Some(name) => QueueDeclare::new(name.clone()).passive(),
                     None => declare.clone(),
                 };
                 let name = channel.queue_declare(declare).await?.name;
                 let local = local.clone();
                 (self.inner.lock().names).insert(local.clone(), Some(name.clone()));
-                self.names_queues.store(true, Ordering::Relaxed);
+                self.any_server_named.store(true, Ordering::Relaxed);
                 if old.as_ref() != Some(&name) {
                     options.report(ClientEvent::QueueNamed { local, name });
                 }
@@ -353,7 +353,7 @@ impl Declared {
     }
 }
 
-/// Items that are declared or deleted at present.
+/// A declaration or deletion that is in progress.
 struct Change {
     items: Arc<[Item]>,
     is_repair: bool,
@@ -492,7 +492,7 @@ struct Declaring<'d> {
     /// `None` after a failure. A refusal closes the channel. After a timeout, further calls on the channel would wait
     /// for the unanswered one.
     channel: Option<Channel>,
-    /// Until when an exclusive queue of another connection is tried again.
+    /// The deadline for retrying a declaration that fails with `RESOURCE_LOCKED`.
     locked_until: Instant,
     /// How long the next item may take. Halved by each timeout, so that all timeouts add up to less than twice the
     /// initial value.

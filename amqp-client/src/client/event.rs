@@ -66,7 +66,7 @@ pub enum ClientEvent {
         /// The error.
         error: Arc<Error>,
     },
-    /// The topology and the consumers are restored, except those that an event has reported.
+    /// The topology and the consumers are restored, except those reported by `NotRestored` or `NotConsuming`.
     Ready,
     /// The connection ended.
     Disconnected(Arc<Closed>),

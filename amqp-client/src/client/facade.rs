@@ -17,7 +17,7 @@ pub(super) struct Facade {
     processing: Histogram,
 }
 
-/// Publishes that ended in the same way, without a confirm.
+/// The metrics of failed publishes with one `error.type`.
 struct Failure {
     ending: Ending,
     count: Counter,
@@ -118,7 +118,7 @@ impl Facade {
         metrics::describe_histogram!(
             LATENCY,
             Unit::Seconds,
-            "The time from a publish to its confirm, or with error.type to its failure"
+            "The time from a publish to its confirm, or to its failure if error.type is set"
         );
         metrics::describe_histogram!(
             PROCESSING,
@@ -161,7 +161,7 @@ impl Facade {
 
     /// Reports the changes of all counts and states since the last call. Returns the metrics that `read` returns.
     pub(super) fn update(&self, read: impl FnOnce() -> Metrics) -> Metrics {
-        // Reads under the lock, so that of two calls the later one has the later numbers.
+        // Reads under the lock, so that concurrent calls cannot replace newer metrics with older ones.
         let (reported, metrics) = {
             let mut reported = self.reported.lock();
             let metrics = read();

@@ -39,7 +39,8 @@ where
                 biased;
                 () = &mut stop => break,
                 Some(_) = running.join_next() => {}
-                // After a reconnect the broker delivers as many messages as before, but the old tasks may still run.
+                // The prefetch alone does not limit the tasks: after a reconnect, old tasks may still run while the
+                // broker delivers `at_once` more messages.
                 delivery = subscription.next(), if running.len() < at_once.into() => match delivery {
                     Some(delivery) => {
                         let span = delivery.process_span();

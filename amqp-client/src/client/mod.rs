@@ -197,8 +197,8 @@ impl Client {
     /// Declares a topology, and declares it again after each reconnect. The client also declares a queue again if a
     /// restarting subscription finds that the queue is gone.
     ///
-    /// The client stops declaring a part of the topology again if it could not be declared, if [`delete`](Self::delete)
-    /// deletes it, or if it is an automatically deleted queue whose last subscription was dropped.
+    /// A part of the topology is not restored if it was never declared successfully, if [`delete`](Self::delete) has
+    /// deleted it, or if it is an auto-delete queue whose last subscription was dropped.
     ///
     /// # Errors
     /// The client is closed, was not connected in time, or could not declare some parts. In the last case the other
@@ -319,12 +319,12 @@ impl Client {
     /// deadline, by default 30 seconds. A running recovery ends at once.
     ///
     /// # Errors
-    /// The connection ended in another way. The client is closed even so.
+    /// The connection did not close cleanly. The client is closed even so.
     ///
     /// # Cancel safety
     /// If the future is dropped while it waits for deliveries, the subscriptions have ended, but publishers can still be
-    /// used. If it is dropped later, the client closes in the background. `close` can be called again, and waits for the
-    /// rest.
+    /// used. If it is dropped later, the client closes in the background. `close` can be called again, and then waits
+    /// until closing is complete.
     pub async fn close(&self) -> Result<(), Error> {
         let Shared {
             options,

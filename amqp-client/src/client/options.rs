@@ -150,7 +150,7 @@ impl ClientOptions {
         self.give_up_consuming
     }
 
-    /// The deadline of a call, and of waiting for a connection before it.
+    /// The deadline of a call. The wait for a connection before the call has the same limit.
     pub(super) fn call_deadline(&self) -> Duration {
         self.connect.deadlines.clamped().rpc
     }

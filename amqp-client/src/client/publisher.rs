@@ -179,7 +179,8 @@ impl Publisher {
     /// How long [`publish`](Self::publish) may take, including all attempts and the wait for a connection. Default: 30
     /// seconds.
     ///
-    /// Each deadline has its own channels. Choose among a few deadlines, rather than a new one for each message.
+    /// Publishers with different deadlines use separate channels. Choose among a few deadlines, rather than a new one
+    /// for each message.
     #[must_use]
     pub fn deadline(self, deadline: Duration) -> Self {
         let deadline = deadline.min(NEVER);
@@ -361,7 +362,8 @@ impl Publisher {
     ) -> impl Future<Output = Result<Published, PublishFailure>> + Send {
         let id = self.apply_defaults(&mut publication.message);
         let mut unsent = Unsent::new(publication);
-        // The message is large. It is moved into the future once, and from there to the publishes in flight.
+        // `Message` is a large struct, so it is moved only twice: into the future, then into the channel's list of
+        // publishes in flight.
         async move {
             let watched = Watched::new(&self.client, unsent.publication());
             let mut first = None;
@@ -415,7 +417,7 @@ impl Publisher {
         }
     }
 
-    /// The channel for an exchange, or a new one for a single caller.
+    /// Returns the shared channel for `exchange`. With `None`, opens a channel that only the caller uses.
     async fn channel(
         &self,
         exchange: Option<&ShortStr<'static>>,

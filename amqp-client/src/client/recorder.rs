@@ -94,12 +94,12 @@ impl Recorder {
     /// The mean latency of the confirms of the last ten to twenty seconds; `None` if there were none.
     pub(super) fn recent_latency(&self) -> Option<Duration> {
         let recent = &mut self.state.lock().recent;
-        recent.turn(Instant::now());
+        recent.rotate(Instant::now());
         let (now, before) = (recent.now, recent.before);
         (now.sum + before.sum).checked_div(now.count + before.count)
     }
 
-    /// Counts a publish that starts, until it [ends](Publishing::end).
+    /// Counts a new publish as in flight until it [ends](Publishing::end).
     #[inline]
     pub(super) fn publish(&self, bytes: usize) -> Publishing<'_> {
         let began = Instant::now();
@@ -189,7 +189,7 @@ impl Recorder {
 impl Recent {
     /// Begins a new period if the present one has ended.
     #[inline]
-    fn turn(&mut self, now: Instant) {
+    fn rotate(&mut self, now: Instant) {
         if now >= self.until {
             let last = std::mem::take(&mut self.now);
             let next_end = self.until + PERIOD;
@@ -223,7 +223,7 @@ impl State {
     #[inline]
     fn confirmed(&mut self, began: Instant, latency: Duration) {
         self.metrics.confirm_latency.record(latency);
-        self.recent.turn(began + latency);
+        self.recent.rotate(began + latency);
         self.recent.now.sum += latency;
         self.recent.now.count += 1;
     }

@@ -123,7 +123,7 @@ async fn connect_again(options: &ClientOptions, backoff: &mut Backoff) -> Connec
             let options = options.clone();
             async move { Ok::<_, Infallible>(options.attempt().await) }
         };
-        // The function that the application opens connections with may panic. That is a failed attempt too.
+        // A panic in the application's connect function counts as a failed attempt.
         let attempt = user_code::result(attempt).await;
         let error = match attempt.unwrap_or_else(|panic| Err(Error::other(panic))) {
             Ok(connection) => return connection,
@@ -175,6 +175,6 @@ async fn consumers_have_tried(shared: &Shared, session: u64) {
             let _ = tried.wait_for(|tried| *tried >= session).await;
         }
     };
-    // A queue that does not answer delays the recovery by the deadline of one call at most.
+    // A queue that does not answer delays the recovery by `call_deadline` at most.
     let _ = timeout(shared.options.call_deadline(), all).await;
 }

@@ -122,9 +122,9 @@ impl Requester {
         watched: &mut Watched<'_>,
     ) -> Result<api::Delivery, RequestFailure> {
         let until = watched.began() + self.deadline;
-        let mut ended = None;
+        let mut broken = None;
         loop {
-            let line = match timeout_at(until, self.line(ended)).await {
+            let line = match timeout_at(until, self.line(broken)).await {
                 Ok(line) => line?,
                 Err(_) => {
                     let operation = Operation::Reply(MethodId::CHANNEL_OPEN);
@@ -135,17 +135,17 @@ impl Requester {
             let asked = line.ask(&self.client, id, request.clone(), until, watched);
             match asked.await {
                 Ok(reply) => return Ok(reply),
-                Err(Ended::Failed(failure)) => return Err(failure),
-                Err(Ended::NotSent) => ended = Some(line),
+                Err(AskError::Failed(failure)) => return Err(failure),
+                Err(AskError::NotSent) => broken = Some(line),
             }
         }
     }
 
-    /// Returns the shared [`Line`], the channel for requests and replies. Discards it first if it is `ended`, on which
-    /// the caller failed to send. If no line is left, waits for a connection and opens a new line.
-    async fn line(&self, ended: Option<Arc<Line>>) -> Result<Arc<Line>, RequestFailure> {
+    /// Returns the shared [`Line`], the channel for requests and replies. Opens a new line if there is none, which may
+    /// wait for a connection. `broken` is a line on which the caller failed to send; that line is never returned again.
+    async fn line(&self, broken: Option<Arc<Line>>) -> Result<Arc<Line>, RequestFailure> {
         let mut line = self.line.clone().lock_owned().await;
-        line.take_if(|line| ended.is_some_and(|ended| Arc::ptr_eq(line, &ended)));
+        line.take_if(|line| broken.is_some_and(|broken| Arc::ptr_eq(line, &broken)));
         if let Some(line) = &*line {
             return Ok(line.clone());
         }
@@ -212,20 +212,20 @@ impl Line {
         mut request: Publication,
         until: Instant,
         watched: &mut Watched<'_>,
-    ) -> Result<api::Delivery, Ended> {
+    ) -> Result<api::Delivery, AskError> {
         let (sender, mut reply) = oneshot::channel();
         match &mut *self.waiting.lock() {
             Some(waiting) => waiting.insert(id.clone(), sender),
-            None => return Err(Ended::NotSent),
+            None => return Err(AskError::NotSent),
         };
-        let _place = Place { line: self, id };
+        let _guard = WaitingGuard { line: self, id };
         let left = until.saturating_duration_since(Instant::now());
         request.message = request.message.ttl(left);
         let confirm = timeout_at(until, self.channel.publish_again(request)).await;
-        let confirm = confirm.map_err(|_| Ended::Failed(not_sent(client.why_no_room())))?;
+        let confirm = confirm.map_err(|_| AskError::Failed(not_sent(client.why_no_room())))?;
         let confirm = confirm.map_err(|error| match needs_new_channel(&error.reason) {
-            true => Ended::NotSent,
-            false => Ended::Failed(FailureReason::from(error.reason).into()),
+            true => AskError::NotSent,
+            false => AskError::Failed(FailureReason::from(error.reason).into()),
         })?;
         let replied = async {
             let mut confirmed = pin!(async {
@@ -250,18 +250,18 @@ impl Line {
                     reply.await
                 }
             };
-            let lost = |_| Ended::Failed(RequestFailure::NoReply(self.channel.close_reason()));
+            let lost = |_| AskError::Failed(RequestFailure::NoReply(self.channel.close_reason()));
             reply.map_err(lost)
         };
         let replied = timeout_at(until, replied).await;
-        let reply = replied.map_err(|_| Ended::Failed(RequestFailure::NoReply(None)))??;
+        let reply = replied.map_err(|_| AskError::Failed(RequestFailure::NoReply(None)))??;
         // The reply may have come before the confirm.
         watched.confirmed();
         let headers = reply.headers().unwrap_or_default();
         match headers.get(REQUEST_FAILED).and_then(|it| it.as_bool()) {
             Some(true) => {
                 let error = String::from_utf8_lossy(reply.body()).into_owned();
-                Err(Ended::Failed(RequestFailure::Failed(error)))
+                Err(AskError::Failed(RequestFailure::Failed(error)))
             }
             _ => Ok(reply),
         }
@@ -269,35 +269,37 @@ impl Line {
 }
 
 /// Why a request got no reply on a line.
-enum Ended {
+enum AskError {
     /// The channel could not send the request, and cannot send others either.
     NotSent,
     Failed(RequestFailure),
 }
 
-/// Whether a reply may come after this outcome.
-fn check_outcome(outcome: &Outcome) -> Result<(), Ended> {
+/// Returns `Ok` if a reply may still come after this outcome.
+fn check_outcome(outcome: &Outcome) -> Result<(), AskError> {
     if outcome.is_acked() {
         return Ok(());
     }
     Err(match FailureReason::of(outcome) {
-        FailureReason::NotSent(_) => Ended::NotSent,
+        FailureReason::NotSent(_) => AskError::NotSent,
         FailureReason::Unknown(reason) => match reason.closed() {
-            Some(closed) => Ended::Failed(RequestFailure::NoReply(Some(Arc::new(closed.clone())))),
+            Some(closed) => {
+                AskError::Failed(RequestFailure::NoReply(Some(Arc::new(closed.clone()))))
+            }
             // A server may have the request even so.
             None => return Ok(()),
         },
-        reason => Ended::Failed(reason.into()),
+        reason => AskError::Failed(reason.into()),
     })
 }
 
 /// Removes a request from the waiting requests when dropped.
-struct Place<'a> {
+struct WaitingGuard<'a> {
     line: &'a Line,
     id: &'a ShortStr<'static>,
 }
 
-impl Drop for Place<'_> {
+impl Drop for WaitingGuard<'_> {
     fn drop(&mut self) {
         let sender = self
             .line

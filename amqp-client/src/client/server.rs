@@ -127,7 +127,7 @@ where
             published = publish(failed(format!("the reply is invalid: {error:#}"))).await;
         }
         if let Err(failure) = published {
-            tracing::warn!(failure = %Chain(&failure), "a request has no reply");
+            tracing::warn!(failure = %Chain(&failure), "failed to publish the reply to a request");
         }
     }
     request.ack();

@@ -27,7 +27,7 @@ pub(super) struct Shared {
     /// The topology to declare on each new connection.
     pub(super) declared: Declared,
     pub(super) subscriptions: Mutex<Vec<Arc<Subscribed>>>,
-    /// Whether subscriptions continue.
+    /// Set to `false` to end all subscriptions.
     pub(super) consuming: watch::Sender<bool>,
     /// The connection that [`Client::close`](super::Client::close) closes.
     pub(super) closing: tokio::sync::Mutex<Option<Connection>>,
@@ -54,7 +54,8 @@ pub(super) struct Subscribed {
     pub(super) tried: watch::Sender<u64>,
     /// Whether the subscription has a consumer, or starts its first one.
     pub(super) consumes: AtomicBool,
-    /// The last consumer. It may have ended although `consumes` is true, if the application does not read the subscription.
+    /// The most recent consumer. A subscription notices a cancel or a closed channel only when it is polled. Until
+    /// then, `consumes` stays true although this consumer has ended.
     pub(super) consumer: Mutex<Option<ConsumerId>>,
     /// Whether the queue has had a consumer since the subscription was created. Only then does the broker delete an
     /// auto-delete queue with its last consumer.
@@ -134,8 +135,8 @@ impl Shared {
         }
     }
 
-    /// Runs a call on the connection. If the connection is lost meanwhile, runs it again on the next one. Waits for a
-    /// connection until the deadline of a call has passed. The call itself has its own deadline.
+    /// Runs a call on the connection. If the connection is lost meanwhile, runs it again on the next one.
+    /// `call_deadline` limits the wait for a connection. `act` must enforce its own deadline.
     ///
     /// An invalid call can make the broker close the connection. The call fails only after three such closes in a row,
     /// because another call may have caused a single close.
@@ -209,7 +210,8 @@ pub(super) fn client_closed() -> Error {
     UsageError::ConnectionClosed(Arc::new(closed)).into()
 }
 
-/// Closes the client when it is dropped. The handles of the application share one, and the recovery has its own.
+/// Closes the client when it is dropped. The `Client`, its publishers and its subscriptions share one `Handle`. The
+/// recovery task has a second `Handle`.
 pub(super) struct Handle(pub(super) Arc<Shared>);
 
 impl Deref for Handle {

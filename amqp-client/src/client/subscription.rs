@@ -174,7 +174,7 @@ impl Feed {
     }
 }
 
-/// The entry of a subscription in the list of its client, from before its first consumer starts until it is dropped.
+/// Keeps a subscription in `Shared::subscriptions` until dropped. Created before the first consumer starts.
 struct Entry {
     client: Arc<Handle>,
     subscribed: Arc<Subscribed>,
@@ -290,7 +290,7 @@ impl Subscription {
     /// Why the stream ended, for a caller that drops the subscription.
     pub(super) fn into_error(self) -> Option<Error> {
         let error = self.feed.slot.lock().error.take()?;
-        // The application has no clone of it.
+        // The application never saw this `Arc`, so `try_unwrap` is expected to succeed.
         Some(Arc::try_unwrap(error).unwrap_or_else(Error::other))
     }
 
@@ -323,8 +323,8 @@ impl Subscription {
         Poll::Ready(Some(Item::Interrupted(interruption)))
     }
 
-    /// An interruption or the end (`Some(None)`), if the background task has reported one. Otherwise takes the next
-    /// consumer, if there is one.
+    /// Returns `Some(Some(_))` if the background task has reported an interruption, and `Some(None)` if the
+    /// subscription has ended. Otherwise switches to the next consumer if needed, stores the waker and returns `None`.
     fn look_at_slot(&mut self, cx: &Context<'_>) -> Option<Option<Item>> {
         let mut slot = self.feed.slot.lock();
         if slot.ended {
@@ -449,7 +449,7 @@ impl Keeper {
             tokio::select! {
                 closed = connection.closed() => self.feed.change(|slot| {
                     slot.interrupted = Some(Interruption::Connection(closed));
-                    // The consumer was on the same connection.
+                    // A consumer that still waits in the slot belongs to the closed connection.
                     slot.next.take()
                 }),
                 // This fails when the subscription is dropped, which also ends this task.
@@ -551,7 +551,7 @@ pub struct Delivery {
 struct Held {
     client: Arc<Shared>,
     since: Instant,
-    /// The client waits until this is dropped before it closes. `None` if the delivery needs no ack any more.
+    /// `Client::close` waits for this receiver to be dropped. `None` if the delivery needs no ack any more.
     busy: Mutex<Option<watch::Receiver<()>>>,
 }
 
@@ -572,7 +572,7 @@ impl Drop for Held {
     }
 }
 
-/// The result of an ack, requeue or reject. The program can continue after each of them.
+/// The result of an ack, requeue or reject. No variant is an error that the program must handle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Settled {

@@ -59,8 +59,8 @@ impl Topology {
     ///
     /// The client accepts the local name in bindings, in [`Client::consume`](super::Client::consume), and in the
     /// property `reply_to` of published messages. Elsewhere, routing keys included, use the name at the broker, which
-    /// [`Client::queue_name`](super::Client::queue_name) returns. It changes when the broker has deleted the queue, as
-    /// it does with an exclusive queue when the connection ends.
+    /// [`Client::queue_name`](super::Client::queue_name) returns. That name changes when the client recreates a deleted
+    /// queue. For example, the broker deletes an exclusive queue when the connection ends.
     pub fn server_named_queue(self, local: impl Into<String>, declare: QueueDeclare) -> Self {
         let (local, declare) = declare.named_by_server(local.into());
         self.with(Item::Queue { local, declare })
@@ -129,7 +129,7 @@ impl Item {
         }
     }
 
-    /// Whether this is a binding that the broker deletes with the other item, an exchange or queue.
+    /// Whether `self` is a binding from or to `other`. Deleting an exchange or queue also deletes its bindings.
     pub(super) fn is_binding_of(&self, other: &Item) -> bool {
         let Item::Binding(binding) = self else {
             return false;

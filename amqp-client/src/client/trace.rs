@@ -18,7 +18,8 @@ const OUTCOMES: &str = "amqp_client::outcomes";
 /// A publish that is counted and logged, once. If it is dropped before it has ended, the application has abandoned it.
 pub(super) struct Watched<'c> {
     counted: Publishing<'c>,
-    /// A copy for the log, if a `tracing` subscriber wants it. A successful publish does not give its message back.
+    /// A copy for the log, if a `tracing` subscriber wants it. The original is no longer available after a successful
+    /// publish.
     copy: Option<Box<Publication>>,
 }
 

@@ -213,7 +213,7 @@ impl Failures {
         let message = copy(delivery, headers).header(RETRIES, retries.saturating_add(1));
         let mut stopped = self.stopped.clone();
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
-        // The broker delivers the message of a closed channel again. A copy would be one too many.
+        // Stops if the channel has closed: the broker then redelivers the message, so a copy would be a duplicate.
         while !delivery.comes_again()
             && let Err(failure) = self.publish_or_park(queue, &message, error).await
         {
@@ -297,7 +297,7 @@ fn is_unsendable(reason: &FailureReason) -> bool {
 /// Copies the message for another queue.
 fn copy(delivery: &Delivery, headers: Table<'_>) -> Message {
     let properties = Properties {
-        // Brokers accept the user id only from that user.
+        // Brokers refuse a user id that is not the name of the publishing user.
         user_id: None,
         // The message must not expire in the other queue.
         expiration: None,

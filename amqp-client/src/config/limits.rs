@@ -59,13 +59,13 @@ limits! {
         handshake_bytes: u32 = 64 << 10,
         /// The largest body frame in bytes, in both directions, including the 8 bytes around its payload. The client
         /// asks for this size in tune-ok, or for the server's limit if that is smaller. At least 4,096, or 0 for the
-        /// server's limit. Default: 0, and 1 MiB if the server has no limit either. Before tune the limit is 4,096. A
-        /// larger frame closes the connection as soon as its header has arrived, with
+        /// server's limit. Default: 0. If neither side sets a limit, the client uses 1 MiB. Before tune the limit is
+        /// 4,096. A larger frame closes the connection as soon as its header has arrived, with
         /// [`FrameTooLarge`](amqp_codec::DecodeErrorKind::FrameTooLarge) (501).
         frame_bytes: u32 = 0,
-        /// The largest frame of a method or content header in bytes, if that is more than `frame_bytes`. Brokers send
-        /// content headers above the negotiated frame size. At least 4,096. Default: 1 MiB. A larger frame closes the
-        /// connection, as for `frame_bytes`.
+        /// The largest frame of a method or content header in bytes. If the negotiated frame size is larger, that size
+        /// applies instead. Brokers send content headers above the negotiated frame size. At least 4,096. Default: 1
+        /// MiB. A larger frame closes the connection, as for `frame_bytes`.
         method_frame_bytes: u32 = amqp_codec::Limits::default().method_frame_max,
         /// How deep tables and arrays may be nested, counting the outermost. At least 2, because the server's
         /// properties have two levels. Default: 64. A method beyond the limit closes the connection, with
@@ -85,21 +85,24 @@ limits! {
         /// channel, with [`Violation::TooMuchInAssembly`](crate::error::Violation::TooMuchInAssembly) (311).
         assembly_bytes: usize = 256 << 20,
         /// How many channels may be open. The client asks for this number in tune-ok, or for the server's limit if that
-        /// is smaller. 0 asks for the server's limit. Default: 0, and 65,535 if the server has no limit either. Opening
-        /// another channel fails with [`UsageError::TooManyChannels`](crate::error::UsageError::TooManyChannels).
+        /// is smaller. 0 asks for the server's limit. Default: 0. If neither side sets a limit, the client uses 65,535.
+        /// Opening another channel fails with
+        /// [`UsageError::TooManyChannels`](crate::error::UsageError::TooManyChannels).
         channels: u16 = 0,
         /// The bytes of memory for the deliveries that wait for one consumer. `Consume::budget` sets another limit for
         /// one consumer. Deliveries within the prefetch limit may always wait, whatever their size. Large bodies may
         /// occupy twice their size. Default: 64 MiB. Beyond the limit the channel is closed with
-        /// [`CloseCause::ConsumerOverflow`](crate::error::CloseCause::ConsumerOverflow) (506), or the connection is not
-        /// read until the program reads the consumer, as set by `Consume`.
+        /// [`CloseCause::ConsumerOverflow`](crate::error::CloseCause::ConsumerOverflow) (506). With
+        /// `Overflow::StallConnection`, the client instead stops reading from the socket until the program takes
+        /// deliveries from the consumer.
         undelivered_bytes: usize = 64 << 20,
         /// How many returned messages may wait for `Channel::returns`, on all channels together.
         /// Default: 1,024. Beyond the limit the oldest message of the channel that buffers most is dropped, and counted
         /// in `Missed`.
         returned_messages: usize = 1024,
-        /// The bytes of the messages that `returned_messages` counts: bodies, properties and addresses. Large bodies
-        /// may occupy twice their size. Default: 16 MiB. Beyond the limit messages are dropped in the same way.
+        /// The bytes of the messages that `returned_messages` counts: bodies, properties, exchange names and routing
+        /// keys. Large bodies may occupy twice their size. Default: 16 MiB. Beyond the limit messages are dropped in
+        /// the same way.
         returned_bytes: usize = 16 << 20,
         /// How many events may wait for a subscriber, from 1 to 65,536. Default: 256.
         /// Beyond the limit the oldest event is dropped, and counted in `Event::Lagged`.

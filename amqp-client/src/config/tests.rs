@@ -99,7 +99,7 @@ fn the_usual_port_depends_on_tls() {
 
 #[cfg(not(feature = "rustls"))]
 #[test]
-fn without_the_feature_tls_is_refused_by_its_name() {
+fn the_tls_error_names_the_missing_feature() {
     let error = ConnectOptions::new()
         .tls(Tls::new())
         .validate()

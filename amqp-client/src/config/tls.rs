@@ -159,8 +159,8 @@ pub enum TlsConfigError {
         /// The name.
         name: String,
     },
-    /// A ready rustls configuration is combined with options that it would override.
-    #[error("a ready rustls configuration can only be combined with a server name")]
+    /// A configuration from `Tls::from_rustls` is combined with options that it would override.
+    #[error("a custom rustls configuration can only be combined with a server name")]
     RustlsConfigConflict,
 }
 

@@ -15,8 +15,8 @@ use super::trace::rpc_span;
 use crate::error::{Closed, Error, Initiator, Operation, UsageError};
 use crate::proto::{ChannelId, Reply, RequestError, RequestId};
 
-/// A synchronous method that is sent or queued. Dropping it before the reply abandons the request: the reply is
-/// ignored, and its effects are undone.
+/// A synchronous method that is sent or queued. Dropping the call abandons the request, and releases any resource that
+/// the reply provides. For example, a new consumer is cancelled, and a message from basic.get is requeued.
 pub(crate) struct Call {
     shared: Arc<Shared>,
     request: RequestId,
@@ -38,7 +38,7 @@ impl Call {
         self.request
     }
 
-    /// A method of the connection itself. Its reply has no effects to undo.
+    /// Creates a call on channel 0. Its reply provides no resource to release.
     pub(crate) fn of_connection(shared: Arc<Shared>, request: RequestId) -> Self {
         // No channel has this id.
         let none = ChannelId {

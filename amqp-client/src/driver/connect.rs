@@ -135,7 +135,8 @@ fn is_final(error: &AttemptError) -> bool {
                 ReplyCode::ACCESS_REFUSED | ReplyCode::NOT_ALLOWED
             )
         }
-        // The server may have crashed at this moment. Servers that refuse credentials usually say so.
+        // A probable refusal is not final: the server may have crashed instead. Servers usually report refused
+        // credentials explicitly.
         HandshakeError::CredentialsProbablyRefused(_)
         | HandshakeError::TooManyConnections(_)
         | HandshakeError::LoginProbablyTooLarge { .. }
@@ -168,7 +169,7 @@ impl Search {
         Instant::now() >= self.until
     }
 
-    /// The time for the next address, if `left` addresses are left including this one.
+    /// Returns the time limit for the next address. `left` counts the untried addresses, including the next one.
     fn share(&self, left: usize) -> Share {
         let now = Instant::now();
         let rest = self.until - now;
@@ -307,7 +308,7 @@ impl Opener {
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let (Some(tls), Some(name)) = (&self.tls, name) else {
-            return open_in(transport, self.options.clone(), share, span).await;
+            return open_amqp(transport, self.options.clone(), share, span).await;
         };
         let after = self.options.deadlines.handshake;
         let handshake = tokio::time::timeout(after, tls.connect(transport, name));
@@ -320,7 +321,7 @@ impl Opener {
                 });
             }
         };
-        let opened = open_in(stream, self.options.clone(), share, span).await;
+        let opened = open_amqp(stream, self.options.clone(), share, span).await;
         opened.map_err(|error| match late_tls_error(&error, hints) {
             Some(tls) => tls.into(),
             None => error,
@@ -341,7 +342,7 @@ fn late_tls_error(error: &AttemptError, hints: tls::Hints) -> Option<crate::erro
 
 /// Performs the AMQP handshake. The connection's task handles the deadline, because it knows whether an unread
 /// reply has arrived.
-async fn open_in<T>(
+async fn open_amqp<T>(
     transport: T,
     mut options: ConnectOptions,
     share: Share,

@@ -11,7 +11,8 @@ use crate::error::UsageError;
 use crate::proto::{ConsumerId, Delivery, RequestId};
 
 impl ChannelCore {
-    /// Starts a consumer. Its handle and the state share `taken`. `send` sends the method.
+    /// Starts a consumer. `send` sends basic.consume. `taken` is the delivery buffer that the consumer's handle shares
+    /// with the connection's state.
     pub(crate) fn start_consumer(
         &self,
         send: impl FnOnce(&mut View<'_>, RequestId) -> Result<(), UsageError>,

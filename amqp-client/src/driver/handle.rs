@@ -315,8 +315,8 @@ impl ChannelCore {
         self.shared().look(|state| state.confirm_status(self.slot))
     }
 
-    /// The next returned message for which no `Confirm` waits, or the number of such messages that were dropped before
-    /// it. `key` identifies the stream until [`forget_returns`](Self::forget_returns).
+    /// Returns the next returned message that no `Confirm` waits for. `Err(n)` reports that `n` such messages were
+    /// dropped. `key` identifies the stream until [`forget_returns`](Self::forget_returns).
     pub(crate) fn poll_returned(
         &self,
         key: &mut Option<u64>,

@@ -65,7 +65,7 @@ impl Later {
 pub(crate) struct Wakeup<'a> {
     waker: &'a Waker,
     clone: Option<Waker>,
-    is_missing: bool,
+    needs_clone: bool,
 }
 
 impl Wakeup<'_> {
@@ -80,7 +80,7 @@ impl Wakeup<'_> {
         }
         match self.clone.take() {
             Some(clone) => later.drop(place.replace(clone)),
-            None => self.is_missing = true,
+            None => self.needs_clone = true,
         }
     }
 }
@@ -91,10 +91,10 @@ pub(super) fn poll<R>(waker: &Waker, mut look: impl FnMut(&mut Wakeup<'_>) -> Po
     let mut wakeup = Wakeup {
         waker,
         clone: None,
-        is_missing: false,
+        needs_clone: false,
     };
     let polled = look(&mut wakeup);
-    if polled.is_ready() || !wakeup.is_missing {
+    if polled.is_ready() || !wakeup.needs_clone {
         return polled;
     }
     wakeup.clone = Some(waker.clone());

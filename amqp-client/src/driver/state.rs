@@ -91,8 +91,8 @@ impl Shared {
         self.state.lock().conn.take_acked(id, seq)
     }
 
-    /// Like [`with`](Self::with), for the task itself. `later` is empty before and after. The task keeps it for its
-    /// allocated memory.
+    /// Like [`with`](Self::with), for the task itself. `later` is empty before and after the call. The task passes it
+    /// in to reuse the allocation.
     pub(super) fn with_task<R>(&self, later: &mut Later, act: impl FnOnce(&mut State) -> R) -> R {
         let result = {
             let mut state = self.state.lock();
@@ -115,7 +115,7 @@ impl Shared {
         look(&self.state.lock())
     }
 
-    /// Polls the state for a future, which is woken when the result may have changed.
+    /// Polls the state on behalf of a future. The future is woken when the result may have changed.
     #[inline]
     pub(super) fn poll<R>(
         &self,
@@ -188,7 +188,7 @@ pub(super) struct State {
     kept: Kept,
     /// The number of consumers that keep the task from reading, because they are over their budget.
     stalled: usize,
-    /// Whether such a consumer was read or has ended since the task was last woken.
+    /// Whether the task must be woken, because a consumer has stopped stalling the connection.
     wake_to_read: bool,
     events: Events,
     handshake: Option<Result<(), HandshakeError>>,
@@ -305,7 +305,7 @@ impl State {
     fn hand_out(&mut self, event: proto::Event<Waiting>) {
         use proto::Event::*;
         match event {
-            // `poll_other_event` does not return these. `take_settled` has them.
+            // `Settled` does not occur here: `hand_out_all` gets settled publishes from `take_settled`.
             Settled(_, waiting, _) => self.later.wake(waiting.0),
             Delivered(consumer, delivery) => self.delivered(consumer, [delivery]),
             Reply(request, result) => {

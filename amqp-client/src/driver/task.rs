@@ -124,7 +124,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         }
     }
 
-    /// After a failed write the task only reads. Neither slow consumers nor unsent replies stop it.
+    /// After a failed write the task only reads. Slow consumers and unsent replies no longer pause the reading.
     #[cold]
     fn writing_failed(&mut self, error: io::Error, now: Instant) {
         let until = now + LINGER;
@@ -201,7 +201,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         });
     }
 
-    /// Sets the time for the last frames of a connection that has ended. `Ready` if it has none to send.
+    /// Sets the deadline for writing the last frames after the connection has ended. Returns `Ready` if no frames can
+    /// or need to be sent.
     fn start_linger(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<()> {
         if self.broken.is_none() && self.shared.look(|state| state.conn.has_final_frames()) {
             self.linger_until = Some(now + LINGER);
@@ -287,7 +288,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
             let may_go_on = match reading {
                 Reading::Blocked => false,
                 Reading::MayGoOn => true,
-                // The program may have read a consumer since, or the peer may have read replies.
+                // Since the pause, the program may have taken deliveries, or the unsent replies may have been written.
                 Reading::Paused => state.may_read(),
             };
             // A handle may have added frames since the buffer was taken.

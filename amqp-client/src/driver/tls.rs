@@ -1,9 +1,9 @@
 //! TLS with rustls, through tokio-rustls.
 //!
 //! Cryptography comes from the process's default provider if the program has installed one, otherwise from the feature
-//! `aws-lc` or `ring`. rustls itself verifies the server's certificate, also against the authorities of the platform.
-//! The errors are therefore the same on every platform. A program that wants the verifier of the operating system
-//! passes its own rustls configuration.
+//! `aws-lc` or `ring`. rustls itself verifies the server's certificate, even when the root certificates come from the
+//! platform. The errors are therefore the same on every platform. A program that wants the verifier of the operating
+//! system passes its own rustls configuration.
 
 use std::io;
 use std::pin::Pin;
@@ -45,7 +45,7 @@ pub(super) struct Secured<S> {
     pub(super) hints: Hints,
 }
 
-/// What is known about a TLS connection in addition to its errors.
+/// Whether the server asked for a client certificate, and whether the client has one. Used to classify TLS errors.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Hints {
     certificate_asked: bool,

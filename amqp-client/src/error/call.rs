@@ -80,7 +80,7 @@ pub enum UsageError {
     UnknownDeliveryTag(u64),
 }
 
-/// For a string that was converted before the call. The error cannot name its field.
+/// For a string that the caller converted to a `ShortStr` itself. The field is unknown, so the error says "string".
 impl From<TooLong> for UsageError {
     fn from(TooLong { len }: TooLong) -> Self {
         UsageError::StringTooLong {

@@ -227,7 +227,7 @@ impl Error {
         }
     }
 
-    /// The counts of the outcomes, if not all of several publishes were acked.
+    /// The counts of the outcomes, if the source of this error is [`NotAcked`].
     pub fn not_acked(&self) -> Option<Counts> {
         match &*self.0 {
             Repr::NotAcked(NotAcked(counts)) => Some(*counts),

@@ -44,7 +44,7 @@ pub(super) struct Shared<P> {
 }
 
 impl<P> Shared<P> {
-    /// Reports the outcomes of a channel's publishes to the owner of the connection.
+    /// Returns a `Report`, which passes the outcomes of a channel's publishes to the owner of the connection.
     #[inline]
     pub(super) fn report(&mut self, channel: ChannelId) -> Report<'_, P> {
         Report {
@@ -248,7 +248,7 @@ impl<P: Keep> Channel<P> {
         }
     }
 
-    /// Queues a synchronous method, and sends it if none is on the wire.
+    /// Queues a synchronous method. Sends it at once unless an earlier method still awaits its reply.
     pub(super) fn call(
         &mut self,
         request: RequestId,

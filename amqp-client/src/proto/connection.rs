@@ -211,7 +211,7 @@ impl<P: Keep> Connection<P> {
         {
             return publishes.publish_state(seq);
         }
-        standing_after_end(&mut self.ended, id, seq)
+        take_ended_outcome(&mut self.ended, id, seq)
     }
 
     /// Gives up the outcome of a publish, and returns the value that was kept for it. If the broker returns the
@@ -325,8 +325,8 @@ impl<P: Keep> Connection<P> {
         }
     }
 
-    /// For a connection that is not open. While it drains, returns the refusal for new publishes. In all other states,
-    /// returns the error for any request.
+    /// Checks access to a channel of a connection that is not open. A draining connection allows access, but refuses
+    /// new publishes. Every other state is an error.
     #[cold]
     fn closing(state: &State) -> Result<Refusal<'_>, UsageError> {
         match state {
@@ -406,7 +406,7 @@ impl<P: Keep> Connection<P> {
 
 /// The outcome of a publish on a channel that has ended.
 #[cold]
-fn standing_after_end<'a, P: Keep>(
+fn take_ended_outcome<'a, P: Keep>(
     ended: &mut BTreeMap<u64, Publishes<P>>,
     id: &ChannelId,
     seq: PublishSeq,

@@ -94,7 +94,7 @@ impl<P> Events<P> {
     pub(super) fn take_settled(&mut self, taken: &mut VecDeque<(PublishId, P)>) {
         debug_assert!(
             taken.is_empty(),
-            "the settled publishes of the last call are handled"
+            "the owner must empty `taken` before it takes more publishes"
         );
         std::mem::swap(&mut self.settled, taken);
     }
@@ -108,7 +108,7 @@ impl<P> Events<P> {
     pub(super) fn take_delivered(&mut self, taken: &mut VecDeque<(ConsumerId, Delivery)>) {
         debug_assert!(
             taken.is_empty(),
-            "the messages of the last call are handled"
+            "the owner must empty `taken` before it takes more deliveries"
         );
         std::mem::swap(&mut self.delivered, taken);
     }

@@ -14,19 +14,19 @@ use crate::error::{CloseCause, Closed, HandshakeError, Step};
 /// larger frame, RabbitMQ ends the connection and gives no reason.
 const LOGIN_MAX: usize = 8192;
 /// The smallest frame_max that RabbitMQ accepts, since 4.1.
-const USUAL_FRAME_MIN: u32 = 8192;
+const MIN_FRAME_MAX: u32 = 8192;
 
 /// What the handshake waits for: a method of the server, or an answer of the program.
 #[derive(Debug)]
 pub(super) enum Handshake {
     Start,
-    /// The answer to the challenge. `challenge` is `None` after the owner of the connection has taken it.
+    /// Waits for the program to answer the challenge. `challenge` is `None` once the connection's owner has taken it.
     Answer {
         challenge: Option<Challenge>,
         /// The size of the largest frame sent for the login.
         size: usize,
     },
-    /// secure or tune.
+    /// Waits for connection.secure or connection.tune.
     Tune {
         size: usize,
     },
@@ -91,7 +91,7 @@ impl Handshake {
                     false => HandshakeError::VirtualHostRefused(closed),
                 }
             }
-            Handshake::OpenOk { frame_max } if by_stream_end && *frame_max < USUAL_FRAME_MIN => {
+            Handshake::OpenOk { frame_max } if by_stream_end && *frame_max < MIN_FRAME_MAX => {
                 HandshakeError::FrameMaxProbablyRefused {
                     frame_max: *frame_max,
                     closed,

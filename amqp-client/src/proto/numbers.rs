@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// A set of numbers, stored as ranges. Ten thousand consecutive numbers take as much memory as one.
 #[derive(Debug)]
 pub(super) struct Numbers {
-    /// The range from which numbers are removed now: its first number, and the number after its last.
+    /// The range `first..end`, where the next removal is expected.
     first: u64,
     end: u64,
     /// The other ranges: the first number of each, and the number after its last.
@@ -35,13 +35,13 @@ impl Numbers {
     pub(super) fn insert(&mut self, number: u64) {
         match number == self.end {
             true => self.end += 1,
-            false => self.insert_apart(number),
+            false => self.insert_slow(number),
         }
     }
 
     /// Inserts a number that does not extend the first range.
     #[cold]
-    fn insert_apart(&mut self, number: u64) {
+    fn insert_slow(&mut self, number: u64) {
         if self.first == self.end {
             (self.first, self.end) = (number, number + 1);
             return;
@@ -63,13 +63,13 @@ impl Numbers {
             self.first += 1;
             return true;
         }
-        self.remove_apart(number)
+        self.remove_slow(number)
     }
 
     #[cold]
-    fn remove_apart(&mut self, number: u64) -> bool {
+    fn remove_slow(&mut self, number: u64) -> bool {
         if (self.first..self.end).contains(&number) {
-            // The numbers behind it become a range of their own.
+            // The higher numbers become a separate range.
             self.put_aside(number + 1, self.end);
             self.end = number;
             return true;

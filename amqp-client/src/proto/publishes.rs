@@ -63,8 +63,8 @@ pub(crate) struct Publishes<P> {
     outcomes: Outcomes<P>,
     /// Publishes with an unknown outcome, which the broker may still confirm. They stay in flight.
     late: BTreeSet<u64>,
-    /// The deadlines of the publishes, oldest first. Each is for all publishes up to a number, from one call of
-    /// `start_confirm_timeouts`.
+    /// The confirm deadlines, oldest first, each with the number of the last publish that it covers. A call of
+    /// `start_confirm_timeouts` adds at most one entry.
     deadlines: VecDeque<(u64, Instant)>,
     /// The last publish that has a deadline.
     stamped: u64,
@@ -80,7 +80,7 @@ struct Outcomes<P> {
     settled: BTreeMap<u64, Outcome>,
     /// Acked mandatory publishes that the broker may still return.
     awaiting_return: BTreeMap<u64, Open<P>>,
-    /// How long each of these waits for its return, in the order of their acks. Some may already have been returned.
+    /// The deadlines for `awaiting_return`, in ack order. An entry may remain after its publish was returned.
     waits: VecDeque<(u64, Instant)>,
     /// The body bytes of all publishes without an outcome.
     bytes: usize,
@@ -112,7 +112,7 @@ pub(crate) struct IncomingReturn {
     pub(crate) text: ShortStr<'static>,
     /// The number in the headers of the message.
     pub(crate) number: Option<u64>,
-    /// Only publishes with a lower number existed when the basic.return frame arrived.
+    /// The next publish number when basic.return arrived. The return must belong to a publish with a lower number.
     pub(crate) before: u64,
 }
 
@@ -235,7 +235,7 @@ impl<P: Keep> Publishes<P> {
         first.into_iter().flatten().all(|first| first > seq.0)
     }
 
-    /// The number of entries in memory, with or without a value.
+    /// The number of entries in memory, including empty slots.
     #[cfg(test)]
     pub(super) fn footprint(&self) -> usize {
         self.open.footprint()
@@ -544,9 +544,9 @@ impl<P: Keep> Publishes<P> {
 }
 
 impl<P: Keep> Outcomes<P> {
-    /// Handles the ack or nack of one publish. `until`: how long an acked mandatory publish waits for its return.
+    /// Handles the ack or nack of one publish. `until` is the deadline for the return of an acked mandatory publish.
     ///
-    /// The compiler would not inline it, which costs 33 instructions for each publish.
+    /// Forced inlining saves 33 instructions for each publish.
     #[inline(always)]
     fn confirm(
         &mut self,
@@ -564,7 +564,8 @@ impl<P: Keep> Outcomes<P> {
         }
     }
 
-    /// Nearly every publish ends here. Moves only its body and `keep`. The caller drops the rest in place.
+    /// The fast path of `confirm`: settles a publish as acked. Moves only the body and `keep` out of `open`. The caller
+    /// drops the other fields in place.
     #[inline]
     fn ack(&mut self, seq: u64, open: &mut Open<P>, report: &mut Report<'_, P>) {
         let body = open.publication.message.take_body();

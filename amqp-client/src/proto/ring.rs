@@ -107,7 +107,7 @@ impl<T> Ring<T> {
         self.len -= count;
     }
 
-    /// The entries from this distance on.
+    /// Iterates over the entries, skipping the first `index` entries.
     pub(super) fn iter_from(&self, index: usize) -> impl Iterator<Item = &Option<T>> {
         (index..self.len).filter_map(|index| self.get(index))
     }

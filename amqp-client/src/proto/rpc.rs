@@ -89,8 +89,9 @@ impl RpcQueue {
         self.prefetches += 1;
     }
 
-    /// Handles basic.qos-ok. Returns `true` if it is counted as the reply to a consumer's basic.qos, for which no
-    /// caller waits. All qos-ok frames look alike, so a caller's own basic.qos completes only after those are answered.
+    /// Handles basic.qos-ok. Returns `true` if it answers a basic.qos that the client sent for a consumer. No caller
+    /// waits for that reply. All qos-ok frames look alike, so they are matched to consumers first, and then to a
+    /// caller's basic.qos.
     pub(super) fn recv_prefetch_ok(&mut self) -> bool {
         let answers = self.prefetches > 0;
         self.prefetches -= usize::from(answers);

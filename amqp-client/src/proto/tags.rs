@@ -11,7 +11,7 @@ use super::ring::Ring;
 
 /// A ring of up to this length is not compacted.
 const SMALL: usize = 64;
-/// A gap between two tags of more than this is not filled with empty entries.
+/// The largest gap between two tags that is filled with empty entries.
 const LARGE_GAP: u64 = 1024;
 
 /// A map from tags to values, for tags that grow by one and are mostly removed in order.
@@ -292,7 +292,7 @@ mod tests {
         assert!(ring.insert(1 << 60, 'b'));
         assert!(
             !ring.insert(u64::MAX, 'c'),
-            "the tag after it could not be counted"
+            "the tag after `u64::MAX` would overflow"
         );
         assert!(!ring.insert(5, 'd'), "tags only grow");
         assert_eq!(ring.remove(3), Some('a'));

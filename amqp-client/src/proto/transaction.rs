@@ -3,8 +3,8 @@
 use crate::message::Message;
 use crate::outcome::Returned;
 
-/// A rollback undoes the client's requeues, so the client repeats up to this many. Further deliveries stay unacked
-/// until the channel closes.
+/// The maximum number of requeues that the client remembers in a transaction. A rollback undoes requeues, so the client
+/// sends them again. Further deliveries stay unacked until the channel closes.
 const MAX_REQUEUED: usize = 1 << 16;
 
 /// The open transaction of a channel, and a commit or rollback that is not answered.

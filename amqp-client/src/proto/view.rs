@@ -220,7 +220,8 @@ impl<P: Keep> ChannelView<'_, P> {
     }
 
     /// Limits the unsettled deliveries on the whole channel (basic.qos with `global`); 0 is no limit. RabbitMQ drops
-    /// this limit when it receives a basic.qos for a consumer. It is therefore sent again after each of those.
+    /// this limit when it receives a basic.qos for a consumer. The client therefore sends the channel's limit again
+    /// after each per-consumer basic.qos.
     ///
     /// # Errors
     /// Like [`call`](Self::call).
@@ -386,9 +387,9 @@ impl<P: Keep> ChannelView<'_, P> {
         self.call(request, &tx::Rollback {})
     }
 
-    /// Gives up a request, so that its reply causes no event. If the reply opens a channel, starts a consumer or
-    /// carries a message, the client closes the channel, cancels the consumer or requeues the unsettled message. If a
-    /// select, commit or rollback was already sent, the channel is closed.
+    /// Gives up a request, so that its reply causes no event. The client cleans up after the reply: it closes a new
+    /// channel, cancels a started consumer, and requeues an unsettled message from basic.get. If a select, commit or
+    /// rollback was already sent, the channel is closed.
     pub fn abandon(&mut self, request: RequestId) {
         self.channel.abandon(request, self.shared);
     }

@@ -132,7 +132,7 @@ fn only_the_first_colon_and_the_last_at_sign_divide() {
 }
 
 #[test]
-fn schemes_have_their_ports_and_any_case() {
+fn schemes_ignore_case_and_have_default_ports() {
     for (text, scheme, port) in [
         ("amqp://h", Scheme::Amqp, 5672),
         ("AMQP://h", Scheme::Amqp, 5672),
@@ -492,7 +492,7 @@ fn any_host() -> impl Strategy<Value = String> {
         any::<std::net::Ipv4Addr>().prop_map(|address| address.to_string()),
         any::<[u8; 16]>().prop_map(|bytes| {
             match url::Host::parse(&format!("[{}]", std::net::Ipv6Addr::from(bytes))) {
-                // The one notation that `url` writes.
+                // Uses the canonical notation of `url`, so that the host round-trips unchanged.
                 Ok(url::Host::Ipv6(_)) => url::Host::<String>::Ipv6(bytes.into())
                     .to_string()
                     .trim_matches(['[', ']'])

@@ -342,7 +342,7 @@ fn position(bytes: &[u8]) -> u32 {
 /// capacity.
 #[expect(
     clippy::arithmetic_side_effects,
-    reason = "lengths of values in memory; the target is not below them"
+    reason = "lengths of values in memory; `target.max(len)` is at least `body.len()`"
 )]
 fn grow(body: &mut Vec<u8>, payload: &[u8], announced: u64) {
     let len = body.len() + payload.len();
@@ -373,8 +373,8 @@ pub struct Content<M> {
 }
 
 impl<M> Content<M> {
-    /// Makes the content that an [`Assembler`] would make of the method, the strings and the frames in `rest`. The
-    /// caller checks that no other content is in progress.
+    /// Builds a content in one step from a header and body that arrived together (`rest`). The result is the same as
+    /// from an [`Assembler`]. The caller must check that no other content is in progress.
     #[inline]
     #[expect(
         clippy::arithmetic_side_effects,
@@ -440,7 +440,7 @@ impl<M> Content<M> {
 
     /// The properties. Decodes them at each call.
     pub fn properties(&self) -> Properties<'_> {
-        // They have been checked with the header.
+        // The properties were validated when the content header was decoded.
         Properties::decode(self.encoded_properties()).unwrap_or_default()
     }
 

@@ -213,8 +213,8 @@ const HEADER_START: usize = 1 + PREFIX + FIXED;
 /// The bytes between the routing key and the values of the properties.
 const MIDDLE: usize = 1 + HEADER_START + FLAGS;
 
-/// The frame-end octet of the method, and the header frame up to the properties. One write instead of several, because
-/// a `Vec` checks its capacity at each.
+/// The frame-end octet of the method, and the header frame up to the properties. They are combined in one array,
+/// because each write to a `Vec` costs a capacity check.
 #[inline]
 fn header_start(
     method: MethodId,

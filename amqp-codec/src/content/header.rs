@@ -51,7 +51,7 @@ impl<'a> ContentHeader<'a> {
     /// The length of the encoded payload in bytes.
     #[expect(
         clippy::arithmetic_side_effects,
-        reason = "the length of a value in memory, and twelve bytes"
+        reason = "a length in memory plus 12 cannot overflow"
     )]
     pub fn encoded_len(&self) -> usize {
         FIXED + self.properties.encoded_len()

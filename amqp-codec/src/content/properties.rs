@@ -255,7 +255,8 @@ pub struct PropertyBuf {
     before_headers: u16,
     /// The length of all values except the headers.
     values_len: u16,
-    /// The values in their order, and then the entries of the headers, which most programs set last.
+    /// The property values in wire order, except the headers and the delivery mode. The header entries follow, because
+    /// most programs set headers last.
     bytes: Vec<u8>,
 }
 

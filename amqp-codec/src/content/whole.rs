@@ -4,8 +4,8 @@ use crate::{Limits, MethodId};
 
 /// The header and the body of a small content, if both frames have arrived. This is the case for nearly all messages.
 ///
-/// [`Content::from_whole`](super::Content::from_whole) makes the same content of them as an
-/// [`Assembler`](super::Assembler), but keeps no state between frames.
+/// [`Content::from_whole`](super::Content::from_whole) builds the same content as an [`Assembler`](super::Assembler)
+/// does, but keeps no state between frames.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Whole<'a> {
     properties: &'a [u8],
@@ -36,7 +36,7 @@ impl<'a> Whole<'a> {
     /// The length of the header frame's payload in bytes.
     #[expect(
         clippy::arithmetic_side_effects,
-        reason = "the length of a value in memory, and twelve bytes"
+        reason = "a length in memory plus 12 cannot overflow"
     )]
     pub fn header_len(&self) -> usize {
         FIXED + self.properties.len()

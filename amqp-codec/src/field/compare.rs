@@ -31,7 +31,7 @@ impl Table<'_> {
     }
 }
 
-/// The first entry of each key of a table, sorted once for many comparisons.
+/// A table sorted by key, for repeated comparisons. If a key repeats, only its first entry is kept.
 #[derive(Debug, Clone, Default)]
 pub struct TableMap<'t> {
     /// Sorted by key.

@@ -331,7 +331,7 @@ pub(crate) fn get<'t>(content: &'t [u8], key: &[u8], limits: &Limits) -> Option<
     let (entry, at_value) = find(content, key)?;
     if let [b'F' | b'A', ..] = at_value {
         let after = at_value.get(value::len(at_value)?..)?;
-        // The bytes of the entry are a table with one entry.
+        // Checks only this entry, by treating its bytes as a whole table.
         check_table(entry.strip_suffix(after)?, limits).ok()?;
     }
     value::value(at_value).ok().map(|(_, value)| value)

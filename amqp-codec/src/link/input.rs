@@ -227,9 +227,11 @@ impl Input {
         }
     }
 
-    /// Decodes up to `most` frames and passes each to `handle`. An [`InputFrame::Content`] counts as one. For a frame
-    /// that is large enough to share, `handle` also receives the frame as [`Bytes`], to slice instead of copy. Returns
-    /// whether to call `decode` again before reading.
+    /// Decodes up to `most` frames and passes each to `handle`. An [`InputFrame::Content`] counts as one frame. Returns
+    /// whether to call `decode` again before reading from the transport.
+    ///
+    /// For a large frame, the second argument of `handle` holds the encoded frame as [`Bytes`]. The handler can slice
+    /// these bytes to avoid a copy.
     ///
     /// # Errors
     /// A frame is invalid. The frames before it have been handled. Nothing more is decoded unless
@@ -417,9 +419,9 @@ impl Input {
 #[error("the connection does not begin with an AMQP protocol header")]
 pub struct NotAmqp;
 
-/// The header and body of a content and their length in bytes, if the two frames after the method are complete and
-/// valid. Otherwise returns `None`, and the frames are handled one by one. Handling three frames at once costs a third
-/// less.
+/// Parses the header frame and the body frame after a method. Returns the content and the total length of both frames.
+/// Returns `None` if they are incomplete or invalid. The caller then handles the frames one by one, which costs 50%
+/// more.
 #[inline]
 fn whole_content<'a>(
     channel: u16,

@@ -30,7 +30,7 @@ pub struct Batch {
     frames: Vec<u8>,
     /// The number of bytes of `frames` that have been sent.
     sent: usize,
-    /// Large bodies, each with the offset in `frames` that it goes before. Sorted by offset.
+    /// Large bodies, each with the offset in `frames` at which it is inserted. Sorted by offset.
     spliced: VecDeque<(usize, Bytes)>,
     /// The number of bytes of the bodies in `spliced`.
     spliced_len: usize,

@@ -137,7 +137,8 @@ proptest! {
             prop_assert!(table.contains_key(key.as_bytes()));
             let _ = format!("{value:?}");
         }
-        // A table made of the same values is equal as a map. `L` and booleans other than 0 and 1 change their bytes.
+        // A table made of the same values is equal as a map. The bytes may differ, because encoding normalises the type
+        // tag `L` and booleans other than 0 and 1.
         let rebuilt: Table<'_> = table.iter().collect();
         prop_assert!(rebuilt.eq_as_map(&table));
         prop_assert_eq!(rebuilt.len(), table.len());

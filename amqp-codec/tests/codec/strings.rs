@@ -37,7 +37,7 @@ fn owned_and_borrowed_are_alike() {
     assert_eq!(map.get(&borrowed), Some(&1));
     assert_eq!(map.get(b"queue".as_slice()), Some(&1));
 
-    // The clones of a long string share its bytes.
+    // Clones share the bytes of a `ShortStr` that is too long to be stored inline.
     let owned = ShortStr::try_from("a queue with a long name".to_owned()).unwrap();
     let (first, second) = (owned.clone(), owned);
     assert!(std::ptr::eq(first.as_bytes(), second.as_bytes()));

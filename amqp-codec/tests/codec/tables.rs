@@ -64,7 +64,7 @@ fn every_type() {
         );
         assert_eq!(Table::from([(short!("k"), value)]).as_bytes(), content);
     }
-    // `L` is read as `l` and keeps its letter.
+    // Type `L` decodes like `l`, but the table's bytes still contain `L`.
     let table = decode(b"\x01kL\xff\xff\xff\xff\xff\xff\xff\xfe");
     assert_eq!(table.get("k"), Some(Value::I64(-2)));
     assert_eq!(table.as_bytes()[2], b'L');
@@ -358,7 +358,7 @@ fn debug() {
         format!("{table:?}"),
         r#"{"n": I32(1), "s": "x\"y", "l": [Void, true, {"b": Bytes("\xff")}]}"#
     );
-    // A value alone is shown as it is within a table.
+    // A value has the same `Debug` output inside and outside a table.
     assert_eq!(format!("{:?}", Value::U8(7)), "U8(7)");
     assert_eq!(
         format!("{:?}", Value::from(table! { "k" => "v" })),

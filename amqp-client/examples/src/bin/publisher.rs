@@ -13,7 +13,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for number in 0..1_000_000 {
         let job = Message::new(format!("job {number}"));
         let mut outcome = publisher.publish("", "jobs", job).await;
-        // The publisher has tried for 30 seconds. This tries again, with the same message id.
+        // `publish` gives up after 30 seconds. This loop keeps trying, with the same message id.
         while let Err(PublishFailure {
             reason: FailureReason::NotSent(_) | FailureReason::Unknown(_),
             publication,

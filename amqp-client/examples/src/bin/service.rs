@@ -29,7 +29,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let metrics = PrometheusBuilder::new().install_recorder()?;
     let recorder = metrics.clone();
     tokio::spawn(async move {
-        // Otherwise the recorder keeps every measured time until somebody reads the metrics.
+        // Without upkeep, the recorder keeps every histogram sample until somebody reads the metrics.
         loop {
             tokio::time::sleep(Duration::from_secs(5)).await;
             recorder.run_upkeep();

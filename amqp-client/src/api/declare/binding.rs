@@ -3,7 +3,7 @@ use amqp_codec::{ShortStr, TooLong, exchange};
 use super::{Refused, argument_setters};
 use crate::error::UsageError;
 
-/// A binding of a queue or exchange to an exchange, from which it gets messages.
+/// A binding, which routes messages from an exchange to a queue or to another exchange.
 ///
 /// An invalid value, such as a name that is too long, is reported by the call that uses the binding.
 ///

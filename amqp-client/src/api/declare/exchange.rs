@@ -26,7 +26,7 @@ pub struct ExchangeDeclare {
 impl ExchangeDeclare {
     /// An exchange with this name and type. The empty name is that of the default exchange, which cannot be declared.
     ///
-    /// The type is an [`ExchangeKind`](super::ExchangeKind), or the name of a type, which plugins can add.
+    /// `kind` is an [`ExchangeKind`](super::ExchangeKind) or a type name, such as that of a plugin's exchange type.
     pub fn new<'a, 'k>(
         name: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>,
         kind: impl TryInto<ShortStr<'k>, Error: Into<TooLong>>,
@@ -46,7 +46,7 @@ impl ExchangeDeclare {
         self
     }
 
-    /// The exchange is deleted when its last binding is removed. It is not deleted before it has had one.
+    /// The exchange is deleted when its last binding is removed. An exchange that never had a binding stays.
     pub fn auto_delete(mut self) -> Self {
         self.method.auto_delete = true;
         self

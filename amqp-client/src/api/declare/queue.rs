@@ -51,8 +51,8 @@ impl QueueDeclare {
         QueueDeclare { method, refused }
     }
 
-    /// Leaves the name to the server. `local` is the name by which the program refers to the queue. It is checked and
-    /// returned.
+    /// Lets the server name the queue. `local` is the program's own name for the queue. Checks the length of `local`,
+    /// and returns it with the declaration.
     #[cfg(feature = "client")]
     pub(crate) fn named_by_server(mut self, local: String) -> (ShortStr<'static>, Self) {
         self.method.queue = ShortStr::EMPTY;
@@ -72,7 +72,7 @@ impl QueueDeclare {
         self
     }
 
-    /// The queue is deleted when its last consumer is cancelled. It is not deleted before it has had one.
+    /// The queue is deleted when its last consumer is cancelled. A queue that never had a consumer stays.
     pub fn auto_delete(mut self) -> Self {
         self.method.auto_delete = true;
         self
@@ -108,7 +108,8 @@ impl QueueDeclare {
         self.checked(short!("x-max-length"), length(messages))
     }
 
-    /// The largest sum of the bodies of ready messages in bytes (`x-max-length-bytes`). For a stream, its size on disk.
+    /// Limits the total body size of the ready messages, in bytes (`x-max-length-bytes`). For a stream, limits the size
+    /// on disk.
     pub fn max_length_bytes(self, bytes: u64) -> Self {
         self.checked(short!("x-max-length-bytes"), length(bytes))
     }

@@ -20,8 +20,8 @@ pub const POSSIBLE_DUPLICATE: &str = "x-possible-duplicate";
 pub(super) struct Call<'p> {
     publisher: &'p Publisher,
     until: Instant,
-    /// Whether an attempt had an unknown outcome. From then on only an ack makes the outcome known. A nack may also
-    /// mean that the broker already has the message, for example from the deduplication plugin.
+    /// Set once an attempt has had an unknown outcome. A later ack resolves the doubt, but a later nack does not: the
+    /// deduplication plugin, for example, nacks a message that the broker already has.
     unknown: Option<UnknownReason>,
     /// Whether the broker closed the channel because of a publish that may be this one. The next attempt uses a channel
     /// of its own to find out.
@@ -58,7 +58,7 @@ impl<'p> Call<'p> {
             (None, Some((channel, Ok(outcome)))) => {
                 let reason = self.judge(&outcome, &channel);
                 (
-                    outcome.into_publication().unwrap_or_else(nothing),
+                    outcome.into_publication().unwrap_or_else(empty_publication),
                     Some(reason),
                 )
             }
@@ -92,10 +92,10 @@ impl<'p> Call<'p> {
         } = *self;
         let not_sent = FailureReason::NotSent;
         // The permit is held until the outcome is known.
-        let mut _place = None;
+        let mut _permit = None;
         if self.alone {
-            let place = timeout_at(until, publisher.channels.alone.acquire()).await;
-            _place = Some(place.map_err(|_| not_sent(NotSentReason::Full))?);
+            let permit = timeout_at(until, publisher.channels.alone.acquire()).await;
+            _permit = Some(permit.map_err(|_| not_sent(NotSentReason::Full))?);
         }
         let exchange = (!self.alone).then_some(&publication.exchange);
         let channel = publisher.channel(exchange, until).await.map_err(not_sent)?;
@@ -111,7 +111,8 @@ impl<'p> Call<'p> {
         }
     }
 
-    /// Handles any outcome except acked.
+    /// Returns the failure reason for an outcome other than `Acked`. Gives up the channel if the next attempt needs a
+    /// new one.
     fn judge(&mut self, outcome: &Outcome, channel: &Arc<ConfirmChannel>) -> FailureReason {
         let channels = &self.publisher.channels;
         match outcome {
@@ -148,8 +149,8 @@ impl<'p> Call<'p> {
         FailureReason::Unknown(reason)
     }
 
-    /// Changes the address of an unroutable message, if the application wants that. Only once, so that the message
-    /// cannot circulate.
+    /// Changes the address of an unroutable message, if the application wants that. A message is rerouted at most once,
+    /// to prevent a loop. Returns `Ok` if the address was changed.
     fn reroute(
         &mut self,
         reason: FailureReason,
@@ -208,7 +209,7 @@ impl<'p> Call<'p> {
 }
 
 /// An empty placeholder that is never used: every outcome except `Acked` contains its publication.
-fn nothing() -> Publication {
+fn empty_publication() -> Publication {
     Publication {
         exchange: ShortStr::EMPTY,
         routing_key: ShortStr::EMPTY,

@@ -74,7 +74,7 @@ impl Wake for Waiting {
     }
 }
 
-/// Keeps the waker of the task that waits now. Wakers are foreign code, which must not run under the lock.
+/// Stores the waker. Cloning or dropping a waker can run user code, so both happen outside the lock.
 fn keep(waiting: &Mutex<Option<Waker>>, waker: &Waker) {
     let waker = waker.clone();
     let before = waiting.lock().replace(waker);
@@ -100,7 +100,7 @@ impl PublishSink {
         while let Poll::Ready(Some(ended)) = self.running.poll_join_next(&mut cx) {
             match ended {
                 Ok(outcome) => self.outcomes.push_back(outcome),
-                // The function for unroutable messages panicked. Without a sink the panic would reach the program too.
+                // The `on_unroutable` callback panicked. Propagates the panic, as `Publisher::publish` does.
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                 // The runtime ends.
                 Err(_) => {}
@@ -108,7 +108,7 @@ impl PublishSink {
         }
     }
 
-    /// Waits until fewer publishes than this are running.
+    /// Waits until the number of running publishes is below `fewer_than`.
     fn poll_running(
         &mut self,
         fewer_than: usize,
@@ -135,7 +135,8 @@ impl Sink<Publication> for PublishSink {
         let publisher = self.publisher.clone();
         let publish = async move { publisher.publish_again(publication).await };
         self.running.spawn(publish.in_current_span());
-        // Registers the wakers with this publish. The reader may have found no running publish to wait for.
+        // The reader may have polled while the `JoinSet` was empty. Polling again ensures that the new publish wakes
+        // the reader.
         self.collect();
         Ok(())
     }

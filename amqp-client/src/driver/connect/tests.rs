@@ -21,7 +21,7 @@ async fn ending() -> SocketAddr {
     address
 }
 
-async fn nobody() -> SocketAddr {
+async fn refusing() -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     listener.local_addr().unwrap()
 }
@@ -39,7 +39,7 @@ async fn failing(
 
 #[tokio::test]
 async fn each_address_of_a_name_is_tried() {
-    let addresses = [nobody().await, ending().await, nobody().await];
+    let addresses = [refusing().await, ending().await, refusing().await];
     let options = ConnectOptions::new()
         .address("several", 1)
         .address("none", 2);
@@ -124,7 +124,7 @@ async fn an_address_is_shown_once() {
 /// The resolver never answers for one name. This lookup gets only a part of the deadline, like an address.
 #[tokio::test(start_paused = true)]
 async fn a_slow_resolver_has_only_a_part_of_the_deadline() {
-    let refused = nobody().await;
+    let refused = refusing().await;
     let options = ConnectOptions::new().address("slow", 1).address("quick", 2);
     let options = options.connect_deadline(Duration::from_secs(10));
     let resolve = |host: String, _| async move {

@@ -20,7 +20,7 @@ fn size_of_waiting(delivery: &Delivery) -> usize {
     delivery.size() + DELIVERY_OVERHEAD
 }
 
-/// Deliveries that were moved out of a consumer's queue together. The consumer returns them without locking the state.
+/// A batch of deliveries taken from a consumer's buffer. The consumer yields them without locking the state.
 #[derive(Default, Clone)]
 pub(crate) struct Taken(Arc<Mutex<VecDeque<Delivery>>>);
 
@@ -198,7 +198,7 @@ impl State {
         }
     }
 
-    /// Raises the budget of a consumer that is about to end by the default budget, because deliveries may still arrive
+    /// Adds `Limits::undelivered_bytes` to the budget of a consumer that is about to end. Deliveries may still arrive
     /// before cancel-ok or close-ok. From then on an overflow always closes the channel, because a stalled connection
     /// would never read that reply.
     pub(super) fn lift_budget(&mut self, consumer: ConsumerId) {

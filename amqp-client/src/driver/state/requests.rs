@@ -43,8 +43,8 @@ impl State {
         sent.map(|sent| (request, sent))
     }
 
-    /// Sets the deadline of a request. The task handles it, not the caller, because the task knows whether an unread
-    /// reply has arrived.
+    /// Sets the deadline of a request. The task enforces the deadline, because only the task knows whether a reply has
+    /// arrived but is still unread.
     pub(in crate::driver) fn expect_answer(&mut self, request: RequestId, deadline: Instant) {
         if let Some(slot) = self.requests.get_mut(&request) {
             slot.deadline = Some(deadline);

@@ -60,8 +60,8 @@ impl<T> Queue<T> {
 #[derive(Default)]
 pub(super) struct RoomWaiters {
     queue: Queue<Need>,
-    /// The number of futures woken since the last wave that ran out of room or of futures. Sets the size of the next
-    /// wave.
+    /// The number of futures that earlier waves have woken. The next wave wakes as many, and at least `FIRST_WAVE`.
+    /// Reset to 0 when a wave finds no more futures that can publish.
     woken: usize,
 }
 
@@ -248,9 +248,9 @@ fn room_for(conn: &mut Connection<Waiting>, id: ChannelId, need: Need) -> Result
     view.room_for(need)
 }
 
-/// The first future that need not wait any longer. A message without room holds up all behind it, so that smaller ones do
-/// not take its room again and again. A message that waits only because another mandatory message has no confirm yet
-/// does not hold up the others.
+/// Returns the key of the first publish that can stop waiting. A message that does not fit holds up all later messages,
+/// so that small messages do not starve a large message. A message that waits only because another mandatory message
+/// has no confirm yet does not hold up the others.
 fn next_with_room<'a>(
     conn: &mut Connection<Waiting>,
     id: ChannelId,

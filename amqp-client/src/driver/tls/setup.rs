@@ -52,16 +52,17 @@ pub(super) fn connector(tls: &Tls) -> Result<Connector, TlsConfigError> {
     })
 }
 
-/// The cryptography provider that the program has installed for rustls, or else that of a feature.
+/// The cryptography provider that the program has installed for rustls, or else the provider of the Cargo feature
+/// `aws-lc` or `ring`.
 fn provider() -> Result<Arc<CryptoProvider>, TlsConfigError> {
     let installed = CryptoProvider::get_default().cloned();
     installed
-        .or_else(of_feature)
+        .or_else(built_in_provider)
         .ok_or(TlsConfigError::NoProvider)
 }
 
 #[cfg(feature = "aws-lc")]
-fn of_feature() -> Option<Arc<CryptoProvider>> {
+fn built_in_provider() -> Option<Arc<CryptoProvider>> {
     Some(Arc::new(crypto::aws_lc_rs::default_provider()))
 }
 
@@ -70,12 +71,12 @@ fn of_feature() -> Option<Arc<CryptoProvider>> {
     deprecated,
     reason = "rustls advises against ring from 0.23.48 on, because it is not post-quantum"
 )]
-fn of_feature() -> Option<Arc<CryptoProvider>> {
+fn built_in_provider() -> Option<Arc<CryptoProvider>> {
     Some(Arc::new(crypto::ring::default_provider()))
 }
 
 #[cfg(not(any(feature = "ring", feature = "aws-lc")))]
-fn of_feature() -> Option<Arc<CryptoProvider>> {
+fn built_in_provider() -> Option<Arc<CryptoProvider>> {
     None
 }
 
@@ -144,7 +145,7 @@ fn platform_roots() -> Result<Arc<RootCertStore>, TlsConfigError> {
     let (_, unusable) = roots.add_parsable_certificates(found.certs);
     let roots = Arc::new(roots);
     *known = (!roots.is_empty()).then(|| (Instant::now(), roots.clone()));
-    // The log runs code of the program, which may open a connection too.
+    // Unlocks before logging: the program's `tracing` subscriber may open a connection, which needs this lock.
     drop(known);
     let errors = found.errors;
     if unusable > 0 || !errors.is_empty() {

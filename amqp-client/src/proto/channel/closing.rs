@@ -88,7 +88,8 @@ impl<P: Keep> Channel<P> {
             reply_text: closed.text.as_borrowed(),
             ..Default::default()
         };
-        // RabbitMQ accepts a close while a commit is unanswered. The frames that were held back are dropped.
+        // RabbitMQ accepts a close while a commit is unanswered. Frames that the transaction buffered during the commit
+        // are dropped.
         shared
             .outgoing
             .frames(&mut self.backlog, |buf| encode(number, &close, buf));

@@ -77,7 +77,7 @@ impl<P: Keep> Channel<P> {
         match self.rpcs.last_of_consumer(tag) {
             _ if tag.is_empty() => false,
             Some(_) if !after_queued_methods => true,
-            // If the program has dropped that consumer, its cancel is sent before the next consume.
+            // A consume without a request was abandoned. Its cancel frees the tag before the next consume is sent.
             Some(last) => last.method == MethodId::BASIC_CONSUME && last.request.is_some(),
             None => self.consumers.has(tag.as_bytes()),
         }
@@ -120,8 +120,8 @@ impl<P: Keep> Channel<P> {
         }
     }
 
-    /// Makes a cancel. Its reply is awaited even without a request, because messages for the consumer can arrive until
-    /// then.
+    /// Builds a basic.cancel. The channel awaits cancel-ok even if no caller does (`request` is `None`), because
+    /// deliveries can arrive until the cancel-ok.
     pub(super) fn cancel_of(
         &self,
         request: Option<RequestId>,

@@ -205,8 +205,8 @@ impl<P: Keep> Channel<P> {
         }
     }
 
-    /// Requeues a message that the program has dropped, if it is unsettled. For a message of a stream, which stays in
-    /// the stream anyway, only the tag is removed. Returns whether a nack was sent.
+    /// Requeues a message that the program has dropped, if it is unsettled. A stream queue keeps its messages anyway,
+    /// so a delivery from a stream is only marked as settled locally. Returns whether a nack was sent.
     pub(in crate::proto) fn give_back(
         &mut self,
         delivery: &Delivery,

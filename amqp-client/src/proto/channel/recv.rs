@@ -116,7 +116,7 @@ impl<P: Keep> Channel<P> {
             Method::BasicAck(ack) => {
                 self.recv_confirm(ack.delivery_tag, ack.multiple, Verdict::Ack, shared)?;
             }
-            // RabbitMQ sometimes sets the second bit of the octet. Only the first bit is `multiple`.
+            // RabbitMQ sometimes sets `requeue`, which has no meaning in a confirm.
             Method::BasicNack(basic::Nack {
                 delivery_tag,
                 multiple,

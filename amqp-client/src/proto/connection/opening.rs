@@ -90,7 +90,7 @@ impl<P: Keep> Connection<P> {
         }
     }
 
-    /// Sends the answer to the last challenge. Without an answer the connection ends.
+    /// Sends the answer to the last challenge. If `answer` is an error, the handshake fails.
     pub fn log_in(&mut self, answer: Result<Answer, AuthError>) {
         let State::Handshake {
             step: Handshake::Answer { size, .. },

@@ -109,7 +109,7 @@ impl<P: Keep> Connection<P> {
     /// can run code of the program, so the owner must not hold a lock then.
     #[inline]
     pub fn take_spent(&mut self, taken: &mut Vec<Bytes>) {
-        debug_assert!(taken.is_empty(), "the bodies of the last call are dropped");
+        debug_assert!(taken.is_empty(), "`taken` must be empty");
         std::mem::swap(self.shared.outgoing.spent(), taken);
     }
 

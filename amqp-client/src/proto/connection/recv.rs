@@ -40,7 +40,7 @@ impl<P: Keep> Connection<P> {
         self.shared.now = now;
         let input = &mut input.0;
         let frames = match self.state {
-            // The frame may be a challenge.
+            // One frame at a time, because the owner must answer a challenge before the next frame.
             State::Handshake { .. } => frames.min(1),
             State::Open | State::Draining { .. } | State::Closing { .. } | State::Closed(_) => {
                 frames

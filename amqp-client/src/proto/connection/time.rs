@@ -81,7 +81,8 @@ impl<P: Keep> Connection<P> {
         }
     }
 
-    /// Sends a heartbeat if one is due. This can be done while input waits to be handled.
+    /// Sends a heartbeat if one is due. Does not check for a silent peer, so the owner can call this while it still has
+    /// unhandled input.
     pub fn send_heartbeat(&mut self, now: Instant) {
         if !self.heartbeat.is_due(now) {
             return;

@@ -328,7 +328,7 @@ fn a_close_ok_to_no_close_is_a_violation() {
 }
 
 #[test]
-fn methods_of_clients_and_of_other_channels_are_violations() {
+fn unexpected_methods_and_methods_on_the_wrong_channel_are_violations() {
     for server in [
         wire().method(1, basic::Publish::default()),
         wire().method(1, connection::Blocked::default()),

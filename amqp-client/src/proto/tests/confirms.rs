@@ -396,10 +396,10 @@ fn settled_through_covers_all_earlier_publishes() {
     assert!(!session.conn.settled_through(id, PublishSeq(4)));
 }
 
-/// The server closes the connection because of a publish, but does not name it. A publish in flight counts as refused
-/// only if there was no other.
+/// The server closes the connection because of a publish, but does not say which publish. An unconfirmed publish counts
+/// as refused only if no other publish can be the cause.
 #[test]
-fn a_publish_without_a_confirm_may_be_the_refused_one() {
+fn a_publish_outside_confirm_mode_may_be_the_refused_one() {
     for other in ["none", "plain", "transaction"] {
         let mut session = Session::open();
         let confirming = session.confirm_channel(ConfirmOptions::default());

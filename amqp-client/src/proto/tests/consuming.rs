@@ -317,7 +317,7 @@ fn a_cancelled_consumer_gets_messages_until_the_reply() {
     assert_eq!(session.sent(), ["1 basic.nack 2 requeue"]);
 }
 
-/// RabbitMQ answers both methods.
+/// The client sends basic.consume without waiting for basic.qos-ok. RabbitMQ answers both methods.
 #[test]
 fn the_prefetch_is_sent_with_consume() {
     let mut session = Session::open();

@@ -97,7 +97,7 @@ fn heartbeats_do_not_accumulate_while_the_transport_is_full() {
         session.conn.handle_timeout(session.now);
         assert!(
             session.conn.poll_timeout() > Some(session.now),
-            "the owner would spin"
+            "an expired deadline would make the driver spin"
         );
     }
     assert_eq!(session.conn.footprint().waiting, 8);

@@ -367,7 +367,7 @@ fn the_error_names_the_mechanisms_of_both_sides() {
     }
 }
 
-/// Answers this many challenges, each with its own text reversed.
+/// Answers this many challenges. Each answer is the challenge reversed.
 #[derive(Debug)]
 struct Rounds(u32);
 

@@ -33,7 +33,7 @@ mod returns;
 mod rpcs;
 mod transactions;
 
-/// Tests identify their publishes by numbers, and get an event for each.
+/// Tests keep a number with each publish. `Event::Settled` returns that number with the outcome.
 impl Keep for u64 {}
 
 /// A client connection. The test is its transport, server and clock.

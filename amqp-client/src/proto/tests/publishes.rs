@@ -9,9 +9,9 @@ use crate::proto::publishes::{self, IncomingReturn, Report, Verdict};
 
 /// Whether the outcome of the publish causes an event.
 #[derive(Debug, Default, Clone, Copy, PartialEq)]
-struct Asked(bool);
+struct WantsEvent(bool);
 
-impl Keep for Asked {
+impl Keep for WantsEvent {
     fn wants_event(&self) -> bool {
         self.0
     }
@@ -25,8 +25,8 @@ const CHANNEL: ChannelId = ChannelId {
 
 /// Publishes of one byte each, numbered from 1. Every third one gets an event.
 struct Fixture {
-    publishes: publishes::Publishes<Asked>,
-    events: Events<Asked>,
+    publishes: publishes::Publishes<WantsEvent>,
+    events: Events<WantsEvent>,
     spent: Vec<Bytes>,
     now: Instant,
 }
@@ -48,13 +48,13 @@ impl Fixture {
     fn publish(&mut self, number: u64, asked: bool) {
         let seq = self
             .publishes
-            .publish(&mut Unsent::new(mandatory("x")), 0, Asked(asked));
+            .publish(&mut Unsent::new(mandatory("x")), 0, WantsEvent(asked));
         assert_eq!(seq, PublishSeq(number));
     }
 
     fn with<R>(
         &mut self,
-        act: impl FnOnce(&mut publishes::Publishes<Asked>, &mut Report<'_, Asked>) -> R,
+        act: impl FnOnce(&mut publishes::Publishes<WantsEvent>, &mut Report<'_, WantsEvent>) -> R,
     ) -> R {
         let report = &mut Report {
             channel: CHANNEL,
@@ -78,7 +78,7 @@ impl Fixture {
         self.confirm(tag, multiple, Verdict::Nack);
     }
 
-    /// The owner takes the outcome.
+    /// Takes the outcome of a publish, which must be `Acked`.
     fn take(&mut self, number: u64) {
         let standing = self.publishes.publish_state(PublishSeq(number));
         assert!(matches!(standing, PublishState::Settled(Outcome::Acked)));
@@ -98,8 +98,8 @@ impl Fixture {
     fn expect(&mut self, report: &[u64], outcomes: &[&str], counts: Counts) {
         let mut events = VecDeque::new();
         self.events.take_settled(&mut events);
-        let of = |(id, asked): (PublishId, Asked)| {
-            assert_eq!((id.channel, asked), (CHANNEL, Asked(true)));
+        let of = |(id, asked): (PublishId, WantsEvent)| {
+            assert_eq!((id.channel, asked), (CHANNEL, WantsEvent(true)));
             id.seq.0
         };
         assert_eq!(events.into_iter().map(of).collect::<Vec<_>>(), report);
@@ -194,7 +194,7 @@ fn the_keep_value_can_be_changed_until_the_outcome() {
     let PublishState::Open(kept) = fixture.publishes.publish_state(PublishSeq(1)) else {
         panic!("it is open");
     };
-    *kept = Asked(true);
+    *kept = WantsEvent(true);
     fixture.ack(2, true);
     fixture.expect(&[1], &["acked", "acked", "missing"], counts(2, 0, 0));
 }
@@ -261,7 +261,7 @@ fn deadlines_are_tidied_up() {
 
 /// When the return arrives, the `wait_for_returns` deadline of the publish is freed.
 #[test]
-fn waits_of_returned_messages_are_tidied_up() {
+fn a_return_frees_its_wait_for_returns_deadline() {
     let mut fixture = Fixture::new(0);
     let options = ConfirmOptions::default().wait_for_returns(seconds(60));
     fixture.publishes = publishes::Publishes::new(options);
@@ -286,7 +286,7 @@ fn waits_of_returned_messages_are_tidied_up() {
     );
 }
 
-/// The owner does not wake up for the deadlines of settled publishes.
+/// `next_deadline` skips settled publishes, so that they cause no wake-ups.
 #[test]
 fn what_is_settled_has_no_deadline() {
     let start = Instant::now();

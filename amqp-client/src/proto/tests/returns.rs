@@ -100,7 +100,7 @@ fn a_return_followed_by_a_nack_says_so() {
 }
 
 #[test]
-fn a_returned_publish_without_a_confirm_is_returned() {
+fn the_outcome_is_returned_even_if_no_confirm_follows_the_return() {
     let (mut session, id) = confirm_session();
     let same = mandatory("same");
     publish_all(&mut session, id, std::slice::from_ref(&same));
@@ -264,7 +264,7 @@ fn a_return_without_a_known_number_leaves_mandatory_publishes_unknown() {
 
 /// If a return comes in pieces, it belongs to a publish from before the first piece.
 #[test]
-fn publishes_during_a_return_are_not_the_returned_one() {
+fn a_return_never_matches_a_publish_made_after_its_first_frame() {
     let (mut session, id) = confirm_session();
     let same = mandatory("same");
     let bytes = wire().returned(1, &same, 1).0;
@@ -447,7 +447,7 @@ fn the_outcome_of_a_dropped_confirm_is_not_kept() {
     assert_eq!(
         session.conn.forget(publish(1)),
         1,
-        "what was kept comes back"
+        "`forget` returns the keep value"
     );
     session.conn.forget(publish(2));
     session.feed(
@@ -491,7 +491,7 @@ fn attach_to_the_next_confirm(frames: &[Frame<'_>]) -> Vec<u64> {
 }
 
 #[test]
-fn the_check_fails_for_a_wrong_rule() {
+fn returns_are_matched_by_number_not_by_the_next_confirm() {
     // Of 200 publishes every 7th is returned. The broker acks in bursts, sometimes with other tags between a return and
     // its own ack.
     let sent: Vec<_> = (1..=200u64).map(|n| mandatory(format!("{n}"))).collect();
