@@ -95,7 +95,7 @@ pub enum ConfigError {
         minimum: u32,
     },
     /// [`Limits::events`] is 0, or more than 65,536.
-    #[error("the limit events is {0}, and must be from 1 to 65536")]
+    #[error("the limit `events` is {0}, and must be from 1 to 65536")]
     EventsOutOfRange(usize),
     /// The list of authentication mechanisms is empty.
     #[error("no authentication mechanism is configured")]

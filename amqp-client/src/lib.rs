@@ -144,7 +144,7 @@ pub use driver::{Event, Overflow};
 #[cfg(feature = "tokio")]
 pub use error::Error;
 pub use message::{Message, Publication, RETURN_NUMBER, Unsent};
-pub use outcome::{Followed, Outcome, Returned, UnknownReason};
+pub use outcome::{FollowedBy, Outcome, Returned, UnknownReason};
 pub use proto::Death;
 /// The version of rustls that this crate uses, for [`Tls::from_rustls`](config::Tls::from_rustls).
 #[cfg(feature = "rustls")]

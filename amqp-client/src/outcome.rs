@@ -165,7 +165,7 @@ pub struct Returned {
     /// mode, or if the returned message does not contain it.
     pub number: Option<u64>,
     /// Whether the broker also acked or nacked the publish.
-    pub followed: Followed,
+    pub followed: FollowedBy,
 }
 
 /// The reason of the return, without the message.
@@ -178,7 +178,7 @@ impl fmt::Display for Returned {
 
 /// Whether the broker also acked or nacked a publish that it returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Followed {
+pub enum FollowedBy {
     /// An ack. RabbitMQ always sends one.
     Ack,
     /// A nack. Other brokers may send one.

@@ -32,5 +32,5 @@ mod value;
 pub use array::{Array, ArrayIter};
 pub use compare::TableMap;
 pub use table::{RawTable, Table, TableIter};
-pub(crate) use table::{get, place, write_entry};
+pub(crate) use table::{get, locate_entry, write_entry};
 pub use value::{Decimal, Value};

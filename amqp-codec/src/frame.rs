@@ -361,7 +361,11 @@ impl fmt::Display for Frame<'_> {
         match self {
             Self::Method { channel, method } => write!(f, "channel {channel}: {}", method.id()),
             Self::Header { channel, header } => {
-                write!(f, "channel {channel}: header of {} bytes", header.body_size)
+                write!(
+                    f,
+                    "channel {channel}: header for a body of {} bytes",
+                    header.body_size
+                )
             }
             Self::Body { channel, payload } => {
                 write!(f, "channel {channel}: body, {} bytes", payload.len())

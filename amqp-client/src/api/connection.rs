@@ -10,7 +10,7 @@ use super::names::short;
 use super::{Channel, Events};
 use crate::auth::Secret;
 use crate::config::ConnectOptions;
-use crate::driver::{self, ConnectionCore, closing};
+use crate::driver::{self, ConnectionCore, close_result};
 use crate::error::{Closed, Error};
 use crate::proto::ServerInfo;
 
@@ -153,7 +153,7 @@ impl Connection {
 
     async fn close_and_wait(&self, code: ReplyCode, text: ShortStr<'static>) -> Result<(), Error> {
         self.core.start_close(code, text);
-        closing(self.closed().await)
+        close_result(self.closed().await)
     }
 
     /// Waits until the connection has ended, and returns how.

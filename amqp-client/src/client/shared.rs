@@ -188,7 +188,7 @@ impl Shared {
         }
     }
 
-    pub(super) fn count_coming_again(&self) {
+    pub(super) fn count_late_settlement(&self) {
         self.late_settlements.fetch_add(1, Ordering::Relaxed);
     }
 }

@@ -638,7 +638,7 @@ impl Delivery {
             Err(UsageError::UnknownDeliveryTag(_)) => Settled::NotOutstanding,
             Err(_) if method.no_ack => Settled::NotOutstanding,
             Err(_) => {
-                self.held.client.count_coming_again();
+                self.held.client.count_late_settlement();
                 Settled::ComesAgain
             }
         }

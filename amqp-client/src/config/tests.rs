@@ -35,8 +35,8 @@ fn limits_below_their_minimum_are_refused() {
         returned_bytes: 0,
         events: 1,
         outgoing_bytes: 0,
-        owed_bytes: 0,
-        held_answer_bytes: 0,
+        control_frame_bytes: 0,
+        held_reply_bytes: 0,
     };
     assert_eq!(refused(smallest), Ok(()));
     for (limits, says) in [
@@ -73,14 +73,14 @@ fn limits_below_their_minimum_are_refused() {
                 events: 0,
                 ..smallest
             },
-            "the limit events is 0,",
+            "the limit `events` is 0,",
         ),
         (
             Limits {
                 events: 65_537,
                 ..smallest
             },
-            "the limit events is 65537,",
+            "the limit `events` is 65537,",
         ),
     ] {
         let error = refused(limits).unwrap_err();

@@ -106,7 +106,7 @@ impl Drop for Call {
 }
 
 /// The result of closing the connection: an error if it ended for another reason.
-pub(crate) fn closing(closed: Arc<Closed>) -> Result<(), Error> {
+pub(crate) fn close_result(closed: Arc<Closed>) -> Result<(), Error> {
     match (closed.initiator, &closed.cause) {
         (Initiator::Client, None) => Ok(()),
         _ => Err(UsageError::ConnectionClosed(closed).into()),

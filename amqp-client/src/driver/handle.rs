@@ -295,7 +295,7 @@ impl ChannelCore {
         if requeue {
             // If the channel is not open, the broker has already requeued the delivery.
             let _ = self.with(|view| {
-                view.give_back(delivery);
+                view.requeue_dropped(delivery);
                 Ok(())
             });
         } else if !self.drop_logged.load(Ordering::Relaxed)

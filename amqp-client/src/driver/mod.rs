@@ -20,7 +20,7 @@ mod task;
 mod tls;
 mod trace;
 
-pub(crate) use call::{Call, closing};
+pub(crate) use call::{Call, close_result};
 pub(crate) use connect::{connect, open_over};
 pub use event::Event;
 pub(crate) use handle::{ChannelCore, ConnectionCore, View, Watcher};

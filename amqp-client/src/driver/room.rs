@@ -10,7 +10,7 @@ use super::handle::ChannelCore;
 use super::state::State;
 use crate::error::{Closed, NotSent, PublishError};
 use crate::message::Unsent;
-use crate::proto::{Need, PublishSeq};
+use crate::proto::{PublishSeq, RoomNeeded};
 
 impl ChannelCore {
     /// Publishes a message that was refused for a temporary reason, as soon as there is room. Gives up after `wait`.
@@ -22,7 +22,7 @@ impl ChannelCore {
     ) -> Result<Option<PublishSeq>, PublishError> {
         let until = Instant::now().checked_add(wait);
         let is_over = || until.is_some_and(|until| until <= Instant::now());
-        let need = Need::from(&unsent.publication().message);
+        let need = RoomNeeded::from(&unsent.publication().message);
         let mut place = Place::new(&self, State::forget_room);
         while reason.is_temporary() && !is_over() {
             let room = poll_fn(|cx| {

@@ -269,7 +269,7 @@ impl State {
     }
 
     /// Whether the task may read: the connection has not ended, no consumer stalls it, and the unsent replies are
-    /// within `Limits::owed_bytes`.
+    /// within `Limits::control_frame_bytes`.
     pub(super) fn may_read(&self) -> bool {
         !self.conn.is_overfull() && !self.is_stalled() && self.conn.closed().is_none()
     }

@@ -57,7 +57,7 @@ pub enum Violation {
         max: usize,
     },
     /// The client holds back its replies to the server during a commit or rollback. These replies exceed
-    /// [`Limits::held_answer_bytes`](crate::Limits::held_answer_bytes).
+    /// [`Limits::held_reply_bytes`](crate::Limits::held_reply_bytes).
     #[error("more than {max} bytes of replies wait for the end of a commit or rollback")]
     TooManyHeldReplies {
         /// The limit.

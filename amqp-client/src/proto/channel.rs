@@ -40,7 +40,7 @@ pub(super) struct Shared<P> {
     /// The time of the last input.
     pub(super) now: Instant,
     /// Channels with publishes that have no deadline yet.
-    pub(super) unstamped: Vec<u16>,
+    pub(super) needs_deadlines: Vec<u16>,
 }
 
 impl<P> Shared<P> {
@@ -88,8 +88,8 @@ pub(super) struct Channel<P> {
     close_requests: Vec<RequestId>,
     /// The entry of this channel in the connection's `timers`.
     pub(super) timer: Option<Instant>,
-    /// Whether this channel is in [`Shared::unstamped`].
-    pub(super) unstamped: bool,
+    /// Whether this channel is in [`Shared::needs_deadlines`].
+    pub(super) needs_deadlines: bool,
     /// Whether a message was published without a confirm. It is unknown when the broker has handled such a message.
     has_unconfirmed: bool,
 }
@@ -160,7 +160,7 @@ impl<P: Keep> Channel<P> {
             close_when_settled: None,
             close_requests: Vec::new(),
             timer: None,
-            unstamped: false,
+            needs_deadlines: false,
             has_unconfirmed: false,
         };
         channel.call(request, &channel::Open::default(), shared);
@@ -347,9 +347,9 @@ impl<P: Keep> Channel<P> {
         let (outgoing, backlog) = (&mut shared.outgoing, &mut self.backlog);
         let start = publication::put(publication, in_headers, number, seq, outgoing, backlog);
         if let Mode::Confirm(publishes) = &mut self.mode {
-            if !self.unstamped {
-                self.unstamped = true;
-                shared.unstamped.push(number);
+            if !self.needs_deadlines {
+                self.needs_deadlines = true;
+                shared.needs_deadlines.push(number);
             }
             return Some(publishes.publish(unsent, start, keep));
         }

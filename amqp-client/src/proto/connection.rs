@@ -91,7 +91,10 @@ impl<P: Keep> Connection<P> {
     ///
     /// The options must have passed [`ConnectOptions::validate`].
     pub fn new(id: u64, options: ConnectOptions, now: Instant) -> Self {
-        let mut outgoing = Outgoing::new(options.limits.outgoing_bytes, options.limits.owed_bytes);
+        let mut outgoing = Outgoing::new(
+            options.limits.outgoing_bytes,
+            options.limits.control_frame_bytes,
+        );
         outgoing.write(|buf| ProtocolHeader::AMQP_0_9_1.encode(buf));
         let deadline = after(now, options.deadlines.handshake);
         Connection {
@@ -111,7 +114,7 @@ impl<P: Keep> Connection<P> {
                     assembling: 0,
                 },
                 now,
-                unstamped: Vec::new(),
+                needs_deadlines: Vec::new(),
             },
             channels: Vec::new(),
             free: VecDeque::new(),
@@ -244,7 +247,7 @@ impl<P: Keep> Connection<P> {
         }
     }
 
-    /// Whether more replies wait to be sent than [`Limits::owed_bytes`] allows. The owner must then not read from the
+    /// Whether more replies wait to be sent than [`Limits::control_frame_bytes`] allows. The owner must then not read from the
     /// peer.
     pub fn is_overfull(&self) -> bool {
         self.shared.outgoing.is_overfull()
@@ -397,7 +400,7 @@ impl<P: Keep> Connection<P> {
             numbers: self.channels.len(),
             channels: self.open_channels(),
             timers: self.timers.len(),
-            unstamped: self.shared.unstamped.len(),
+            needs_deadlines: self.shared.needs_deadlines.len(),
             waiting: self.shared.outgoing.waiting(),
             events: self.shared.events.len(),
         }
@@ -435,7 +438,7 @@ pub(super) struct Footprint {
     pub(super) numbers: usize,
     pub(super) channels: usize,
     pub(super) timers: usize,
-    pub(super) unstamped: usize,
+    pub(super) needs_deadlines: usize,
     pub(super) waiting: usize,
     pub(super) events: usize,
 }

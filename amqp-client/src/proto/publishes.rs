@@ -21,7 +21,7 @@ use crate::config::ConfirmOptions;
 use crate::counts::Counts;
 use crate::error::{Closed, Violation};
 use crate::message::{Message, Publication, Unsent};
-use crate::outcome::{Followed, Outcome, Returned, UnknownReason};
+use crate::outcome::{FollowedBy, Outcome, Returned, UnknownReason};
 
 /// A value that the owner of a connection keeps for a publish in confirm mode until its outcome.
 pub trait Keep: Default {
@@ -169,7 +169,7 @@ impl<P: Keep> Publishes<P> {
 
     /// Whether there is room for the message. A body above the limit has room if no other bytes are in flight.
     #[inline]
-    pub(crate) fn has_room(&self, need: Need) -> bool {
+    pub(crate) fn has_room(&self, need: RoomNeeded) -> bool {
         let bytes = self.outcomes.bytes.saturating_add(need.body_len);
         self.in_flight() < self.options.max_in_flight
             && (self.outcomes.bytes == 0 || bytes <= self.options.max_bytes)
@@ -197,7 +197,7 @@ impl<P: Keep> Publishes<P> {
     }
 
     /// Whether timed-out publishes block the message. Only a late confirm can then make room.
-    pub(crate) fn is_held_by_timed_out(&self, need: Need) -> bool {
+    pub(crate) fn is_held_by_timed_out(&self, need: RoomNeeded) -> bool {
         let one_at_a_time = need.mandatory && !self.options.number_returns;
         self.late.len() >= self.options.max_in_flight
             || (one_at_a_time && self.late.contains(&self.last_mandatory))
@@ -649,17 +649,17 @@ const DEADLINES_KEPT: usize = 64;
 
 /// The properties of a message that determine whether there is room for it.
 #[derive(Debug, Clone, Copy)]
-pub struct Need {
+pub struct RoomNeeded {
     /// The length of the body in bytes.
     pub body_len: usize,
     /// Whether the broker may return the message.
     pub mandatory: bool,
 }
 
-impl From<&Message> for Need {
+impl From<&Message> for RoomNeeded {
     #[inline]
     fn from(message: &Message) -> Self {
-        Need {
+        RoomNeeded {
             body_len: message.body().len(),
             mandatory: message.is_mandatory(),
         }
@@ -692,9 +692,9 @@ impl ReturnNote {
             publication,
             number: Some(seq.0),
             followed: match ending {
-                Ending::Ack => Followed::Ack,
-                Ending::Nack => Followed::Nack,
-                Ending::Lost(_) => Followed::Nothing,
+                Ending::Ack => FollowedBy::Ack,
+                Ending::Nack => FollowedBy::Nack,
+                Ending::Lost(_) => FollowedBy::Nothing,
             },
         }))
     }

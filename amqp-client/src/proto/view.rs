@@ -11,7 +11,7 @@ use super::channel::{Channel, Mode, Select, Shared};
 use super::delivery::{Delivery, DeliveryTag, Settle};
 use super::ids::{ChannelId, ConsumerId, PublishSeq, RequestId};
 use super::publication::RETURN_HEADER_LEN;
-use super::publishes::{ConfirmStatus, Keep, Need};
+use super::publishes::{ConfirmStatus, Keep, RoomNeeded};
 use crate::config::ConfirmOptions;
 use crate::error::{CloseCause, Closed, NotSent, UsageError};
 use crate::message::{Message, Unsent};
@@ -72,7 +72,7 @@ pub(super) fn frame_max(negotiated: &Option<TuneOk>) -> u32 {
 
 /// Why there is no room for a message.
 #[cold]
-fn why_full<P: Keep>(mode: &Mode<P>, need: Need) -> NotSent {
+fn why_full<P: Keep>(mode: &Mode<P>, need: RoomNeeded) -> NotSent {
     match mode {
         Mode::Confirm(publishes) if publishes.is_held_by_timed_out(need) => {
             let timed_out = publishes.timed_out();
@@ -160,7 +160,7 @@ impl<P: Keep> ChannelView<'_, P> {
     /// # Errors
     /// If [`NotSent::is_temporary`], the message has to wait. Otherwise the connection is closing.
     #[inline]
-    pub fn room_for(&self, need: Need) -> Result<(), NotSent> {
+    pub fn room_for(&self, need: RoomNeeded) -> Result<(), NotSent> {
         match self.refusal {
             Refusal::None => {}
             Refusal::Blocked => return Err(NotSent::Blocked),
@@ -435,9 +435,9 @@ impl<P: Keep> ChannelView<'_, P> {
     ///
     /// A message with the header `x-stream-offset` stays unsettled until the channel closes. A stream keeps its
     /// messages anyway, and RabbitMQ before 4.0 ends the connection if one is requeued.
-    pub fn give_back(&mut self, delivery: &Delivery) {
+    pub fn requeue_dropped(&mut self, delivery: &Delivery) {
         if self.check_open().is_ok() && delivery.tag().channel == self.channel.id {
-            self.channel.give_back(delivery, self.shared);
+            self.channel.requeue_dropped(delivery, self.shared);
         }
     }
 

@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use crate::basic::Properties;
-use crate::field::{self, place, write_entry};
+use crate::field::{self, locate_entry, write_entry};
 use crate::{DecodeError, EncodeError, Limits, RawTable, ShortStr, TooLong, Value};
 
 /// Names one property of a message. The order is that of the specification and of the wire.
@@ -387,7 +387,7 @@ impl PropertyBuf {
     /// Removes all headers with this name. If no header is left, the property `headers` is not set any more.
     pub fn remove_header(&mut self, name: &[u8]) {
         let first = usize::from(self.values_len);
-        while let Some((entry, _)) = place(self.split().1, name) {
+        while let Some((entry, _)) = locate_entry(self.split().1, name) {
             self.bytes.drain(first + entry.start..first + entry.end);
             if self.bytes.len() == first {
                 self.flags &= !HEADERS;

@@ -73,13 +73,13 @@ impl Table<'_> {
 
     /// The value of the first entry with this key.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Option<Value<'_>> {
-        let (_, at_value) = self.place(key.as_ref())?;
+        let (_, at_value) = self.locate_entry(key.as_ref())?;
         value::value(at_value).ok().map(|(_, value)| value)
     }
 
     /// Whether there is an entry with this key.
     pub fn contains_key(&self, key: impl AsRef<[u8]>) -> bool {
-        self.place(key.as_ref()).is_some()
+        self.locate_entry(key.as_ref()).is_some()
     }
 
     /// The boolean under this key; `None` if there is none or it is of another type.
@@ -152,7 +152,7 @@ impl Table<'_> {
         let key = key.try_into()?;
         let end = self.as_bytes().len();
         let place = self
-            .place(key.as_bytes())
+            .locate_entry(key.as_bytes())
             .map_or(end..end, |(place, _)| place);
         let mut entry = Vec::new();
         write_entry(&mut entry, &key, &value.into());
@@ -168,7 +168,7 @@ impl Table<'_> {
         let value = self.get(key)?.into_owned();
         let mut rest = self.as_bytes();
         let mut content = Vec::new();
-        while let Some((entry, _)) = place(rest, key) {
+        while let Some((entry, _)) = locate_entry(rest, key) {
             content.extend_from_slice(rest.get(..entry.start)?);
             rest = rest.get(entry.end..)?;
         }
@@ -197,8 +197,8 @@ impl Table<'_> {
     }
 
     /// The range of the first entry with this key, and the rest of the table, starting at the entry's value.
-    fn place(&self, key: &[u8]) -> Option<(Range<usize>, &[u8])> {
-        place(self.as_bytes(), key)
+    fn locate_entry(&self, key: &[u8]) -> Option<(Range<usize>, &[u8])> {
+        locate_entry(self.as_bytes(), key)
     }
 
     pub(super) fn fmt_to_depth(&self, f: &mut fmt::Formatter<'_>, depth: u8) -> fmt::Result {
@@ -301,7 +301,7 @@ encoded_table!(Table);
     clippy::arithmetic_side_effects,
     reason = "the entry and its value are parts of the content"
 )]
-pub(crate) fn place<'t>(content: &'t [u8], key: &[u8]) -> Option<(Range<usize>, &'t [u8])> {
+pub(crate) fn locate_entry<'t>(content: &'t [u8], key: &[u8]) -> Option<(Range<usize>, &'t [u8])> {
     let (entry, at_value) = find(content, key)?;
     let value = at_value.get(..value::len(at_value)?)?;
     let start = content.len() - entry.len();

@@ -294,7 +294,7 @@ impl Outgoing {
     }
 
     /// Whether all backlogs are empty.
-    pub fn is_idle(&self) -> bool {
+    pub fn backlogs_are_empty(&self) -> bool {
         self.turns.is_empty()
     }
 

@@ -240,7 +240,7 @@ fn display_of_frames() {
         frames.map(|frame| frame.to_string()),
         [
             "channel 7: basic.publish",
-            "channel 7: header of 12 bytes",
+            "channel 7: header for a body of 12 bytes",
             "channel 7: body, 6 bytes",
             "heartbeat"
         ]

@@ -8,7 +8,7 @@ use amqp_client::error::CloseCause;
 use amqp_client::proto::{
     ChannelId, ConsumerId, Delivery, Event, Keep, PublishSeq, Reply, RequestError, RequestId,
 };
-use amqp_client::{Counts, Followed, Outcome, Publication, UnknownReason};
+use amqp_client::{Counts, FollowedBy, Outcome, Publication, UnknownReason};
 use amqp_codec::{Method, MethodId};
 
 use super::server::{Verdict, Words};
@@ -172,7 +172,7 @@ impl Accounts {
             }
             Event::Returned(id, returned) => {
                 assert!(!self.channel(id).closed);
-                assert_eq!(returned.followed, Followed::Nothing);
+                assert_eq!(returned.followed, FollowedBy::Nothing);
                 assert!(!self.honest);
             }
             Event::Delivered(consumer, delivery) => self.delivered(consumer, delivery),
@@ -231,9 +231,9 @@ impl Accounts {
             Outcome::Returned(returned) => {
                 assert!(self.words.returned(number, since));
                 match returned.followed {
-                    Followed::Ack => assert_eq!(verdict, Some(Verdict::Ack)),
-                    Followed::Nack => assert_eq!(verdict, Some(Verdict::Nack)),
-                    Followed::Nothing => {}
+                    FollowedBy::Ack => assert_eq!(verdict, Some(Verdict::Ack)),
+                    FollowedBy::Nack => assert_eq!(verdict, Some(Verdict::Nack)),
+                    FollowedBy::Nothing => {}
                 }
             }
             Outcome::Unknown { .. } => {}

@@ -15,8 +15,8 @@ pub(super) struct Setup {
     pub(super) message_bytes: Option<u16>,
     pub(super) assembly_bytes: Option<u16>,
     pub(super) outgoing_bytes: Option<u16>,
-    pub(super) owed_bytes: Option<u16>,
-    pub(super) held_answer_bytes: Option<u16>,
+    pub(super) control_frame_bytes: Option<u16>,
+    pub(super) held_reply_bytes: Option<u16>,
 }
 
 /// The actions before the first step.
@@ -40,8 +40,12 @@ impl Setup {
         }
         limits = set(limits, self.assembly_bytes, Limits::assembly_bytes);
         limits = set(limits, self.outgoing_bytes, Limits::outgoing_bytes);
-        limits = set(limits, self.owed_bytes, Limits::owed_bytes);
-        set(limits, self.held_answer_bytes, Limits::held_answer_bytes)
+        limits = set(
+            limits,
+            self.control_frame_bytes,
+            Limits::control_frame_bytes,
+        );
+        set(limits, self.held_reply_bytes, Limits::held_reply_bytes)
     }
 }
 

@@ -185,7 +185,7 @@ impl Session {
                 if let Some(delivery) = recent(&accounts.deliveries, which)
                     && let Ok(mut view) = conn.channel(id)
                 {
-                    view.give_back(&accounts.deliveries[delivery]);
+                    view.requeue_dropped(&accounts.deliveries[delivery]);
                 }
             }
             Ask::ForgetConsumer { which } => self.forget_consumer(id, which),

@@ -50,8 +50,8 @@ pub(crate) fn all() -> Vec<Play> {
         play!("limit", returned_bytes),
         play!("limit", events),
         play!("limit", outgoing_bytes),
-        play!("limit", owed_bytes),
-        play!("limit", held_answer_bytes),
+        play!("limit", control_frame_bytes),
+        play!("limit", held_reply_bytes),
     ]
 }
 
@@ -583,8 +583,8 @@ async fn outgoing_bytes() {
 }
 
 /// If a peer causes replies and does not read them, the client stops reading. That is no error.
-async fn owed_bytes() {
-    let limits = Limits::default().owed_bytes(10_000);
+async fn control_frame_bytes() {
+    let limits = Limits::default().control_frame_bytes(10_000);
     let (mut peer, connection, [first, _second]) = open(limits).await;
     let flow = bytes::Bytes::from(method(1, channel::Flow::default()).repeat(1000));
     let mut taken = 0;
@@ -605,9 +605,9 @@ async fn owed_bytes() {
     assert_eq!(error.unwrap_err().kind(), ErrorKind::Timeout);
 }
 
-async fn held_answer_bytes() {
+async fn held_reply_bytes() {
     // A frame with channel.flow-ok has 13 bytes.
-    let limits = Limits::default().held_answer_bytes(26);
+    let limits = Limits::default().held_reply_bytes(26);
     let (mut peer, connection, [first, _second]) = open(limits).await;
     let (channel, _) = tokio::join!(
         first.tx_select(),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use amqp_client::codec::{ReplyCode, table};
 use amqp_client::{
-    Binding, Confirm, ConfirmChannel, ConfirmOptions, ExchangeDeclare, Followed, Message, Outcome,
+    Binding, Confirm, ConfirmChannel, ConfirmOptions, ExchangeDeclare, FollowedBy, Message, Outcome,
 };
 use bytes::Bytes;
 use rand::rngs::StdRng;
@@ -241,7 +241,7 @@ async fn settle(sent: Sent, confirm: Confirm) -> (u64, Sent, Said) {
         Outcome::Returned(returned) => {
             assert_eq!(returned.code, ReplyCode::NO_ROUTE);
             assert_eq!(returned.text, "NO_ROUTE");
-            assert_eq!(returned.followed, Followed::Ack);
+            assert_eq!(returned.followed, FollowedBy::Ack);
             assert_eq!(returned.publication.exchange, "mixed");
             assert_eq!(returned.publication.routing_key, sent.routing_key);
             assert_eq!(returned.publication.message, sent.message);

@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use amqp_client::codec::{MethodId, ReplyCode};
 use amqp_client::error::{CommitError, ErrorKind, Initiator, UsageError};
-use amqp_client::{Connection, Consume, Followed, Message, TxChannel};
+use amqp_client::{Connection, Consume, FollowedBy, Message, TxChannel};
 use amqp_tests::proxy::{Ending, Link};
 
 use crate::broker::Broker;
@@ -91,7 +91,7 @@ async fn returns_come_with_the_commit(broker: &'static Broker) {
         .iter()
         .map(|returned| {
             assert_eq!(returned.code, ReplyCode::NO_ROUTE);
-            assert_eq!(returned.followed, Followed::Nothing);
+            assert_eq!(returned.followed, FollowedBy::Nothing);
             returned.publication.message.body().clone()
         })
         .collect();

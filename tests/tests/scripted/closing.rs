@@ -708,7 +708,7 @@ async fn why_is_read_past_a_consumer_that_stalls() {
 /// The peer has not read the client's replies, which has stopped the reading. Then writing fails.
 #[tokio::test(start_paused = true)]
 async fn why_is_read_past_what_is_owed() {
-    let limits = Limits::default().owed_bytes(1000);
+    let limits = Limits::default().control_frame_bytes(1000);
     let options = ConnectOptions::new().limits(limits);
     let (mut peer, connection, pipe) = switchable(4096, options).await;
     let (_channel, on) = plain_channel(&mut peer, &connection).await;

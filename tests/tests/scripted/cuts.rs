@@ -11,7 +11,7 @@ use std::time::Duration;
 use amqp_client::codec::{Frame, Limits, MethodId, RawFrame};
 use amqp_client::error::{CloseCause, Error, ErrorKind, HandshakeError, NotSent, UsageError};
 use amqp_client::{
-    ConfirmOptions, ConnectOptions, Connection, Followed, Message, Outcome, RETURN_NUMBER,
+    ConfirmOptions, ConnectOptions, Connection, FollowedBy, Message, Outcome, RETURN_NUMBER,
     UnknownReason,
 };
 use amqp_tests::peer::{Greeting, Peer};
@@ -348,7 +348,7 @@ fn check(session: &Session, got: &[usize], written: u64, starts: &[u64], how: Br
                 );
                 assert!(matches!(
                     returned.followed,
-                    Followed::Ack | Followed::Nothing
+                    FollowedBy::Ack | FollowedBy::Nothing
                 ));
                 let body = returned.publication.message.body();
                 assert_eq!(body, number.to_string().as_bytes());

@@ -102,7 +102,8 @@ async fn peer_that_makes_us_answer_without_reading_is_not_read_from() {
             waiting: Vec::new(),
             taken: taken.clone(),
         });
-        let options = ConnectOptions::new().limits(Limits::default().owed_bytes(2 * bound));
+        let options =
+            ConnectOptions::new().limits(Limits::default().control_frame_bytes(2 * bound));
         let (connection, _) = tokio::join!(
             Connection::open_over(client, options),
             peer.handshake(Greeting::default())

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use amqp_broker::protocol::Outcome;
 use amqp_client::proto::Settle;
-use amqp_client::{Counts, Followed};
+use amqp_client::{Counts, FollowedBy};
 
 use super::explain::Who;
 use super::log::{ConfirmEnd, Log, PublishEnd, Published, TxEnd};
@@ -85,9 +85,9 @@ fn check_outcome(end: ConfirmEnd, known: Option<&PublishTruth>) -> Result<(), St
     let agrees = match end {
         ConfirmEnd::Acked => known.acked == Some(true) && !known.returned,
         ConfirmEnd::Nacked => known.acked == Some(false) && !known.returned,
-        ConfirmEnd::Returned(Followed::Ack) => known.acked == Some(true) && known.returned,
-        ConfirmEnd::Returned(Followed::Nack) => known.acked == Some(false) && known.returned,
-        ConfirmEnd::Returned(Followed::Nothing) => known.returned,
+        ConfirmEnd::Returned(FollowedBy::Ack) => known.acked == Some(true) && known.returned,
+        ConfirmEnd::Returned(FollowedBy::Nack) => known.acked == Some(false) && known.returned,
+        ConfirmEnd::Returned(FollowedBy::Nothing) => known.returned,
         ConfirmEnd::TimedOut | ConfirmEnd::Unknown { .. } | ConfirmEnd::Dropped => true,
     };
     match agrees {

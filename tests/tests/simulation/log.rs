@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use amqp_client::proto::Settle;
-use amqp_client::{Counts, Followed};
+use amqp_client::{Counts, FollowedBy};
 
 #[derive(Debug, Default)]
 pub(crate) struct Log {
@@ -62,7 +62,7 @@ pub(crate) enum PublishEnd {
 pub(crate) enum ConfirmEnd {
     Acked,
     Nacked,
-    Returned(Followed),
+    Returned(FollowedBy),
     TimedOut,
     Unknown {
         written: bool,

@@ -135,7 +135,7 @@ impl State {
             // The consumer was dropped, and its cancel is not answered yet.
             for delivery in deliveries {
                 if let Ok(mut view) = self.conn.channel(delivery.tag().channel()) {
-                    view.give_back(&delivery);
+                    view.requeue_dropped(&delivery);
                 }
             }
             return;
@@ -295,7 +295,7 @@ impl State {
                 view.forget_consumer(consumer);
             }
             for delivery in dropped.taken.0.lock().drain(..).chain(dropped.queue) {
-                view.give_back(&delivery);
+                view.requeue_dropped(&delivery);
             }
         }
     }

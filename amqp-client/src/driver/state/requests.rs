@@ -120,7 +120,7 @@ impl State {
             match slot.answer {
                 None => view.abandon(request),
                 Some(Err(_) | Ok(Reply::Got(None))) => {}
-                Some(Ok(Reply::Got(Some((delivery, _))))) => view.give_back(&delivery),
+                Some(Ok(Reply::Got(Some((delivery, _))))) => view.requeue_dropped(&delivery),
                 Some(Ok(Reply::Channel(_) | Reply::Committed(_) | Reply::RolledBack(_))) => {
                     view.close_when_settled(None);
                 }

@@ -7,7 +7,7 @@ use std::task::{Poll, Waker};
 use super::{ChannelSlot, State, Waiting};
 use crate::driver::later::{Later, Wakeup};
 use crate::error::{Closed, NotSent};
-use crate::proto::{ChannelId, ConfirmStatus, Connection, Need, PublishSeq};
+use crate::proto::{ChannelId, ConfirmStatus, Connection, PublishSeq, RoomNeeded};
 
 /// The futures that wait for something on one channel, in the order of their calls.
 pub(super) struct Queue<T> {
@@ -59,7 +59,7 @@ impl<T> Queue<T> {
 /// The task therefore wakes the futures in waves of growing size, until the room is taken.
 #[derive(Default)]
 pub(super) struct RoomWaiters {
-    queue: Queue<Need>,
+    queue: Queue<RoomNeeded>,
     /// The number of futures that earlier waves have woken. The next wave wakes as many, and at least `FIRST_WAVE`.
     /// Reset to 0 when a wave finds no more futures that can publish.
     woken: usize,
@@ -101,7 +101,7 @@ impl State {
         &mut self,
         slot: usize,
         key: &mut Option<u64>,
-        need: Need,
+        need: RoomNeeded,
         reason: &mut NotSent,
         wakeup: &mut Wakeup<'_>,
     ) -> Poll<()> {
@@ -242,7 +242,11 @@ impl State {
 }
 
 /// Checks whether such a message can be published now.
-fn room_for(conn: &mut Connection<Waiting>, id: ChannelId, need: Need) -> Result<(), NotSent> {
+fn room_for(
+    conn: &mut Connection<Waiting>,
+    id: ChannelId,
+    need: RoomNeeded,
+) -> Result<(), NotSent> {
     let view = conn.channel(id)?;
     view.check_open()?;
     view.room_for(need)
@@ -254,7 +258,7 @@ fn room_for(conn: &mut Connection<Waiting>, id: ChannelId, need: Need) -> Result
 fn next_with_room<'a>(
     conn: &mut Connection<Waiting>,
     id: ChannelId,
-    mut waiting: impl Iterator<Item = (&'a u64, &'a (Need, Option<Waker>))>,
+    mut waiting: impl Iterator<Item = (&'a u64, &'a (RoomNeeded, Option<Waker>))>,
 ) -> Option<u64> {
     let mut has_to_wait =
         |need| matches!(room_for(conn, id, need), Err(reason) if reason.is_temporary());
@@ -262,7 +266,7 @@ fn next_with_room<'a>(
     if !has_to_wait(*need) {
         return Some(*key);
     }
-    let optional = Need {
+    let optional = RoomNeeded {
         mandatory: false,
         ..*need
     };

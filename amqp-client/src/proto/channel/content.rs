@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{Channel, Mode, Next, Shared};
 use crate::error::Violation;
 use crate::message::{Message, Publication, RETURN_NUMBER};
-use crate::outcome::{Followed, Returned};
+use crate::outcome::{FollowedBy, Returned};
 use crate::proto::delivery::{Delivery, DeliveryHead, DeliveryTag, Origin, Settle, short};
 use crate::proto::event::{Event, Reply};
 use crate::proto::ids::ConsumerId;
@@ -199,7 +199,7 @@ impl<P: Keep> Channel<P> {
         delivery: &Delivery,
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
-        match self.give_back(delivery, shared) {
+        match self.requeue_dropped(delivery, shared) {
             true => self.count_answer(&basic::Nack::default(), shared),
             false => Ok(()),
         }
@@ -207,7 +207,7 @@ impl<P: Keep> Channel<P> {
 
     /// Requeues a message that the program has dropped, if it is unsettled. A stream queue keeps its messages anyway,
     /// so a delivery from a stream is only marked as settled locally. Returns whether a nack was sent.
-    pub(in crate::proto) fn give_back(
+    pub(in crate::proto) fn requeue_dropped(
         &mut self,
         delivery: &Delivery,
         shared: &mut Shared<P>,
@@ -250,7 +250,7 @@ impl<P: Keep> Channel<P> {
                 shared.events.push_back(Event::Reply(request, Ok(got)));
             }
             None => {
-                self.give_back(&Delivery::of_content(self.id, content), shared);
+                self.requeue_dropped(&Delivery::of_content(self.id, content), shared);
             }
         }
         self.send_next_rpc(shared);
@@ -322,6 +322,6 @@ fn unclaimed_return(
             message,
         },
         number,
-        followed: Followed::Nothing,
+        followed: FollowedBy::Nothing,
     }
 }

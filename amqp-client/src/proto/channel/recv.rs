@@ -357,7 +357,7 @@ impl<P: Keep> Channel<P> {
         answer: &impl MethodFields,
         shared: &Shared<P>,
     ) -> Result<(), Violation> {
-        let max = shared.bounds.limits.held_answer_bytes;
+        let max = shared.bounds.limits.held_reply_bytes;
         let held = match &mut self.mode {
             Mode::Tx(transaction) => transaction.answered(frame::method_frame_len(answer)),
             Mode::Plain | Mode::Selecting(_) | Mode::Confirm(_) => 0,

@@ -23,7 +23,7 @@ impl<P: Keep> Connection<P> {
             sent: sent @ false,
             ..
         } = &mut self.state
-            && self.shared.outgoing.is_idle()
+            && self.shared.outgoing.backlogs_are_empty()
         {
             // Further replies to the server must not delay the close.
             self.shared.outgoing.seal();

@@ -14,9 +14,9 @@ impl<P: Keep> Connection<P> {
     /// Starts the confirm timeout of all publishes since the last call. [`poll_transmit`](Self::poll_transmit) does
     /// this too, so the owner needs `start_confirm_timeouts` only while the transport is not writable.
     pub fn start_confirm_timeouts(&mut self, now: Instant) {
-        while let Some(number) = self.shared.unstamped.pop() {
+        while let Some(number) = self.shared.needs_deadlines.pop() {
             if let Some(Some(channel)) = self.channels.get_mut(index(number)) {
-                channel.unstamped = false;
+                channel.needs_deadlines = false;
                 if let Mode::Confirm(publishes) = &mut channel.mode {
                     publishes.start_confirm_timeouts(now);
                 }

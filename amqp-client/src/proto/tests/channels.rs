@@ -315,7 +315,7 @@ fn frames_on_channels_that_are_not_open_are_violations() {
 }
 
 #[test]
-fn a_close_ok_to_no_close_is_a_violation() {
+fn an_unsolicited_close_ok_is_a_violation() {
     let mut session = Session::open();
     session.channel();
     session.feed(wire().method(1, channel::CloseOk {}));

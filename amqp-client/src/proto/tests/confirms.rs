@@ -1,6 +1,6 @@
 use super::*;
 use crate::counts::Counts;
-use crate::outcome::Followed;
+use crate::outcome::FollowedBy;
 
 fn seqs(range: std::ops::RangeInclusive<u64>, name: &'static str) -> Vec<(u64, &'static str)> {
     range.map(|keep| (keep, name)).collect()
@@ -255,7 +255,7 @@ fn a_publish_without_confirm_times_out_and_keeps_its_place() {
     let status = session.status(id);
     assert_eq!((status.in_flight, status.bytes_in_flight), (1, 0));
     assert_eq!(
-        session.view(id).room_for(Need {
+        session.view(id).room_for(RoomNeeded {
             body_len: 11,
             mandatory: false
         }),
@@ -371,9 +371,9 @@ fn each_outcome_but_acked_brings_the_message_back() {
         if let Event::Settled(_, keep, outcome) = event {
             if let Outcome::Returned(returned) = &outcome {
                 let followed = if keep == 1 {
-                    Followed::Ack
+                    FollowedBy::Ack
                 } else {
-                    Followed::Nothing
+                    FollowedBy::Nothing
                 };
                 assert_eq!(returned.followed, followed);
             }

@@ -148,7 +148,7 @@ fn a_channel_without_flow_takes_no_publishes() {
     assert_eq!(session.sent(), ["1 channel.flow-ok false"]);
     assert_eq!(session.try_publish(id, plain("x")), Err(NotSent::Full));
     assert_eq!(
-        session.view(id).room_for(Need {
+        session.view(id).room_for(RoomNeeded {
             body_len: 0,
             mandatory: false
         }),
@@ -231,9 +231,9 @@ fn only_publishes_wait_for_room_in_the_buffer() {
     session.publish(id, plain("x"));
 }
 
-fn owing_at_most(owed_bytes: usize) -> ConnectOptions {
+fn owing_at_most(control_frame_bytes: usize) -> ConnectOptions {
     options().limits(crate::Limits {
-        owed_bytes,
+        control_frame_bytes,
         ..crate::Limits::default()
     })
 }

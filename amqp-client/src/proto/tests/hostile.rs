@@ -121,7 +121,7 @@ fn a_peer_that_withholds_commit_ok_cannot_make_replies_accumulate() {
 fn replies_accumulate_up_to_the_limit() {
     // Two flow-oks, each with the frame's overhead, the method and one byte.
     let limits = crate::Limits {
-        held_answer_bytes: 2 * (8 + 4 + 1),
+        held_reply_bytes: 2 * (8 + 4 + 1),
         ..crate::Limits::default()
     };
     let (mut session, id) = tx_channel_with(options().limits(limits));

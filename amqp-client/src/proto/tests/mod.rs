@@ -392,7 +392,7 @@ impl Session {
         assert!(self.events().is_empty(), "an event after the last");
         let footprint = self.conn.footprint();
         assert_eq!((footprint.channels, footprint.timers), (0, 0));
-        assert_eq!((footprint.waiting, footprint.unstamped), (0, 0));
+        assert_eq!((footprint.waiting, footprint.needs_deadlines), (0, 0));
     }
 }
 

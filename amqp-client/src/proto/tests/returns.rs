@@ -3,7 +3,7 @@
 use amqp_codec::RawTable;
 
 use super::*;
-use crate::outcome::Followed;
+use crate::outcome::FollowedBy;
 
 fn confirm_session() -> (Session, ChannelId) {
     session_with(ConfirmOptions::default())
@@ -23,7 +23,7 @@ fn publish_all(session: &mut Session, id: ChannelId, publications: &[Publication
 }
 
 /// The number of each returned publish, and whether it was also acked or nacked.
-fn returns(session: &mut Session) -> Vec<(u64, Followed)> {
+fn returns(session: &mut Session) -> Vec<(u64, FollowedBy)> {
     let of = |(keep, outcome)| match outcome {
         Outcome::Returned(returned) => Some((keep, returned.followed)),
         Outcome::Acked | Outcome::Nacked(_) | Outcome::Unknown { .. } => None,
@@ -95,7 +95,7 @@ fn a_return_followed_by_a_nack_says_so() {
     session.feed(wire().returned(1, &same, 2).nack(1, 2, true));
     assert_eq!(
         returns(&mut session),
-        [(1, Followed::Nack), (2, Followed::Nack)]
+        [(1, FollowedBy::Nack), (2, FollowedBy::Nack)]
     );
 }
 
@@ -106,7 +106,7 @@ fn the_outcome_is_returned_even_if_no_confirm_follows_the_return() {
     publish_all(&mut session, id, std::slice::from_ref(&same));
     session.feed(wire().returned(1, &same, 1));
     session.pass(seconds(30));
-    assert_eq!(returns(&mut session), [(1, Followed::Nothing)]);
+    assert_eq!(returns(&mut session), [(1, FollowedBy::Nothing)]);
     assert_eq!(session.status(id).counts.returned, 1);
     publish_all(&mut session, id, std::slice::from_ref(&same));
     session.feed(
@@ -116,7 +116,7 @@ fn the_outcome_is_returned_even_if_no_confirm_follows_the_return() {
     );
     let events = session.events();
     assert!(
-        matches!(&events[0], Event::Settled(_, 2, Outcome::Returned(returned)) if returned.followed == Followed::Nothing)
+        matches!(&events[0], Event::Settled(_, 2, Outcome::Returned(returned)) if returned.followed == FollowedBy::Nothing)
     );
 }
 
@@ -323,7 +323,7 @@ fn an_acked_publish_may_wait_for_its_return() {
 
     // Publish 3 was acked, so the later nack is ignored. The return then settles the publish.
     session.feed(wire().nack(1, 3, true).returned(1, &same, 3));
-    assert_eq!(returns(&mut session), [(3, Followed::Ack)]);
+    assert_eq!(returns(&mut session), [(3, FollowedBy::Ack)]);
     session.pass(wait / 2);
     session.feed(wire().ack(1, 5, false));
     assert!(session.events().is_empty());
@@ -428,7 +428,7 @@ fn outside_confirm_mode_returns_are_events() {
             assert_eq!((*channel, &returned.publication), (id, &sent));
             assert_eq!(
                 (returned.number, returned.followed),
-                (None, Followed::Nothing)
+                (None, FollowedBy::Nothing)
             );
         }
         other => panic!("{other:?}"),

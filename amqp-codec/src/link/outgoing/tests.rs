@@ -167,7 +167,7 @@ fn a_sealed_output_drops_messages() {
         let start = publish(&mut outgoing, 1, &mut backlog, None, &body);
         assert_eq!((start, outgoing.waiting()), (u64::MAX, 0));
     }
-    assert!(outgoing.is_idle());
+    assert!(outgoing.backlogs_are_empty());
 }
 
 #[test]

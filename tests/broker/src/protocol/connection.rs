@@ -256,8 +256,9 @@ impl<D> Connection<D> {
     /// Whether commands since the last call have left something to do for the task that drives the connection. Ask after
     /// commands from other tasks, before the connection is unlocked, and wake that task if it is true.
     pub fn take_wake(&mut self) -> bool {
-        let output =
-            !self.outgoing.is_empty() || !self.outgoing.is_idle() || !self.confirming.is_empty();
+        let output = !self.outgoing.is_empty()
+            || !self.outgoing.backlogs_are_empty()
+            || !self.confirming.is_empty();
         let tell = output && !self.told_of_output;
         self.told_of_output = output;
         std::mem::take(&mut self.to_poll) || tell

@@ -26,7 +26,7 @@ fn cancel() -> Vec<u8> {
 }
 
 fn owes_little(options: ConnectOptions) -> ConnectOptions {
-    options.limits(Limits::default().owed_bytes(64 * 1024))
+    options.limits(Limits::default().control_frame_bytes(64 * 1024))
 }
 
 pub(crate) fn cases() -> Vec<Case> {

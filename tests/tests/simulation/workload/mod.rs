@@ -62,7 +62,7 @@ async fn open(actor: &mut Actor) -> Option<(Connection, Who)> {
         .limits(
             Limits::default()
                 .outgoing_bytes(plan.outgoing)
-                .owed_bytes(2 * plan.outgoing),
+                .control_frame_bytes(2 * plan.outgoing),
         )
         .handshake_deadline(plan.deadlines.handshake)
         .rpc_deadline(plan.deadlines.rpc)
