@@ -76,7 +76,7 @@ macro_rules! settling {
         /// # Errors
         /// Like [`ack`](Self::ack).
         pub fn ack_multiple(&self) -> Result<(), UsageError> {
-            self.settle(|view, tag| view.settle_multiple(tag, Settle::Ack))
+            self.settle_multiple(Settle::Ack)
         }
 
         /// Requeues this message and all unsettled ones before it on the channel.
@@ -84,7 +84,7 @@ macro_rules! settling {
         /// # Errors
         /// Like [`ack`](Self::ack).
         pub fn requeue_multiple(&self) -> Result<(), UsageError> {
-            self.settle(|view, tag| view.settle_multiple(tag, Settle::Nack { requeue: true }))
+            self.settle_multiple(Settle::Nack { requeue: true })
         }
 
         /// Rejects this message and all unsettled ones before it on the channel (basic.nack without requeue).
@@ -92,7 +92,16 @@ macro_rules! settling {
         /// # Errors
         /// Like [`ack`](Self::ack).
         pub fn reject_multiple(&self) -> Result<(), UsageError> {
-            self.settle(|view, tag| view.settle_multiple(tag, Settle::Nack { requeue: false }))
+            self.settle_multiple(Settle::Nack { requeue: false })
+        }
+
+        #[inline]
+        fn settle_multiple(&self, how: Settle) -> Result<(), UsageError> {
+            self.settle(|view, tag| {
+                view.settle_multiple(tag, how)?;
+                self.core.set_settled_up_to(tag.number());
+                Ok(())
+            })
         }
     };
 }

@@ -1,7 +1,7 @@
 //! The shared parts of connection and channel handles, and their operations on the connection's state.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
 use amqp_codec::connection::TuneOk;
@@ -74,6 +74,7 @@ impl ConnectionCore {
             id,
             slot,
             drop_logged: AtomicBool::new(false),
+            settled_up_to: AtomicU64::new(0),
             _span: channel_span(&self.span, id),
         });
         Ok((channel, Call::new(self.shared.clone(), request, id)))
@@ -157,6 +158,8 @@ pub(crate) struct ChannelCore {
     slot: usize,
     /// Whether a delivery that was dropped without being settled has been logged.
     drop_logged: AtomicBool,
+    /// The last tag that was settled with `multiple`. A dropped delivery reads it without the lock.
+    settled_up_to: AtomicU64,
     /// A span for the lifetime of the handles, within the span of the connection.
     _span: Span,
 }
@@ -288,6 +291,12 @@ impl ChannelCore {
         self.shared().with(|state| state.forget_publish(id));
     }
 
+    /// Records that all deliveries up to this tag are settled, so that dropping them logs no warning.
+    #[inline]
+    pub(crate) fn set_settled_up_to(&self, tag: u64) {
+        self.settled_up_to.store(tag, Ordering::Relaxed);
+    }
+
     /// Handles a delivery that the program dropped unsettled. Requeues it if `requeue` is set. Otherwise logs a
     /// warning, once per channel.
     #[cold]
@@ -299,6 +308,7 @@ impl ChannelCore {
                 Ok(())
             });
         } else if !self.drop_logged.load(Ordering::Relaxed)
+            && delivery.tag().number() > self.settled_up_to.load(Ordering::Relaxed)
             && self.closed().is_none()
             && !self.drop_logged.swap(true, Ordering::Relaxed)
         {

@@ -104,3 +104,27 @@ async fn they_go_back_if_the_consumer_says_so() {
     peer.expect_silence(Duration::from_secs(1)).await;
     assert_eq!(warnings(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn those_settled_with_a_later_delivery_are_not_logged() {
+    capture();
+    let ways: [fn(&Delivery) -> _; 4] = [
+        Delivery::ack_multiple,
+        Delivery::requeue_multiple,
+        Delivery::reject_multiple,
+        |delivery| delivery.acker().ack_multiple(),
+    ];
+    for settle in ways {
+        let (mut peer, connection) = connected().await;
+        let (mut consumer, on) = consuming(&mut peer, &connection, Consume::new("q")).await;
+        let mut batch = Vec::new();
+        for tag in 1..=10 {
+            batch.push(delivered(&mut peer, on, tag, &mut consumer).await);
+        }
+        settle(&batch[9]).unwrap();
+        drop(batch);
+        assert_eq!(warnings(), 0);
+        drop(delivered(&mut peer, on, 11, &mut consumer).await);
+        assert_eq!(warnings(), 1);
+    }
+}
