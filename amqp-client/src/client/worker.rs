@@ -4,7 +4,6 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use amqp_codec::Table;
 use amqp_codec::basic::Properties;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -193,9 +192,12 @@ impl Failures {
         self.client.declare(self.topology.clone()).await
     }
 
-    /// Publishes the message to the retry queue, or to the queue for parked messages.
-    async fn take(&self, delivery: &Delivery, error: &str) {
-        let mut headers = delivery.headers().unwrap_or_default();
+    /// Returns the next queue of a failed message, and the copy to publish there.
+    fn next_step(&self, delivery: &Delivery, error: &str) -> (&str, Message) {
+        let mut headers = match delivery.headers() {
+            Ok(headers) => headers,
+            Err(cause) => return self.without_headers(delivery, &cause),
+        };
         let retries = headers
             .get(RETRIES)
             .and_then(|retries| retries.as_i64())
@@ -210,12 +212,24 @@ impl Failures {
         // detect a dead-letter cycle when the message leaves the retry queue, and drop the message.
         headers.remove("CC");
         headers.remove("x-death");
-        let message = copy(delivery, headers).header(RETRIES, retries.saturating_add(1));
+        let message = copy(delivery).headers(headers);
+        (queue, message.header(RETRIES, retries.saturating_add(1)))
+    }
+
+    /// Like [`next_step`](Self::next_step), for a message whose headers cannot be decoded or published.
+    fn without_headers(&self, delivery: &Delivery, cause: &dyn Display) -> (&str, Message) {
+        tracing::error!(failure = %format_args!("{cause:#}"), queue = self.parked, "parking a failed message without its headers");
+        (&self.parked, copy(delivery).header(HEADERS_DROPPED, true))
+    }
+
+    /// Publishes the message to the retry queue, or to the queue for parked messages.
+    async fn take(&self, delivery: &Delivery, error: &str) {
+        let (queue, message) = self.next_step(delivery, error);
         let mut stopped = self.stopped.clone();
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
         // Stops if the channel has closed: the broker then redelivers the message, so a copy would be a duplicate.
         while !delivery.comes_again()
-            && let Err(failure) = self.publish_or_park(queue, &message, error).await
+            && let Err(failure) = self.publish_or_park(delivery, queue, &message, error).await
         {
             tracing::warn!(failure = %Chain(&failure), "cannot move a failed message to the retry or parked queue");
             // Retries a refused publish after a delay. A requeue would make the broker redeliver the message at once.
@@ -236,20 +250,15 @@ impl Failures {
     /// Publishes the message. If its headers can never be sent, parks the message without them.
     async fn publish_or_park(
         &self,
+        delivery: &Delivery,
         queue: &str,
         message: &Message,
         error: &str,
     ) -> Result<Published, PublishFailure> {
         match self.publish(queue, message.clone(), error).await {
             Err(failure) if is_unsendable(&failure.reason) => {
-                tracing::error!(failure = %Chain(&failure), queue = self.parked, "parking a failed message without its headers");
-                let properties = Properties {
-                    headers: None,
-                    ..message.properties()
-                };
-                let bare = Message::with_properties(message.body().clone(), &properties);
-                self.publish(&self.parked, bare.header(HEADERS_DROPPED, true), error)
-                    .await
+                let (queue, bare) = self.without_headers(delivery, &failure);
+                self.publish(queue, bare, error).await
             }
             result => result,
         }
@@ -294,16 +303,15 @@ fn is_unsendable(reason: &FailureReason) -> bool {
     )
 }
 
-/// Copies the message for another queue.
-fn copy(delivery: &Delivery, headers: Table<'_>) -> Message {
+/// Copies the message for another queue, without its headers.
+fn copy(delivery: &Delivery) -> Message {
     let properties = Properties {
         // Brokers refuse a user id that is not the name of the publishing user.
         user_id: None,
         // The message must not expire in the other queue.
         expiration: None,
-        // Replaced below, because malformed headers cannot be published.
         headers: None,
         ..delivery.properties()
     };
-    Message::with_properties(delivery.body().to_vec(), &properties).headers(headers)
+    Message::with_properties(delivery.body().to_vec(), &properties)
 }

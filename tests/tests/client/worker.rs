@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use amqp_client::client::{Client, Delivery};
-use amqp_client::codec::ReplyCode;
+use amqp_client::codec::basic::Properties;
+use amqp_client::codec::{ReplyCode, short, table};
 use amqp_client::error::ErrorKind;
 use amqp_client::{Connection, Message, QueueDeclare, QueueDelete, Topology};
 use tokio::sync::{Notify, Semaphore, oneshot};
@@ -352,6 +353,34 @@ async fn parks_a_message_without_its_headers_if_they_fill_a_frame() {
     }
     assert_eq!(calls.load(Ordering::SeqCst), 4);
     until("the acks", || broker.queue("work").unacked() == 0).await;
+    drop(stop);
+    soon("the worker", running).await.unwrap();
+}
+
+#[tokio::test]
+async fn parks_a_message_without_its_headers_if_they_cannot_be_decoded() {
+    let (broker, client) = stage().await;
+    // The client decodes 64 levels.
+    let deep = (0..70).fold(table! { "a" => 1 }, |inner, _| table! { "a" => inner });
+    let properties = Properties {
+        headers: Some(deep.into()),
+        ..Properties::EMPTY
+    };
+    let message = amqp_broker::protocol::Message::new(
+        &short!(""),
+        &short!("work"),
+        &properties,
+        "tea".into(),
+    );
+    assert!(broker.queue("work").put_message(message));
+    let calls = Arc::new(AtomicUsize::new(0));
+    let (stop, running) = run(&client, failing("no".to_owned(), calls.clone()));
+    until("the parking", || broker.queue("work.parked").ready() == 1).await;
+    let parked = broker.queue("work.parked").messages();
+    let properties = parked[0].properties();
+    let headers = properties.headers(&Default::default()).unwrap().unwrap();
+    assert_eq!(headers.get_bool("x-headers-dropped"), Some(true));
+    assert_eq!(calls.load(Ordering::SeqCst), 1);
     drop(stop);
     soon("the worker", running).await.unwrap();
 }
