@@ -264,7 +264,7 @@ impl Failures {
         }
     }
 
-    /// Publishes the message with the error. If somebody has deleted the queue, declares it again.
+    /// Publishes the message with the error, or without the error if the headers leave no room for it.
     async fn publish(
         &self,
         queue: &str,
@@ -272,24 +272,26 @@ impl Failures {
         error: &str,
     ) -> Result<Published, PublishFailure> {
         let start: String = error.chars().take(MAX_ERROR).collect();
-        let explained = message.clone().header(ERROR, start);
-        let failure = match self.publisher.publish("", queue, explained).await {
-            Ok(published) => return Ok(published),
-            Err(failure) => failure,
-        };
-        let again = match &failure.reason {
-            FailureReason::Unroutable { .. } => match self.declare().await {
-                Ok(()) => failure.publication.message,
-                Err(error) => {
+        match self.send(queue, message.clone().header(ERROR, start)).await {
+            Err(failure) if matches!(failure.reason, FailureReason::Invalid(_)) => {
+                self.send(queue, message).await
+            }
+            result => result,
+        }
+    }
+
+    /// Publishes the message as it is. If somebody has deleted the queue, declares it again.
+    async fn send(&self, queue: &str, message: Message) -> Result<Published, PublishFailure> {
+        match self.publisher.publish("", queue, message).await {
+            Err(failure) if matches!(failure.reason, FailureReason::Unroutable { .. }) => {
+                if let Err(error) = self.declare().await {
                     tracing::warn!(%error, "the queues for failed messages are missing");
                     return Err(failure);
                 }
-            },
-            // The headers of the message may leave no room for the error.
-            FailureReason::Invalid(_) => message,
-            _ => return Err(failure),
-        };
-        self.publisher.publish("", queue, again).await
+                self.publisher.publish_again(*failure.publication).await
+            }
+            result => result,
+        }
     }
 }
 

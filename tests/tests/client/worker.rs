@@ -384,3 +384,18 @@ async fn parks_a_message_without_its_headers_if_they_cannot_be_decoded() {
     drop(stop);
     soon("the worker", running).await.unwrap();
 }
+
+#[tokio::test]
+async fn declares_the_queues_again_for_a_message_without_room_for_the_error() {
+    let (broker, client) = stage().await;
+    let (stop, running) = run(&client, failing("no".repeat(500), Arc::default()));
+    until("the consumer", || broker.queue("work").consumers() == 1).await;
+    broker.queue("work.parked").delete();
+    let sender = Connection::open(broker.url()).await.unwrap();
+    let filling = "x".repeat(sender.negotiated().unwrap().frame_max as usize - 500);
+    let full = message("tea").header("big", filling).header("x-retries", 2);
+    client.publisher().publish("", "work", full).await.unwrap();
+    until("the parking", || broker.queue("work.parked").ready() == 1).await;
+    drop(stop);
+    soon("the worker", running).await.unwrap();
+}
