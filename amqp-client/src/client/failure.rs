@@ -37,7 +37,7 @@ pub struct PublishFailure {
 }
 
 /// Why a message was not confirmed. `{:#}` also shows the causes. A queue may have the message after
-/// [`Unknown`](Self::Unknown), and in a rare case after [`Invalid`](Self::Invalid).
+/// [`Unknown`](Self::Unknown) and [`Rejected`](Self::Rejected), and in a rare case after [`Invalid`](Self::Invalid).
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum FailureReason {
@@ -49,7 +49,10 @@ pub enum FailureReason {
         /// The broker's reply text.
         text: ShortStr<'static>,
     },
-    /// The broker refused the message (basic.nack) at each attempt, usually because a queue is full.
+    /// The broker refused the message (basic.nack), usually because a queue is full.
+    ///
+    /// If the message was routed to several queues, the other queues may have a copy from each attempt. The copies
+    /// have the same id.
     Rejected,
     /// The message may be in its queues. Publish it again with the same id; it may then arrive twice.
     Unknown(UnknownReason),

@@ -244,7 +244,7 @@ impl Publisher {
     }
 
     /// Sets the header [`POSSIBLE_DUPLICATE`](super::POSSIBLE_DUPLICATE) to true on messages that are published again
-    /// after an unknown outcome.
+    /// after an unknown outcome or a [nack](FailureReason::Rejected).
     #[must_use]
     pub fn mark_duplicates(self) -> Self {
         self.with(|options| options.mark_duplicates = true)

@@ -13,6 +13,19 @@ use crate::support::*;
 mod nack {
     use super::*;
 
+    /// The broker nacks if one of several queues is full. The other queues keep the message.
+    #[tokio::test]
+    async fn repeated_publish_is_marked_if_asked() {
+        let (broker, client) = stage().await;
+        broker.on_publish("work").nack().once();
+        let publisher = client.publisher().mark_duplicates();
+        publisher.publish("", "work", message("tea")).await.unwrap();
+        let messages = broker.queue("work").messages();
+        let properties = messages[0].properties();
+        let headers = properties.headers(&Default::default()).unwrap();
+        assert!(headers.is_some_and(|headers| headers.contains_key("x-possible-duplicate")));
+    }
+
     #[tokio::test]
     async fn publish_is_repeated_with_the_same_id() {
         let (broker, client) = stage().await;

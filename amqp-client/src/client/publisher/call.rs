@@ -23,6 +23,8 @@ pub(super) struct Call<'p> {
     /// Set once an attempt has had an unknown outcome. A later ack resolves the doubt, but a later nack does not: the
     /// deduplication plugin, for example, nacks a message that the broker already has.
     unknown: Option<UnknownReason>,
+    /// Whether an attempt was nacked. If the message was routed to several queues, some of them may have it.
+    nacked: bool,
     /// Whether the broker closed the channel because of a publish that may be this one. The next attempt uses a channel
     /// of its own to find out.
     alone: bool,
@@ -36,6 +38,7 @@ impl<'p> Call<'p> {
             publisher,
             until: began + publisher.options.deadline,
             unknown: None,
+            nacked: false,
             alone: false,
             rerouted_from: None,
         }
@@ -100,7 +103,7 @@ impl<'p> Call<'p> {
         let exchange = (!self.alone).then_some(&publication.exchange);
         let channel = publisher.channel(exchange, until).await.map_err(not_sent)?;
         let mut copy = publication.clone();
-        if publisher.options.mark_duplicates && self.unknown.is_some() {
+        if publisher.options.mark_duplicates && (self.nacked || self.unknown.is_some()) {
             copy.message = copy.message.header(POSSIBLE_DUPLICATE, true);
         }
         let confirm = publisher.send(&channel, copy, until).await?;
@@ -114,6 +117,7 @@ impl<'p> Call<'p> {
     /// Returns the failure reason for an outcome other than `Acked`. Gives up the channel if the next attempt needs a
     /// new one.
     fn judge(&mut self, outcome: &Outcome, channel: &Arc<ConfirmChannel>) -> FailureReason {
+        self.nacked |= matches!(outcome, Outcome::Nacked(_));
         let channels = &self.publisher.channels;
         match outcome {
             Outcome::Nacked(_) if self.publisher.options.new_channel_after_nack => {
