@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use amqp_client::client::{Client, ClientOptions, RequestFailure, TopologyError};
+use amqp_client::client::{Client, ClientOptions, FailureReason, RequestFailure, TopologyError};
 use amqp_client::codec::{
     Method, MethodId, OwnedMethod, ReplyCode, ShortStr, basic, channel, confirm, connection, queue,
     short,
@@ -582,4 +582,25 @@ async fn the_blocked_time_ends_even_if_its_event_is_lost() {
     let blocked = client.metrics().blocked;
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(client.metrics().blocked, blocked);
+}
+
+/// Some queues may have a nacked message, and `NotSent` says that no queue has it.
+#[tokio::test(start_paused = true)]
+async fn a_nacked_publish_that_cannot_be_repeated_is_rejected() {
+    let (client, mut peer, _servers) = connected().await;
+    let server = async move {
+        let channel = peer.open_confirm_channel().await;
+        peer.expect_publish().await;
+        let reason = short!("low on memory");
+        peer.send(0, connection::Blocked { reason }).await;
+        let nack = basic::Nack {
+            delivery_tag: 1,
+            ..Default::default()
+        };
+        peer.send(channel, nack).await;
+    };
+    let publisher = client.publisher();
+    let (result, ()) = tokio::join!(publisher.publish("", "work", message("tea")), server);
+    let reason = result.unwrap_err().reason;
+    assert!(matches!(reason, FailureReason::Rejected), "{reason}");
 }

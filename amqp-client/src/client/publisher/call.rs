@@ -206,6 +206,9 @@ impl<'p> Call<'p> {
                 tracing::debug!(last = %Chain(&last), "a publish whose outcome is unknown failed again");
                 FailureReason::Unknown(reason)
             }
+            None if self.nacked && matches!(last, FailureReason::NotSent(_)) => {
+                FailureReason::Rejected
+            }
             None => last,
         };
         PublishFailure::new(reason, publication)
