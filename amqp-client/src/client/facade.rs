@@ -86,7 +86,7 @@ const GAUGES: [Described<f64>; 4] = [
     (
         "amqp_client.in_flight.oldest",
         Unit::Seconds,
-        "The age of the oldest publish without an outcome",
+        "The age of the oldest publish without an outcome, summed over all clients",
         // Multiples of 1/1024 are exact in an `f64`, so the gauge's increments leave no rounding error.
         |it| (it.oldest_in_flight.as_secs_f64() * 1024.0).round() / 1024.0,
     ),
