@@ -79,7 +79,7 @@ async fn order(
         Ok(published) => (StatusCode::CREATED, published.id.to_string()),
         Err(failure) => match failure.reason {
             // A queue may have the order. A caller that tries again must use the same key.
-            FailureReason::Unknown(_) => (StatusCode::ACCEPTED, failure.to_string()),
+            FailureReason::Unknown(_) => (StatusCode::GATEWAY_TIMEOUT, failure.to_string()),
             _ => (StatusCode::SERVICE_UNAVAILABLE, failure.to_string()),
         },
     }
