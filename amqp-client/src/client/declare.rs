@@ -405,6 +405,11 @@ impl Inner {
             Some(place) => *place = item.clone(),
             None => self.items.push(item.clone()),
         }
+        if let Item::Queue { local, declare } = item
+            && !declare.method.queue.is_empty()
+        {
+            self.names.remove(local);
+        }
         self.restored(item);
     }
 

@@ -612,3 +612,14 @@ async fn rule_24_a_406_says_which_queue_and_which_argument() {
         "the queue 'changed' cannot be declared because its argument 'x-message-ttl' differs"
     );
 }
+
+#[tokio::test]
+async fn rule_07_a_named_queue_replaces_a_server_named_queue() {
+    let (broker, client) = stage().await;
+    let first = Topology::new().server_named_queue("mine", QueueDeclare::new("").exclusive());
+    client.declare(first).await.unwrap();
+    let second = Topology::new().queue(QueueDeclare::new("mine"));
+    client.declare(second).await.unwrap();
+    let _subscription = consume(&client, "mine").await;
+    assert_eq!(broker.queue("mine").consumers(), 1);
+}
