@@ -51,11 +51,22 @@ const LOCKED: Duration = Duration::from_secs(5);
 
 impl Declared {
     /// The name of a queue at the broker. It differs from the local name if the server names the queue.
-    pub(super) fn name(&self, local: &ShortStr<'_>) -> ShortStr<'static> {
-        let inner = self.inner.lock();
-        match inner.names.get(local) {
-            Some(Some(name)) => name.clone(),
-            Some(None) | None => local.clone().into_owned(),
+    ///
+    /// # Errors
+    /// The queue is server-named and not restored. At the broker, its local name may belong to an unrelated queue.
+    pub(super) fn name(&self, local: &ShortStr<'_>) -> Result<ShortStr<'static>, Error> {
+        match self.inner.lock().names.get(local) {
+            Some(name) => name.clone().ok_or_else(unnamed),
+            None => Ok(local.clone().into_owned()),
+        }
+    }
+
+    /// Whether the queue is server-named, in the topology or in `items`, and has no name at the broker.
+    fn is_unnamed(&self, queue: &ShortStr<'_>, items: &[Item]) -> bool {
+        let is_server_named = |item: &Item| matches!(item, Item::Queue { local, declare } if local == queue && declare.method.queue.is_empty());
+        match self.inner.lock().names.get(queue) {
+            Some(name) => name.is_none(),
+            None => items.iter().any(is_server_named),
         }
     }
 
@@ -108,6 +119,13 @@ impl Declared {
         let mut declaring = Declaring::new(self, connection, options, options.call_deadline());
         let mut failures = Vec::new();
         for item in &**items {
+            if let Item::Binding(binding) = item
+                && binding.is_of_queue()
+                && self.is_unnamed(&binding.method.destination, items)
+            {
+                failures.push(NotDeclared::new(item, unnamed()));
+                continue;
+            }
             match declaring.declare_when_unlocked(item).await? {
                 Ok(()) => self.inner.lock().remember(item),
                 Err(error) => failures.push(NotDeclared::new(item, error)),
@@ -172,7 +190,7 @@ impl Declared {
     /// queue for repair. The broker may notice the lost connection late, and delete an auto-delete queue that the
     /// client has already restored.
     pub(super) fn not_consuming(&self, queue: &ShortStr<'_>, error: &Error) {
-        if !is_missing(error) {
+        if !is_missing(error) && self.name(queue).is_ok() {
             return;
         }
         let mut inner = self.inner.lock();
@@ -288,7 +306,7 @@ impl Declared {
                 channel.queue_declare(declare.clone()).await?;
                 Ok(())
             }
-            Item::Binding(binding) => channel.bind(self.named(binding)).await,
+            Item::Binding(binding) => channel.bind(self.named(binding)?).await,
         }
     }
 
@@ -303,30 +321,27 @@ impl Declared {
     }
 
     /// The binding with the present name of its queue.
-    fn named(&self, binding: &Binding) -> Binding {
+    fn named(&self, binding: &Binding) -> Result<Binding, Error> {
         let mut binding = binding.clone();
         if binding.is_of_queue() {
-            binding.method.destination = self.name(&binding.method.destination);
+            binding.method.destination = self.name(&binding.method.destination)?;
         }
-        binding
+        Ok(binding)
     }
 
     /// Deletes these items at the broker, bindings first, and removes them from the topology.
     pub(super) async fn delete(&self, channel: &Channel, items: &Arc<[Item]>) -> Result<(), Error> {
         let _changing = self.change(items).await;
-        let is_unnamed = |queue: &ShortStr<'_>| {
-            let is_server_named = |item: &Item| matches!(item, Item::Queue { local, declare } if local == queue && declare.method.queue.is_empty());
-            items.iter().any(is_server_named) && self.server_name(queue).is_none()
-        };
+        let is_unnamed = |queue: &ShortStr<'_>| self.is_unnamed(queue, items);
         for item in items.iter().rev() {
             match item {
                 // The server has not named this queue. Deleting by the local name could delete an unrelated queue.
                 Item::Queue { local, .. } if is_unnamed(local) => {}
                 Item::Binding(binding)
                     if binding.is_of_queue() && is_unnamed(&binding.method.destination) => {}
-                Item::Binding(binding) => channel.unbind(self.named(binding)).await?,
+                Item::Binding(binding) => channel.unbind(self.named(binding)?).await?,
                 Item::Queue { local, .. } => {
-                    let delete = QueueDelete::new(self.name(local));
+                    let delete = QueueDelete::new(self.name(local)?);
                     channel.queue_delete(delete).await?;
                 }
                 Item::Exchange(declare) => {
@@ -567,6 +582,10 @@ impl<'d> Declaring<'d> {
             }
         }
     }
+}
+
+fn unnamed() -> Error {
+    Error::other("the server-named queue is not declared")
 }
 
 fn is_missing(error: &Error) -> bool {

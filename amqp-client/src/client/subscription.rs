@@ -407,7 +407,7 @@ async fn begin(
     connection: &Connection,
 ) -> Result<Consumer, Error> {
     let mut consume = consume.clone();
-    consume.method.queue = shared.declared.name(&consume.method.queue);
+    consume.method.queue = shared.declared.name(&consume.method.queue)?;
     connection.open_channel().await?.consume(consume).await
 }
 
@@ -502,7 +502,8 @@ impl Keeper {
                 continue;
             }
             // A timeout does not count as a refusal: the broker answers nothing while it blocks a connection.
-            if error.kind() != ErrorKind::ChannelClosed {
+            // `Other` is a server-named queue that is not restored. It counts like any missing queue.
+            if !matches!(error.kind(), ErrorKind::ChannelClosed | ErrorKind::Other) {
                 refused_since = None;
             } else if refused_since.get_or_insert_with(Instant::now).elapsed() >= give_up_after {
                 return Err(error);

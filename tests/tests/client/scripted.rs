@@ -11,7 +11,7 @@ use amqp_client::codec::{
     short,
 };
 use amqp_client::error::{Error, Operation};
-use amqp_client::{ConnectOptions, Connection, Consume, QueueDeclare, Topology};
+use amqp_client::{Binding, ConnectOptions, Connection, Consume, QueueDeclare, Topology};
 use amqp_tests::Peer;
 use amqp_tests::peer::Greeting;
 use amqp_tests::wire::Event;
@@ -603,4 +603,54 @@ async fn a_nacked_publish_that_cannot_be_repeated_is_rejected() {
     let (result, ()) = tokio::join!(publisher.publish("", "work", message("tea")), server);
     let reason = result.unwrap_err().reason;
     assert!(matches!(reason, FailureReason::Rejected), "{reason}");
+}
+
+fn bound_server_named_queue() -> Topology {
+    Topology::new()
+        .server_named_queue("mine", QueueDeclare::new("").exclusive())
+        .binding(Binding::queue("mine").to("news"))
+}
+
+async fn refuse_declare(peer: &mut Peer<DuplexStream>) {
+    let (channel, _) = next_declare(peer).await.unwrap();
+    peer.close_channel(channel, ReplyCode::PRECONDITION_FAILED, "too many queues")
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn rule_07_a_server_named_queue_that_was_refused_is_not_bound() {
+    let (client, mut peer, _servers) = connected().await;
+    let server = async {
+        refuse_declare(&mut peer).await;
+        assert_eq!(next_method::<queue::Bind>(&mut peer).await, None);
+    };
+    let (result, ()) = tokio::join!(client.declare(bound_server_named_queue()), server);
+    assert!(matches!(result, Err(TopologyError::Parts(parts)) if parts.len() == 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn rule_07_bindings_and_consumers_wait_until_a_server_named_queue_is_restored() {
+    let (client, mut peer, mut servers) = connected().await;
+    let accept = async |peer: &mut Peer<DuplexStream>, name: ShortStr<'static>| {
+        let (channel, _) = next_declare(peer).await.unwrap();
+        let ok = queue::DeclareOk {
+            queue: name.clone(),
+            ..Default::default()
+        };
+        peer.send(channel, ok).await;
+        let bind = peer.reply::<queue::Bind>(channel, queue::BindOk {}).await;
+        assert_eq!(bind.queue, name);
+    };
+    let declare = client.declare(bound_server_named_queue());
+    let (declared, ()) = tokio::join!(declare, accept(&mut peer, short!("amq.gen-1")));
+    declared.unwrap();
+    let (_subscription, _) = tokio::join!(consume(&client, "mine"), accept_consumer(&mut peer));
+    drop(peer);
+    let mut peer = servers.accept().await;
+    // A bind or consume between these declarations fails the test.
+    refuse_declare(&mut peer).await;
+    refuse_declare(&mut peer).await;
+    accept(&mut peer, short!("amq.gen-2")).await;
+    let (_, consume) = next_method::<basic::Consume>(&mut peer).await.unwrap();
+    assert_eq!(consume.queue, "amq.gen-2");
 }
