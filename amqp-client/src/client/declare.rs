@@ -223,6 +223,8 @@ impl Declared {
                 if !self.inner.lock().is_not_restored(&item) {
                     continue;
                 }
+                // Each round has the same order, so earlier timeouts must not shorten the deadline of this item.
+                declaring.patience = options.call_deadline();
                 match declaring.declare(&item).await {
                     Ok(Ok(())) => items.extend(self.inner.lock().repaired(&item)),
                     Ok(Err(error)) => {

@@ -654,3 +654,29 @@ async fn rule_07_bindings_and_consumers_wait_until_a_server_named_queue_is_resto
     let (_, consume) = next_method::<basic::Consume>(&mut peer).await.unwrap();
     assert_eq!(consume.queue, "amq.gen-2");
 }
+
+#[tokio::test(start_paused = true)]
+async fn queues_without_an_answer_do_not_prevent_the_repair_of_a_later_queue() {
+    let (client, mut peer, mut servers) = connected().await;
+    let names = ["a", "b", "c", "slow"];
+    let server = async {
+        for _ in names {
+            accept_declare(&mut peer).await;
+        }
+    };
+    let (declared, ()) = tokio::join!(client.declare(queues(&names)), server);
+    declared.unwrap();
+    drop(peer);
+    let mut peer = servers.accept().await;
+    for name in ["a", "b", "c", "slow", "a", "b", "c"] {
+        assert_eq!(next_declare(&mut peer).await.unwrap().1.queue, name);
+    }
+    let (channel, declare) = next_declare(&mut peer).await.unwrap();
+    tokio::time::sleep(RPC_DEADLINE / 2).await;
+    let ok = queue::DeclareOk {
+        queue: declare.queue,
+        ..Default::default()
+    };
+    peer.send(channel, ok).await;
+    until("the repair", || client.health().not_ready().len() == 3).await;
+}
