@@ -48,7 +48,7 @@ impl<'a> Array<'a> {
         self.iter().nth(index)
     }
 
-    /// Appends a value.
+    /// Appends a value. Copies the array. To build a large array, use `collect`.
     pub fn push<'v>(&mut self, value: impl Into<Value<'v>>) {
         self.extend([value]);
     }
