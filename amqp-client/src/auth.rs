@@ -120,7 +120,7 @@ pub trait Login: Send {
     /// Returns the response for start-ok.
     ///
     /// # Errors
-    /// There is no response. The connection is not opened.
+    /// The mechanism cannot produce a response. The connection is not opened.
     fn initial_response(&mut self) -> Result<Secret, AuthError>;
 
     /// Returns the answer (secure-ok) to one challenge (secure).

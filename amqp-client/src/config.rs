@@ -178,7 +178,7 @@ impl ConnectOptions {
     /// The next address is tried after any error that may concern only this address: name resolution, TCP, TLS, a
     /// timeout, a protocol violation, too many connections, or a close by the server with a code such as 320 or 541. The
     /// search ends after an error that the other addresses would repeat: the server refuses the credentials (403) or the
-    /// virtual host (530), or client and server have no authentication mechanism or no limits in common.
+    /// virtual host (530), or client and server cannot agree on an authentication mechanism or on limits.
     pub fn address(mut self, host: impl Into<String>, port: u16) -> Self {
         self.addresses.push((host.into(), port));
         self

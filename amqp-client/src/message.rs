@@ -66,8 +66,9 @@ impl Message {
         }
     }
 
-    /// A message with exactly these properties. Only their size and the headers are checked (encoding, infinite floats
-    /// and NaN). Other values are sent unchecked, even if a broker would refuse them.
+    /// A message with exactly these properties. The message is invalid if the properties are too large, or if the
+    /// headers are malformed or contain an infinite float or NaN. Other values are sent unchecked, even if a broker
+    /// would refuse them.
     pub fn with_properties(body: impl Into<Bytes>, properties: &Properties<'_>) -> Self {
         let message = Message::new(body);
         match PropertyBuf::try_from(properties) {

@@ -127,7 +127,7 @@ impl fmt::Display for UnknownReason {
                 "the connection ended before the message was sent"
             }
             UnknownReason::UnknownReturn => "the broker returned a message that may be this one",
-            UnknownReason::Untracked => "the client has lost track of it, which is a bug",
+            UnknownReason::Untracked => "the client has no record of the publish (a bug)",
         })
     }
 }
@@ -159,7 +159,8 @@ pub struct Returned {
     pub code: ReplyCode,
     /// The reason in the broker's words; bytes that are usually UTF-8.
     pub text: ShortStr<'static>,
-    /// The message and its address: in confirm mode as passed to `publish`, otherwise as the broker sent them back.
+    /// The message, its exchange and its routing key. In an [`Outcome`], these are the values passed to `publish`. A
+    /// return that matches no publish in flight has the values that the broker sent back.
     pub publication: Publication,
     /// The number of the publish on its channel ([`Confirm::sequence_number`](crate::Confirm)). `None` outside confirm
     /// mode, or if the returned message does not contain it.

@@ -35,7 +35,7 @@ pub enum DecodeErrorKind {
     /// A frame type other than method, header, body and heartbeat.
     #[error("unknown frame type {0}")]
     UnknownFrameType(u8),
-    /// A frame that is larger than its limit. The size in the frame's header is enough to tell.
+    /// A frame that is larger than its limit. Detected from the frame header, without waiting for the payload.
     #[error("frame of {size} bytes is above the limit of {max}")]
     FrameTooLarge {
         /// The size of the whole frame in bytes.

@@ -91,7 +91,8 @@ impl<'a> RawFrame<'a> {
     /// Decodes the payload.
     ///
     /// # Errors
-    /// The payload does not fit the frame type or exceeds a limit. The offset counts from the first byte of the frame.
+    /// The payload is invalid for the frame type, or exceeds a limit. The offset counts from the first byte of the
+    /// frame.
     pub fn decode(&self, limits: &Limits) -> Result<Frame<'a>, DecodeError> {
         let channel = self.channel;
         match self.kind {

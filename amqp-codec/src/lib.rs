@@ -40,7 +40,8 @@
 #![forbid(unsafe_code)]
 // docs.rs shows which feature an item needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
-// Bytes from a peer must not cause a panic or an overflow. Every exception is an `expect` with its reason.
+// Bytes from a peer must not cause a panic or an overflow. Each exception to these lints has an `#[expect]` attribute
+// with a reason.
 #![warn(
     clippy::arithmetic_side_effects,
     clippy::cast_possible_truncation,

@@ -158,7 +158,7 @@ fn assemble(
     })
 }
 
-/// The length of the strings and the properties of this content: 3 + 8 + 3 and 2 + 1 + 10.
+/// The bytes that `assemble` stores besides the body: three strings (3 + 8 + 3), flags (2) and message id (1 + 10).
 const HEAD: usize = 14 + 13;
 
 fn a_small_content_is_one_allocation() {
@@ -206,7 +206,7 @@ fn a_large_body_is_copied_only_if_it_comes_in_pieces() {
 }
 
 fn scratch_space_is_kept_up_to_16_kib() {
-    // The bytes besides the text: the string, the flags, the table's length, a key, a tag and the text's length.
+    // The size without `text`: `b"key"` 3, flags 2, table length 4, table key 2, value type 1, value length 4.
     const AROUND: usize = 3 + 2 + (4 + 2 + 1 + 4);
     for (len, kept) in [(100, true), (16_384, true), (16_385, false)] {
         let mut assembler = Assembler::new();

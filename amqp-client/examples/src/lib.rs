@@ -17,7 +17,7 @@ pub fn step(name: &str) {
 /// The URL of the broker: `AMQP_URL`, or that of a broker in memory, which runs until the program ends.
 ///
 /// # Errors
-/// The system has no port for the broker in memory.
+/// The in-memory broker cannot bind a TCP port.
 pub async fn broker() -> std::io::Result<String> {
     if let Ok(url) = std::env::var("AMQP_URL") {
         return Ok(url);

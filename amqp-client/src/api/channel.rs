@@ -33,9 +33,9 @@ use crate::proto::PublishSeq;
 /// more than 255 bytes, reserved names, methods that do not fit a frame, and changes to the default exchange.
 /// [`proto`](crate::proto) and the codec do not refuse these.
 ///
-/// Some parts of the protocol are missing, because RabbitMQ ends the connection for them (540): `immediate` of
-/// basic.publish, `prefetch_size` of basic.qos, basic.recover without requeue, and channel.flow from the client. The
-/// client obeys a channel.flow from the broker.
+/// This API omits the features that make RabbitMQ close the connection (540): `immediate` of basic.publish,
+/// `prefetch_size` of basic.qos, basic.recover without requeue, and channel.flow from the client. The client obeys a
+/// channel.flow from the broker.
 ///
 /// [`no_wait`](Self::no_wait) sends methods with the no-wait flag, so that the broker does not reply.
 ///
@@ -144,7 +144,7 @@ pub(super) mod sealed {
             published: Option<PublishSeq>,
             span: PublishSpan,
         ) -> Confirm {
-            // A channel of this type is in confirm mode, and always returns a number.
+            // `published` is always `Some`, because every publish in confirm mode has a sequence number.
             Confirm::new(core, published.unwrap_or(PublishSeq(0)), span)
         }
     }

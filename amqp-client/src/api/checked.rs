@@ -1,5 +1,5 @@
-//! Checks before a method is sent. What every broker would refuse is refused here. [`proto`](crate::proto) and the
-//! codec do not have these checks.
+//! Validates methods before they are sent, and refuses the methods that every broker would refuse.
+//! [`proto`](crate::proto) and the codec do not have these checks.
 
 use amqp_codec::{ShortStr, Table, TooLong, basic, exchange, queue, short};
 

@@ -24,7 +24,7 @@ pub struct Confirm {
     seq: PublishSeq,
 }
 
-/// The state until the outcome.
+/// The state of a [`Confirm`] that still waits for its outcome.
 struct Waiting {
     core: Arc<ChannelCore>,
     span: PublishSpan,

@@ -16,9 +16,9 @@ use crate::proto::ServerInfo;
 
 /// An open connection to a broker.
 ///
-/// Clones are handles of the same connection. The connection stays open while any of them exists, or any channel,
-/// consumer, delivery or confirm of the connection. Dropping the last one closes the connection in the background:
-/// publishes have half of the close deadline to be confirmed, then connection.close is sent.
+/// Clones are handles of the same connection. Its channels, consumers, deliveries and confirms also count as handles.
+/// Dropping the last handle closes the connection in the background: publishes have half of the close deadline to be
+/// confirmed, then connection.close is sent.
 ///
 /// This happens in a task on the runtime. A program that ends too early ends the task too, and loses messages that are
 /// not written yet. Await the outcomes and [`close`](Self::close) before `main` returns.
@@ -35,7 +35,7 @@ impl Connection {
     /// # Errors
     /// Fails within the connect deadline, by default 30 seconds. The kind is `Config`, `Connect`, `Tls`, `Handshake` or
     /// `Timeout` of [`ErrorKind`](crate::error::ErrorKind). [`Error::attempts`] has each address that was tried, with
-    /// its error. [`ConnectOptions::address`] tells after which errors the next address is tried.
+    /// its error. [`ConnectOptions::address`] lists the errors that make the client try the next address.
     ///
     /// # Cancel safety
     /// Dropping the future ends the attempt.

@@ -15,7 +15,7 @@ use crate::driver::{Bounds, Call, ChannelCore, ConsumerEnd, Overflow, Taken, Vie
 use crate::error::{Error, UsageError};
 use crate::proto::{ConsumerId, STREAM_OFFSET};
 
-/// The queue name for direct reply-to, with which RabbitMQ sends replies to the requesting channel without a queue.
+/// The name of RabbitMQ's pseudo-queue for direct reply-to. Replies go straight to the channel that sent the request.
 ///
 /// Consume from it with [`Consume::direct_reply_to`]. Then publish requests on the same channel, with this name as
 /// [`Message::reply_to`](crate::Message::reply_to). RabbitMQ replaces that property with a generated routing key. The
@@ -43,7 +43,7 @@ pub struct Consume {
     pub(crate) method: basic::Consume<'static>,
     refused: Refused,
     prefetch: u16,
-    /// `None` is the connection's limit.
+    /// The budget in bytes. `None` uses the connection's `Limits::undelivered_bytes`.
     budget: Option<usize>,
     overflow: Overflow,
     requeue_dropped: bool,
@@ -127,8 +127,8 @@ impl Consume {
 
     argument_setters!();
 
-    /// Limits the bytes that the deliveries of this consumer may take while they wait to be read, and sets what happens
-    /// beyond that. Up to twice as many bytes may be in use for a moment. Default:
+    /// Limits the memory for this consumer's unread deliveries. `overflow` sets what happens beyond the limit. Up to
+    /// twice as many bytes may be in use for a moment. Default:
     /// [`Limits::undelivered_bytes`](crate::Limits::undelivered_bytes), and the channel is closed.
     ///
     /// Deliveries within the [prefetch limit](Self::prefetch) are always buffered, even beyond the budget. The budget

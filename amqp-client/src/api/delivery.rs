@@ -15,9 +15,9 @@ use crate::proto::{self, DeliveryTag, Settle};
 /// A message from a queue. It derefs to [`proto::Delivery`], which has its body, properties, exchange and routing key.
 ///
 /// A delivery must be [acked](Self::ack), [requeued](Self::requeue) or [rejected](Self::reject), unless it was consumed
-/// without acks. If it is dropped before, it stays unsettled: the broker keeps the message, and delivers it again after
-/// the channel has closed. The first such drop on a channel is logged as a warning. [`Consume::requeue_dropped`]
-/// requeues dropped deliveries instead.
+/// without acks. Dropping a delivery does not settle it: the broker keeps the message, and delivers it again after the
+/// channel has closed. The first drop of an unsettled delivery on a channel is logged as a warning.
+/// [`Consume::requeue_dropped`] requeues dropped deliveries instead.
 ///
 /// [`Consume::requeue_dropped`]: crate::Consume::requeue_dropped
 #[must_use = "a delivery stays with this channel until it is acked, requeued or rejected"]

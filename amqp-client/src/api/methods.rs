@@ -45,9 +45,9 @@ impl<M> Channel<M> {
 
     /// Closes the channel (channel.close), after its publishes are settled.
     ///
-    /// Outside confirm mode it does not wait for publishes. Messages that the broker returns after this call are lost. To
-    /// get them, make a call with a reply first, such as a passive [`queue_declare`](Self::queue_declare): the broker
-    /// returns earlier messages before it replies.
+    /// Outside confirm mode it does not wait for publishes. Messages that the broker returns after this call are lost.
+    /// To receive them, await a synchronous method before closing, such as a passive
+    /// [`queue_declare`](Self::queue_declare). The broker returns earlier messages before it replies.
     ///
     /// # Errors
     /// The channel or connection had already ended for another reason, or no reply came within the close deadline.
@@ -191,8 +191,8 @@ impl<M> Channel<M> {
     /// binding has no effect.
     ///
     /// # Errors
-    /// By the client: a binding to the default exchange, to which every queue is bound by its name. By the server: 404
-    /// if the queue or exchange does not exist.
+    /// By the client: a binding to the default exchange. (Every queue is already bound to that exchange.) By the
+    /// server: 404 if the queue or exchange does not exist.
     ///
     /// # Cancel safety
     /// If the future is dropped, a method that was already sent still takes effect.

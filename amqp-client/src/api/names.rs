@@ -18,8 +18,8 @@ fn too_long(field: &'static str, TooLong { len }: TooLong) -> UsageError {
     UsageError::StringTooLong { field, len }
 }
 
-/// Like [`short`], for a name that is kept. If it is too long, returns an empty name, and sets `refused` unless an
-/// earlier name has set it.
+/// Like [`short`], but returns an owned name. If the name is too long, returns an empty name and stores the error in
+/// `refused`. An earlier error in `refused` is not replaced.
 #[inline]
 pub(crate) fn owned<'a>(
     field: &'static str,

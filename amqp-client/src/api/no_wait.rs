@@ -84,9 +84,9 @@ impl<'c> NoWait<'c> {
         })
     }
 
-    /// [`Channel::queue_declare`](super::Channel::queue_declare) without a reply. If the name is empty, the name that
-    /// the server chooses remains unknown. The queue can then only be used by the empty name, until another queue is
-    /// declared on the channel.
+    /// [`Channel::queue_declare`](super::Channel::queue_declare) without a reply. If the name is empty, the client does
+    /// not learn the name that the server chooses. Later methods can refer to the queue with an empty name, until
+    /// another queue is declared on the channel.
     ///
     /// # Errors
     /// The name is reserved or too long; an argument is invalid; the channel is not open.

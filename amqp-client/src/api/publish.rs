@@ -25,8 +25,8 @@ impl<M: Mode> Channel<M> {
     /// [`Connection::close`](super::Connection::close) has returned may lose it.
     ///
     /// In confirm mode the result is a [`Confirm`](super::Confirm), a future of the outcome. It can be awaited at once
-    /// or later, and a program can keep many of them. In other modes there is no outcome, but
-    /// [`returns`](Self::returns) has mandatory messages that no queue took.
+    /// or later, and a program can keep many of them. In other modes there is no outcome. The stream from
+    /// [`returns`](Self::returns) then yields the mandatory messages that no queue took.
     ///
     /// ```no_run
     /// use amqp_client::{ConfirmChannel, Message, Outcome};

@@ -18,7 +18,7 @@ pub struct Missed(pub u64);
 /// confirm mode, or their `Confirm` was dropped or has timed out. The stream ends with the channel.
 ///
 /// [`Limits::returned_messages`](crate::Limits::returned_messages) and
-/// [`Limits::returned_bytes`](crate::Limits::returned_bytes) bound the messages that wait to be read. Beyond them the
+/// [`Limits::returned_bytes`](crate::Limits::returned_bytes) limit the unread messages. If a limit is exceeded, the
 /// oldest messages are dropped, and the stream yields [`Missed`] with their count.
 pub struct Returns {
     core: Arc<ChannelCore>,

@@ -20,7 +20,8 @@ pub(super) struct Channels {
     open: Mutex<Vec<Open>>,
     /// Held while a channel is opened, so that only one is opened for an exchange.
     opening: Arc<tokio::sync::Mutex<()>>,
-    /// Limits how many publishes are retried on a channel of their own at the same time.
+    /// Limits the concurrent retries on dedicated channels. If the broker closes a shared channel and it is unknown
+    /// which publish was the cause, each unconfirmed publish is retried on a dedicated channel.
     pub(super) alone: Semaphore,
     /// The time and the error of the last attempt to open a channel, if it failed.
     refused: Mutex<Option<(Instant, Arc<Error>)>>,
@@ -36,7 +37,7 @@ struct Open {
 const MAX: usize = 64;
 
 /// The largest number of publishes that have a channel of their own at the same time.
-const ALONE: usize = 16;
+const MAX_DEDICATED: usize = 16;
 
 /// How long `Health` reports a failure to open a channel. Longer than the delay between the attempts of a publish, so
 /// that the client does not appear ready between two failures.
@@ -47,7 +48,7 @@ impl Channels {
         Channels {
             open: Mutex::default(),
             opening: Arc::default(),
-            alone: Semaphore::new(ALONE),
+            alone: Semaphore::new(MAX_DEDICATED),
             refused: Mutex::default(),
         }
     }

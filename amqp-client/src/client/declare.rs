@@ -46,7 +46,8 @@ struct Inner {
     restoring: Option<Item>,
 }
 
-/// How long to wait for an exclusive queue that the broker may still hold for a connection that was lost.
+/// How long to retry a declaration that fails with `RESOURCE_LOCKED`. The broker keeps an exclusive queue locked until
+/// it notices that the old connection is lost.
 const LOCKED: Duration = Duration::from_secs(5);
 
 impl Declared {
@@ -105,7 +106,7 @@ impl Declared {
         }
     }
 
-    /// Declares these items once, and keeps those that succeed.
+    /// Declares these items, and records the successful ones for the next connection. Returns the failures.
     ///
     /// # Errors
     /// The connection ended, or no channel can be opened.
@@ -312,7 +313,7 @@ impl Declared {
         }
     }
 
-    /// Forgets the name that the server gave to a queue, which does not exist any more. Returns whether there was one.
+    /// Clears the server-generated name of a deleted queue. Returns whether the queue had such a name.
     fn forget_name(&self, item: &Item) -> bool {
         let Item::Queue { local, .. } = item else {
             return false;
@@ -457,8 +458,8 @@ impl Inner {
         items.cloned().collect()
     }
 
-    /// The repair has declared an item. Returns its bindings, which the repair declares next: somebody may have deleted
-    /// a conflicting exchange or queue of the same name, which also deletes the bindings.
+    /// Marks an item as repaired, and returns its bindings, which must be declared again. The repair may have succeeded
+    /// because somebody deleted a conflicting exchange or queue. That deletion also removed the bindings.
     fn repaired(&mut self, item: &Item) -> Vec<Item> {
         self.restored(item);
         let bindings = self.items.iter().filter(|other| other.is_binding_of(item));

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::metrics::{Ending, Metrics, Outcomes};
 
-/// Tells the recorder only how much each number has changed, so that several clients add to the same numbers.
+/// Reports counters and gauges as increments, so that the recorder holds the sum over all clients.
 pub(super) struct Facade {
     reported: Mutex<Metrics>,
     counters: Vec<(Counter, Read<u64>)>,

@@ -24,8 +24,8 @@ pub struct Published {
 
 /// A message that was not confirmed, with the reason.
 ///
-/// It does not convert into another error of this crate, so that the reason stays visible. The message has its id and
-/// the defaults of its publisher, and can be published again as it is.
+/// There is no conversion into another error of this crate, because that would hide the reason from the caller. The
+/// message id and the publisher's defaults are already set, so the message can be published again unchanged.
 ///
 /// `{}` shows the reason. `{:#}` adds its causes, on the same line.
 #[derive(Debug)]

@@ -29,8 +29,8 @@ where
     let consume = Consume::new(queue).prefetch(at_once);
     let mut subscription = client.consume(consume).await?;
     let mut running = JoinSet::new();
-    // Drops `stop` at the end of this block. The drop signals a worker's tasks: if they cannot move a failed message to
-    // the retry or parked queue, they now requeue it instead of trying again.
+    // `stop` must be dropped before the tasks are joined. A worker's `stop` owns a `watch::Sender`. While that sender
+    // exists, the tasks keep retrying refused publishes to the retry or parked queue.
     {
         let mut stop = pin!(stop);
         loop {

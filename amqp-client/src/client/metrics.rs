@@ -8,8 +8,8 @@ use super::failure::FailureReason;
 /// [`Client::metrics`](super::Client::metrics).
 ///
 /// With the feature `metrics`, the recorder of the crate `metrics` gets the same numbers, if it is installed before the
-/// client is created. It gets measured times at once, and the other numbers every five seconds, at each call of
-/// `Client::metrics`, and when the client closes.
+/// client is created. The recorder gets each histogram sample immediately. It gets the counters and gauges every five
+/// seconds, at each call of `Client::metrics`, and when the client closes.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Metrics {

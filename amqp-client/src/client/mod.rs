@@ -30,7 +30,7 @@
 //! | the broker nacks a publish | is repeated after a delay; at the deadline `Rejected` | stays valid | continues |
 //! | the broker returns a publish | `Unroutable` at once, or is published where [`Publisher::on_unroutable`] says | stays valid | continues |
 //! | a confirm or an ack takes too long | `Unknown` at the deadline | the broker closes the channel, or cancels the consumer (RabbitMQ 4.3): see the next two rows | see the next two rows |
-//! | the broker closes a channel | is repeated with the same id; `Invalid` if it is the one that the broker refused | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on a new channel |
+//! | the broker closes a channel | is repeated with the same id; `Invalid` if this publish caused the close | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on a new channel |
 //! | the broker cancels a consumer | continues | stays valid | continues when the queue exists |
 //! | the connection is lost | is repeated with the same id on the next connection | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on the next connection |
 //! | the broker restarts | as above, after the topology is restored | as above, if queue and message are durable | as above, after the topology is restored |
@@ -134,10 +134,11 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to the broker of an `amqp://` URI, [`ConnectOptions`](crate::ConnectOptions) or [`ClientOptions`].
+    /// Connects to a broker. `options` is an `amqp://` URI, [`ConnectOptions`](crate::ConnectOptions) or
+    /// [`ClientOptions`].
     ///
     /// # Errors
-    /// The error of the last attempt. The attempts end after the [budget](ClientOptions::first_connect) for the first
+    /// The error of the last attempt. The attempts end at the [time limit](ClientOptions::first_connect) for the first
     /// connection, or when the broker refuses the credentials or the virtual host.
     ///
     /// # Cancel safety
@@ -342,7 +343,7 @@ impl Client {
                 _ = state.wait_for(|state| !state.is_ready()) => {}
             }
         };
-        // The broker also delivers again what is not settled by then.
+        // A timeout is not an error: the broker redelivers the unsettled messages.
         let _ = timeout(options.close_deadline(), settled).await;
         // Stores the connection, so that other calls of `close` also wait until it has closed.
         let mut closing = self.handle.closing.lock().await;

@@ -46,7 +46,7 @@ type Opening = Pin<Box<dyn Future<Output = Result<Connection, Error>> + Send>>;
 const EVENTS: usize = 256;
 
 impl ClientOptions {
-    /// Connects as `connect` says. All other settings have their defaults.
+    /// Creates client options from connection options. All other settings have their defaults.
     pub fn new(connect: ConnectOptions) -> Self {
         ClientOptions {
             connect,
@@ -116,7 +116,7 @@ impl ClientOptions {
     }
 
     /// Subscribes to the events of the client that is made from these options, beginning with its first attempt to
-    /// connect. A receiver that is more than 256 events behind gets the number that it missed.
+    /// connect. A receiver that is more than 256 events behind gets a `Lagged` error with the number of missed events.
     pub fn events(&self) -> broadcast::Receiver<ClientEvent> {
         self.events.subscribe()
     }
@@ -127,7 +127,7 @@ impl ClientOptions {
         let _ = self.events.send(event);
     }
 
-    /// Attempts to connect once. Ends even if the function of the application does not.
+    /// Attempts to connect once. Times out if the [`open_with`](Self::open_with) callback hangs.
     pub(super) async fn attempt(&self) -> Result<Connection, Error> {
         let mut connect = self.connect.clone();
         if !self.in_order {

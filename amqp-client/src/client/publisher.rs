@@ -61,11 +61,11 @@ use crate::outcome::Outcome;
 /// [`sink`](Self::sink) makes a [`Sink`](futures_sink::Sink) for a stream of messages.
 ///
 /// # Order
-/// If each publish is awaited before the next one, the messages arrive in this order, however often one of them is published
-/// again. After an unknown outcome a message may arrive twice. The duplicate may arrive at any later time.
+/// If each publish is awaited before the next one, the messages arrive in order, even if some publishes are retried.
+/// After an unknown outcome a message may arrive twice. The duplicate may arrive at any later time.
 ///
-/// Messages that are in flight together may arrive in any order: one that waits for a channel or for room, or that is published
-/// again, arrives after later ones. A [`Batch`] sends many messages at once and keeps their order.
+/// Messages that are in flight together may arrive in any order. Later messages can overtake a message that is retried,
+/// or that waits for a channel or for buffer space. A [`Batch`] sends many messages at once and keeps their order.
 #[derive(Clone)]
 pub struct Publisher {
     pub(super) client: Arc<Handle>,
@@ -291,7 +291,7 @@ impl Publisher {
         self.with(|options| options.defaults.content_type = Some(content_type.into()))
     }
 
-    /// A header for messages without one of this name. With an invalid header each publish fails.
+    /// Adds this header to each message that has no header with this name. With an invalid header each publish fails.
     #[must_use]
     pub fn header<'v>(self, name: impl Into<String>, value: impl Into<Value<'v>>) -> Self {
         let header = (name.into(), value.into().into_owned());
@@ -384,7 +384,8 @@ impl Publisher {
         }
     }
 
-    /// The open channel for this message, if the message can be sent unchanged.
+    /// Returns the cached channel for the message's exchange. Returns `None` if the message is invalid, or if its
+    /// `reply_to` may need to be replaced by the name of a server-named queue.
     #[inline]
     fn cached_channel(
         &self,
@@ -392,9 +393,9 @@ impl Publisher {
         invalid: &Invalid,
     ) -> Option<Arc<ConfirmChannel>> {
         let Options { confirm, .. } = &*self.options;
-        let as_it_is = invalid.is_none() && !self.client.declared.may_rename(&publication.message);
+        let sendable = invalid.is_none() && !self.client.declared.may_rename(&publication.message);
         // With `wait_for_returns`, the outcome may come after the deadline. Only `Call` enforces the deadline then.
-        (as_it_is && confirm.late_returns.is_none())
+        (sendable && confirm.late_returns.is_none())
             .then(|| self.channels.get(&publication.exchange, confirm))
             .flatten()
     }

@@ -31,7 +31,7 @@ const DIGITS: &[u8; 64] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmno
 impl Ids {
     pub(super) fn new() -> Self {
         let mut prefix = [0; PREFIX];
-        // 64 random bits are enough for ten digits of six bits. Each half of the prefix needs seven.
+        // The prefix needs 84 random bits, but `random` returns only 64. So each half gets its own random number.
         for part in prefix.chunks_mut(PREFIX / 2) {
             write_digits(random(), part);
         }

@@ -164,8 +164,8 @@ async fn serve(shared: &Shared, connection: &Connection, number: u64) -> Result<
     Ok(())
 }
 
-/// Waits until each subscription has tried to consume on this session, so that no request is published before its reply
-/// can be received.
+/// Waits until each subscription has tried to consume on this session. Otherwise the application could publish an RPC
+/// request before the consumer of its reply queue is restored.
 async fn consumers_have_tried(shared: &Shared, session: u64) {
     let subscriptions = shared.subscriptions.lock().clone();
     let all = async {

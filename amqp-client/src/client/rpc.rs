@@ -48,7 +48,7 @@ pub struct Requester {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum RequestFailure {
-    /// The request was not published. [`FailureReason::Unroutable`] means that no server runs.
+    /// The request was not published. [`FailureReason::Unroutable`] means that the server's queue does not exist.
     NotPublished(FailureReason),
     /// The handler of the server failed with this error.
     Failed(String),
@@ -286,7 +286,7 @@ fn check_outcome(outcome: &Outcome) -> Result<(), AskError> {
             Some(closed) => {
                 AskError::Failed(RequestFailure::NoReply(Some(Arc::new(closed.clone()))))
             }
-            // A server may have the request even so.
+            // The channel is still open, and a server may have received the request.
             None => return Ok(()),
         },
         reason => AskError::Failed(reason.into()),

@@ -48,17 +48,17 @@ pub(super) struct Session {
 /// The client's record of a subscription.
 pub(super) struct Subscribed {
     pub(super) queue: ShortStr<'static>,
-    /// The number of the last session on which the subscription has tried to consume. The recovery waits until this
-    /// reaches the new session. It is `u64::MAX` before the first consumer has started and after the subscription has
-    /// ended, so that the recovery does not wait.
+    /// The number of the last session on which the subscription has tried to consume. The recovery waits until `tried`
+    /// is at least the number of the new session. `tried` is `u64::MAX` before the first consumer has started and after
+    /// the subscription has ended, so that the recovery does not wait.
     pub(super) tried: watch::Sender<u64>,
-    /// Whether the subscription has a consumer, or starts its first one.
+    /// True while the subscription has a consumer, and while its first consumer is starting.
     pub(super) consumes: AtomicBool,
     /// The most recent consumer. A subscription notices a cancel or a closed channel only when it is polled. Until
     /// then, `consumes` stays true although this consumer has ended.
     pub(super) consumer: Mutex<Option<ConsumerId>>,
-    /// Whether the queue has had a consumer since the subscription was created. Only then does the broker delete an
-    /// auto-delete queue with its last consumer.
+    /// Whether the queue has had a consumer since the subscription was created. The broker deletes an auto-delete queue
+    /// only after the queue has had a consumer.
     pub(super) was_used: AtomicBool,
 }
 
@@ -138,8 +138,8 @@ impl Shared {
     /// Runs a call on the connection. If the connection is lost meanwhile, runs it again on the next one.
     /// `call_deadline` limits the wait for a connection. `act` must enforce its own deadline.
     ///
-    /// An invalid call can make the broker close the connection. The call fails only after three such closes in a row,
-    /// because another call may have caused a single close.
+    /// An invalid call can make the broker close the connection. A single close does not show which call was invalid,
+    /// so this call fails only after three such closes in a row.
     pub(super) async fn on_connection<T, F>(
         &self,
         act: impl Fn(Connection) -> F,
@@ -171,7 +171,7 @@ impl Shared {
         }
     }
 
-    /// The reason if [`on_connection`](Self::on_connection) could not open a channel.
+    /// Returns why a publish was not sent, after [`on_connection`](Self::on_connection) failed to open a channel.
     pub(super) fn why_no_channel(&self, error: Error) -> NotSentReason {
         match &*self.state.borrow() {
             State::Closed => NotSentReason::ClientClosed,

@@ -31,10 +31,10 @@ use crate::proto::{self, STREAM_OFFSET};
 /// message. If the consumer has no offset, or has had no delivery yet, it may miss the messages that are published
 /// during the interruption.
 ///
-/// The stream ends when the client closes, or when the broker has refused the consumer for [too
+/// The subscription ends when the client closes, or when the broker has refused the consumer for [too
 /// long](super::ClientOptions::give_up_consuming). [`error`](Self::error) has the reason.
 ///
-/// Dropping the stream cancels the consumer, and requeues the deliveries that the application has not read.
+/// Dropping the subscription cancels the consumer, and requeues the deliveries that the application has not read.
 pub struct Subscription {
     entry: Entry,
     feed: Arc<Feed>,
@@ -162,8 +162,7 @@ impl Feed {
     }
 
     /// Ends the subscription. Only the first call sets the error. Also cancels a consumer that still waits in the slot.
-    /// Otherwise that consumer would live as long as the application holds a delivery, because deliveries share the
-    /// feed.
+    /// Each delivery keeps the `Feed` alive, and would otherwise keep that consumer alive too.
     fn end(&self, error: Option<Arc<Error>>) {
         self.change(|slot| {
             if !std::mem::replace(&mut slot.ended, true) {
@@ -287,7 +286,7 @@ impl Subscription {
         self.feed.slot.lock().error.clone()
     }
 
-    /// Why the stream ended, for a caller that drops the subscription.
+    /// Drops the subscription, and returns the error that ended it.
     pub(super) fn into_error(self) -> Option<Error> {
         let error = self.feed.slot.lock().error.take()?;
         // The application never saw this `Arc`, so `try_unwrap` is expected to succeed.
@@ -421,7 +420,7 @@ struct Keeper {
     lost: watch::Receiver<Option<u64>>,
 }
 
-/// The runtime may end the task at any time.
+/// Ends the subscription even if the runtime drops the task before `run` returns.
 impl Drop for Keeper {
     fn drop(&mut self) {
         self.feed.end(None);
@@ -455,8 +454,8 @@ impl Keeper {
                 // This fails when the subscription is dropped, which also ends this task.
                 _ = lost.wait_for(|lost| *lost == Some(number)) => {}
             }
-            // Keeps the delay growing for a consumer that ends soon after each start. Each end requeues messages, and
-            // quorum queues drop a message after a number of deliveries.
+            // Keeps the delay growing for a consumer that ends soon after each start. Each restart redelivers messages,
+            // so fast restarts would soon reach the delivery limit of a quorum queue.
             if started.elapsed() > backoff.longest() {
                 backoff.reset();
             }
@@ -629,7 +628,7 @@ impl Delivery {
         let Consume { method, .. } = &self.feed.consume;
         let _span = settle_span(&self.message, &method.queue, operation).entered();
         let result = how(&self.message);
-        // The client may close from here on.
+        // After this call, `Client::close` no longer waits for the delivery.
         self.held.settled();
         match result {
             Ok(()) => {

@@ -55,7 +55,7 @@ impl Topology {
         self.with(Item::Queue { local, declare })
     }
 
-    /// Adds a queue that the server names, with a local name. The name in `declare` is ignored.
+    /// Adds a server-named queue. `local` is its name within this client. The name in `declare` is ignored.
     ///
     /// The client accepts the local name in bindings, in [`Client::consume`](super::Client::consume), and in the
     /// property `reply_to` of published messages. Elsewhere, routing keys included, use the name at the broker, which

@@ -15,7 +15,8 @@ use crate::message::Publication;
 /// The target of these events. Failed publishes are logged at `WARN`, all others at `DEBUG`.
 const OUTCOMES: &str = "amqp_client::outcomes";
 
-/// A publish that is counted and logged, once. If it is dropped before it has ended, the application has abandoned it.
+/// Counts and logs the outcome of one publish, exactly once. Dropping a `Watched` without an outcome records the
+/// publish as abandoned.
 pub(super) struct Watched<'c> {
     counted: Publishing<'c>,
     /// A copy for the log, if a `tracing` subscriber wants it. The original is no longer available after a successful
@@ -40,7 +41,7 @@ impl<'c> Watched<'c> {
         self.counted.began()
     }
 
-    /// The publish has its result.
+    /// Counts and logs the result of the publish, and returns the result for the application.
     #[inline]
     pub(super) fn end(
         mut self,

@@ -33,8 +33,8 @@ impl FireAndForget {
     /// Puts a message into the outgoing buffer. After `Ok` the message can still be lost on the way, or be dropped
     /// because no queue takes it.
     ///
-    /// Waits for a channel no longer than the [deadline of a call](crate::ConnectOptions::rpc_deadline), and then for room
-    /// in the buffer at most 30 seconds.
+    /// The [deadline of a call](crate::ConnectOptions::rpc_deadline) limits the wait for a channel. The publish then
+    /// waits at most 30 seconds for room in the buffer.
     ///
     /// # Errors
     /// The message was not sent.
@@ -160,8 +160,8 @@ impl Transaction {
     /// Commits all messages since the last commit. The next publish begins a new transaction.
     ///
     /// # Errors
-    /// [`CommitError::Unknown`] if the channel or connection ended after the commit was sent. After the other errors
-    /// nothing was committed, or the broker refused the commit.
+    /// [`CommitError::Unknown`] if the channel or connection ended after the commit was sent. After
+    /// [`CommitError::NotCommitted`], no message is in a queue. After [`CommitError::Refused`], some messages may be.
     ///
     /// # Cancel safety
     /// Dropping the future closes the channel. It is then unknown whether the transaction was committed.

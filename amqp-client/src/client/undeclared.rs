@@ -26,8 +26,9 @@ pub enum TopologyError {
     /// These parts could not be declared. The other parts are declared.
     #[error("{}", list(.0))]
     Parts(Vec<NotDeclared>),
-    /// The client is closed, or was not connected in time. Or the broker closed three connections in a row because of a part:
-    /// RabbitMQ 3.10 does that if it does not know the type of an exchange. Some parts may already be declared.
+    /// The client is closed, or was not connected in time. Or a declaration made the broker close the connection three
+    /// times in a row. For example, RabbitMQ 3.10 closes the connection for an unknown exchange type. Some parts may
+    /// already be declared.
     #[error(transparent)]
     Connection(Error),
 }

@@ -89,8 +89,8 @@ impl Worker {
         self
     }
 
-    /// How often a message is handled again after a failure, and the delay before each retry. Default: 5 times after 30
-    /// seconds. The delay is an argument of the queue `NAME.retry`. To change it, delete that queue first.
+    /// How often a message is handled again after a failure, and the delay before each retry. Default: 5 retries, each
+    /// after 30 seconds. The delay is an argument of the queue `NAME.retry`. To change it, delete that queue first.
     pub fn retries(mut self, retries: u32, delay: Duration) -> Self {
         self.retries = retries.into();
         self.delay = delay;
@@ -143,7 +143,7 @@ struct Failures {
     retry: String,
     parked: String,
     retries: i64,
-    /// Ends when the worker is told to stop.
+    /// The sender is dropped when the worker must stop.
     stopped: watch::Receiver<()>,
 }
 

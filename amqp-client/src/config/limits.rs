@@ -49,8 +49,8 @@ limits! {
     /// # options.validate().unwrap();
     /// ```
     ///
-    /// Other options limit what the program itself makes a connection keep. [`ConfirmOptions`](crate::ConfirmOptions)
-    /// limits the publishes in flight. `Consume::budget` limits the deliveries of one consumer.
+    /// Publishers and consumers have their own limits. [`ConfirmOptions`](crate::ConfirmOptions) limits the publishes
+    /// in flight. `Consume::budget` limits the deliveries of one consumer.
     pub struct Limits {
         /// The bytes that the server may send before the connection is open. At least 4,096. Default: 64 KiB; RabbitMQ
         /// sends about 600 bytes. Beyond the limit the handshake fails with
@@ -97,8 +97,8 @@ limits! {
         /// deliveries from the consumer.
         undelivered_bytes: usize = 64 << 20,
         /// How many returned messages may wait for `Channel::returns`, on all channels together.
-        /// Default: 1,024. Beyond the limit the oldest message of the channel that buffers most is dropped, and counted
-        /// in `Missed`.
+        /// Default: 1,024. Beyond the limit, the channel that buffers most drops its oldest message. `Missed` counts
+        /// the dropped messages.
         returned_messages: usize = 1024,
         /// The bytes of the messages that `returned_messages` counts: bodies, properties, exchange names and routing
         /// keys. Large bodies may occupy twice their size. Default: 16 MiB. Beyond the limit messages are dropped in
@@ -111,9 +111,9 @@ limits! {
         /// the buffer is empty. Default: 512 KiB. A publish waits as long as the options of its channel allow, and then
         /// fails with [`NotSent::Full`](crate::error::NotSent::Full).
         outgoing_bytes: usize = 512 << 10,
-        /// The bytes of outgoing frames other than publishes that may wait: replies to the server, acks and calls.
-        /// Default: 2 MiB. Beyond the limit the client stops reading until it has written enough of these frames. Calls
-        /// and heartbeats can still time out meanwhile.
+        /// The bytes of control frames that may wait to be sent. Control frames are all frames except publishes:
+        /// replies to the server, acks and calls. Default: 2 MiB. Beyond the limit the client stops reading until it
+        /// has written enough of these frames. Calls and heartbeats can still time out meanwhile.
         control_frame_bytes: usize = 2 << 20,
         /// The bytes of replies to the server that one channel may hold back during a commit or rollback, when nothing
         /// may be sent on the channel. Default: 4 MiB. Beyond the limit the connection is closed, with

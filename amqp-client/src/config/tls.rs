@@ -9,8 +9,9 @@ use crate::auth::Secret;
 
 /// The TLS options of a connection. They need the feature `rustls`.
 ///
-/// The cryptography provider is the one that the program has installed for [`rustls`](crate::rustls)
-/// (`CryptoProvider::install_default`), or else that of the feature `aws-lc` or `ring`. `ring` is on by default.
+/// TLS uses the cryptography provider that the program has installed for [`rustls`](crate::rustls)
+/// (`CryptoProvider::install_default`). If none is installed, the feature `aws-lc` or `ring` supplies the provider.
+/// `ring` is on by default.
 ///
 /// By default the server needs a certificate for its host name, from an authority that the platform trusts, and TLS 1.2
 /// or newer. ALPN is not used.
@@ -62,8 +63,8 @@ pub enum Verify {
 pub enum ServerName {
     /// Sends this name, and verifies the certificate for it.
     Name(String),
-    /// Sends no name. The certificate is still verified for the host. In the Erlang client, `disable` turns off this
-    /// verification too.
+    /// Sends no name. The certificate is still verified for the host. This differs from the Erlang client, where
+    /// `server_name_indication=disable` also turns off the host name check.
     Disabled,
 }
 
@@ -138,7 +139,7 @@ pub enum TlsConfigError {
     /// The platform's authorities cannot be read, or there are none.
     #[error("the platform has no usable certificate authorities{text}")]
     PlatformRoots {
-        /// Why, if the platform says so.
+        /// The reason that the platform gave, if any.
         text: String,
     },
     /// There is no cryptography provider.

@@ -49,7 +49,7 @@ impl Call {
         Call::new(shared, request, none)
     }
 
-    /// Waits for the reply, of the type that belongs to the method.
+    /// Waits for the reply to the method `M`, and converts it to `M::Reply`.
     pub(crate) async fn reply<M: Request>(self, deadline: Duration) -> Result<M::Reply, Error> {
         let method = match self.within(deadline, M::ID).await? {
             Reply::Method(method) => method.try_into().ok(),

@@ -135,8 +135,8 @@ fn is_final(error: &AttemptError) -> bool {
                 ReplyCode::ACCESS_REFUSED | ReplyCode::NOT_ALLOWED
             )
         }
-        // A probable refusal is not final: the server may have crashed instead. Servers usually report refused
-        // credentials explicitly.
+        // A disconnect during the login may be a crash rather than a refusal, so try the next address. Servers usually
+        // report refused credentials explicitly.
         HandshakeError::CredentialsProbablyRefused(_)
         | HandshakeError::TooManyConnections(_)
         | HandshakeError::LoginProbablyTooLarge { .. }
@@ -376,7 +376,7 @@ where
         let (phase, after) = (Phase::Handshake, share.length);
         return Err(AttemptError::Timeout { phase, after });
     }
-    // Lets the task end the stream, within the time of this address.
+    // Waits for the task to close the transport, but not beyond the time limit for this address.
     let _ = share.bound(Phase::Handshake, core.ended()).await;
     Err(error.into())
 }

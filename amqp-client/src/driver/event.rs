@@ -37,8 +37,8 @@ pub enum Event {
     Returned {
         /// The channel of the publish.
         channel: ChannelId,
-        /// The number of the publish on its channel. `None` outside confirm mode, or if the returned message does not
-        /// contain it.
+        /// The sequence number of the publish on its channel. `None` outside confirm mode, or if the returned message
+        /// does not carry the number in its `x-return-number` header.
         number: Option<u64>,
         /// The broker's reply code.
         code: ReplyCode,

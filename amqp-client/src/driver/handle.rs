@@ -156,7 +156,7 @@ pub(crate) struct ChannelCore {
     id: ChannelId,
     /// The index of the channel in the shared state.
     slot: usize,
-    /// Whether a delivery that was dropped without being settled has been logged.
+    /// Whether this channel has logged the warning about a dropped, unsettled delivery.
     drop_logged: AtomicBool,
     /// The last tag that was settled with `multiple`. A dropped delivery reads it without the lock.
     settled_up_to: AtomicU64,

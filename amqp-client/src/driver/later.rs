@@ -8,8 +8,8 @@ use tracing::Level;
 use super::event::{Event, log};
 
 /// Collects wakers, message bodies and log events while the state of a connection is locked. Using or dropping any of
-/// them can run code of the program, which may call into the connection. [`run`](Self::run) does that after the state
-/// is unlocked.
+/// them can run application code, which may call into the connection and deadlock. [`run`](Self::run) handles the
+/// collected items after the state is unlocked.
 #[derive(Default)]
 pub(super) struct Later {
     tasks: Vec<Task>,

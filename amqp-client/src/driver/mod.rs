@@ -1,8 +1,8 @@
 //! The task and the handles of a connection. Only the task uses the socket.
 //!
-//! Task and handles share the state of the connection behind one lock. It is held only for short operations, and no
-//! other module can take it. A handle encodes its frames into the outgoing buffer itself, and wakes the task if it
-//! sleeps. The task writes the buffer, reads, and wakes the handles that wait for a result.
+//! The task and the handles share the state of the connection behind one lock. The lock is private to this module, and
+//! is held only for short operations. A handle encodes its frames directly into the outgoing buffer, and wakes the
+//! task. The task writes the buffer, reads from the socket, and wakes the handles that wait for a result.
 
 mod call;
 mod connect;

@@ -37,12 +37,12 @@ use crate::proto::{
 
 /// The state of one connection, and how the connection ended.
 ///
-/// No code of the program runs while the state is locked. [`Later`] collects work that can run such code, and these
-/// methods do it after they have released the lock.
+/// No application code runs while the state is locked. [`Later`] collects work that can run such code. The methods of
+/// `Shared` run that work after they release the lock.
 pub(crate) struct Shared {
     state: Mutex<State>,
     ended: OnceLock<Arc<Closed>>,
-    /// Wakes the futures that wait for `ended`, in their order. A `watch` channel would wake them in any order.
+    /// Wakes the futures that wait for `ended`, oldest first. A `watch` channel would wake them in any order.
     end: Notify,
 }
 
@@ -184,7 +184,7 @@ pub(super) struct State {
     /// The slots of the open channels, by channel number.
     by_number: IdMap<u16, usize>,
     consumers: IdMap<ConsumerId, ConsumerSlot>,
-    /// The returned messages that wait on all channels.
+    /// The totals of the unread returned messages of all channels.
     kept: Kept,
     /// The number of consumers that keep the task from reading, because they are over their budget.
     stalled: usize,

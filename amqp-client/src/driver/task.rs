@@ -26,8 +26,8 @@ const FRAMES_AT_ONCE: usize = 128;
 const READS: usize = 4;
 /// The number of rounds of writing and reading before other tasks run.
 const ROUNDS: usize = 4;
-/// The number of bytes to read before other tasks run. With this limit, the messages that wait for their consumers are still
-/// in the processor's cache, and the allocator need not return memory to the system each time.
+/// The number of bytes to read before other tasks run. The limit is small, so that consumers receive deliveries while
+/// those are in the CPU cache. It also keeps the heap from growing and shrinking in every turn.
 const READ_IN_A_TURN: usize = 64 * 1024;
 /// How long shutting down the stream may take. After the connection has ended, its last frames are written and the
 /// stream is closed within this time. After a failed write, the peer's last frames are read within this time.
@@ -428,7 +428,7 @@ impl Timer {
         }
     }
 
-    /// `Ready` when the deadline has passed. Can be early, never late.
+    /// Returns `Ready` at `deadline`, or sooner if the timer is still set to an earlier deadline.
     fn poll(&mut self, cx: &mut Context<'_>, deadline: Option<Instant>, now: Instant) -> Poll<()> {
         let Some(deadline) = deadline else {
             return Poll::Pending;

@@ -190,8 +190,8 @@ fn certificate(error: &CertificateError) -> TlsReason {
     }
 }
 
-/// Gives the server the client's certificate, and records that the server asked for it. TLS 1.2 has no alert
-/// "certificate required".
+/// Gives the server the client's certificate, and records that the server asked for it. `asked` is needed to explain a
+/// failed handshake, because TLS 1.2 has no alert "certificate required".
 #[derive(Debug)]
 struct CertificateRequest {
     certificate: Option<Arc<CertifiedKey>>,

@@ -256,7 +256,7 @@ impl fmt::Display for Destination<'_> {
     }
 }
 
-/// The source of a delivery: its destination, and the queue unless that is the routing key.
+/// The source of a delivery, shown as `exchange:routing_key:queue`. Omits the queue if it equals the routing key.
 struct Source<'a> {
     destination: Destination<'a>,
     queue: &'a ShortStr<'a>,
@@ -281,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_spans_leave_out_what_the_server_names() {
+    fn span_names_omit_server_generated_names() {
         assert_eq!(name("publish", &"orders"), "publish orders");
         assert_eq!(name("publish", &"amq.rabbitmq.reply-to.g1h2"), "publish");
         assert_eq!(name("process", &"events:key:amq.gen-JzTY"), "process");

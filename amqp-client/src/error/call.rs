@@ -124,7 +124,7 @@ pub struct PublishError {
     /// Why.
     #[source]
     pub reason: NotSent,
-    /// The message and its address. The address is empty if it is invalid.
+    /// The message, with its exchange and routing key. An exchange or routing key that was too long is empty here.
     pub publication: Box<Publication>,
 }
 

@@ -286,8 +286,8 @@ impl fmt::Display for Closed {
 }
 
 impl Closed {
-    /// Whether the server closed the channel or connection because of a publish to this address. `alone` is true if no
-    /// other publish was in flight.
+    /// Whether the server closed the channel or connection because of a publish with the exchange and routing key of
+    /// `publication`. `alone` is true if no other publish was in flight.
     pub(crate) fn refuses(&self, publication: &Publication, alone: bool) -> bool {
         let of_publish = self.method == Some(MethodId::BASIC_PUBLISH);
         let about_address = matches!(self.code, ReplyCode::NOT_FOUND | ReplyCode::ACCESS_REFUSED);

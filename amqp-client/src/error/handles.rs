@@ -187,7 +187,7 @@ impl Error {
         Repr::Timeout { operation, after }.into()
     }
 
-    /// No address led to an open connection. `out_of_time` is the connect deadline, if that ended the attempts.
+    /// No address led to an open connection. If the connect deadline has passed, `out_of_time` is its duration.
     pub(crate) fn not_connected(attempts: Vec<Attempt>, out_of_time: Option<Duration>) -> Self {
         let handshake = attempts
             .iter()
@@ -302,7 +302,7 @@ impl Error {
             })
     }
 
-    /// The message, if the error is that it was not sent or not acked.
+    /// Returns the publication that was not sent or not acked. Returns `None` for other errors.
     pub fn into_publication(self) -> Option<Publication> {
         match *self.0 {
             Repr::NotSent { publication, .. } => Some(*publication),

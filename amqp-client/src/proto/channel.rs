@@ -90,7 +90,8 @@ pub(super) struct Channel<P> {
     pub(super) timer: Option<Instant>,
     /// Whether this channel is in [`Shared::needs_deadlines`].
     pub(super) needs_deadlines: bool,
-    /// Whether a message was published without a confirm. It is unknown when the broker has handled such a message.
+    /// Whether a message was published outside confirm mode. The client cannot tell whether the broker has handled such
+    /// a message yet.
     has_unconfirmed: bool,
 }
 
@@ -180,7 +181,7 @@ impl<P: Keep> Channel<P> {
         }
     }
 
-    /// Whether the channel accepts publishes without confirms now.
+    /// Whether the channel is outside confirm mode, and its mode allows a publish now.
     #[inline(never)]
     pub(super) fn takes_unconfirmed(&self) -> bool {
         match &self.mode {
@@ -315,7 +316,7 @@ impl<P: Keep> Channel<P> {
             Some(Abandoned::Unsent(MethodId::CONFIRM_SELECT | MethodId::TX_SELECT)) => {
                 self.mode = Mode::Plain;
             }
-            // No caller would learn the mode of the channel, or the result of the transaction.
+            // Closes the channel, because no caller would learn its new mode or the result of the transaction.
             Some(Abandoned::Unanswered(
                 MethodId::CONFIRM_SELECT
                 | MethodId::TX_SELECT

@@ -31,8 +31,9 @@ mod output;
 mod recv;
 mod time;
 
-/// A freed channel number is used again only when this many are free, or when there is no other. The server may have
-/// repeated its channel.close before it received close-ok, and that would close a new channel with the same number.
+/// Freed channel numbers are reused only when this many are free, or when all numbers up to `channel_max` have been
+/// used. The server may have repeated its channel.close before it received close-ok, and that would close a new channel
+/// with the same number.
 const MIN_FREE: usize = 64;
 
 /// One connection as a state machine without a clock, a socket or a lock.
@@ -217,8 +218,8 @@ impl<P: Keep> Connection<P> {
         take_ended_outcome(&mut self.ended, id, seq)
     }
 
-    /// Gives up the outcome of a publish, and returns the value that was kept for it. If the broker returns the
-    /// message, that becomes an [`Event::Returned`](super::Event::Returned).
+    /// Discards the outcome of a publish, and returns the `P` that the owner attached. A basic.return for the message
+    /// becomes an [`Event::Returned`](super::Event::Returned).
     pub fn forget(&mut self, id: PublishId) -> P {
         let PublishId { channel, seq } = id;
         let report = &mut self.shared.report(channel);

@@ -94,7 +94,7 @@ impl Consumers {
         self.unsettled.contains(delivery)
     }
 
-    /// Settles one delivery, or with `multiple` all up to it. Calls `each` with the tag of each.
+    /// Settles one delivery, or with `multiple` all up to it. Calls `each` with every settled tag.
     pub(super) fn settle(&mut self, delivery: u64, multiple: bool, mut each: impl FnMut(u64)) {
         if multiple {
             self.unsettled.remove_through(delivery, |tag, ()| each(tag));

@@ -255,7 +255,7 @@ impl Death {
     }
 }
 
-/// Converts a string of a content, which was decoded from a short string.
+/// Wraps a string of a [`Content`] in a `ShortStr`. The bytes always fit, because they arrived as a short string.
 pub(super) fn short(bytes: &[u8]) -> ShortStr<'_> {
     ShortStr::try_from(bytes).unwrap_or_default()
 }

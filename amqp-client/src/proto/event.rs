@@ -31,8 +31,8 @@ pub enum Event<P> {
     ChannelClosed(ChannelId, Arc<Closed>, Counts),
     /// A request has its reply, or failed.
     Reply(RequestId, Result<Reply, RequestError>),
-    /// A publish in confirm mode has its outcome. The event returns the value that was kept for the publish. There is
-    /// no such event if [`Keep::wants_event`](super::Keep::wants_event) is `false`.
+    /// A publish in confirm mode has its outcome. `P` is the value that the connection's owner stored with the publish.
+    /// There is no such event if [`Keep::wants_event`](super::Keep::wants_event) is `false`.
     Settled(PublishId, P, Outcome),
     /// The broker returned a message that belongs to no publish in flight.
     Returned(ChannelId, Box<Returned>),

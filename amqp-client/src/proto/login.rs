@@ -50,7 +50,7 @@ impl Authenticator {
     /// Answers a challenge. The answer is for [`Connection::log_in`](super::Connection::log_in).
     ///
     /// # Errors
-    /// The server offers no mechanism of the program, or the mechanism has no answer.
+    /// The server offers none of the configured mechanisms, or the chosen mechanism cannot answer the challenge.
     pub fn answer(&mut self, challenge: &Challenge) -> Result<Answer, AuthError> {
         match (challenge, &mut self.login) {
             (Challenge::Start(offered), login) => {

@@ -43,7 +43,7 @@ pub use publishes::{ConfirmStatus, Keep, PublishState, RoomNeeded};
 pub use trace::{trace_received, trace_sent};
 pub use view::{ChannelView, Permit};
 
-/// The time `delay` after `now`. A delay of more than [`NEVER`] is shortened to it, because an [`Instant`] has a limit.
+/// Returns `now + delay`. Caps the delay at [`NEVER`], so that the [`Instant`] does not overflow.
 fn after(now: Instant, delay: Duration) -> Instant {
     let at = now.checked_add(delay.min(NEVER));
     at.unwrap_or(now)

@@ -1,4 +1,5 @@
-//! Encodes publishes. A mandatory message has its number in a header, by which its return is recognised.
+//! Encodes publishes. A mandatory message carries its publish sequence number in a header. The client uses this number
+//! to match a basic.return to its publish.
 
 use amqp_codec::content;
 use amqp_codec::link::{Backlog, Outgoing};

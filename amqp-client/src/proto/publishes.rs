@@ -67,11 +67,11 @@ pub(crate) struct Publishes<P> {
     /// `start_confirm_timeouts` adds at most one entry.
     deadlines: VecDeque<(u64, Instant)>,
     /// The last publish that has a deadline.
-    stamped: u64,
+    last_with_deadline: u64,
     last_mandatory: u64,
 }
 
-/// The publishes that were confirmed or lost, with their outcomes until the owner takes them, and the counts.
+/// Stores the outcomes of confirmed or lost publishes until the owner takes them. Also counts all outcomes.
 #[derive(Debug)]
 struct Outcomes<P> {
     /// Publishes that were acked, and whose outcomes the owner has not taken.
@@ -160,14 +160,15 @@ impl<P: Keep> Publishes<P> {
             },
             late: BTreeSet::new(),
             deadlines: VecDeque::new(),
-            stamped: 0,
+            last_with_deadline: 0,
             last_mandatory: 0,
         }
     }
 
     // ----- room in flight -----
 
-    /// Whether there is room for the message. A body above the limit has room if no other bytes are in flight.
+    /// Whether there is room for the message. A body larger than `max_bytes` is allowed if no other bytes are in
+    /// flight.
     #[inline]
     pub(crate) fn has_room(&self, need: RoomNeeded) -> bool {
         let bytes = self.outcomes.bytes.saturating_add(need.body_len);
@@ -419,8 +420,8 @@ impl<P: Keep> Publishes<P> {
         }
     }
 
-    /// The broker returned a mandatory message without a valid number. The outcome of all publishes that it may belong
-    /// to is unknown.
+    /// Handles a returned message without a valid number. The return could belong to any earlier mandatory publish that
+    /// is neither settled nor returned. All those publishes get the outcome `Unknown`.
     #[cold]
     fn recv_unknown_return(&mut self, before: u64, report: &mut Report<'_, P>) {
         let may_be =
@@ -454,8 +455,8 @@ impl<P: Keep> Publishes<P> {
     /// Sets the deadline of all publishes since the last call.
     pub(crate) fn start_confirm_timeouts(&mut self, now: Instant) {
         let last = self.open.next_tag() - 1;
-        if last > self.stamped {
-            self.stamped = last;
+        if last > self.last_with_deadline {
+            self.last_with_deadline = last;
             if let Some(timeout) = self.options.timeout {
                 self.deadlines.push_back((last, after(now, timeout)));
                 self.compact_deadlines();

@@ -57,8 +57,8 @@ impl<T> Ring<T> {
             self.grow();
         }
         let at = self.at(self.len);
-        // The entry is empty, so there is nothing to drop. Without `forget` the compiler would construct the value
-        // elsewhere and move it here.
+        // The old entry is `None`, so `forget` leaks nothing. An assignment would include code to drop the old entry.
+        // The compiler would then construct the value elsewhere and move it here.
         std::mem::forget(self.places[at].replace(make()));
         self.len += 1;
     }

@@ -54,7 +54,7 @@ pub(super) struct RpcQueue {
     /// If `in_flight` is set, the front method was sent and waits for its reply.
     queue: VecDeque<Rpc>,
     in_flight: bool,
-    /// The number of basic.qos for consumers that were sent and not answered. They are not in the queue.
+    /// The number of unanswered basic.qos that the client sent to set a consumer's prefetch. They are not in `queue`.
     prefetches: usize,
 }
 

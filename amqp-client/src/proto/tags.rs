@@ -239,18 +239,18 @@ impl<T> TagRing<T> {
     #[inline]
     fn compact(&mut self) {
         while self.ring.len() > SMALL && self.live * 4 < self.ring.len() {
-            self.straggle_front();
+            self.move_front_to_stragglers();
         }
     }
 
     fn move_ring_to_stragglers(&mut self) {
         while !self.ring.is_empty() {
-            self.straggle_front();
+            self.move_front_to_stragglers();
         }
     }
 
     #[cold]
-    fn straggle_front(&mut self) {
+    fn move_front_to_stragglers(&mut self) {
         if let Some(value) = self.ring.get_mut(0).and_then(Option::take) {
             self.live -= 1;
             self.stragglers.insert(self.base, value);

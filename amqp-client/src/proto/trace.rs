@@ -73,7 +73,7 @@ fn each_sent<'a>(frames: &[u8], spliced: impl Iterator<Item = (usize, &'a [u8])>
         let channel = u16::from_be_bytes([c0, c1]);
         let size = u32::from_be_bytes([s0, s1, s2, s3]) as usize;
         let payload = at + 7;
-        // A spliced body is not in `frames`.
+        // The batch keeps large bodies in `spliced`, so they take no bytes in `frames`.
         let in_place = match spliced.next_if(|(place, _)| *place == payload) {
             Some(_) => 0,
             None => size,

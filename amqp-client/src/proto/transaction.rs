@@ -4,7 +4,8 @@ use crate::message::Message;
 use crate::outcome::Returned;
 
 /// The maximum number of requeues that the client remembers in a transaction. A rollback undoes requeues, so the client
-/// sends them again. Further deliveries stay unacked until the channel closes.
+/// sends them again. Requeues beyond this limit are not sent again: after a rollback, their deliveries stay unacked
+/// until the channel closes.
 const MAX_REQUEUED: usize = 1 << 16;
 
 /// The open transaction of a channel, and a commit or rollback that is not answered.
@@ -53,8 +54,8 @@ impl Transaction {
         }
     }
 
-    /// Stores a returned message until the transaction ends. Returns `Some(returned)` instead if the message exceeds
-    /// the count or the bytes of the transaction's mandatory publishes.
+    /// Stores a returned message until the transaction ends. If the broker has returned more messages or bytes than the
+    /// transaction published as mandatory, the message is not stored, and the caller gets it back.
     pub(super) fn returned(&mut self, returned: Returned) -> Option<Returned> {
         let len = returned.publication.message.body().len();
         let (Some(returnable), Some(bytes)) = (

@@ -38,8 +38,9 @@ pub struct Permit<'a, P> {
 
 impl<P: Keep> Permit<'_, P> {
     /// Encodes the message into the outgoing buffer. In confirm mode this also registers the publish, so that it cannot
-    /// be confirmed before it is registered. [`Event::Settled`](super::Event::Settled) returns `keep` with the outcome;
-    /// outside confirm mode `keep` is dropped.
+    /// be confirmed before it is registered. `keep` is the caller's own data for this publish.
+    /// [`Event::Settled`](super::Event::Settled) returns `keep` with the outcome. Outside confirm mode `keep` is
+    /// dropped.
     ///
     /// Returns the number of the publish. Outside confirm mode there is none.
     #[inline]
@@ -118,7 +119,7 @@ impl<P: Keep> ChannelView<'_, P> {
     /// Checks whether this message can be published now.
     ///
     /// # Errors
-    /// Why it cannot. Permanent errors come before temporary ones.
+    /// The reason why the message cannot be published. A permanent error takes precedence over a temporary error.
     #[inline]
     pub fn permit(&mut self, message: &Message) -> Result<Permit<'_, P>, NotSent> {
         self.check_open()?;
@@ -155,7 +156,7 @@ impl<P: Keep> ChannelView<'_, P> {
         self.check_fits(FRAME_OVERHEAD + header)
     }
 
-    /// Checks whether there is room for a message of this kind.
+    /// Checks whether there is room for a message with the body length and mandatory flag in `need`.
     ///
     /// # Errors
     /// If [`NotSent::is_temporary`], the message has to wait. Otherwise the connection is closing.

@@ -118,7 +118,7 @@ fn a_virtual_host_may_look_like_a_relative_path() {
 }
 
 #[test]
-fn only_the_first_colon_and_the_last_at_sign_divide() {
+fn userinfo_is_split_at_the_first_colon_and_ends_at_the_last_at_sign() {
     let uri = parse("amqp://user:a:b@c@host/");
     assert_eq!(
         parts(&uri),

@@ -135,8 +135,8 @@ impl<'a> RawProperties<'a> {
         self.header_entries().map(RawTable::from_bytes)
     }
 
-    /// The first header with this name. Skips the headers before it, and decodes no other. `None` also if the value
-    /// exceeds a limit, or a header before it is malformed.
+    /// The first header with this name. Decodes only that header. Returns `None` if the header is missing, if its value
+    /// exceeds a limit, or if an earlier header is malformed.
     pub fn header(self, name: &[u8], limits: &Limits) -> Option<Value<'a>> {
         field::get(self.header_entries()?, name, limits)
     }
@@ -251,7 +251,7 @@ pub struct PropertyBuf {
     /// Stored outside `bytes`. Many programs set the delivery mode first, and `content-type` would then have to be
     /// inserted in front of it.
     delivery_mode: u8,
-    /// The length of the values before the headers.
+    /// The length of the values that precede the headers on the wire: `content-type` and `content-encoding`.
     before_headers: u16,
     /// The length of all values except the headers.
     values_len: u16,

@@ -196,7 +196,7 @@ impl Table<'_> {
         Ok(Self(content.into()))
     }
 
-    /// The range of the first entry with this key, and the rest of the table, starting at the entry's value.
+    /// Finds the first entry with this key. Returns its byte range, and the table's bytes from its value onward.
     fn locate_entry(&self, key: &[u8]) -> Option<(Range<usize>, &[u8])> {
         locate_entry(self.as_bytes(), key)
     }
@@ -295,8 +295,8 @@ macro_rules! encoded_table {
 encoded_table!(RawTable);
 encoded_table!(Table);
 
-/// The range of the first entry with this key in the content of a table, and the rest of the table, starting at the
-/// entry's value. `None` if there is no such entry, or if the table is malformed before it.
+/// Finds the first entry with this key. Returns its range in `content`, and the bytes from its value onward. `None` if
+/// there is no such entry, or if the table is malformed before it.
 #[expect(
     clippy::arithmetic_side_effects,
     reason = "the entry and its value are parts of the content"

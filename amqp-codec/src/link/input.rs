@@ -9,8 +9,8 @@ use crate::{DecodeError, Limits, Method, MethodId, ProtocolHeader, RawFrame, bas
 
 /// Payloads of up to this many bytes are always copied. A larger payload may share the memory of the read buffer.
 const SHARE_ABOVE: usize = 8 * 1024;
-/// A shared payload must also be larger than `block / SHARE_DIVISOR`, because it keeps the whole allocation of the
-/// read buffer alive.
+/// A shared payload keeps the whole allocation of the read buffer alive. A payload is therefore shared only if it is
+/// larger than the size of that allocation divided by this number.
 const SHARE_DIVISOR: usize = 2;
 
 /// The offset of the payload in a frame.

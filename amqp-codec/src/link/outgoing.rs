@@ -199,8 +199,9 @@ impl Backlog {
 /// [`Backlog`] of its channel. [`pump`](Self::pump) moves one frame of a channel at a time, so that a large message
 /// does not delay the other channels.
 ///
-/// To write: call [`first_turn`](Self::first_turn), [`pump`](Self::pump) and [`next_turn`](Self::next_turn) until no
-/// channel has a turn, then [`hand_out`](Self::hand_out).
+/// To write a batch, call [`first_turn`](Self::first_turn) once, then [`next_turn`](Self::next_turn) until it returns
+/// `None`. Call [`pump`](Self::pump) each time one of them returns a channel. Finally call
+/// [`hand_out`](Self::hand_out).
 #[derive(Debug)]
 pub struct Outgoing {
     batch: Batch,
@@ -236,7 +237,7 @@ impl Outgoing {
             reply_bytes: 0,
             reply_bytes_backlogged: 0,
             turns: VecDeque::new(),
-            // One message always has room.
+            // With a limit of 0, even an empty buffer would have no room for a message.
             limit: limit.max(1),
             reply_limit,
             frame_max: frame::FRAME_MIN_SIZE as usize,
@@ -490,7 +491,7 @@ impl Outgoing {
         self.reply_bytes = 0;
     }
 
-    /// Hands out the current batch, in exchange for one that has been written.
+    /// Swaps the current batch with `sent`, which must be empty. The caller then writes `sent` to the transport.
     pub fn hand_out(&mut self, sent: &mut Batch) {
         debug_assert!(
             sent.is_empty(),

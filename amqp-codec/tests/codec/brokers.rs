@@ -44,7 +44,7 @@ fn publish(body: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn one_call_takes_every_frame_of_a_channel() {
+fn receive_handles_method_header_and_body_frames() {
     let limits = Limits::server(4096);
     let long = vec![7; 10_000];
     let wire = [

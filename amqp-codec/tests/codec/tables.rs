@@ -313,7 +313,7 @@ fn contains_as_map() {
     assert!(!table! { "a" => 1 }.contains_as_map(&sent, &["BCC"]));
     assert!(!table! { "a" => 1, "b" => 3 }.contains_as_map(&sent, &["BCC"]));
     assert!(back.contains_as_map(&Table::EMPTY, &[]));
-    // The number of keys that only the map has. Ignored keys are not counted if both have them.
+    // Counts the keys that are in the map but not in the table. An ignored key may have a different value in each.
     let map = back.to_map();
     assert_eq!(map.count_extra_keys(&sent, &["BCC"]), Some(1));
     assert_eq!(map.count_extra_keys(&sent, &[]), None);

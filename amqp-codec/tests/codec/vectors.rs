@@ -502,7 +502,7 @@ fn body_and_heartbeat() {
     assert_eq!(buf, b"\x08\x00\x00\x00\x00\x00\x00\xce");
 }
 
-/// What `bytes` fail with: kind, offset, reply code.
+/// Decodes an invalid frame, and returns the error's kind, offset and reply code.
 fn failure(bytes: &[u8]) -> (DecodeErrorKind, u64, u16) {
     let limits = Limits::default().frame_max(4096).method_frame_max(8192);
     let error = match RawFrame::parse(bytes, &limits) {
@@ -584,7 +584,7 @@ fn violations_within_methods() {
         failure(b"\x01\x00\x01\x00\x00\x00\x04\x00\x1f\x00\x0a\xce"),
         (unknown(31, 10), 7, 503)
     );
-    // Ends within the id, before the id, and within a field.
+    // Three truncated payloads: cut inside the method id, before the method id, and inside a field.
     assert_eq!(
         failure(b"\x01\x00\x01\x00\x00\x00\x03\x00\x3c\x00\xce"),
         (Truncated, 9, 502)
@@ -597,7 +597,7 @@ fn violations_within_methods() {
         failure(b"\x01\x00\x01\x00\x00\x00\x07\x00\x3c\x00\x15\x03ta\xce"),
         (Truncated, 12, 502)
     );
-    // consume-ok with a byte more than its tag.
+    // A consume-ok with an extra byte after the consumer tag.
     assert_eq!(
         failure(b"\x01\x00\x01\x00\x00\x00\x07\x00\x3c\x00\x15\x01t\x00\xce"),
         (TrailingBytes, 13, 502)

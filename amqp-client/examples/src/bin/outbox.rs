@@ -80,7 +80,7 @@ async fn relay(database: &Connection, publisher: &Publisher) -> rusqlite::Result
                     )?;
                     println!("order-{id} is parked: {why}");
                 }
-                // A queue may have the message nevertheless. The next call publishes it again, with the same id.
+                // The message may have reached a queue. The next `relay` call publishes it again, with the same id.
                 _ => return Ok(true),
             },
         }

@@ -1,5 +1,5 @@
-//! A worker that finishes its running jobs before it ends. Ctrl-C ends it, or SIGTERM, which systemd and Kubernetes
-//! send.
+//! A worker that finishes its running jobs before it ends. The worker stops on Ctrl-C or SIGTERM. systemd and
+//! Kubernetes send SIGTERM.
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
 
 use std::error::Error;

@@ -25,8 +25,8 @@ pub(super) struct Call<'p> {
     unknown: Option<UnknownReason>,
     /// Whether an attempt was nacked. If the message was routed to several queues, some of them may have it.
     nacked: bool,
-    /// Whether the broker closed the channel because of a publish that may be this one. The next attempt uses a channel
-    /// of its own to find out.
+    /// Whether the next attempt uses a dedicated channel. Set when the broker closes the channel because of an
+    /// unidentified publish. The dedicated channel shows whether this publish was the cause.
     alone: bool,
     /// The original exchange and routing key, if the message was rerouted.
     rerouted_from: Option<(ShortStr<'static>, ShortStr<'static>)>,

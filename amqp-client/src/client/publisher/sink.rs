@@ -20,7 +20,7 @@ use crate::message::Publication;
 ///
 /// Sending waits while the sink has as many messages in flight as [`Publisher::sink`] allows. Flushing and closing wait until all
 /// messages have an outcome. Neither fails, and neither waits for the program to read the outcomes: the sink keeps them.
-/// Each message has its outcome, and only the outcome says whether a queue has the message.
+/// A successful flush does not mean that a queue has the messages: check the outcome of each message.
 ///
 /// ```no_run
 /// use amqp_client::{Client, Message, Publication};

@@ -40,7 +40,7 @@ pub(super) struct ConsumerSlot {
     pub(super) buffered: usize,
     /// This many deliveries may wait, whatever their size. The broker sends no more until some are settled.
     pub(super) prefetch: usize,
-    /// The memory that the deliveries in `queue` may take if there are more than `prefetch`.
+    /// The limit for `buffered`, in bytes. It applies only while `queue` holds more than `prefetch` deliveries.
     pub(super) budget: usize,
     /// Whether the budget was raised because the consumer is about to end.
     pub(super) lifted: bool,
@@ -60,8 +60,8 @@ pub enum Overflow {
     /// channels stay open.
     #[default]
     CloseChannel,
-    /// Stops reading from the connection until the consumer is read. All channels have to wait. The client does not see
-    /// heartbeats meanwhile, so the connection ends after two heartbeat intervals.
+    /// Stops reading from the socket until the program takes the buffered deliveries. All channels have to wait. The
+    /// client does not see heartbeats meanwhile, so the connection ends after two heartbeat intervals.
     StallConnection,
 }
 

@@ -107,7 +107,8 @@ impl State {
         self.lift_budget(consumer);
     }
 
-    /// The caller gave up. The reply is ignored, and its effects are undone, even if it has already arrived.
+    /// Abandons a request whose caller no longer waits, even if the reply has arrived. Releases what the caller would
+    /// have received: requeues the delivery, cancels the consumer, or closes the channel.
     pub(in crate::driver) fn abandon_request(&mut self, request: RequestId, channel: ChannelId) {
         let Some(mut slot) = self.take_request(request) else {
             return;

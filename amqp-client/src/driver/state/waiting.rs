@@ -95,8 +95,8 @@ impl EndWaiters {
 }
 
 impl State {
-    /// Waits until a message can be published, or until that is impossible. `reason` is why it cannot be published now.
-    /// `key` identifies the future until [`forget_room`](Self::forget_room).
+    /// Waits until a message can be published, or fails permanently. On `Pending`, sets `reason` to the cause of the
+    /// wait. `key` identifies the future until [`forget_room`](Self::forget_room).
     pub(in crate::driver) fn poll_room(
         &mut self,
         slot: usize,
@@ -111,7 +111,7 @@ impl State {
         }
         let room = &mut self.channels[slot].room.queue;
         room.add(key, need, wakeup, &mut self.later);
-        self.await_channel(slot);
+        self.mark_awaited(slot);
         Poll::Pending
     }
 
@@ -134,7 +134,7 @@ impl State {
             return Poll::Ready(());
         }
         channel.settling.0.add(key, seq, wakeup, &mut self.later);
-        self.await_channel(slot);
+        self.mark_awaited(slot);
         Poll::Pending
     }
 
@@ -175,7 +175,7 @@ impl State {
         self.conn.confirm_status(channel.id).unwrap_or_default()
     }
 
-    fn await_channel(&mut self, slot: usize) {
+    fn mark_awaited(&mut self, slot: usize) {
         if !self.awaited.contains(&slot) {
             self.awaited.push(slot);
         }
@@ -241,7 +241,7 @@ impl State {
     }
 }
 
-/// Checks whether such a message can be published now.
+/// Checks whether the channel is open and has the room that `need` describes.
 fn room_for(
     conn: &mut Connection<Waiting>,
     id: ChannelId,
@@ -253,8 +253,9 @@ fn room_for(
 }
 
 /// Returns the key of the first publish that can stop waiting. A message that does not fit holds up all later messages,
-/// so that small messages do not starve a large message. A message that waits only because another mandatory message
-/// has no confirm yet does not hold up the others.
+/// so that small messages do not starve a large message. There is one exception. Without return numbers, a mandatory
+/// message waits for the confirm of the previous mandatory message. Messages that are not mandatory may overtake the
+/// waiting message.
 fn next_with_room<'a>(
     conn: &mut Connection<Waiting>,
     id: ChannelId,

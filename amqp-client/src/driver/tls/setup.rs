@@ -232,7 +232,7 @@ fn malformed(pem: &Pem, error: impl std::fmt::Display) -> TlsConfigError {
 fn pem_fault(error: &pem::Error) -> &'static str {
     match error {
         pem::Error::MissingSectionEnd { .. } => "a section does not end",
-        pem::Error::IllegalSectionStart { .. } => "the first line of a section is not in PEM",
+        pem::Error::IllegalSectionStart { .. } => "the BEGIN line of a section is malformed",
         pem::Error::Base64Decode(_) => "a section is not in base64",
         _ => "it is not in PEM",
     }

@@ -77,7 +77,8 @@ impl<P: Keep> Channel<P> {
         match self.rpcs.last_of_consumer(tag) {
             _ if tag.is_empty() => false,
             Some(_) if !after_queued_methods => true,
-            // A consume without a request was abandoned. Its cancel frees the tag before the next consume is sent.
+            // If `request` is `None`, the caller has abandoned the consume. The client then cancels that consumer
+            // before it sends the next consume, so the tag is free.
             Some(last) => last.method == MethodId::BASIC_CONSUME && last.request.is_some(),
             None => self.consumers.has(tag.as_bytes()),
         }

@@ -149,7 +149,7 @@ impl<P: Keep> Channel<P> {
         Ok(())
     }
 
-    /// The message is complete or given up. Its bytes no longer count.
+    /// Stops charging the current message to `assembly_bytes`, because the message is complete or discarded.
     pub(super) fn release_assembly(&mut self, shared: &mut Shared<P>) {
         self.missing = 0;
         let given_back = std::mem::take(&mut self.assembling);

@@ -143,7 +143,7 @@ impl<P: Keep> Channel<P> {
             Method::BasicGetEmpty(_) => self.recv_get_empty(method, shared)?,
             Method::BasicQosOk(_) if self.rpcs.recv_prefetch_ok() => {}
             plain_replies!() => self.recv_plain_reply(method, shared)?,
-            // Methods of clients and of channel 0, and a close-ok without a close.
+            // Methods that only clients send, methods that belong on channel 0, and a close-ok without a close.
             sent_by_clients!() | of_connection!() | Method::ChannelCloseOk(_) => {
                 return Err(self.unexpected(method.id()));
             }
@@ -350,8 +350,8 @@ impl<P: Keep> Channel<P> {
 
     // ----- methods that the server initiates -----
 
-    /// Counts a reply to the server that is held back during a commit or rollback. The limit stops a server that would
-    /// make the held frames grow without end.
+    /// Charges a reply to `held_reply_bytes` if a pending commit or rollback holds the reply back. The limit stops a
+    /// server that would make the held frames grow without end.
     pub(super) fn count_answer(
         &mut self,
         answer: &impl MethodFields,

@@ -13,7 +13,7 @@ use crate::proto::handshake::Handshake;
 use crate::proto::publishes::Keep;
 
 impl<P: Keep> Connection<P> {
-    /// Closes the connection. Publishes without a confirm have half of the close deadline to be settled. Then
+    /// Closes the connection. Waits for outstanding confirms, for at most half of the close deadline. Then
     /// connection.close is sent, and the server has the rest of the deadline to reply. Ends with [`Event::Closed`]. A
     /// second call has no effect.
     pub fn close(&mut self, now: Instant, code: ReplyCode, text: ShortStr<'static>) {

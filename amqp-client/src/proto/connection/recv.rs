@@ -32,9 +32,9 @@ impl<P: Keep> Connection<P> {
         }
     }
 
-    /// Like [`handle_input`](Self::handle_input), for at most `frames` frames or complete deliveries, so that the owner
-    /// can release its lock in between. Returns whether there may be more. Before the next call, the owner answers the
-    /// [challenge](Self::take_challenge) if there is one.
+    /// Like [`handle_input`](Self::handle_input), but handles at most `frames` frames. A complete delivery may count as
+    /// one frame. The connection's owner can release its lock between calls. Returns whether there may be more. Before
+    /// the next call, the owner answers the [challenge](Self::take_challenge) if there is one.
     pub fn handle_some_input(&mut self, now: Instant, input: &mut Input, frames: usize) -> bool {
         self.heartbeat.received(now);
         self.shared.now = now;
@@ -166,7 +166,7 @@ impl<P: Keep> Connection<P> {
                 }
                 self.send_next_rpc();
             }
-            // Methods of clients, of the handshake and of other channels.
+            // A server must not send these methods on channel 0 after the handshake.
             Method::ConnectionStart(_)
             | Method::ConnectionStartOk(_)
             | Method::ConnectionSecure(_)

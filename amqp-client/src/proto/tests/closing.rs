@@ -46,7 +46,7 @@ fn a_close_waits_for_confirms_then_for_close_ok() {
 }
 
 #[test]
-fn confirms_have_half_of_the_deadline() {
+fn a_close_waits_for_confirms_for_half_of_its_deadline() {
     let (mut session, _) = with_publish();
     close(&mut session);
     session.pass(seconds(14));
@@ -374,7 +374,7 @@ fn after_a_close_only_close_ok_is_sent() {
         ),
         // A message for a dropped consumer would be requeued.
         wire().deliver(1, "nobody", 1),
-        // Another request waits for this reply.
+        // This reply would make the client send the second, queued basic.qos.
         wire().method(1, basic::QosOk {}),
     ];
     for provocation in provocations {
@@ -407,7 +407,7 @@ fn closing_with_buffered_publish() -> Session {
 }
 
 #[test]
-fn a_violation_before_the_close_is_sent_is_reported() {
+fn a_violation_is_reported_while_the_close_is_unsent() {
     let mut session = closing_with_buffered_publish();
     session.feed(wire().raw(frame::BODY, 1, b"x"));
     assert_closes_with(&mut session, ReplyCode::UNEXPECTED_FRAME);

@@ -222,7 +222,7 @@ fn one_open_publish_does_not_keep_later_publishes_in_memory() {
 }
 
 #[test]
-fn a_publish_without_confirm_times_out_and_keeps_its_place() {
+fn an_unconfirmed_publish_times_out_and_stays_in_flight() {
     let mut session = Session::open();
     let options = ConfirmOptions::default()
         .timeout(seconds(5))

@@ -182,7 +182,7 @@ fn a_queued_cancel_is_sent_although_it_is_abandoned() {
     session.consume(id, "other").expect("open");
     let request = session.conn.next_request();
     session.view(id).cancel(request, text("c")).expect("open");
-    // Both calls rely on the queued cancel.
+    // Because a cancel is queued, `forget_consumer` sends no second cancel, and `consume` accepts the tag.
     session.view(id).forget_consumer(consumer);
     session.consume(id, "c").expect("behind the cancel");
     session.view(id).abandon(request);

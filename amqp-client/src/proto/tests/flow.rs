@@ -135,7 +135,7 @@ fn a_blocked_connection_refuses_only_publishes() {
 }
 
 #[test]
-fn a_channel_without_flow_takes_no_publishes() {
+fn a_channel_paused_by_channel_flow_refuses_publishes() {
     let mut session = Session::open();
     let (id, other) = (session.channel(), session.channel());
     session.feed(wire().method(
@@ -231,7 +231,7 @@ fn only_publishes_wait_for_room_in_the_buffer() {
     session.publish(id, plain("x"));
 }
 
-fn owing_at_most(control_frame_bytes: usize) -> ConnectOptions {
+fn control_limit(control_frame_bytes: usize) -> ConnectOptions {
     options().limits(crate::Limits {
         control_frame_bytes,
         ..crate::Limits::default()
@@ -240,7 +240,7 @@ fn owing_at_most(control_frame_bytes: usize) -> ConnectOptions {
 
 #[test]
 fn the_client_stops_reading_while_the_peer_reads_no_replies() {
-    let mut session = Session::open_with(owing_at_most(2000), tune());
+    let mut session = Session::open_with(control_limit(2000), tune());
     let id = session.channel();
     session.transmit();
     let flow = channel::Flow {
@@ -268,7 +268,7 @@ fn the_client_stops_reading_while_the_peer_reads_no_replies() {
 
 #[test]
 fn unsent_replies_are_dropped_with_their_channel() {
-    let mut session = Session::open_with(owing_at_most(2000), tune());
+    let mut session = Session::open_with(control_limit(2000), tune());
     let id = session.channel();
     session.publish(id, plain(vec![0; 1_000_000]));
     for _ in 0..1000 {
@@ -338,7 +338,7 @@ fn the_return_number_header_must_fit_the_frame_too() {
     };
     let header =
         |len: usize| Message::new("x").header("big", Value::LongStr("x".repeat(len).into()));
-    // 8 bytes for the frame, 12 and 2 before the properties, 4 for the table, 1 + 3 for the key, 5 for the value.
+    // Frame overhead 8, class, weight and body size 12, flags 2, table length 4, key 1 + 3, value type and length 5.
     let exact = 4096 - (8 + 12 + 2) - 4 - 4 - 5;
     // 1 + 15 bytes for the key, 1 + 8 for the value.
     let numbered = exact - 25;

@@ -130,11 +130,11 @@ fn a_close_by_the_server_is_answered_and_reported() {
                     },
                 ) => {
                     assert_eq!(reached, step);
-                    let told_apart = [
+                    let with_own_variant = [
                         (Step::Credentials, ReplyCode::ACCESS_REFUSED),
                         (Step::Open, ReplyCode::NOT_ALLOWED),
                     ];
-                    assert!(!told_apart.contains(&(step, code)), "{step} {code}");
+                    assert!(!with_own_variant.contains(&(step, code)), "{step} {code}");
                     closed
                 }
                 (_, other) => panic!("{other:?}"),
@@ -284,7 +284,7 @@ fn a_handshake_that_is_too_long_fails() {
 }
 
 #[test]
-fn another_version_is_named() {
+fn the_error_names_an_unsupported_version() {
     let mut session = at_step(Step::Start);
     let start = connection::Start {
         version_minor: 8,
@@ -398,7 +398,7 @@ impl Login for Rounds {
 }
 
 #[test]
-fn as_many_rounds_as_the_mechanism_has() {
+fn the_mechanism_decides_how_many_challenges_are_answered() {
     let start = || connection::Start {
         mechanisms: LongStr::from("PLAIN ROUNDS"),
         ..start()

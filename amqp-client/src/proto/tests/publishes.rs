@@ -136,7 +136,7 @@ fn counts(acked: u64, returned: u64, nacked: u64) -> Counts {
 }
 
 #[test]
-fn acks_of_many() {
+fn acks_with_the_multiple_flag() {
     let mut fixture = Fixture::new(8);
     fixture.ack(7, true);
     let acked = ["acked"; 7];

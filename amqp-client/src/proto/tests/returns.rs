@@ -45,7 +45,7 @@ fn with_late(session: &mut Session) -> (Vec<(u64, &'static str)>, Vec<Option<u64
 }
 
 #[test]
-fn acks_of_others_stand_between_a_return_and_its_ack() {
+fn other_confirms_may_arrive_between_a_return_and_its_ack() {
     let (mut session, id) = confirm_session();
     let same = mandatory("same");
     publish_all(&mut session, id, &vec![same.clone(); 6]);
@@ -218,7 +218,7 @@ fn a_number_from_elsewhere_is_replaced() {
     }
 }
 
-/// If it is unknown which message was returned, none of the possible ones counts as acked.
+/// If a return cannot be matched, every publish that it could belong to gets the outcome `Unknown`.
 #[test]
 fn a_return_without_a_known_number_leaves_mandatory_publishes_unknown() {
     let same = mandatory("same");

@@ -163,7 +163,7 @@ fn an_abandoned_consumer_is_cancelled() {
         session.feed(wire().method(1, ok).deliver(1, "ctag", number + 1));
         let mut expected = vec!["1 basic.cancel ctag".to_owned()];
         if !no_ack {
-            // A delivery without acks is lost. A nack for it would close the channel.
+            // Only a delivery that needs an ack is requeued. A nack for a `no_ack` delivery would close the channel.
             expected.push(format!("1 basic.nack {} requeue", number + 1));
         }
         assert_eq!(session.sent(), expected);

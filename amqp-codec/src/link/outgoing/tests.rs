@@ -114,7 +114,7 @@ fn small_messages_pass_a_large_one_and_do_not_stop_it() {
     let body = Bytes::from(vec![1u8; PUMP_TARGET]);
     assert!(outgoing.has_room(&large, body.len()));
     publish(&mut outgoing, 1, &mut large, None, &body);
-    // Its channel has no room. Other channels only have room for bodies that fit one frame.
+    // The channel of the large message has no room. Other channels only have room for bodies that fit one frame.
     assert!(!outgoing.has_room(&large, 1));
     assert!(!outgoing.has_room(&small, 5_001));
     assert!(outgoing.has_room(&small, 5_000));
