@@ -197,6 +197,11 @@ mod order {
 }
 
 mod sink {
+    use std::sync::Arc;
+    use std::task::{Context, Wake, Waker};
+
+    use tokio::sync::Notify;
+
     use super::*;
 
     #[tokio::test]
@@ -221,6 +226,30 @@ mod sink {
             outcomes.iter().filter(|outcome| outcome.is_ok()).count(),
             50
         );
+    }
+
+    /// A closed client fails each publish at once. Some publishes end on another thread before `start_send` returns.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_publish_that_ends_at_once_wakes_the_reader() {
+        struct Reader(Notify);
+        impl Wake for Reader {
+            fn wake(self: Arc<Self>) {
+                self.0.notify_one();
+            }
+        }
+        let (_broker, client) = stage().await;
+        let mut sink = client.publisher().sink(1);
+        client.close().await.unwrap();
+        for _ in 0..5000 {
+            let reader = Arc::new(Reader(Notify::new()));
+            let waker = Waker::from(reader.clone());
+            let mut cx = Context::from_waker(&waker);
+            assert!(sink.poll_next_unpin(&mut cx).is_pending());
+            let publication = Publication::new("", "work", message("tea")).unwrap();
+            sink.feed(publication).await.unwrap();
+            soon("the reader to wake", reader.0.notified()).await;
+            sink.next().await.unwrap().unwrap_err();
+        }
     }
 
     #[tokio::test]

@@ -135,9 +135,14 @@ impl Sink<Publication> for PublishSink {
         let publisher = self.publisher.clone();
         let publish = async move { publisher.publish_again(publication).await };
         self.running.spawn(publish.in_current_span());
+        let unread = self.outcomes.len();
         // The reader may have polled while the `JoinSet` was empty. Polling again ensures that the new publish wakes
         // the reader.
         self.collect();
+        // A publish that ended on another thread before this registration has not woken the reader.
+        if self.outcomes.len() > unread {
+            self.waiting.wake_by_ref();
+        }
         Ok(())
     }
 
