@@ -286,7 +286,7 @@ impl ConnectOptions {
     }
 
     /// How long the confirm of a publish may take. After that the outcome of the publish is unknown. Default: 30
-    /// seconds.
+    /// seconds. A channel with its own [`ConfirmOptions`] uses their [`timeout`](ConfirmOptions::timeout) instead.
     pub fn confirm_deadline(mut self, deadline: Duration) -> Self {
         self.deadlines.confirm = deadline;
         self

@@ -9,7 +9,7 @@ use futures_core::Stream;
 
 use super::Delivery;
 use super::checked::finite;
-use super::declare::{Refused, StreamOffset, argument_setters};
+use super::declare::{FirstError, StreamOffset, argument_setters};
 use super::delivery::OnDrop;
 use crate::driver::{Bounds, Call, ChannelCore, ConsumerEnd, Overflow, Taken, View, process_span};
 use crate::error::{Error, UsageError};
@@ -41,7 +41,7 @@ const DEFAULT_PREFETCH: u16 = 100;
 #[must_use]
 pub struct Consume {
     pub(crate) method: basic::Consume<'static>,
-    refused: Refused,
+    refused: FirstError,
     prefetch: u16,
     /// The budget in bytes. `None` uses the connection's `Limits::undelivered_bytes`.
     budget: Option<usize>,
@@ -53,7 +53,7 @@ impl Consume {
     /// Consumes from this queue, with acks, not exclusively. The empty name is the queue that was last declared on the
     /// channel.
     pub fn new<'a>(queue: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>) -> Self {
-        let mut refused = Refused::default();
+        let mut refused = FirstError::default();
         let method = basic::Consume {
             queue: refused.name("queue", queue),
             ..Default::default()

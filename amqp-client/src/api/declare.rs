@@ -46,9 +46,9 @@ pub(super) use argument_setters;
 
 /// The first invalid value that a builder was given. The call that uses the builder fails with it.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Refused(Option<Box<UsageError>>);
+pub(super) struct FirstError(Option<Box<UsageError>>);
 
-impl Refused {
+impl FirstError {
     /// Converts a name. If it is too long, returns an empty name.
     pub(super) fn name<'a>(
         &mut self,

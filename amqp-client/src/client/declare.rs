@@ -121,7 +121,7 @@ impl Declared {
         let mut failures = Vec::new();
         for item in &**items {
             if let Item::Binding(binding) = item
-                && binding.is_of_queue()
+                && binding.binds_queue()
                 && self.is_unnamed(&binding.method.destination, items)
             {
                 failures.push(NotDeclared::new(item, unnamed()));
@@ -326,7 +326,7 @@ impl Declared {
     /// The binding with the present name of its queue.
     fn named(&self, binding: &Binding) -> Result<Binding, Error> {
         let mut binding = binding.clone();
-        if binding.is_of_queue() {
+        if binding.binds_queue() {
             binding.method.destination = self.name(&binding.method.destination)?;
         }
         Ok(binding)
@@ -341,7 +341,7 @@ impl Declared {
                 // The server has not named this queue. Deleting by the local name could delete an unrelated queue.
                 Item::Queue { local, .. } if is_unnamed(local) => {}
                 Item::Binding(binding)
-                    if binding.is_of_queue() && is_unnamed(&binding.method.destination) => {}
+                    if binding.binds_queue() && is_unnamed(&binding.method.destination) => {}
                 Item::Binding(binding) => channel.unbind(self.named(binding)?).await?,
                 Item::Queue { local, .. } => {
                     let delete = QueueDelete::new(self.name(local)?);

@@ -23,7 +23,7 @@ use super::failure::{
     publication,
 };
 use super::shared::Handle;
-use super::trace::Watched;
+use super::trace::PublishRecord;
 use crate::api::{Confirm, ConfirmChannel, Connection, owned};
 use crate::config::{ConfirmOptions, NEVER};
 use crate::error::{Error, NotSent, Operation, UsageError};
@@ -365,22 +365,22 @@ impl Publisher {
         // `Message` is a large struct, so it is moved only twice: into the future, then into the channel's list of
         // publishes in flight.
         async move {
-            let watched = Watched::new(&self.client, unsent.publication());
+            let record = PublishRecord::new(&self.client, unsent.publication());
             let mut first = None;
             // Nearly every publish is acked at the first attempt.
             if let Some(channel) = self.cached_channel(unsent.publication(), &invalid) {
                 let outcome = match channel.send(&mut unsent) {
                     Ok(confirm) => match confirm.await {
-                        Outcome::Acked => return watched.end(id, Ok(())),
+                        Outcome::Acked => return record.end(id, Ok(())),
                         outcome => Ok(outcome),
                     },
                     Err(reason) => Err(reason),
                 };
                 first = Some((channel, outcome));
             }
-            let call = Call::new(self, watched.began());
+            let call = Call::new(self, record.began());
             let result = Box::pin(call.finish(unsent, invalid, first)).await;
-            watched.end(id, result)
+            record.end(id, result)
         }
     }
 
@@ -395,7 +395,7 @@ impl Publisher {
         let Options { confirm, .. } = &*self.options;
         let sendable = invalid.is_none() && !self.client.declared.may_rename(&publication.message);
         // With `wait_for_returns`, the outcome may come after the deadline. Only `Call` enforces the deadline then.
-        (sendable && confirm.late_returns.is_none())
+        (sendable && confirm.return_wait.is_none())
             .then(|| self.channels.get(&publication.exchange, confirm))
             .flatten()
     }

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::failure::{FailureReason, NotSentReason, needs_new_channel};
 use super::shared::{Handle, Shared};
-use super::trace::Watched;
+use super::trace::PublishRecord;
 use crate::api::{self, ConfirmChannel, Connection, Consume, Consumer, DIRECT_REPLY_TO, owned};
 use crate::error::{Chain, Closed, Error, OneLine, Operation, short_text};
 use crate::message::{MAX_TTL, Message, Publication};
@@ -41,7 +41,7 @@ pub const REQUEST_FAILED: &str = "x-request-failed";
 pub struct Requester {
     client: Arc<Handle>,
     deadline: Duration,
-    line: Arc<tokio::sync::Mutex<Option<Arc<Line>>>>,
+    request_channel: Arc<tokio::sync::Mutex<Option<Arc<RequestChannel>>>>,
 }
 
 /// Why a request failed.
@@ -62,7 +62,7 @@ impl Requester {
         Requester {
             client,
             deadline: Duration::from_secs(30),
-            line: Arc::default(),
+            request_channel: Arc::default(),
         }
     }
 
@@ -104,13 +104,13 @@ impl Requester {
             routing_key: owned("queue", queue, &mut invalid),
             message,
         };
-        let mut watched = Watched::new(&self.client, &request);
+        let mut record = PublishRecord::new(&self.client, &request);
         let reply = match invalid {
-            None => self.ask(&id, &request, &mut watched).await,
+            None => self.ask(&id, &request, &mut record).await,
             Some(error) => Err(FailureReason::Invalid(*error).into()),
         };
         if let Err(failure) = &reply {
-            watched.failed(&failure.publish_failure(), &request);
+            record.failed(&failure.publish_failure(), &request);
         }
         reply
     }
@@ -119,42 +119,45 @@ impl Requester {
         &self,
         id: &ShortStr<'static>,
         request: &Publication,
-        watched: &mut Watched<'_>,
+        record: &mut PublishRecord<'_>,
     ) -> Result<api::Delivery, RequestFailure> {
-        let until = watched.began() + self.deadline;
+        let until = record.began() + self.deadline;
         let mut broken = None;
         loop {
-            let line = match timeout_at(until, self.line(broken)).await {
-                Ok(line) => line?,
+            let request_channel = match timeout_at(until, self.request_channel(broken)).await {
+                Ok(request_channel) => request_channel?,
                 Err(_) => {
                     let operation = Operation::Reply(MethodId::CHANNEL_OPEN);
                     let error = Error::timeout(operation, self.deadline);
                     return Err(not_sent(self.client.why_no_channel(error)));
                 }
             };
-            let asked = line.ask(&self.client, id, request.clone(), until, watched);
+            let asked = request_channel.ask(&self.client, id, request.clone(), until, record);
             match asked.await {
                 Ok(reply) => return Ok(reply),
                 Err(AskError::Failed(failure)) => return Err(failure),
-                Err(AskError::NotSent) => broken = Some(line),
+                Err(AskError::NotSent) => broken = Some(request_channel),
             }
         }
     }
 
-    /// Returns the shared [`Line`], the channel for requests and replies. Opens a new line if there is none, which may
-    /// wait for a connection. `broken` is a line on which the caller failed to send; that line is never returned again.
-    async fn line(&self, broken: Option<Arc<Line>>) -> Result<Arc<Line>, RequestFailure> {
-        let mut line = self.line.clone().lock_owned().await;
-        line.take_if(|line| broken.is_some_and(|broken| Arc::ptr_eq(line, &broken)));
-        if let Some(line) = &*line {
-            return Ok(line.clone());
+    /// Returns the shared channel for requests and replies. Opens one if there is none, which may wait for a connection.
+    /// `broken` is a channel on which the caller failed to send; that channel is never returned again.
+    async fn request_channel(
+        &self,
+        broken: Option<Arc<RequestChannel>>,
+    ) -> Result<Arc<RequestChannel>, RequestFailure> {
+        let mut request_channel = self.request_channel.clone().lock_owned().await;
+        request_channel.take_if(|open| broken.is_some_and(|broken| Arc::ptr_eq(open, &broken)));
+        if let Some(request_channel) = &*request_channel {
+            return Ok(request_channel.clone());
         }
         let client = self.client.0.clone();
-        // A separate task opens the line, so that the next request can use it even if this request times out.
+        // A separate task opens the channel, so that the next request can use it even if this request times out.
         let opened = tokio::spawn(async move {
             loop {
-                let error = match client.on_connection(Line::open).await {
-                    Ok(opened) => return Ok(line.insert(Arc::new(opened)).clone()),
+                let error = match client.on_connection(RequestChannel::open).await {
+                    Ok(opened) => return Ok(request_channel.insert(Arc::new(opened)).clone()),
                     Err(error) => error,
                 };
                 match client.why_no_channel(error) {
@@ -179,25 +182,25 @@ impl fmt::Debug for Requester {
 }
 
 /// A channel for requests and their replies.
-struct Line {
+struct RequestChannel {
     channel: ConfirmChannel,
     waiting: Arc<Waiting>,
-    /// Receives the replies, until the line is dropped.
+    /// Receives the replies, until the channel is dropped.
     _reader: JoinSet<()>,
 }
 
 /// The waiting requests by correlation id. `None` when no more replies can come.
 type Waiting = Mutex<Option<HashMap<ShortStr<'static>, oneshot::Sender<api::Delivery>>>>;
 
-impl Line {
-    async fn open(connection: Connection) -> Result<Line, Error> {
+impl RequestChannel {
+    async fn open(connection: Connection) -> Result<RequestChannel, Error> {
         let channel = connection.open_channel().await?.confirm_select().await?;
         // The consumer must exist before the first request is sent.
         let replies = channel.consume(Consume::direct_reply_to()).await?;
         let waiting = Arc::new(Mutex::new(Some(HashMap::new())));
         let mut reader = JoinSet::new();
         reader.spawn(hand_out(replies, waiting.clone()));
-        Ok(Line {
+        Ok(RequestChannel {
             channel,
             waiting,
             _reader: reader,
@@ -211,14 +214,17 @@ impl Line {
         id: &ShortStr<'static>,
         mut request: Publication,
         until: Instant,
-        watched: &mut Watched<'_>,
+        record: &mut PublishRecord<'_>,
     ) -> Result<api::Delivery, AskError> {
         let (sender, mut reply) = oneshot::channel();
         match &mut *self.waiting.lock() {
             Some(waiting) => waiting.insert(id.clone(), sender),
             None => return Err(AskError::NotSent),
         };
-        let _guard = WaitingGuard { line: self, id };
+        let _guard = WaitingGuard {
+            request_channel: self,
+            id,
+        };
         let left = until.saturating_duration_since(Instant::now());
         request.message = request.message.ttl(left);
         let confirm = timeout_at(until, self.channel.publish_again(request)).await;
@@ -231,7 +237,7 @@ impl Line {
             let mut confirmed = pin!(async {
                 let outcome = confirm.await;
                 if outcome.is_acked() {
-                    watched.confirmed();
+                    record.confirmed();
                 }
                 check_outcome(&outcome)
             });
@@ -256,7 +262,7 @@ impl Line {
         let replied = timeout_at(until, replied).await;
         let reply = replied.map_err(|_| AskError::Failed(RequestFailure::NoReply(None)))??;
         // The reply may have come before the confirm.
-        watched.confirmed();
+        record.confirmed();
         let headers = reply.headers().unwrap_or_default();
         match headers.get(REQUEST_FAILED).and_then(|it| it.as_bool()) {
             Some(true) => {
@@ -268,7 +274,7 @@ impl Line {
     }
 }
 
-/// Why a request got no reply on a line.
+/// Why a request got no reply on a channel.
 enum AskError {
     /// The channel could not send the request, and cannot send others either.
     NotSent,
@@ -295,14 +301,14 @@ fn check_outcome(outcome: &Outcome) -> Result<(), AskError> {
 
 /// Removes a request from the waiting requests when dropped.
 struct WaitingGuard<'a> {
-    line: &'a Line,
+    request_channel: &'a RequestChannel,
     id: &'a ShortStr<'static>,
 }
 
 impl Drop for WaitingGuard<'_> {
     fn drop(&mut self) {
         let sender = self
-            .line
+            .request_channel
             .waiting
             .lock()
             .as_mut()

@@ -115,7 +115,7 @@ impl Item {
         match self {
             Item::Exchange(_) => MethodId::EXCHANGE_DECLARE,
             Item::Queue { .. } => MethodId::QUEUE_DECLARE,
-            Item::Binding(binding) if binding.is_of_queue() => MethodId::QUEUE_BIND,
+            Item::Binding(binding) if binding.binds_queue() => MethodId::QUEUE_BIND,
             Item::Binding(_) => MethodId::EXCHANGE_BIND,
         }
     }
@@ -136,9 +136,9 @@ impl Item {
         };
         let to = &binding.method.destination;
         match other {
-            Item::Queue { local, .. } => binding.is_of_queue() && to == local,
+            Item::Queue { local, .. } => binding.binds_queue() && to == local,
             Item::Exchange(ExchangeDeclare { method, .. }) => {
-                let is_to = !binding.is_of_queue() && *to == method.exchange;
+                let is_to = !binding.binds_queue() && *to == method.exchange;
                 is_to || binding.method.source == method.exchange
             }
             Item::Binding(_) => false,
@@ -153,7 +153,7 @@ impl Item {
             }
             (Item::Queue { local: one, .. }, Item::Queue { local: other, .. }) => one == other,
             (Item::Binding(one), Item::Binding(other)) => {
-                one.is_of_queue() == other.is_of_queue() && one.method == other.method
+                one.binds_queue() == other.binds_queue() && one.method == other.method
             }
             _ => false,
         }

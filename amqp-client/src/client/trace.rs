@@ -15,19 +15,19 @@ use crate::message::Publication;
 /// The target of these events. Failed publishes are logged at `WARN`, all others at `DEBUG`.
 const OUTCOMES: &str = "amqp_client::outcomes";
 
-/// Counts and logs the outcome of one publish, exactly once. Dropping a `Watched` without an outcome records the
+/// Counts and logs the outcome of one publish, exactly once. Dropping a `PublishRecord` without an outcome records the
 /// publish as abandoned.
-pub(super) struct Watched<'c> {
+pub(super) struct PublishRecord<'c> {
     counted: Publishing<'c>,
     /// A copy for the log, if a `tracing` subscriber wants it. The original is no longer available after a successful
     /// publish.
     copy: Option<Box<Publication>>,
 }
 
-impl<'c> Watched<'c> {
+impl<'c> PublishRecord<'c> {
     #[inline]
     pub(super) fn new(client: &'c Shared, publication: &Publication) -> Self {
-        Watched {
+        PublishRecord {
             counted: client.recorder.publish(publication.message.body().len()),
             copy: match tracing::level_enabled!(Level::DEBUG) {
                 true => copy(publication),
@@ -91,7 +91,7 @@ impl<'c> Watched<'c> {
     }
 }
 
-impl Drop for Watched<'_> {
+impl Drop for PublishRecord<'_> {
     #[inline]
     fn drop(&mut self) {
         if !self.counted.has_ended() {

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::failure::{FailureReason, Invalid, NotSentReason, PublishFailure, publication};
 use super::shared::{Handle, Shared};
-use super::trace::Watched;
+use super::trace::PublishRecord;
 use crate::api::{Channel, Committed, Mode, TxChannel};
 use crate::error::{CommitError, Error, Operation};
 use crate::message::{Message, Publication};
@@ -53,14 +53,14 @@ impl FireAndForget {
         TooLong: From<E::Error> + From<K::Error>,
     {
         let (publication, invalid) = publication(exchange, routing_key, message);
-        let watched = Watched::new(&self.client, &publication);
+        let record = PublishRecord::new(&self.client, &publication);
         let sent = async {
             check(invalid)?;
             let channel = self.channel().await;
             let channel = channel.map_err(|error| no_channel(&self.client, error))?;
             send(&self.client, &channel, &publication).await
         };
-        end(watched, sent.await, publication)
+        end(record, sent.await, publication)
     }
 
     async fn channel(&self) -> Result<Arc<Channel>, Error> {
@@ -139,7 +139,7 @@ impl Transaction {
     {
         let (publication, invalid) = publication(exchange, routing_key, message);
         let Transaction { client, channel } = self;
-        let watched = Watched::new(client, &publication);
+        let record = PublishRecord::new(client, &publication);
         let sent = async {
             check(invalid)?;
             let channel = match channel {
@@ -154,7 +154,7 @@ impl Transaction {
             };
             send(client, channel, &publication).await
         };
-        end(watched, sent.await, publication)
+        end(record, sent.await, publication)
     }
 
     /// Commits all messages since the last commit. The next publish begins a new transaction.
@@ -204,17 +204,17 @@ async fn send<M: Mode>(
 
 /// Counts the publish, and returns the message if it was not sent.
 fn end(
-    mut watched: Watched<'_>,
+    mut record: PublishRecord<'_>,
     sent: Result<(), FailureReason>,
     publication: Publication,
 ) -> Result<(), PublishFailure> {
     match sent {
         Ok(()) => {
-            watched.sent();
+            record.sent();
             Ok(())
         }
         Err(reason) => {
-            watched.failed(&reason, &publication);
+            record.failed(&reason, &publication);
             Err(PublishFailure::new(reason, publication))
         }
     }

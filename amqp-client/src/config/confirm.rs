@@ -11,8 +11,8 @@ pub struct ConfirmOptions {
     pub(crate) max_bytes: usize,
     pub(crate) timeout: Option<Duration>,
     pub(crate) wait: Duration,
-    pub(crate) number_returns: bool,
-    pub(crate) late_returns: Option<Duration>,
+    pub(crate) adds_return_number: bool,
+    pub(crate) return_wait: Option<Duration>,
 }
 
 /// How long a publish waits for room by default.
@@ -25,8 +25,8 @@ impl Default for ConfirmOptions {
             max_bytes: 64 << 20,
             timeout: Some(Duration::from_secs(30)),
             wait: DEFAULT_WAIT,
-            number_returns: true,
-            late_returns: None,
+            adds_return_number: true,
+            return_wait: None,
         }
     }
 }
@@ -73,7 +73,7 @@ impl ConfirmOptions {
     /// next mandatory message.
     #[must_use]
     pub fn without_return_numbers(mut self) -> Self {
-        self.number_returns = false;
+        self.adds_return_number = false;
         self
     }
 
@@ -82,10 +82,10 @@ impl ConfirmOptions {
     /// Until then the publish counts as in flight.
     ///
     /// Default: no wait, as RabbitMQ returns a message before it acks it. A message that comes back later is reported by
-    /// [`Event::Returned`](crate::Event::Returned) and counted in [`Counts::late_returns`](crate::Counts::late_returns).
+    /// [`Event::Returned`](crate::Event::Returned) and counted in [`Counts::return_wait`](crate::Counts::return_wait).
     #[must_use]
     pub fn wait_for_returns(mut self, wait: Duration) -> Self {
-        self.late_returns = Some(wait);
+        self.return_wait = Some(wait);
         self
     }
 }

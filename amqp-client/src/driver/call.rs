@@ -77,7 +77,7 @@ impl Call {
         let span = rpc_span(self.channel, operation);
         let until = Instant::now() + deadline;
         self.shared
-            .with(|state| state.expect_answer(self.request, until.into_std()));
+            .with(|state| state.set_request_deadline(self.request, until.into_std()));
         self.instrument(span).await
     }
 }

@@ -23,7 +23,7 @@ pub(crate) use self::consumers::{Bounds, ConsumerEnd, Taken};
 use self::events::Events;
 pub(crate) use self::publishes::Waiting;
 use self::requests::RequestSlot;
-use self::returns::{Kept, ReturnsQueue};
+use self::returns::{ReturnTotals, ReturnsQueue};
 use self::waiting::{EndWaiters, RoomWaiters, SettleWaiters};
 use super::event::Event;
 use super::ids::IdMap;
@@ -185,7 +185,7 @@ pub(super) struct State {
     by_number: IdMap<u16, usize>,
     consumers: IdMap<ConsumerId, ConsumerSlot>,
     /// The totals of the unread returned messages of all channels.
-    kept: Kept,
+    kept: ReturnTotals,
     /// The number of consumers that keep the task from reading, because they are over their budget.
     stalled: usize,
     /// Whether the task must be woken, because a consumer has stopped stalling the connection.
@@ -231,7 +231,7 @@ impl State {
             channels: Slab::new(),
             by_number: IdMap::default(),
             consumers: IdMap::default(),
-            kept: Kept::default(),
+            kept: ReturnTotals::default(),
             stalled: 0,
             wake_to_read: false,
             events,

@@ -19,7 +19,7 @@ use super::delivery::DeliveryHead;
 use super::event::{Event, Events};
 use super::ids::{ChannelId, PublishSeq, RequestId};
 use super::publication;
-use super::publishes::{ConfirmStatus, Keep, Publishes, Report};
+use super::publishes::{ConfirmStatus, PublishData, Publishes, Report};
 use super::rpc::{Abandoned, Rpc, RpcQueue, ToSend};
 use super::transaction::Transaction;
 use crate::config::{ConfirmOptions, Limits};
@@ -133,7 +133,7 @@ pub(super) enum Next {
     Free,
 }
 
-impl<P: Keep> Mode<P> {
+impl<P: PublishData> Mode<P> {
     fn counts(&self) -> Counts {
         match self {
             Mode::Confirm(publishes) => publishes.counts(),
@@ -142,7 +142,7 @@ impl<P: Keep> Mode<P> {
     }
 }
 
-impl<P: Keep> Channel<P> {
+impl<P: PublishData> Channel<P> {
     /// Opens a channel.
     pub(super) fn open(id: ChannelId, request: RequestId, shared: &mut Shared<P>) -> Self {
         let mut channel = Channel {

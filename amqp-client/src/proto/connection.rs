@@ -19,7 +19,7 @@ use super::channel::{Bounds, Channel, Mode, Shared};
 use super::event::Events;
 use super::handshake::{Handshake, ServerInfo};
 use super::ids::{ChannelId, PublishId, PublishSeq, RequestId};
-use super::publishes::{ConfirmStatus, Keep, PublishState, Publishes};
+use super::publishes::{ConfirmStatus, PublishData, PublishState, Publishes};
 use super::rpc::{Rpc, RpcQueue};
 use super::view::{ChannelView, Refusal, frame_max};
 use crate::config::{ConnectOptions, Limits};
@@ -87,7 +87,7 @@ enum State {
     Closed(Arc<Closed>),
 }
 
-impl<P: Keep> Connection<P> {
+impl<P: PublishData> Connection<P> {
     /// A connection that starts its handshake at `now`. `id` is unique among the connections of the process.
     ///
     /// The options must have passed [`ConnectOptions::validate`].
@@ -410,7 +410,7 @@ impl<P: Keep> Connection<P> {
 
 /// The outcome of a publish on a channel that has ended.
 #[cold]
-fn take_ended_outcome<'a, P: Keep>(
+fn take_ended_outcome<'a, P: PublishData>(
     ended: &mut BTreeMap<u64, Publishes<P>>,
     id: &ChannelId,
     seq: PublishSeq,

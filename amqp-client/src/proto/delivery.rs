@@ -183,7 +183,7 @@ impl Delivery {
     }
 
     /// Whether the message has the header `x-stream-offset`. A message copied from a stream to a queue may have it too.
-    pub(super) fn is_of_stream(&self) -> bool {
+    pub(super) fn has_stream_offset(&self) -> bool {
         self.header(STREAM_OFFSET).is_some()
     }
 

@@ -32,7 +32,7 @@ pub enum Event<P> {
     /// A request has its reply, or failed.
     Reply(RequestId, Result<Reply, RequestError>),
     /// A publish in confirm mode has its outcome. `P` is the value that the connection's owner stored with the publish.
-    /// There is no such event if [`Keep::wants_event`](super::Keep::wants_event) is `false`.
+    /// There is no such event if [`PublishData::wants_event`](super::Keep::wants_event) is `false`.
     Settled(PublishId, P, Outcome),
     /// The broker returned a message that belongs to no publish in flight.
     Returned(ChannelId, Box<Returned>),

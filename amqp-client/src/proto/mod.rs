@@ -39,7 +39,7 @@ pub use handshake::ServerInfo;
 pub use ids::{ChannelId, ConsumerId, PublishId, PublishSeq, RequestId};
 pub use input::Input;
 pub use login::{Answer, Authenticator, Challenge};
-pub use publishes::{ConfirmStatus, Keep, PublishState, RoomNeeded};
+pub use publishes::{ConfirmStatus, PublishData, PublishState, RoomNeeded};
 pub use trace::{trace_received, trace_sent};
 pub use view::{ChannelView, Permit};
 

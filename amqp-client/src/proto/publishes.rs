@@ -24,7 +24,7 @@ use crate::message::{Message, Publication, Unsent};
 use crate::outcome::{FollowedBy, Outcome, Returned, UnknownReason};
 
 /// A value that the owner of a connection keeps for a publish in confirm mode until its outcome.
-pub trait Keep: Default {
+pub trait PublishData: Default {
     /// Whether the owner wants an [`Event::Settled`] for the outcome. The outcome is kept in any case, until the owner
     /// takes it.
     fn wants_event(&self) -> bool {
@@ -145,7 +145,7 @@ pub(crate) struct Report<'a, P> {
     pub(crate) spent: &'a mut Vec<Bytes>,
 }
 
-impl<P: Keep> Publishes<P> {
+impl<P: PublishData> Publishes<P> {
     pub(crate) fn new(options: ConfirmOptions) -> Self {
         Publishes {
             options,
@@ -174,7 +174,7 @@ impl<P: Keep> Publishes<P> {
         let bytes = self.outcomes.bytes.saturating_add(need.body_len);
         self.in_flight() < self.options.max_in_flight
             && (self.outcomes.bytes == 0 || bytes <= self.options.max_bytes)
-            && (self.options.number_returns || !need.mandatory || !self.may_return())
+            && (self.options.adds_return_number || !need.mandatory || !self.may_return())
     }
 
     /// Whether the last mandatory publish may still be returned.
@@ -199,7 +199,7 @@ impl<P: Keep> Publishes<P> {
 
     /// Whether timed-out publishes block the message. Only a late confirm can then make room.
     pub(crate) fn is_held_by_timed_out(&self, need: RoomNeeded) -> bool {
-        let one_at_a_time = need.mandatory && !self.options.number_returns;
+        let one_at_a_time = need.mandatory && !self.options.adds_return_number;
         self.late.len() >= self.options.max_in_flight
             || (one_at_a_time && self.late.contains(&self.last_mandatory))
     }
@@ -257,7 +257,7 @@ impl<P: Keep> Publishes<P> {
     /// The number to put into the headers of the message, or `None` if the message gets no number.
     #[inline]
     pub(crate) fn return_number(&self, message: &Message) -> Option<u64> {
-        let numbered = self.options.number_returns && message.is_mandatory();
+        let numbered = self.options.adds_return_number && message.is_mandatory();
         numbered.then(|| self.open.next_tag())
     }
 
@@ -344,7 +344,7 @@ impl<P: Keep> Publishes<P> {
             1.. if tag <= last => tag,
             _ => return Err(Violation::UnknownConfirm { tag, last }),
         };
-        let until = self.options.late_returns.map(|wait| after(now, wait));
+        let until = self.options.return_wait.map(|wait| after(now, wait));
         // For the oldest open publish, a single confirm has the same effect as one with `multiple`.
         let first = self.open.first().unwrap_or(u64::MAX);
         if multiple || tag == first {
@@ -392,7 +392,7 @@ impl<P: Keep> Publishes<P> {
         returned: IncomingReturn,
         report: &mut Report<'_, P>,
     ) -> ReturnOf {
-        let number = match self.options.number_returns {
+        let number = match self.options.adds_return_number {
             true => returned.number,
             // Only one mandatory publish is in flight at a time.
             false => Some(self.last_mandatory),
@@ -544,7 +544,7 @@ impl<P: Keep> Publishes<P> {
     }
 }
 
-impl<P: Keep> Outcomes<P> {
+impl<P: PublishData> Outcomes<P> {
     /// Handles the ack or nack of one publish. `until` is the deadline for the return of an acked mandatory publish.
     ///
     /// Forced inlining saves 33 instructions for each publish.

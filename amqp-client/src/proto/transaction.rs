@@ -86,7 +86,7 @@ impl Transaction {
     }
 
     /// Counts `len` bytes of replies to the server. Returns how many such bytes are held back.
-    pub(super) fn answered(&mut self, len: usize) -> usize {
+    pub(super) fn count_held_reply(&mut self, len: usize) -> usize {
         self.ending.as_mut().map_or(0, |ending| {
             ending.answers = ending.answers.saturating_add(len);
             ending.answers

@@ -11,7 +11,7 @@ use super::channel::{Channel, Mode, Select, Shared};
 use super::delivery::{Delivery, DeliveryTag, Settle};
 use super::ids::{ChannelId, ConsumerId, PublishSeq, RequestId};
 use super::publication::RETURN_HEADER_LEN;
-use super::publishes::{ConfirmStatus, Keep, RoomNeeded};
+use super::publishes::{ConfirmStatus, PublishData, RoomNeeded};
 use crate::config::ConfirmOptions;
 use crate::error::{CloseCause, Closed, NotSent, UsageError};
 use crate::message::{Message, Unsent};
@@ -36,7 +36,7 @@ pub struct Permit<'a, P> {
     shared: &'a mut Shared<P>,
 }
 
-impl<P: Keep> Permit<'_, P> {
+impl<P: PublishData> Permit<'_, P> {
     /// Encodes the message into the outgoing buffer. In confirm mode this also registers the publish, so that it cannot
     /// be confirmed before it is registered. `keep` is the caller's own data for this publish.
     /// [`Event::Settled`](super::Event::Settled) returns `keep` with the outcome. Outside confirm mode `keep` is
@@ -73,7 +73,7 @@ pub(super) fn frame_max(negotiated: &Option<TuneOk>) -> u32 {
 
 /// Why there is no room for a message.
 #[cold]
-fn why_full<P: Keep>(mode: &Mode<P>, need: RoomNeeded) -> NotSent {
+fn why_full<P: PublishData>(mode: &Mode<P>, need: RoomNeeded) -> NotSent {
     match mode {
         Mode::Confirm(publishes) if publishes.is_held_by_timed_out(need) => {
             let timed_out = publishes.timed_out();
@@ -83,7 +83,7 @@ fn why_full<P: Keep>(mode: &Mode<P>, need: RoomNeeded) -> NotSent {
     }
 }
 
-impl<P: Keep> ChannelView<'_, P> {
+impl<P: PublishData> ChannelView<'_, P> {
     /// The channel.
     pub fn id(&self) -> ChannelId {
         self.channel.id

@@ -483,7 +483,8 @@ impl Outgoing {
         }
     }
 
-    /// Drops the bytes that have not been handed out, because the connection has ended.
+    /// Drops the current batch, because the connection has ended. Also call [`drop_backlog`](Self::drop_backlog) for
+    /// each channel.
     pub fn discard(&mut self) {
         let batch = std::mem::take(&mut self.batch);
         self.spent

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use amqp_client::error::CloseCause;
 use amqp_client::proto::{
-    ChannelId, ConsumerId, Delivery, Event, Keep, PublishSeq, Reply, RequestError, RequestId,
+    ChannelId, ConsumerId, Delivery, Event, PublishData, PublishSeq, Reply, RequestError, RequestId,
 };
 use amqp_client::{Counts, FollowedBy, Outcome, Publication, UnknownReason};
 use amqp_codec::{Method, MethodId};
@@ -52,7 +52,7 @@ pub(super) struct Kept {
     pub(super) quiet: bool,
 }
 
-impl Keep for Kept {
+impl PublishData for Kept {
     fn wants_event(&self) -> bool {
         !self.quiet
     }

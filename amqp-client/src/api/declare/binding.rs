@@ -1,6 +1,6 @@
 use amqp_codec::{ShortStr, TooLong, exchange};
 
-use super::{Refused, argument_setters};
+use super::{FirstError, argument_setters};
 use crate::error::UsageError;
 
 /// A binding, which routes messages from an exchange to a queue or to another exchange.
@@ -24,7 +24,7 @@ pub struct Binding {
     /// Stored as exchange.bind even for a queue, because queue.bind has the same fields.
     pub(crate) method: exchange::Bind<'static>,
     destination: Destination,
-    refused: Refused,
+    refused: FirstError,
 }
 
 /// The type of the destination.
@@ -58,7 +58,7 @@ impl Binding {
         destination: Destination,
         name: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>,
     ) -> Self {
-        let mut refused = Refused::default();
+        let mut refused = FirstError::default();
         let method = exchange::Bind {
             destination: refused.name(destination.name(), name),
             ..Default::default()
@@ -91,7 +91,7 @@ impl Binding {
 
     /// Whether the destination is a queue, not an exchange.
     #[cfg(feature = "client")]
-    pub(crate) fn is_of_queue(&self) -> bool {
+    pub(crate) fn binds_queue(&self) -> bool {
         matches!(self.destination, Destination::Queue)
     }
 

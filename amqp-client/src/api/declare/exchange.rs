@@ -1,6 +1,6 @@
 use amqp_codec::{ShortStr, TooLong, exchange, short};
 
-use super::{Refused, argument_setters};
+use super::{FirstError, argument_setters};
 use crate::error::UsageError;
 
 /// An exchange to declare (exchange.declare). By default it is not durable, not deleted automatically, and not
@@ -20,7 +20,7 @@ use crate::error::UsageError;
 #[must_use]
 pub struct ExchangeDeclare {
     pub(crate) method: exchange::Declare<'static>,
-    refused: Refused,
+    refused: FirstError,
 }
 
 impl ExchangeDeclare {
@@ -31,7 +31,7 @@ impl ExchangeDeclare {
         name: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>,
         kind: impl TryInto<ShortStr<'k>, Error: Into<TooLong>>,
     ) -> Self {
-        let mut refused = Refused::default();
+        let mut refused = FirstError::default();
         let method = exchange::Declare {
             exchange: refused.name("exchange", name),
             kind: refused.name("exchange type", kind),
@@ -88,13 +88,13 @@ impl ExchangeDeclare {
 #[must_use]
 pub struct ExchangeDelete {
     method: exchange::Delete<'static>,
-    refused: Refused,
+    refused: FirstError,
 }
 
 impl ExchangeDelete {
     /// The exchange with this name.
     pub fn new<'a>(name: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>) -> Self {
-        let mut refused = Refused::default();
+        let mut refused = FirstError::default();
         let method = exchange::Delete {
             exchange: refused.name("exchange", name),
             ..Default::default()

@@ -3,8 +3,8 @@ use std::time::Duration;
 use amqp_codec::{ShortStr, TooLong, Value, queue, short};
 
 use super::{
-    DeadLetterStrategy, LeaderLocator, QueueOverflow, QueueType, Refused, argument_setters, length,
-    millis,
+    DeadLetterStrategy, FirstError, LeaderLocator, QueueOverflow, QueueType, argument_setters,
+    length, millis,
 };
 use crate::error::UsageError;
 
@@ -37,13 +37,13 @@ use crate::error::UsageError;
 #[must_use]
 pub struct QueueDeclare {
     pub(crate) method: queue::Declare<'static>,
-    refused: Refused,
+    refused: FirstError,
 }
 
 impl QueueDeclare {
     /// A queue with this name. For the empty name the server chooses one, which is in the [`QueueInfo`].
     pub fn new<'a>(name: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>) -> Self {
-        let mut refused = Refused::default();
+        let mut refused = FirstError::default();
         let method = queue::Declare {
             queue: refused.name("queue", name),
             ..Default::default()
@@ -143,11 +143,11 @@ impl QueueDeclare {
         self.argument(short!("x-dead-letter-strategy"), strategy.as_str())
     }
 
-    /// The number of priorities of the queue, from 1 to 255 (`x-max-priority`; classic queues). More than 10 cost
+    /// The highest priority in the queue, from 1 to 255 (`x-max-priority`; classic queues). Values above 10 cost
     /// performance.
-    pub fn max_priority(self, priorities: u8) -> Self {
-        let priorities = Some(priorities).filter(|priorities| *priorities > 0);
-        self.checked(short!("x-max-priority"), priorities)
+    pub fn max_priority(self, highest: u8) -> Self {
+        let highest = Some(priorities).filter(|priorities| *priorities > 0);
+        self.checked(short!("x-max-priority"), highest)
     }
 
     /// Only one consumer at a time gets messages, so that they stay in order (`x-single-active-consumer`). If it is
@@ -219,13 +219,13 @@ pub struct QueueInfo {
 #[must_use]
 pub struct QueueDelete {
     method: queue::Delete<'static>,
-    refused: Refused,
+    refused: FirstError,
 }
 
 impl QueueDelete {
     /// The queue with this name. The empty name is the queue that was last declared on the channel.
     pub fn new<'a>(name: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>) -> Self {
-        let mut refused = Refused::default();
+        let mut refused = FirstError::default();
         let method = queue::Delete {
             queue: refused.name("queue", name),
             ..Default::default()

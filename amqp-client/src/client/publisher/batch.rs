@@ -3,7 +3,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Publisher;
 use crate::client::failure::{FailureReason, Invalid, PublishFailure, Published, publication};
-use crate::client::trace::Watched;
+use crate::client::trace::PublishRecord;
 use crate::message::{Message, Publication};
 use crate::outcome::{Outcome, UnknownReason};
 
@@ -66,7 +66,7 @@ impl Batch {
         let mut sent = Vec::with_capacity(messages.len());
         for (mut publication, invalid) in messages {
             let id = publisher.apply_defaults(&mut publication.message);
-            let watched = Watched::new(&publisher.client, &publication);
+            let record = PublishRecord::new(&publisher.client, &publication);
             let confirm = match (invalid, &channel) {
                 (Some(error), _) => Err(FailureReason::Invalid(*error)),
                 (None, Err(reason)) => Err(FailureReason::NotSent(reason.clone())),
@@ -75,10 +75,10 @@ impl Batch {
                 }
                 (None, Ok(_)) => Err(FailureReason::NotSent(publisher.client.why_no_room())),
             };
-            sent.push((id, watched, publication, confirm));
+            sent.push((id, record, publication, confirm));
         }
         let mut results = Vec::with_capacity(sent.len());
-        for (id, watched, publication, confirm) in sent {
+        for (id, record, publication, confirm) in sent {
             let outcome = match confirm {
                 Ok(confirm) => match timeout_at(until, confirm).await {
                     Ok(Outcome::Acked) => Ok(()),
@@ -88,7 +88,7 @@ impl Batch {
                 Err(reason) => Err(reason),
             };
             let result = outcome.map_err(|reason| PublishFailure::new(reason, publication));
-            results.push(watched.end(id, result));
+            results.push(record.end(id, result));
         }
         results
     }

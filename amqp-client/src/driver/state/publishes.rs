@@ -9,13 +9,13 @@ use crate::driver::later::Wakeup;
 use crate::error::NotSent;
 use crate::message::{Message, Publication, Unsent};
 use crate::outcome::{Outcome, UnknownReason};
-use crate::proto::{ChannelId, Keep, PublishId, PublishSeq, PublishState};
+use crate::proto::{ChannelId, PublishData, PublishId, PublishSeq, PublishState};
 
 /// The waker of the future that waits for the outcome of a publish.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting(pub(super) Option<Waker>);
 
-impl Keep for Waiting {
+impl PublishData for Waiting {
     #[inline]
     fn wants_event(&self) -> bool {
         self.0.is_some()

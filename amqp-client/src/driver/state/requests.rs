@@ -45,7 +45,11 @@ impl State {
 
     /// Sets the deadline of a request. The task enforces the deadline, because only the task knows whether a reply has
     /// arrived but is still unread.
-    pub(in crate::driver) fn expect_answer(&mut self, request: RequestId, deadline: Instant) {
+    pub(in crate::driver) fn set_request_deadline(
+        &mut self,
+        request: RequestId,
+        deadline: Instant,
+    ) {
         if let Some(slot) = self.requests.get_mut(&request) {
             slot.deadline = Some(deadline);
             self.request_deadlines.insert((deadline, request));

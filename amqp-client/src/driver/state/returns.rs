@@ -16,7 +16,7 @@ use crate::proto::ChannelId;
 
 /// The returned messages that wait on all channels, and their bytes.
 #[derive(Default, Clone, Copy)]
-pub(super) struct Kept {
+pub(super) struct ReturnTotals {
     messages: usize,
     bytes: usize,
 }
@@ -67,7 +67,7 @@ impl State {
 
     fn keeps_too_much(&self) -> bool {
         let limits = self.conn.limits();
-        let Kept { messages, bytes } = self.kept;
+        let ReturnTotals { messages, bytes } = self.kept;
         messages > limits.returned_messages || (bytes > limits.returned_bytes && messages > 1)
     }
 
@@ -151,7 +151,7 @@ fn size(returned: &Returned) -> usize {
 }
 
 impl ReturnsQueue {
-    fn pop(&mut self, kept: &mut Kept) -> Option<Returned> {
+    fn pop(&mut self, kept: &mut ReturnTotals) -> Option<Returned> {
         let returned = self.queue.pop_front()?;
         let size = size(&returned);
         self.bytes -= size;

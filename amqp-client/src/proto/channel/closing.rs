@@ -9,9 +9,9 @@ use crate::error::{CloseCause, Closed, RequestError, Violation};
 use crate::outcome::UnknownReason;
 use crate::proto::event::{Event, Reply};
 use crate::proto::ids::RequestId;
-use crate::proto::publishes::Keep;
+use crate::proto::publishes::PublishData;
 
-impl<P: Keep> Channel<P> {
+impl<P: PublishData> Channel<P> {
     /// Closes the channel at once, or when every publish has its outcome. After a close the broker sends no acks, even
     /// for messages that are in their queues.
     pub(in crate::proto) fn close(

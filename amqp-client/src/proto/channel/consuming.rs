@@ -5,10 +5,10 @@ use amqp_codec::{MethodId, ShortStr, basic};
 use super::{Channel, Mode, Shared};
 use crate::proto::delivery::Settle;
 use crate::proto::ids::{ConsumerId, RequestId};
-use crate::proto::publishes::Keep;
+use crate::proto::publishes::PublishData;
 use crate::proto::rpc::Rpc;
 
-impl<P: Keep> Channel<P> {
+impl<P: PublishData> Channel<P> {
     /// Starts a consumer. basic.qos and basic.consume are sent together, because RabbitMQ gives each consumer the
     /// prefetch of the last basic.qos before it.
     pub(in crate::proto) fn consume(

@@ -11,12 +11,12 @@ use crate::outcome::{FollowedBy, Returned};
 use crate::proto::delivery::{Delivery, DeliveryHead, DeliveryTag, Origin, Settle, short};
 use crate::proto::event::{Event, Reply};
 use crate::proto::ids::ConsumerId;
-use crate::proto::publishes::{IncomingReturn, Keep, ReturnOf};
+use crate::proto::publishes::{IncomingReturn, PublishData, ReturnOf};
 
 /// Headers up to this size are not charged to `assembly_bytes`.
 const SMALL_HEADER: usize = 1024;
 
-impl<P: Keep> Channel<P> {
+impl<P: PublishData> Channel<P> {
     pub(super) fn recv_return_method(
         &mut self,
         returned: &basic::Return<'_>,
@@ -218,7 +218,7 @@ impl<P: Keep> Channel<P> {
         }
         self.consumers.settle(tag, false, |_| {});
         // RabbitMQ before 4.0 ends the connection (540) for a nack of a stream's message.
-        let requeues = !delivery.is_of_stream();
+        let requeues = !delivery.has_stream_offset();
         if requeues {
             self.requeue(tag, shared);
         }

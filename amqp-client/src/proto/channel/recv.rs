@@ -11,11 +11,11 @@ use crate::error::{Closed, Violation};
 use crate::proto::event::{Event, Reply};
 use crate::proto::ids::ConsumerId;
 use crate::proto::methods::{of_connection, plain_replies, sent_by_clients};
-use crate::proto::publishes::{Keep, Publishes, Verdict};
+use crate::proto::publishes::{PublishData, Publishes, Verdict};
 use crate::proto::rpc::Rpc;
 use crate::proto::transaction::{Ended, Transaction};
 
-impl<P: Keep> Channel<P> {
+impl<P: PublishData> Channel<P> {
     pub(in crate::proto) fn recv_frame(
         &mut self,
         input: InputFrame<'_>,
@@ -180,7 +180,7 @@ impl<P: Keep> Channel<P> {
     // ----- replies -----
 
     /// Returns the method that this reply answers.
-    fn answered(&mut self, reply: &Method<'_>) -> Result<Rpc, Violation> {
+    fn take_answered_rpc(&mut self, reply: &Method<'_>) -> Result<Rpc, Violation> {
         let rpc = self.rpcs.recv_reply(reply.id());
         rpc.ok_or_else(|| self.unexpected(reply.id()))
     }
@@ -202,7 +202,7 @@ impl<P: Keep> Channel<P> {
         method: &Method<'_>,
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
-        let rpc = self.answered(method)?;
+        let rpc = self.take_answered_rpc(method)?;
         self.reply_as_is(&rpc, method, shared);
         Ok(())
     }
@@ -212,7 +212,7 @@ impl<P: Keep> Channel<P> {
         method: &Method<'_>,
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
-        let rpc = self.answered(method)?;
+        let rpc = self.take_answered_rpc(method)?;
         self.state = State::Open;
         if rpc.request.is_none() {
             self.start_close(ReplyCode::REPLY_SUCCESS, ShortStr::default(), shared);
@@ -228,7 +228,7 @@ impl<P: Keep> Channel<P> {
         method: &Method<'_>,
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
-        let rpc = self.answered(method)?;
+        let rpc = self.take_answered_rpc(method)?;
         if let Mode::Selecting(select) = &mut self.mode {
             self.mode = match std::mem::take(select) {
                 Select::Confirm(options) => Mode::Confirm(Box::new(Publishes::new(options))),
@@ -244,7 +244,7 @@ impl<P: Keep> Channel<P> {
         method: &Method<'_>,
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
-        let rpc = self.answered(method)?;
+        let rpc = self.take_answered_rpc(method)?;
         let Ended { returned, .. } = self.end_transaction(shared);
         self.reply(&rpc, Reply::Committed(returned), shared);
         Ok(())
@@ -255,7 +255,7 @@ impl<P: Keep> Channel<P> {
         method: &Method<'_>,
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
-        let rpc = self.answered(method)?;
+        let rpc = self.take_answered_rpc(method)?;
         let Ended {
             returned,
             settled,
@@ -295,7 +295,7 @@ impl<P: Keep> Channel<P> {
         if is_taken || self.is_wrong_tag(&tag) {
             return Err(self.unexpected(method.id()));
         }
-        let rpc = self.answered(method)?;
+        let rpc = self.take_answered_rpc(method)?;
         let id = rpc.request.map(ConsumerId);
         self.consumers.start(tag.clone(), id, rpc.no_ack);
         if id.is_none() {
@@ -321,7 +321,7 @@ impl<P: Keep> Channel<P> {
         if self.is_wrong_tag(&ok.consumer_tag) {
             return Err(self.unexpected(method.id()));
         }
-        let rpc = self.answered(method)?;
+        let rpc = self.take_answered_rpc(method)?;
         self.consumers.end(ok.consumer_tag.as_bytes());
         self.reply_as_is(&rpc, method, shared);
         Ok(())
@@ -332,7 +332,7 @@ impl<P: Keep> Channel<P> {
         method: &Method<'_>,
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
-        let rpc = self.answered(method)?;
+        let rpc = self.take_answered_rpc(method)?;
         self.consumers.recovered();
         self.reply_as_is(&rpc, method, shared);
         Ok(())
@@ -343,7 +343,7 @@ impl<P: Keep> Channel<P> {
         method: &Method<'_>,
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
-        let rpc = self.answered(method)?;
+        let rpc = self.take_answered_rpc(method)?;
         self.reply(&rpc, Reply::Got(None), shared);
         Ok(())
     }
@@ -359,7 +359,7 @@ impl<P: Keep> Channel<P> {
     ) -> Result<(), Violation> {
         let max = shared.bounds.limits.held_reply_bytes;
         let held = match &mut self.mode {
-            Mode::Tx(transaction) => transaction.answered(frame::method_frame_len(answer)),
+            Mode::Tx(transaction) => transaction.count_held_reply(frame::method_frame_len(answer)),
             Mode::Plain | Mode::Selecting(_) | Mode::Confirm(_) => 0,
         };
         match held > max {

@@ -10,9 +10,9 @@ use crate::error::{Closed, RequestError, Violation};
 use crate::proto::after;
 use crate::proto::event::Event;
 use crate::proto::handshake::Handshake;
-use crate::proto::publishes::Keep;
+use crate::proto::publishes::PublishData;
 
-impl<P: Keep> Connection<P> {
+impl<P: PublishData> Connection<P> {
     /// Closes the connection. Waits for outstanding confirms, for at most half of the close deadline. Then
     /// connection.close is sent, and the server has the rest of the deadline to reply. Ends with [`Event::Closed`]. A
     /// second call has no effect.

@@ -13,9 +13,9 @@ use crate::error::{Closed, HandshakeError, Initiator, Step, Violation, short_tex
 use crate::proto::event::Event;
 use crate::proto::handshake::{self, Handshake, ServerInfo};
 use crate::proto::login::{Answer, Challenge};
-use crate::proto::publishes::Keep;
+use crate::proto::publishes::PublishData;
 
-impl<P: Keep> Connection<P> {
+impl<P: PublishData> Connection<P> {
     pub(super) fn handle_handshake(&mut self, now: Instant, frame: InputFrame<'_>) {
         let State::Handshake { step, .. } = &mut self.state else {
             return;

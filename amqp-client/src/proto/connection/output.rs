@@ -11,9 +11,9 @@ use crate::proto::channel::{Channel, Mode};
 use crate::proto::delivery::Delivery;
 use crate::proto::event::Event;
 use crate::proto::ids::{ConsumerId, PublishId, PublishSeq};
-use crate::proto::publishes::{Keep, PublishState};
+use crate::proto::publishes::{PublishData, PublishState};
 
-impl<P: Keep> Connection<P> {
+impl<P: PublishData> Connection<P> {
     /// Swaps the bytes to send into `batch`, which must be empty. Returns `false` if there is nothing to send.
     pub fn poll_transmit(&mut self, now: Instant, batch: &mut Batch) -> bool {
         self.start_confirm_timeouts(now);

@@ -15,9 +15,9 @@ use crate::proto::handshake::Handshake;
 use crate::proto::input::Input;
 use crate::proto::login::Authenticator;
 use crate::proto::methods::{plain_replies, sent_by_clients, sent_by_servers};
-use crate::proto::publishes::Keep;
+use crate::proto::publishes::PublishData;
 
-impl<P: Keep> Connection<P> {
+impl<P: PublishData> Connection<P> {
     /// Handles all input that was received up to `now`. Even a part of a frame shows that the peer is alive.
     pub fn handle_input(
         &mut self,

@@ -8,9 +8,9 @@ use amqp_codec::frame;
 use super::{Connection, State, index};
 use crate::error::{CloseCause, Closed};
 use crate::proto::channel::Mode;
-use crate::proto::publishes::Keep;
+use crate::proto::publishes::PublishData;
 
-impl<P: Keep> Connection<P> {
+impl<P: PublishData> Connection<P> {
     /// Starts the confirm timeout of all publishes since the last call. [`poll_transmit`](Self::poll_transmit) does
     /// this too, so the owner needs `start_confirm_timeouts` only while the transport is not writable.
     pub fn start_confirm_timeouts(&mut self, now: Instant) {

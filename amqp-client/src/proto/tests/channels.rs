@@ -359,7 +359,7 @@ fn header(body_size: u64, class_id: u16) -> Vec<u8> {
 }
 
 #[test]
-fn content_out_of_order_is_505_and_too_much_of_it_501() {
+fn misordered_content_is_505_and_excess_body_is_501() {
     let cases: [(u16, Wire); 8] = [
         (505, wire().raw(frame::HEADER, 1, &header(0, 60))),
         (505, wire().raw(frame::BODY, 1, b"x")),

@@ -213,7 +213,7 @@ fn texts_may_be_anything() {
 }
 
 #[test]
-fn acks_before_the_servers_close_count() {
+fn acks_before_the_servers_close_settle_publishes() {
     let (mut session, _) = with_publish();
     session.channel();
     session.feed(

@@ -20,7 +20,7 @@ fn each_option_is_kept() {
         max_bytes: 6,
         timeout: Some(seconds(7)),
         wait: seconds(8),
-        number_returns: false,
+        adds_return_number: false,
         late_returns: Some(seconds(9)),
     };
     assert_eq!(options, expected);

@@ -34,7 +34,7 @@ mod rpcs;
 mod transactions;
 
 /// Tests keep a number with each publish. `Event::Settled` returns that number with the outcome.
-impl Keep for u64 {}
+impl PublishData for u64 {}
 
 /// A client connection. The test is its transport, server and clock.
 struct Session {

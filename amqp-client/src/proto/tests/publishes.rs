@@ -11,7 +11,7 @@ use crate::proto::publishes::{self, IncomingReturn, Report, Verdict};
 #[derive(Debug, Default, Clone, Copy, PartialEq)]
 struct WantsEvent(bool);
 
-impl Keep for WantsEvent {
+impl PublishData for WantsEvent {
     fn wants_event(&self) -> bool {
         self.0
     }
