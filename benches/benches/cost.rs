@@ -144,9 +144,12 @@ const ACKS: [(u64, Limits); 2] = [
     (100, Limits::new(1.1, Some(2_400.0), 2_430.0)),
 ];
 
-/// How many times the instructions of a publish on a channel a publish through `Publisher` may need, while a recorder
-/// collects its metrics.
-const PUBLISHER: f64 = 1.5;
+/// The ways to use `Publisher`: a name, an argument of the load program, and the most instructions of a publish as a
+/// multiple of those on a channel.
+const PUBLISHERS: [(&str, Option<&str>, f64); 2] = [
+    ("the same through `Publisher`", None, 1.3),
+    ("the same, with metrics", Some("--metrics"), 1.5),
+];
 
 /// The cost of a message.
 struct Cost {
@@ -259,11 +262,14 @@ fn publisher(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
         let bare = measure(&bare, options, counter)?;
         let work = "confirmed publish, standard message, a future each";
         print(Client::AmqpClient, work, ack_every, &bare, None);
-        let limit = PUBLISHER * bare.instructions;
-        let limits = Limits::new(bare.allocations + 0.05, Some(limit), limit);
-        let cost = measure(&publisher, options, counter)?;
-        let work = "the same through `Publisher`, with metrics";
-        within_limits &= print(Client::AmqpClient, work, ack_every, &cost, Some(&limits));
+        for (work, argument, times) in PUBLISHERS {
+            let mut publisher = publisher.clone();
+            publisher.args.extend(argument.map(String::from));
+            let limit = times * bare.instructions;
+            let limits = Limits::new(bare.allocations + 0.05, Some(limit), limit);
+            let cost = measure(&publisher, options, counter)?;
+            within_limits &= print(Client::AmqpClient, work, ack_every, &cost, Some(&limits));
+        }
     }
     Ok(within_limits)
 }

@@ -130,6 +130,7 @@ fn options(broker: &NullBroker, work: Work) -> Options {
         window: 1_000,
         ack_every: 100,
         futures: false,
+        metrics: false,
     }
 }
 

@@ -45,6 +45,9 @@ pub struct Options {
     /// faster that way, and for amqp-client.
     #[arg(long)]
     pub futures: bool,
+    /// Install a recorder for metrics, as a service does. Only for the `Publisher` of amqp-client.
+    #[arg(long)]
+    pub metrics: bool,
 }
 
 /// A kind of work. All of it is done by one task on one channel.

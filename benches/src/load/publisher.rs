@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 use amqp_client::Message;
 use amqp_client::client::{self, Publisher};
 use futures_util::future::{MaybeDone, maybe_done};
+use metrics_exporter_prometheus::PrometheusBuilder;
 
 use super::amqp_client::Messages;
 use super::{Client, Failure, Options, Work, not_done};
@@ -25,6 +26,9 @@ impl Client for Publishing {
     async fn connect(options: &Options) -> Result<Self, Failure> {
         if options.work != Work::Confirmed || options.message != Kind::Standard {
             return not_done("anything but publishing standard messages");
+        }
+        if options.metrics {
+            PrometheusBuilder::new().install_recorder()?;
         }
         let client = client::Client::connect(options.uri().as_str()).await?;
         let publisher = client.publisher().deadline(CONFIRM_TIMEOUT);
