@@ -146,8 +146,8 @@ impl Message {
         self.expiration(ttl.as_millis().to_string())
     }
 
-    /// The `expiration` as text: a number of milliseconds, at most ten years. [`Message::ttl`] takes a `Duration`
-    /// instead. RabbitMQ closes the channel (406) for other texts, so they are invalid here.
+    /// The `expiration` as text: a number of milliseconds, at most ten years. Any other text makes the message invalid,
+    /// because RabbitMQ would close the channel (406). [`Message::ttl`] takes a `Duration` instead.
     #[must_use]
     pub fn expiration(mut self, millis: impl AsRef<[u8]>) -> Self {
         let millis = millis.as_ref();

@@ -22,7 +22,7 @@ pub enum Outcome {
     /// The message was mandatory and no queue took it. Retrying helps only after the topology was changed.
     Returned(Box<Returned>),
     /// The broker refused responsibility: a failure on its side, or a full queue that rejects publishes.
-    /// Retry after a delay. If the message was routed to several queues, the other queues may have it.
+    /// Retry after a delay. If the message was routed to several queues, some of those queues may have it.
     Nacked(Box<Publication>),
     /// It is unknown whether the broker has the message. Retry with the same message id; the message may then arrive
     /// twice. After [`UnknownReason::Refused`], correct the publish first. If the channel or connection ended, retry on

@@ -239,8 +239,8 @@ impl<M: MethodFields + TryFrom<Method<'static>> + 'static> OwnedMethod for M {}
 
 /// Returns how many more bytes [`RawFrame::parse`] needs to make progress; 0 if the frame is complete.
 ///
-/// The size in the frame's header is not checked here. Call `parse` first, and do not reserve memory for bytes that are
-/// only announced.
+/// The size in the frame's header is not checked here. Call `parse` first, and do not allocate memory based on this
+/// number: the peer may never send the bytes.
 pub fn needed(input: &[u8]) -> usize {
     let Some([_, _, _, size @ ..]) = input.first_chunk::<PREFIX>() else {
         return PREFIX.saturating_sub(input.len());

@@ -197,8 +197,8 @@ fn a_large_body_is_copied_only_if_it_comes_in_pieces() {
     let size = HEAD + size_of::<Bytes>();
     assert_eq!(counted, (2, size), "a slice of the buffer, not a copy");
     assert_eq!(content.body(), body);
-    // A body in pieces is copied. Its capacity doubles up to the announced length: 20,000, 60,000 and 100,000 bytes.
-    // The other two allocations are the head and the `Bytes` that refers to the body.
+    // A body in pieces is copied. Its buffer is allocated three times: with 20,000, 60,000 and 100,000 bytes. The other
+    // two allocations are the head and the `Bytes` that refers to the body.
     let (counted, content) = assemble(&mut assembler, &body, 10_000);
     assert_eq!(content.into_body().len(), 100_000);
     assert_eq!(counted.0, 3 + 1 + 1);
@@ -207,10 +207,10 @@ fn a_large_body_is_copied_only_if_it_comes_in_pieces() {
 
 fn scratch_space_is_kept_up_to_16_kib() {
     // The size without `text`: `b"key"` 3, flags 2, table length 4, table key 2, value type 1, value length 4.
-    const AROUND: usize = 3 + 2 + (4 + 2 + 1 + 4);
+    const OVERHEAD: usize = 3 + 2 + (4 + 2 + 1 + 4);
     for (len, kept) in [(100, true), (16_384, true), (16_385, false)] {
         let mut assembler = Assembler::new();
-        let text = "x".repeat(len - AROUND);
+        let text = "x".repeat(len - OVERHEAD);
         let properties = Properties {
             headers: Some(Table::from([(short!("k"), Value::from(text.as_str()))]).into()),
             ..Properties::EMPTY

@@ -128,7 +128,7 @@ async fn publisher() {
     let confirmed = publisher.line();
     assert!(confirmed.contains(" after "), "{confirmed}");
     broker.clients()[0].cut();
-    // The pipe holds fewer lines than this, so the last ones were printed after the cut.
+    // The pipe buffers fewer than 5,000 lines, so the last lines were printed after the connection was cut.
     for _ in 0..5_000 {
         publisher.line();
     }

@@ -16,7 +16,7 @@ use crate::proto::PublishSeq;
 /// returns the message of a dropped `Confirm`, read the message from [`returns`](super::Channel::returns).
 ///
 /// # Cancel safety
-/// Polling it by reference loses nothing. Dropping it loses the outcome.
+/// If you await `&mut confirm` and cancel the wait, you can await it again. Dropping the `Confirm` loses the outcome.
 #[must_use = "only the outcome says whether the broker has the message"]
 pub struct Confirm {
     /// `None` after the outcome was taken.

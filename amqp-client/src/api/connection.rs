@@ -17,8 +17,8 @@ use crate::proto::ServerInfo;
 /// An open connection to a broker.
 ///
 /// Clones are handles of the same connection. Its channels, consumers, deliveries and confirms also count as handles.
-/// Dropping the last handle closes the connection in the background: publishes have half of the close deadline to be
-/// confirmed, then connection.close is sent.
+/// Dropping the last handle closes the connection in the background: the client waits for outstanding confirms, for at
+/// most half of the close deadline. Then it sends connection.close.
 ///
 /// This happens in a task on the runtime. A program that ends too early ends the task too, and loses messages that are
 /// not written yet. Await the outcomes and [`close`](Self::close) before `main` returns.
@@ -33,8 +33,8 @@ impl Connection {
     /// Needs a tokio runtime with I/O and time enabled, on which it spawns the connection's task.
     ///
     /// # Errors
-    /// Fails within the connect deadline, by default 30 seconds. The kind is `Config`, `Connect`, `Tls`, `Handshake` or
-    /// `Timeout` of [`ErrorKind`](crate::error::ErrorKind). [`Error::attempts`] has each address that was tried, with
+    /// Fails within the connect deadline, by default 30 seconds. The [`ErrorKind`](crate::error::ErrorKind) is
+    /// `Config`, `Connect`, `Tls`, `Handshake` or `Timeout`. [`Error::attempts`] has each address that was tried, with
     /// its error. [`ConnectOptions::address`] lists the errors that make the client try the next address.
     ///
     /// # Cancel safety
@@ -67,8 +67,8 @@ impl Connection {
     /// ```
     ///
     /// # Errors
-    /// Like [`open`](Self::open), but the connect deadline does not apply. With TLS, reading the PEM files, the TLS
-    /// handshake and the AMQP handshake may each take as long as the handshake deadline.
+    /// Like [`open`](Self::open), but the connect deadline does not apply. With TLS, the handshake deadline applies
+    /// separately to three steps: reading the PEM files, the TLS handshake, and the AMQP handshake.
     ///
     /// # Cancel safety
     /// Dropping the future ends the attempt and drops the stream.

@@ -128,8 +128,8 @@ impl Consume {
     argument_setters!();
 
     /// Limits the memory for this consumer's unread deliveries. `overflow` sets what happens beyond the limit. Up to
-    /// twice as many bytes may be in use for a moment. Default:
-    /// [`Limits::undelivered_bytes`](crate::Limits::undelivered_bytes), and the channel is closed.
+    /// twice as many bytes may be in use for a moment. The defaults are
+    /// [`Limits::undelivered_bytes`](crate::Limits::undelivered_bytes) and [`Overflow::CloseChannel`].
     ///
     /// Deliveries within the [prefetch limit](Self::prefetch) are always buffered, even beyond the budget. The budget
     /// therefore only matters for consumers without acks or without a prefetch limit, and for a broker that ignores the
@@ -182,9 +182,9 @@ impl Consume {
 /// A stream of the deliveries of one consumer. The stream ends after [`cancel`](Self::cancel), or when the server
 /// cancels the consumer. If the channel closes, the stream ends with an error. Buffered deliveries are returned first.
 ///
-/// Dropping it cancels the consumer in the background, and requeues the deliveries that it has not returned yet.
-/// Without acks these are lost. Deliveries that it has returned can still be settled. Deliveries from a stream queue
-/// can only be acked: RabbitMQ before 4.0 ends the connection if one is requeued or rejected.
+/// Dropping a `Consumer` cancels it in the background, and requeues its unread deliveries. Without acks, the unread
+/// deliveries are lost. Deliveries that the program has already read can still be settled. Deliveries from a stream
+/// queue can only be acked: RabbitMQ before 4.0 ends the connection if one is requeued or rejected.
 pub struct Consumer {
     core: Arc<ChannelCore>,
     id: ConsumerId,
@@ -297,7 +297,7 @@ impl Consumer {
     /// # Errors
     /// The channel is not open.
     pub fn cancel_no_wait(&mut self) -> Result<(), UsageError> {
-        // The cancel is sent even if its future is dropped.
+        // Dropping the `Call` does not stop basic.cancel from being sent.
         self.start_cancel().map(drop)
     }
 

@@ -1,4 +1,4 @@
-//! The methods of a channel in every mode.
+//! The methods that plain, confirm and transactional channels share.
 
 use std::sync::Arc;
 
@@ -86,9 +86,10 @@ impl<M> Channel<M> {
     /// Declares an exchange (exchange.declare). An exchange that already exists is not changed.
     ///
     /// # Errors
-    /// By the client: a name that begins with `amq.`, unless the declaration is passive or the exchange is predefined;
-    /// the default exchange. By the server: 406 if the exchange exists with other options, 404 if a passive declaration
-    /// finds none, 406 for an unknown type (RabbitMQ before 4.0 ends the connection with 503).
+    /// The client refuses to declare the default exchange. It also refuses a name that begins with `amq.`, unless the
+    /// declaration is passive or the exchange is predefined. The server reports 406 if the exchange exists with other
+    /// options, 404 if a passive declaration finds none, 406 for an unknown type (RabbitMQ before 4.0 ends the
+    /// connection with 503).
     ///
     /// # Cancel safety
     /// If the future is dropped, a method that was already sent still takes effect.
@@ -221,7 +222,8 @@ impl<M> Channel<M> {
     /// does not exist.
     ///
     /// # Errors
-    /// By the client: the default exchange. By the server: 405 if the queue belongs to another connection.
+    /// The client refuses a binding that names the default exchange. The server reports 405 if the queue belongs to
+    /// another connection.
     ///
     /// # Cancel safety
     /// If the future is dropped, a method that was already sent still takes effect.

@@ -11,12 +11,12 @@ impl ConfirmChannel {
     /// call on this handle, or since the handle was created. Publishes through other handles of the channel are
     /// included.
     ///
-    /// The [`Confirm`](super::Confirm)s keep their outcomes.
+    /// Each [`Confirm`](super::Confirm) still yields its own outcome after this call.
     ///
     /// # Errors
     /// [`ErrorKind::NotAcked`](crate::error::ErrorKind::NotAcked) if some publishes were not acked;
-    /// [`Error::not_acked`] has the counts. A timeout if the deadline passes first; the next call then also counts the
-    /// outcomes that this call did not report.
+    /// [`Error::not_acked`] has the counts. Fails with a timeout if the deadline passes first. The next call then also
+    /// counts the outcomes that this call did not report.
     ///
     /// # Cancel safety
     /// Safe: the next call reports the outcomes instead.

@@ -17,9 +17,9 @@ pub struct Committed {
     pub returned: Vec<Returned>,
 }
 
-/// Commit and rollback take `&mut self`, because nothing can be sent on the channel until they are answered. Acks of an
-/// [`Acker`](super::Acker) are held back until then. If the channel closes, everything since the last commit is rolled
-/// back.
+/// Commit and rollback take `&mut self`, because nothing can be sent on the channel while one of them waits for its
+/// reply. Acks of an [`Acker`](super::Acker) are held back during that wait. If the channel closes, everything since
+/// the last commit is rolled back.
 ///
 /// RabbitMQ does not promise that a transaction is atomic if it concerns several queues, or if a node fails.
 impl TxChannel {

@@ -62,7 +62,8 @@ impl Declared {
         }
     }
 
-    /// Whether the queue is server-named, in the topology or in `items`, and has no name at the broker.
+    /// Whether `queue` is a server-named queue that has no name at the broker now. Looks for the queue in the recorded
+    /// topology, then in `items`.
     fn is_unnamed(&self, queue: &ShortStr<'_>, items: &[Item]) -> bool {
         let is_server_named = |item: &Item| matches!(item, Item::Queue { local, declare } if local == queue && declare.method.queue.is_empty());
         match self.inner.lock().names.get(queue) {
@@ -188,8 +189,8 @@ impl Declared {
     }
 
     /// Called when a subscription fails to restart. If its queue is in the topology but does not exist, schedules the
-    /// queue for repair. The broker may notice the lost connection late, and delete an auto-delete queue that the
-    /// client has already restored.
+    /// queue for repair. A restored auto-delete queue can be missing: if the broker notices the lost connection late,
+    /// it deletes the queue after the client has declared it again.
     pub(super) fn not_consuming(&self, queue: &ShortStr<'_>, error: &Error) {
         if !is_missing(error) && self.name(queue).is_ok() {
             return;
@@ -224,7 +225,8 @@ impl Declared {
                 if !self.inner.lock().is_not_restored(&item) {
                     continue;
                 }
-                // Each round has the same order, so earlier timeouts must not shorten the deadline of this item.
+                // Each timeout halves `patience`. Without this reset, the last items would get too little time in every
+                // round.
                 declaring.patience = options.call_deadline();
                 match declaring.declare(&item).await {
                     Ok(Ok(())) => items.extend(self.inner.lock().repaired(&item)),
@@ -489,7 +491,7 @@ impl Inner {
         }
     }
 
-    /// A binding from this exchange was removed.
+    /// Removes the exchange `source` from the topology if it is auto-delete and has no bindings left.
     fn unbound(&mut self, source: &ShortStr<'_>) {
         let is_bound = |item: &Item| matches!(item, Item::Binding(binding) if binding.method.source == *source);
         if self.items.iter().any(is_bound) {
@@ -539,7 +541,8 @@ impl<'d> Declaring<'d> {
         }
     }
 
-    /// Declares an item like [`declare`](Self::declare). Waits a short time if it is the exclusive queue of another connection.
+    /// Declares an item like [`declare`](Self::declare). If the item is an exclusive queue of another connection,
+    /// retries until `locked_until`.
     async fn declare_when_unlocked(&mut self, item: &Item) -> Result<Result<(), Error>, Error> {
         let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(500));
         loop {

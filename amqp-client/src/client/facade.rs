@@ -159,7 +159,7 @@ impl Facade {
         }
     }
 
-    /// Reports the changes of all counts and states since the last call. Returns the metrics that `read` returns.
+    /// Reports how the counters and gauges have changed since the last call. Returns the metrics that `read` returns.
     pub(super) fn update(&self, read: impl FnOnce() -> Metrics) -> Metrics {
         // Reads under the lock, so that concurrent calls cannot replace newer metrics with older ones.
         let (reported, metrics) = {

@@ -139,7 +139,7 @@ impl FailureReason {
                 }
                 reason => FailureReason::Unknown(reason.clone()),
             },
-            // The caller has excluded this.
+            // Not reached: callers never pass `Acked`.
             Outcome::Acked => FailureReason::Unknown(UnknownReason::Untracked),
         }
     }

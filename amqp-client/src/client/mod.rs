@@ -42,15 +42,15 @@
 //! use separate clients for consuming and publishing.
 //!
 //! A publish that is repeated after an unknown outcome may arrive twice. Both messages have the same id, by which
-//! consumers can recognise duplicates. If no later attempt is acked, the publish fails with `Unknown`, or with
-//! `Invalid` if the broker refuses the properties of the message (406).
+//! consumers can recognise duplicates. If no later attempt is acked, the publish fails with `Unknown`. There is one
+//! exception: if the broker refuses the message itself (406), the publish fails with `Invalid`.
 //!
 //! # Ways to publish
 //! | with | `Ok` means | several messages |
 //! |---|---|---|
 //! | [`Publisher`] | a queue has the message | are independent |
 //! | [`Batch`] of a publisher | a queue has the message | are in order, but not atomic |
-//! | [`Transaction`] | the commit succeeded, and all messages are in effect | are atomic for one queue |
+//! | [`Transaction`] | the commit succeeded, and all messages are in effect | are atomic if all go to the same queue |
 //! | [`FireAndForget`] | the message is in the outgoing buffer | are independent |
 //!
 //! # Watching a client
@@ -225,8 +225,8 @@ impl Client {
     /// Deletes the parts of a topology, with the messages in its queues, and does not declare them again.
     ///
     /// # Errors
-    /// The broker refused to delete a part, and the parts after it still exist. Or the client is closed, or was not
-    /// connected in time.
+    /// The broker refused to delete a part. The client deletes bindings, then queues, then exchanges, and stops at the
+    /// first error. Or the client is closed, or was not connected in time.
     ///
     /// # Cancel safety
     /// The parts that were already deleted stay deleted.
@@ -339,7 +339,7 @@ impl Client {
         let settled = async {
             tokio::select! {
                 () = busy.closed() => {}
-                // The broker delivers the messages of a lost connection again.
+                // Without a connection, deliveries cannot be settled, so the wait ends. The broker redelivers them.
                 _ = state.wait_for(|state| !state.is_ready()) => {}
             }
         };

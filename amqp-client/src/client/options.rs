@@ -106,10 +106,10 @@ impl ClientOptions {
         self
     }
 
-    /// How long a subscription tries to consume again while the broker refuses it, for example because the queue does
-    /// not exist. After this time the stream ends, and [`Subscription::error`](super::Subscription::error) has the
-    /// reason. Default: 5 minutes. The timer restarts if an attempt gets no reply, for example because the broker has
-    /// blocked the connection.
+    /// How long a subscription tries to restart its consumer while the broker refuses basic.consume, for example
+    /// because the queue does not exist. After this time the stream ends, and
+    /// [`Subscription::error`](super::Subscription::error) has the reason. Default: 5 minutes. The timer restarts if an
+    /// attempt gets no reply, for example because the broker has blocked the connection.
     pub fn give_up_consuming(mut self, after: Duration) -> Self {
         self.give_up_consuming = after;
         self

@@ -30,7 +30,7 @@ use crate::error::{Error, NotSent, Operation, UsageError};
 use crate::message::{Message, Publication, Unsent};
 use crate::outcome::Outcome;
 
-/// Publishes messages. Repeats a publish, where that helps, until a queue has the message or the deadline passes.
+/// Publishes messages. Retries after temporary failures, until a queue has the message or the deadline passes.
 ///
 /// Publishers of a client share their channels if they have the same deadline, limits and options for returned
 /// messages. Clones are cheap.
@@ -204,9 +204,9 @@ impl Publisher {
         })
     }
 
-    /// Waits this long after an ack for the return of the message, for brokers that ack an unroutable message before they
-    /// return it. Without this wait such a message counts as confirmed. Default: no wait, because RabbitMQ returns the
-    /// message first. See [`ConfirmOptions::wait_for_returns`].
+    /// How long to wait for a basic.return after the ack has arrived. Some brokers ack an unroutable message before
+    /// they return it. Without this wait such a message counts as confirmed. Default: no wait, because RabbitMQ returns
+    /// the message first. See [`ConfirmOptions::wait_for_returns`].
     #[must_use]
     pub fn wait_for_returns(self, wait: Duration) -> Self {
         self.with(|options| options.confirm = options.confirm.clone().wait_for_returns(wait))
@@ -236,8 +236,8 @@ impl Publisher {
     /// Reports an unknown outcome at once. By default the message is published again with the same id, and may arrive
     /// twice.
     ///
-    /// If the broker refuses a message because of its properties (406), for example one with the `user_id` of another user, the
-    /// outcomes of the other messages that are in flight to the same exchange are unknown too.
+    /// The broker closes the channel (406) if a message has an invalid property, such as the `user_id` of another user.
+    /// Then the other messages in flight to the same exchange also have an unknown outcome.
     #[must_use]
     pub fn report_unknown(self) -> Self {
         self.with(|options| options.report_unknown = true)
@@ -384,8 +384,9 @@ impl Publisher {
         }
     }
 
-    /// Returns the cached channel for the message's exchange. Returns `None` if the message is invalid, or if its
-    /// `reply_to` may need to be replaced by the name of a server-named queue.
+    /// Returns the cached channel for the message's exchange. Returns `None` if the publish needs the slow path
+    /// (`Call`). For example, the message is invalid, or `Call` may have to translate a local queue name in `reply_to`
+    /// to the name that the broker chose.
     #[inline]
     fn cached_channel(
         &self,

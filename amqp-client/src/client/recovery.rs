@@ -152,7 +152,7 @@ async fn serve(shared: &Shared, connection: &Connection, number: u64) -> Result<
     };
     shared.session.send_replace(Some(session));
     consumers_have_tried(shared, number).await;
-    // `Client::connect` has already set the state to ready.
+    // The state is already ready if `Client::connect` opened this connection.
     let is_ready = shared.state.borrow().is_ready();
     if is_ready || shared.set_state(State::Ready(connection.clone())) {
         if number > 1 {

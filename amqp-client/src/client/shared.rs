@@ -31,7 +31,8 @@ pub(super) struct Shared {
     pub(super) consuming: watch::Sender<bool>,
     /// The connection that [`Client::close`](super::Client::close) closes.
     pub(super) closing: tokio::sync::Mutex<Option<Connection>>,
-    /// Has a receiver for each delivery that the application has not settled.
+    /// Tracks unsettled deliveries. Each holds a receiver, so `busy.closed()` completes when all deliveries are settled
+    /// or dropped.
     pub(super) busy: watch::Sender<()>,
     pub(super) ids: Ids,
     /// The number of deliveries that were settled after their channel had closed.

@@ -124,7 +124,7 @@ impl Feed {
     }
 
     /// Rewinds the position to the first unsettled offset. Called when the subscription switches to a new consumer.
-    fn begin_again(&self) {
+    fn rewind(&self) {
         if let Some(position) = &self.position {
             let mut position = position.lock();
             position.next = position.first();
@@ -162,7 +162,8 @@ impl Feed {
     }
 
     /// Ends the subscription. Only the first call sets the error. Also cancels a consumer that still waits in the slot.
-    /// Each delivery keeps the `Feed` alive, and would otherwise keep that consumer alive too.
+    /// Left in the slot, that consumer would live until the last delivery is dropped, because deliveries own the
+    /// `Feed`.
     fn end(&self, error: Option<Arc<Error>>) {
         self.change(|slot| {
             if !std::mem::replace(&mut slot.ended, true) {
@@ -238,12 +239,12 @@ impl Subscription {
         subscribed.was_used.store(true, Ordering::Relaxed);
         subscribed.tried.send_replace(0);
         let feed = Arc::new(Feed::new(consume));
-        let (lost, is_lost) = watch::channel(None);
+        let (lost, lost_rx) = watch::channel(None);
         let keeper = Keeper {
             shared: client.0.clone(),
             feed: feed.clone(),
             subscribed: subscribed.clone(),
-            lost: is_lost,
+            lost: lost_rx,
         };
         tokio::spawn(keeper.run(connection));
         Ok(Subscription {
@@ -343,7 +344,7 @@ impl Subscription {
         if self.current.is_none() {
             self.current = slot.next.take();
             if self.current.is_some() {
-                self.feed.begin_again();
+                self.feed.rewind();
             }
         }
         let is_kept = slot
@@ -501,7 +502,8 @@ impl Keeper {
                 continue;
             }
             // A timeout does not count as a refusal: the broker answers nothing while it blocks a connection.
-            // `Other` is a server-named queue that is not restored. It counts like any missing queue.
+            // `ErrorKind::Other` means that a server-named queue is not restored. Like any missing queue, this counts
+            // as a refusal.
             if !matches!(error.kind(), ErrorKind::ChannelClosed | ErrorKind::Other) {
                 refused_since = None;
             } else if refused_since.get_or_insert_with(Instant::now).elapsed() >= give_up_after {

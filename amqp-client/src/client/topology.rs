@@ -72,8 +72,8 @@ impl Topology {
     }
 
     /// Only checks that the exchanges and queues exist, now and after each reconnect. For services without the right to
-    /// declare. Bindings are ignored, because they cannot be checked. If this client has already declared an exchange
-    /// or queue, it keeps declaring it after each reconnect.
+    /// declare. Bindings are ignored, because they cannot be checked. A passive check does not replace an earlier
+    /// declaration of the same exchange or queue: the client still repeats that declaration after each reconnect.
     pub fn passive(self) -> Self {
         let passive = |item| match item {
             Item::Exchange(declare) => Some(Item::Exchange(declare.passive())),

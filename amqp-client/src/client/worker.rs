@@ -154,7 +154,7 @@ where
 {
     match user_code::result(handled).await {
         Ok(()) => _ = delivery.ack(),
-        Err(error) => failures.take(&delivery, &error).await,
+        Err(error) => failures.retry_or_park(&delivery, &error).await,
     }
 }
 
@@ -223,7 +223,7 @@ impl Failures {
     }
 
     /// Publishes the message to the retry queue, or to the queue for parked messages.
-    async fn take(&self, delivery: &Delivery, error: &str) {
+    async fn retry_or_park(&self, delivery: &Delivery, error: &str) {
         let (queue, message) = self.next_step(delivery, error);
         let mut stopped = self.stopped.clone();
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
@@ -264,7 +264,8 @@ impl Failures {
         }
     }
 
-    /// Publishes the message with the error, or without the error if the headers leave no room for it.
+    /// Publishes the message with `error` in the header `x-error`. If that header does not fit, publishes the message
+    /// unchanged.
     async fn publish(
         &self,
         queue: &str,

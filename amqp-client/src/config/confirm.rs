@@ -65,9 +65,9 @@ impl ConfirmOptions {
 
     /// Sends mandatory messages without the header [`RETURN_NUMBER`](crate::RETURN_NUMBER).
     ///
-    /// A returned message carries no delivery tag, and brokers may change it. By default each mandatory message
-    /// therefore has the number of its publish in that header. Without the header, only one mandatory publish is in
-    /// flight on the channel at a time, and others wait for its confirm.
+    /// A basic.return carries no delivery tag, and brokers may change the message that they return. By default each
+    /// mandatory message therefore has the number of its publish in that header. Without the header, only one mandatory
+    /// publish is in flight on the channel at a time, and others wait for its confirm.
     ///
     /// Do not use this with a broker that acks a message before it returns it. A late return would be matched to the
     /// next mandatory message.
@@ -77,12 +77,12 @@ impl ConfirmOptions {
         self
     }
 
-    /// Waits this long after the ack of a mandatory message for its return, for brokers that send the ack first. The
-    /// outcome is [`Returned`](Outcome::Returned) if the message comes back meanwhile, else [`Acked`](Outcome::Acked).
-    /// Until then the publish counts as in flight.
+    /// How long to wait for a basic.return after the ack of a mandatory message. Use it with brokers that send the ack
+    /// first. The outcome is [`Returned`](Outcome::Returned) if the message comes back meanwhile, else
+    /// [`Acked`](Outcome::Acked). Until then the publish counts as in flight.
     ///
     /// Default: no wait, as RabbitMQ returns a message before it acks it. A message that comes back later is reported by
-    /// [`Event::Returned`](crate::Event::Returned) and counted in [`Counts::return_wait`](crate::Counts::return_wait).
+    /// [`Event::Returned`](crate::Event::Returned) and counted in [`Counts::late_returns`](crate::Counts::late_returns).
     #[must_use]
     pub fn wait_for_returns(mut self, wait: Duration) -> Self {
         self.return_wait = Some(wait);

@@ -37,7 +37,7 @@ macro_rules! limits {
 
 limits! {
     /// Limits on what the server can make a connection accept and keep in memory. Each limit is checked before more
-    /// memory is allocated. Each limit says what happens beyond it.
+    /// memory is allocated. The documentation of each setter says what happens when its limit is exceeded.
     ///
     /// The defaults protect a program from a faulty broker. Each limit has a setter:
     ///
@@ -64,8 +64,8 @@ limits! {
         /// [`FrameTooLarge`](amqp_codec::DecodeErrorKind::FrameTooLarge) (501).
         frame_bytes: u32 = 0,
         /// The largest frame of a method or content header in bytes. If the negotiated frame size is larger, that size
-        /// applies instead. Brokers send content headers above the negotiated frame size. At least 4,096. Default: 1
-        /// MiB. A larger frame closes the connection, as for `frame_bytes`.
+        /// applies instead. This limit is separate because brokers may send content headers that exceed the negotiated
+        /// frame size. At least 4,096. Default: 1 MiB. A larger frame closes the connection, as for `frame_bytes`.
         method_frame_bytes: u32 = amqp_codec::Limits::default().method_frame_max,
         /// How deep tables and arrays may be nested, counting the outermost. At least 2, because the server's
         /// properties have two levels. Default: 64. A method beyond the limit closes the connection, with
@@ -90,8 +90,8 @@ limits! {
         /// [`UsageError::TooManyChannels`](crate::error::UsageError::TooManyChannels).
         channels: u16 = 0,
         /// The bytes of memory for the deliveries that wait for one consumer. `Consume::budget` sets another limit for
-        /// one consumer. Deliveries within the prefetch limit may always wait, whatever their size. Large bodies may
-        /// occupy twice their size. Default: 64 MiB. Beyond the limit the channel is closed with
+        /// one consumer. The client always buffers the deliveries within the prefetch limit, whatever their size. Large
+        /// bodies may occupy twice their size. Default: 64 MiB. Beyond the limit the channel is closed with
         /// [`CloseCause::ConsumerOverflow`](crate::error::CloseCause::ConsumerOverflow) (506). With
         /// `Overflow::StallConnection`, the client instead stops reading from the socket until the program takes
         /// deliveries from the consumer.

@@ -185,8 +185,8 @@ impl Tls {
         }
     }
 
-    /// Trusts the authorities in this PEM file instead of the platform's. Further calls, also of
-    /// [`ca_pem`](Self::ca_pem), add authorities.
+    /// Trusts the authorities in this PEM file instead of the platform's. Each further call of this method or
+    /// [`ca_pem`](Self::ca_pem) adds more authorities.
     pub fn ca_file(mut self, path: impl AsRef<Path>) -> Self {
         self.roots.push(Pem::file(path));
         self
@@ -277,7 +277,7 @@ impl Pem {
     }
 }
 
-/// The source, as errors name it.
+/// Shows where the PEM comes from, for error messages.
 impl fmt::Display for Pem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -117,8 +117,8 @@ where
     }
 }
 
-/// Whether the other addresses of the broker would give the same error. Repeating refused credentials could also lock
-/// the user out.
+/// Whether to stop after this error, because the other addresses of the broker would fail in the same way. Repeating
+/// refused credentials could also lock the user out.
 fn is_final(error: &AttemptError) -> bool {
     let AttemptError::Handshake(error) = error else {
         return false;
@@ -340,8 +340,8 @@ fn late_tls_error(error: &AttemptError, hints: tls::Hints) -> Option<crate::erro
     }
 }
 
-/// Performs the AMQP handshake. The connection's task handles the deadline, because it knows whether an unread
-/// reply has arrived.
+/// Performs the AMQP handshake. The connection's task enforces the deadline. A timer here could report a timeout for a
+/// reply that has arrived but that the task has not read yet.
 async fn open_amqp<T>(
     transport: T,
     mut options: ConnectOptions,

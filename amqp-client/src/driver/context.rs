@@ -10,8 +10,8 @@ use tracing_opentelemetry::OpenTelemetrySpanExt;
 use crate::message::Unsent;
 use crate::proto::Delivery;
 
-/// Puts the context of the span into the message, unless the message has one. The application may have stored the message
-/// together with the context of a request, for example in an outbox.
+/// Puts the context of the span into the message, unless the message already has a trace context. For example, a
+/// message from an outbox may carry the context of the request that created it.
 pub(super) fn inject(span: &Span, unsent: &mut Unsent) {
     let mut headers = HashMap::new();
     get_text_map_propagator(|it| it.inject_context(&span.context(), &mut headers));

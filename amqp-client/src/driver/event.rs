@@ -13,7 +13,7 @@ use crate::proto::ChannelId;
 #[non_exhaustive]
 pub enum Event {
     /// The broker has blocked the connection, for this reason. RabbitMQ sends this after the first publish during an
-    /// alarm. The confirm of that publish comes after the alarm.
+    /// alarm. The broker confirms that publish after the alarm has cleared.
     Blocked(ShortStr<'static>),
     /// The broker has unblocked the connection.
     Unblocked,

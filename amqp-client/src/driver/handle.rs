@@ -269,7 +269,7 @@ impl ChannelCore {
         self.shared().publish(&self.id, self.slot, unsent)
     }
 
-    /// Takes the outcome of a publish if it is acked, and returns whether it did.
+    /// Removes the outcome and returns `true` if the publish is acked and its channel has not ended.
     #[inline]
     pub(crate) fn take_acked(&self, seq: PublishSeq) -> bool {
         self.shared().take_acked(&self.id, seq)
@@ -337,7 +337,7 @@ impl ChannelCore {
         })
     }
 
-    /// Removes the waker of a stream of returned messages that was dropped.
+    /// Removes the waker of a dropped `Returns` stream.
     pub(crate) fn forget_returns(&self, key: u64) {
         self.shared()
             .with(|state| state.forget_returns(self.slot, key));

@@ -60,8 +60,9 @@ impl Later {
 
 /// The waker of a future that polls the state.
 ///
-/// Cloning a waker runs code of an executor, so it must not happen under the lock. The first poll therefore has no
-/// clone. If the state needs one, the lock is released, the waker cloned, and the state polled again.
+/// Cloning a waker runs code of an executor, so it must not happen under the lock. [`poll`] first polls the state with
+/// a borrowed waker. If the state has to store the waker, `poll` clones the waker outside the lock, and polls the state
+/// again.
 pub(crate) struct Wakeup<'a> {
     waker: &'a Waker,
     clone: Option<Waker>,
@@ -69,7 +70,8 @@ pub(crate) struct Wakeup<'a> {
 }
 
 impl Wakeup<'_> {
-    /// Stores the waker in `place`, so that the future is woken from there. `later` drops the previous waker.
+    /// Stores the waker in `place`. If the waker is not cloned yet, asks [`poll`] for a second call instead. `later`
+    /// drops the previous waker.
     #[inline]
     pub(super) fn keep(&mut self, place: &mut Option<Waker>, later: &mut Later) {
         if place

@@ -61,13 +61,14 @@ impl Shared {
         let mut state = self.state.lock();
         let result = act(&mut state);
         state.hand_out_events();
-        if state.asleep || state.has_later() {
+        if state.asleep || state.has_deferred_work() {
             unlock(state, true);
         }
         result
     }
 
-    /// Publishes a message if there is room. Wakes only the task, because buffering a publish makes no future ready.
+    /// Publishes a message if there is room. Wakes the connection's task. Unlike `with`, handles no events, because
+    /// buffering a publish cannot complete a future.
     // The compiler would not inline it, which costs 37 instructions for each publish.
     #[inline(always)]
     pub(super) fn publish(
@@ -84,7 +85,7 @@ impl Shared {
         Ok(published)
     }
 
-    /// Takes the outcome of a publish if it is acked and its channel has not ended, and returns whether it did.
+    /// Returns true if the publish is acked and its channel has not ended. In that case, removes the stored outcome.
     // The compiler would not inline it, which costs 7 instructions for each publish.
     #[inline(always)]
     pub(super) fn take_acked(&self, id: &ChannelId, seq: PublishSeq) -> bool {
@@ -125,7 +126,7 @@ impl Shared {
         later::poll(cx.waker(), |wakeup| {
             let mut state = self.state.lock();
             let polled = look(&mut state, wakeup);
-            if state.wake_to_read || state.has_later() {
+            if state.wake_to_read || state.has_deferred_work() {
                 let wake_task = std::mem::take(&mut state.wake_to_read);
                 unlock(state, wake_task);
             }
@@ -259,7 +260,8 @@ impl State {
         }
     }
 
-    /// Returns the waker of the task if it sleeps. Each caller that adds outgoing frames must wake it.
+    /// Returns the waker of the task if it sleeps. Marks the task as awake, so the caller must wake the task. Code that
+    /// adds outgoing frames must call this method.
     pub(super) fn take_asleep(&mut self) -> Option<Waker> {
         if std::mem::take(&mut self.asleep) {
             self.task.clone()
@@ -276,7 +278,7 @@ impl State {
 
     /// Whether there is work to do after the state is unlocked.
     #[inline]
-    fn has_later(&self) -> bool {
+    fn has_deferred_work(&self) -> bool {
         !self.later.is_empty() || self.conn.has_spent()
     }
 
@@ -462,7 +464,7 @@ impl State {
     }
 }
 
-/// The log level for the end of a channel. The end of a connection is logged at least at `INFO`.
+/// The log level for the end of a channel or connection. For a connection, the caller raises `DEBUG` to `INFO`.
 fn level_of(closed: &Closed) -> Level {
     match (closed.initiator, &closed.cause) {
         (Initiator::Client, None) => Level::DEBUG,

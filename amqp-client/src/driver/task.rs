@@ -313,8 +313,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         }
     }
 
-    /// A deadline has passed. It takes effect after all input that arrived before it has been read. On a busy runtime
-    /// the socket may not have been polled for some time. Yielding makes the runtime poll it.
+    /// A deadline has passed. Reads the pending input before handling the timeout, because that input may have arrived
+    /// in time. On a busy runtime the socket may not have been polled for some time. Yielding makes the runtime poll
+    /// it.
     #[cold]
     fn poll_overdue(&mut self, cx: &mut Context<'_>, now: Instant, reading: Reading) -> Poll<()> {
         match (self.overdue, reading) {
@@ -399,7 +400,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Future for Task<T> {
     }
 }
 
-/// The task ends, or its runtime shuts down. Wakes all futures that still wait.
+/// Wakes all futures that still wait when the task ends or its runtime shuts down.
 impl<T> Drop for Task<T> {
     fn drop(&mut self) {
         let written = self.written;

@@ -100,8 +100,8 @@ pub enum NotSent {
     Full,
     /// Publishes that have timed out fill the in-flight limit. They count towards the limit until the broker confirms
     /// them. If it never does, the channel takes no further message: open another channel. With
-    /// `ConfirmOptions::without_return_numbers` one mandatory publish without a confirm is enough to stop all further
-    /// mandatory ones.
+    /// `ConfirmOptions::without_return_numbers` set, a single unconfirmed mandatory publish blocks all later mandatory
+    /// publishes.
     #[error(
         "there is no room until the broker confirms publishes that timed out ({timed_out}): open another channel"
     )]

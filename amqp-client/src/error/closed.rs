@@ -147,8 +147,8 @@ pub enum CloseCause {
     /// The peer did not answer a close in time.
     #[error("the peer did not answer the close in time")]
     CloseTimeout,
-    /// A consumer that the program does not read has more waiting deliveries than its budget allows.
-    #[error("a consumer that is not read has more than {budget} bytes waiting")]
+    /// The unread deliveries of a consumer exceed its budget.
+    #[error("a consumer has more than {budget} bytes of unread deliveries")]
     ConsumerOverflow {
         /// The budget of the consumer in bytes.
         budget: usize,
@@ -296,9 +296,9 @@ impl Closed {
             && (alone || about_address && self.names(publication))
     }
 
-    /// Whether the text names the address. RabbitMQ names the exchange, as in "no exchange 'orders' in vhost '/'". If the
-    /// user may not use a routing key, the text names that too: "access to topic 'order.new' in exchange 'orders' in
-    /// vhost '/' refused".
+    /// Whether the reply text mentions the destination of `publication`. RabbitMQ names the exchange, as in "no
+    /// exchange 'orders' in vhost '/'". If the user may not use a routing key, the text names that too: "access to
+    /// topic 'order.new' in exchange 'orders' in vhost '/' refused".
     fn names(&self, publication: &Publication) -> bool {
         let exchange = match publication.exchange.is_empty() {
             true => "amq.default".into(),

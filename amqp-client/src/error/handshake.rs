@@ -96,7 +96,7 @@ pub enum HandshakeError {
     /// The server ended the stream after the client asked for a frame_max below 8,192, the minimum of RabbitMQ since
     /// 4.1.
     #[error(
-        "the stream ended after a frame_max of {frame_max} was asked for: probably the server takes no less than 8192, as \
+        "the stream ended after a frame_max of {frame_max} was requested: probably the server requires at least 8192, as \
          RabbitMQ does from 4.1 on"
     )]
     FrameMaxProbablyRefused {

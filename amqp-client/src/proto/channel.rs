@@ -82,7 +82,7 @@ pub(super) struct Channel<P> {
     assembling: usize,
     pub(super) consumers: Consumers,
     pub(super) backlog: Backlog,
-    /// The close to send when every publish has its outcome.
+    /// The code and text of a deferred channel.close, which is sent when every publish has its outcome.
     close_when_settled: Option<(ReplyCode, ShortStr<'static>)>,
     /// The requests that wait for the channel to be closed.
     close_requests: Vec<RequestId>,

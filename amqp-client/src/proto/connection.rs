@@ -32,8 +32,8 @@ mod recv;
 mod time;
 
 /// Freed channel numbers are reused only when this many are free, or when all numbers up to `channel_max` have been
-/// used. The server may have repeated its channel.close before it received close-ok, and that would close a new channel
-/// with the same number.
+/// used. Reuse is delayed because the server may repeat channel.close until it receives close-ok. A repeated close
+/// would end a new channel with the same number.
 const MIN_FREE: usize = 64;
 
 /// One connection as a state machine without a clock, a socket or a lock.
@@ -179,7 +179,8 @@ impl<P: PublishData> Connection<P> {
         self.any_channel(id)?.confirm_status()
     }
 
-    /// Whether every publish of a channel up to this one has its outcome, also while the connection closes.
+    /// Whether all publishes of the channel up to and including `seq` have an outcome. Also works while the connection
+    /// closes.
     pub fn settled_through(&self, id: ChannelId, seq: PublishSeq) -> bool {
         self.any_channel(id)
             .is_none_or(|channel| channel.settled_through(seq))

@@ -71,7 +71,8 @@ impl Consumers {
         &mut self,
         deliver: &basic::Deliver<'_>,
     ) -> Result<Option<ConsumerId>, Violation> {
-        // RabbitMQ 4.3 redelivers messages to a consumer that it has cancelled. They need an ack.
+        // RabbitMQ 4.3 redelivers messages to a consumer that it has cancelled. So a delivery with an unknown consumer
+        // tag is valid, and counts as unsettled.
         let consumer = self.by_tag.get(deliver.consumer_tag.as_bytes());
         let no_ack = consumer.is_some_and(|consumer| consumer.no_ack);
         let id = consumer.and_then(|consumer| consumer.id);

@@ -56,7 +56,7 @@ pub(super) struct DeliveryHead {
 }
 
 impl DeliveryHead {
-    /// The program has dropped this consumer. Its message will be requeued.
+    /// Detaches the delivery from consumer `id`, which the program has dropped. The delivery will be requeued.
     pub(super) fn forget_consumer(&mut self, id: ConsumerId) {
         if let Origin::Consumer(consumer) = &mut self.origin {
             consumer.take_if(|wanted| *wanted == id);
@@ -145,8 +145,8 @@ impl Delivery {
         SystemTime::UNIX_EPOCH.checked_add(since)
     }
 
-    /// The first header with this name, or `None` if there is none. Later headers are not decoded. Also returns `None` if the
-    /// value exceeds the default [`Limits`], or if a header before it is malformed.
+    /// The first header with this name, or `None` if there is none. Later headers are not decoded. Also returns `None`
+    /// if the value exceeds the default [`Limits`], or if a header before it is malformed.
     pub fn header(&self, name: impl AsRef<[u8]>) -> Option<Value<'_>> {
         let properties = self.content.raw_properties();
         properties.header(name.as_ref(), &Limits::default())
@@ -213,7 +213,7 @@ impl Delivery {
 /// only the name of the publishing user. The header `x-stream-offset` is also left out, because it marks a message as
 /// coming from a stream. The message is not mandatory unless you [make it so](Message::mandatory).
 ///
-/// The header `CC` is kept, so that the broker also routes the message by its keys.
+/// The header `CC` is kept, so the broker also routes the message by the routing keys in that header.
 ///
 /// ```
 /// use amqp_client::{Delivery, Message};

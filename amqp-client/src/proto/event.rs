@@ -32,15 +32,15 @@ pub enum Event<P> {
     /// A request has its reply, or failed.
     Reply(RequestId, Result<Reply, RequestError>),
     /// A publish in confirm mode has its outcome. `P` is the value that the connection's owner stored with the publish.
-    /// There is no such event if [`PublishData::wants_event`](super::Keep::wants_event) is `false`.
+    /// There is no such event if [`PublishData::wants_event`](super::PublishData::wants_event) is `false`.
     Settled(PublishId, P, Outcome),
     /// The broker returned a message that belongs to no publish in flight.
     Returned(ChannelId, Box<Returned>),
     /// A message for a consumer. Among the events from the same input, [`Event::Settled`] comes first, then deliveries,
     /// then the rest. A delivery can therefore come before the reply to its basic.consume.
     Delivered(ConsumerId, Delivery),
-    /// basic.recover was sent. The deliveries with these tags, in order, can no longer be settled, and will be
-    /// delivered again.
+    /// basic.recover was sent. The deliveries with these tags can no longer be settled, and will be delivered again.
+    /// The tags are sorted.
     Recovering(ChannelId, Vec<u64>),
     /// The server cancelled the consumer with this tag, for example because its queue was deleted.
     ConsumerCancelled(ChannelId, ConsumerId, ShortStr<'static>),

@@ -108,7 +108,7 @@ impl Handshake {
     }
 }
 
-/// The size of a frame of the login.
+/// Returns the frame size of a login method. Fails if the size exceeds [`LOGIN_MAX`].
 pub(super) fn login_len(method: &impl MethodFields) -> Result<usize, HandshakeError> {
     match method_frame_len(method) {
         size if size > LOGIN_MAX => Err(HandshakeError::LoginTooLarge {

@@ -15,7 +15,7 @@ pub(super) const RETURN_HEADER_LEN: usize = RETURN_HEADER.len() + size_of::<u64>
 
 /// Encodes a publication into the outgoing buffer, with `number` in its headers. Returns the offset of its first byte
 /// in the stream, or `u64::MAX` if the offset is not known yet. [`Outgoing::pump`] then reports the offset later,
-/// together with `mark`.
+/// if `mark` is set. `mark` identifies the publish in that report.
 ///
 /// The caller has checked that the method and the content header fit a frame.
 #[inline]

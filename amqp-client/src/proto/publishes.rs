@@ -61,7 +61,8 @@ pub(crate) struct Publishes<P> {
     /// Publishes that the broker has not confirmed.
     open: TagRing<Open<P>>,
     outcomes: Outcomes<P>,
-    /// Publishes with an unknown outcome, which the broker may still confirm. They stay in flight.
+    /// Publishes that were settled as `Unknown`, for example after a timeout. They count against `max_in_flight` until
+    /// the broker confirms them.
     late: BTreeSet<u64>,
     /// The confirm deadlines, oldest first, each with the number of the last publish that it covers. A call of
     /// `start_confirm_timeouts` adds at most one entry.
@@ -91,6 +92,7 @@ struct Outcomes<P> {
 #[derive(Debug)]
 struct Open<P> {
     publication: Publication,
+    /// The owner's [`PublishData`] for this publish.
     keep: P,
     /// The offset of its first byte in the outgoing stream; `u64::MAX` until that is known.
     start: u64,
@@ -112,7 +114,8 @@ pub(crate) struct IncomingReturn {
     pub(crate) text: ShortStr<'static>,
     /// The number in the headers of the message.
     pub(crate) number: Option<u64>,
-    /// The next publish number when basic.return arrived. The return must belong to a publish with a lower number.
+    /// The value of `next_seq` at the time when basic.return arrived. The return must belong to a publish with a lower
+    /// number.
     pub(crate) before: u64,
 }
 
@@ -131,7 +134,7 @@ pub(crate) enum ReturnOf {
 pub enum PublishState<'a, P> {
     /// The publish has no outcome yet. Has the value that the owner keeps for it.
     Open(&'a mut P),
-    /// The outcome, which is only returned once.
+    /// The publish has this outcome. Later queries for the publish yield `Missing`.
     Settled(Outcome),
     /// There is no such publish, or its outcome was already taken.
     Missing,
@@ -285,13 +288,13 @@ impl<P: PublishData> Publishes<P> {
         }
     }
 
-    /// Takes the outcome of a publish if it is acked, and returns whether it was.
+    /// Returns true if the publish is acked. In that case, removes the stored outcome.
     #[inline]
     pub(crate) fn take_acked(&mut self, seq: PublishSeq) -> bool {
         self.outcomes.acked.remove(seq.0)
     }
 
-    /// The state of a publish. Returning an outcome removes the publish.
+    /// The state of a publish. If the publish is settled, this call removes its stored outcome.
     pub(crate) fn publish_state(&mut self, seq: PublishSeq) -> PublishState<'_, P> {
         if self.take_acked(seq) {
             return PublishState::Settled(Outcome::Acked);
@@ -516,9 +519,9 @@ impl<P: PublishData> Publishes<P> {
         }
     }
 
-    /// Settles all remaining publishes because the channel has ended. `alone`: at most one publish was in flight, so a
-    /// refusal must concern that publish. `lost` returns the [`UnknownReason`] for a publish that was not refused,
-    /// given the offset of its first byte in the outgoing stream.
+    /// Settles all remaining publishes because the channel has ended. `alone` is true if only one publish was in
+    /// flight. If the broker refused a publish, it must then be that publish. `lost` returns the [`UnknownReason`] for
+    /// a publish that was not refused, given the offset of its first byte in the outgoing stream.
     pub(crate) fn end(
         &mut self,
         closed: &Arc<Closed>,
@@ -671,7 +674,7 @@ impl From<&Message> for RoomNeeded {
 enum Ending {
     Ack,
     Nack,
-    /// No confirm will come, for this reason.
+    /// The client has stopped waiting, for this reason.
     Lost(UnknownReason),
 }
 

@@ -18,7 +18,7 @@ pub(super) struct Rpc {
     /// still waits for the reply, to keep later replies matched to their methods. It also undoes an abandoned open,
     /// consume or get.
     pub(super) request: Option<RequestId>,
-    /// The method. Replies and errors are matched by it.
+    /// The id of the method, used to match a reply or an error to this entry.
     pub(super) method: MethodId,
     /// For consume and get: whether deliveries need no ack.
     pub(super) no_ack: bool,
@@ -90,8 +90,8 @@ impl RpcQueue {
     }
 
     /// Handles basic.qos-ok. Returns `true` if it answers a basic.qos that the client sent for a consumer. No caller
-    /// waits for that reply. All qos-ok frames look alike, so they are matched to consumers first, and then to a
-    /// caller's basic.qos.
+    /// waits for that reply. A qos-ok does not say which basic.qos it answers. A caller's basic.qos therefore counts as
+    /// answered only after all those sent for consumers.
     pub(super) fn recv_prefetch_ok(&mut self) -> bool {
         let answers = self.prefetches > 0;
         self.prefetches -= usize::from(answers);

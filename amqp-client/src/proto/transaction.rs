@@ -32,7 +32,7 @@ struct Ending {
     requeued: Vec<u64>,
     /// Frames to send after the reply. RabbitMQ ends the connection if it receives any before it has replied.
     held: Vec<u8>,
-    /// The bytes in `held` that are replies to the server.
+    /// The number of bytes in `held` that answer methods sent by the server.
     answers: usize,
 }
 

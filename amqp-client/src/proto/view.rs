@@ -37,8 +37,8 @@ pub struct Permit<'a, P> {
 }
 
 impl<P: PublishData> Permit<'_, P> {
-    /// Encodes the message into the outgoing buffer. In confirm mode this also registers the publish, so that it cannot
-    /// be confirmed before it is registered. `keep` is the caller's own data for this publish.
+    /// Encodes the message into the outgoing buffer. In confirm mode the same call starts to track the publish, so a
+    /// confirm cannot arrive too early. `keep` is the caller's own data for this publish.
     /// [`Event::Settled`](super::Event::Settled) returns `keep` with the outcome. Outside confirm mode `keep` is
     /// dropped.
     ///
@@ -201,8 +201,8 @@ impl<P: PublishData> ChannelView<'_, P> {
     // ----- synchronous methods -----
 
     /// Sends a synchronous method, once the earlier ones of the channel have been answered.
-    /// [`Event::Reply`](super::Event::Reply) has the reply. Methods with `no_wait` have none, and need
-    /// [`send`](Self::send).
+    /// [`Event::Reply`](super::Event::Reply) has the reply. Use [`send`](Self::send) for methods with `no_wait`,
+    /// because they have no reply.
     ///
     /// Consume, cancel, get, select, commit, rollback and close have their own functions. [`consume`](Self::consume)
     /// and [`consume_no_wait`](Self::consume_no_wait) remember the last prefetch that they sent, and do not repeat it.
@@ -388,9 +388,9 @@ impl<P: PublishData> ChannelView<'_, P> {
         self.call(request, &tx::Rollback {})
     }
 
-    /// Gives up a request, so that its reply causes no event. The client cleans up after the reply: it closes a new
-    /// channel, cancels a started consumer, and requeues an unsettled message from basic.get. If a select, commit or
-    /// rollback was already sent, the channel is closed.
+    /// Gives up a request, so that its reply causes no event. When the reply arrives, the client undoes the request: it
+    /// closes the channel after channel.open, cancels the consumer after basic.consume, or requeues the unsettled
+    /// message after basic.get. If a select, commit or rollback was already sent, the channel is closed.
     pub fn abandon(&mut self, request: RequestId) {
         self.channel.abandon(request, self.shared);
     }

@@ -188,7 +188,8 @@ pub fn encode_publish(
     }
     buf.extend_from_slice(routing_key);
 
-    // The octet with `mandatory`, the header frame up to the properties, and the property flags.
+    // `middle` holds the end of the method frame (`mandatory`, frame-end), and the header frame up to and including the
+    // property flags.
     let flags = properties.flags_with(header);
     let middle = || {
         let header_len = FIXED + properties.len_with(header);

@@ -104,7 +104,7 @@ fn announced_and_properties(input: &[u8]) -> Parsed<'_, Announced> {
     if RawProperties::from_bytes(rest).is_valid() {
         return Ok((&[], announced));
     }
-    // Decoding finds the error.
+    // The properties are invalid. Parse them to get the kind and offset of the error.
     let (rest, ()) = Properties::default().parse(rest)?;
     Ok((rest, announced))
 }

@@ -395,7 +395,7 @@ impl PropertyBuf {
         }
     }
 
-    /// The values, and the entries of the headers.
+    /// Splits `bytes` into the property values and the header entries.
     #[inline]
     fn split(&self) -> (&[u8], &[u8]) {
         let split = self.bytes.split_at_checked(self.values_len.into());

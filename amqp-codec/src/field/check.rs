@@ -29,7 +29,7 @@ pub(super) fn check_table(content: &[u8], limits: &Limits) -> Result<(), DecodeE
         }
         let rest = content.get(at..walk.level.end).unwrap_or_default();
         match walk.entry(rest, limits) {
-            // `rest` starts after the entry and ends with the container. `next` is the offset of the entry's end.
+            // `rest` holds the container's bytes after this entry. `next` is the offset of the entry's end.
             Ok((rest, entered)) => {
                 let next = walk.level.end - rest.len();
                 at = match entered {

@@ -9,8 +9,8 @@ use crate::{DecodeError, Limits, Method, MethodId, ProtocolHeader, RawFrame, bas
 
 /// Payloads of up to this many bytes are always copied. A larger payload may share the memory of the read buffer.
 const SHARE_ABOVE: usize = 8 * 1024;
-/// A shared payload keeps the whole allocation of the read buffer alive. A payload is therefore shared only if it is
-/// larger than the size of that allocation divided by this number.
+/// A shared payload keeps the whole allocation of the read buffer alive. A payload is therefore shared only if it fills
+/// more than `1 / SHARE_DIVISOR` of that allocation.
 const SHARE_DIVISOR: usize = 2;
 
 /// The offset of the payload in a frame.
@@ -163,9 +163,9 @@ impl Input {
         self.failed_method
     }
 
-    /// Skips the frame that [`decode`](Self::decode) failed on, to receive the answer to connection.close. Returns
-    /// false if the end of that frame is unknown, or if another call of `decode` has discarded bytes since the error.
-    /// Then nothing more can be decoded.
+    /// Continues after the frame that [`decode`](Self::decode) failed on. After an invalid frame, the caller sends
+    /// connection.close and still has to decode close-ok. Returns false if the end of that frame is unknown, or if
+    /// another call of `decode` has discarded bytes since the error. Then nothing more can be decoded.
     pub fn resume(&mut self) -> bool {
         if self.can_resume {
             self.failed = false;

@@ -359,9 +359,10 @@ impl Outgoing {
 
     /// Adds a message. `encode` appends the method and the header; the body follows in as many frames as it needs.
     ///
-    /// Returns the offset of the message's first byte in the stream. If it is not known yet, returns [`u64::MAX`], and
-    /// [`pump`](Self::pump) reports the offset later if `mark` is set. The caller chooses `mark` to identify the
-    /// message. After [`seal`](Self::seal) the message is dropped, and has no offset.
+    /// Returns the offset of the message's first byte in the stream. Returns [`u64::MAX`] if the message has to wait in
+    /// the channel's backlog. To learn the offset in that case, pass an id for the message as `mark`.
+    /// [`pump`](Self::pump) later reports the id with the offset. After [`seal`](Self::seal) the message is dropped,
+    /// and has no offset.
     #[inline]
     pub fn content(
         &mut self,
@@ -438,7 +439,7 @@ impl Outgoing {
     }
 
     /// Returns the next channel that may [`pump`](Self::pump) its backlog, even if the batch is full. Call it once for
-    /// each batch. Small messages therefore cannot delay a large one forever.
+    /// each batch. Each batch then takes a part of a backlog, so small messages cannot delay a large message forever.
     pub fn first_turn(&mut self) -> Option<u16> {
         self.turns.pop_front()
     }
@@ -492,11 +493,12 @@ impl Outgoing {
         self.reply_bytes = 0;
     }
 
-    /// Swaps the current batch with `sent`, which must be empty. The caller then writes `sent` to the transport.
+    /// Hands the current batch to the caller, who writes it to the transport. `sent` must be empty before the call, and
+    /// holds the batch to write afterwards.
     pub fn hand_out(&mut self, sent: &mut Batch) {
         debug_assert!(
             sent.is_empty(),
-            "a batch is exchanged when it has been written"
+            "the previous batch must be written completely"
         );
         self.handed_out += self.batch.remaining() as u64;
         self.reply_bytes = 0;

@@ -168,7 +168,7 @@ fn headers_are_checked_on_request() {
 }
 
 #[test]
-fn a_server_takes_no_header_above_frame_max_and_a_client_does() {
+fn only_a_client_accepts_a_header_above_frame_max() {
     let header = RawFrame {
         kind: frame::HEADER,
         channel: 1,

@@ -111,8 +111,9 @@ fn malformed() {
     );
 }
 
-/// Nests arrays and tables alternately. Each contains the next one and then an integer, so that the check has to
-/// remember where each of them ends. At the level `cut`, the integer reaches one byte too far.
+/// Nests arrays and tables alternately. Each level contains the next level and then an integer, so the decoder has to
+/// remember where each level ends. The declared length of level `cut` is one byte too short, which truncates its
+/// integer.
 fn nested_in_turn(levels: usize, cut: Option<usize>) -> Vec<u8> {
     let mut value = b"V".to_vec();
     for level in 0..levels {
@@ -313,7 +314,7 @@ fn contains_as_map() {
     assert!(!table! { "a" => 1 }.contains_as_map(&sent, &["BCC"]));
     assert!(!table! { "a" => 1, "b" => 3 }.contains_as_map(&sent, &["BCC"]));
     assert!(back.contains_as_map(&Table::EMPTY, &[]));
-    // Counts the keys that are in the map but not in the table. An ignored key may have a different value in each.
+    // Counts the keys that are in the map but not in the table. The values of ignored keys are not compared.
     let map = back.to_map();
     assert_eq!(map.count_extra_keys(&sent, &["BCC"]), Some(1));
     assert_eq!(map.count_extra_keys(&sent, &[]), None);
@@ -331,7 +332,7 @@ fn contains_as_map() {
         twice.to_map().count_extra_keys(&table! { "a" => 2 }, &[]),
         None
     );
-    // A nested table may not have more entries.
+    // Extra keys are allowed only at the top level, not in nested tables.
     let inner = |table: Table<'static>| table! { "t" => table };
     assert!(
         !inner(table! { "x" => 1, "y" => 2 }).contains_as_map(&inner(table! { "x" => 1 }), &[])

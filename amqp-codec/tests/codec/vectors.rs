@@ -654,7 +654,7 @@ fn violations_within_headers() {
         failure(&header(b"\0\x3c", b"\0\0", b"\0")),
         (Truncated, 19, 502)
     );
-    // Headers that reach beyond the frame are an error at once, whatever is in them.
+    // The entries of the headers table are decoded lazily, but a table length beyond the frame fails immediately.
     let beyond = header(b"\0\x3c", b"\0\0", b"\x20\0\0\0\0\x05\x01kV\0");
     assert_eq!(failure(&beyond), (Truncated, 25, 502));
     // The codec accepts any class. The assembler checks that it is `basic`.

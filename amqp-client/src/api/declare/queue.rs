@@ -146,7 +146,7 @@ impl QueueDeclare {
     /// The highest priority in the queue, from 1 to 255 (`x-max-priority`; classic queues). Values above 10 cost
     /// performance.
     pub fn max_priority(self, highest: u8) -> Self {
-        let highest = Some(priorities).filter(|priorities| *priorities > 0);
+        let highest = Some(highest).filter(|highest| *highest > 0);
         self.checked(short!("x-max-priority"), highest)
     }
 

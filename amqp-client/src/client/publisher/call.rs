@@ -25,8 +25,8 @@ pub(super) struct Call<'p> {
     unknown: Option<UnknownReason>,
     /// Whether an attempt was nacked. If the message was routed to several queues, some of them may have it.
     nacked: bool,
-    /// Whether the next attempt uses a dedicated channel. Set when the broker closes the channel because of an
-    /// unidentified publish. The dedicated channel shows whether this publish was the cause.
+    /// Whether the next attempt uses a dedicated channel. Set when a publish made the broker close the channel, and the
+    /// client cannot tell which publish. The dedicated channel shows whether this publish was the cause.
     alone: bool,
     /// The original exchange and routing key, if the message was rerouted.
     rerouted_from: Option<(ShortStr<'static>, ShortStr<'static>)>,
@@ -76,7 +76,7 @@ impl<'p> Call<'p> {
         loop {
             if let Some(last) = reason {
                 if let Err(last) = self.reroute(last, &mut publication)
-                    && !(self.may_help(&last) && pause(backoff.next(), self.until).await)
+                    && !(self.should_retry(&last) && pause(backoff.next(), self.until).await)
                 {
                     return Err(self.failure(last, publication));
                 }
@@ -183,7 +183,7 @@ impl<'p> Call<'p> {
     }
 
     /// Whether another attempt may succeed.
-    fn may_help(&self, reason: &FailureReason) -> bool {
+    fn should_retry(&self, reason: &FailureReason) -> bool {
         match reason {
             FailureReason::Unroutable { .. } | FailureReason::Invalid(_) => false,
             FailureReason::Rejected => true,

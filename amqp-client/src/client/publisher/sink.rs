@@ -19,8 +19,9 @@ use crate::message::Publication;
 /// A sink that publishes messages, and a stream of their outcomes. Made by [`Publisher::sink`].
 ///
 /// Sending waits while the sink has as many messages in flight as [`Publisher::sink`] allows. Flushing and closing wait until all
-/// messages have an outcome. Neither fails, and neither waits for the program to read the outcomes: the sink keeps them.
-/// A successful flush does not mean that a queue has the messages: check the outcome of each message.
+/// messages have an outcome. These operations never fail. The sink buffers the outcomes, so no operation waits for the
+/// program to read them. A successful flush does not mean that a queue has the messages: check the outcome of each
+/// message.
 ///
 /// ```no_run
 /// use amqp_client::{Client, Message, Publication};
@@ -139,7 +140,8 @@ impl Sink<Publication> for PublishSink {
         // The reader may have polled while the `JoinSet` was empty. Polling again ensures that the new publish wakes
         // the reader.
         self.collect();
-        // A publish that ended on another thread before this registration has not woken the reader.
+        // The publish may have ended on another thread before `collect` registered the waker. In that case nothing has
+        // woken the reader yet.
         if self.outcomes.len() > unread {
             self.waiting.wake_by_ref();
         }

@@ -69,7 +69,7 @@ pub enum Overflow {
 pub(crate) struct Bounds {
     /// The prefetch limit, which the broker observes.
     pub(crate) prefetch: Option<u16>,
-    /// The budget in bytes; `None` for the limit of the connection.
+    /// The budget in bytes; `None` means `Limits::undelivered_bytes`.
     pub(crate) budget: Option<usize>,
     pub(crate) overflow: Overflow,
 }
@@ -188,7 +188,7 @@ impl State {
         }
     }
 
-    /// The consumer was read or has ended. It no longer keeps the task from reading.
+    /// Stops counting the consumer as stalled. The task reads from the socket again when no consumer is stalled.
     pub(super) fn unstall(&mut self, consumer: ConsumerId) {
         if let Some(slot) = self.consumers.get_mut(&consumer)
             && std::mem::take(&mut slot.stalls)

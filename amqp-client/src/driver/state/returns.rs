@@ -14,7 +14,7 @@ use crate::message::Publication;
 use crate::outcome::Returned;
 use crate::proto::ChannelId;
 
-/// The returned messages that wait on all channels, and their bytes.
+/// The number and total size of the buffered returns, summed over all channels.
 #[derive(Default, Clone, Copy)]
 pub(super) struct ReturnTotals {
     messages: usize,

@@ -1,4 +1,4 @@
-//! Waiting until a message can be published, for confirms, and for the end of a channel.
+//! Queues of futures that wait for room to publish, for confirms, or for the end of a channel.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -95,8 +95,8 @@ impl EndWaiters {
 }
 
 impl State {
-    /// Waits until a message can be published, or fails permanently. On `Pending`, sets `reason` to the cause of the
-    /// wait. `key` identifies the future until [`forget_room`](Self::forget_room).
+    /// Returns `Ready` when the channel has room for the message, or when the publish can never succeed. On `Pending`,
+    /// sets `reason` to the cause of the wait. `key` identifies the future until [`forget_room`](Self::forget_room).
     pub(in crate::driver) fn poll_room(
         &mut self,
         slot: usize,
@@ -253,9 +253,9 @@ fn room_for(
 }
 
 /// Returns the key of the first publish that can stop waiting. A message that does not fit holds up all later messages,
-/// so that small messages do not starve a large message. There is one exception. Without return numbers, a mandatory
-/// message waits for the confirm of the previous mandatory message. Messages that are not mandatory may overtake the
-/// waiting message.
+/// so that small messages do not starve a large message. There is one exception. With
+/// `ConfirmOptions::without_return_numbers`, a mandatory message waits for the confirm of the previous mandatory
+/// message. Messages that are not mandatory may overtake the waiting message.
 fn next_with_room<'a>(
     conn: &mut Connection<Waiting>,
     id: ChannelId,

@@ -107,8 +107,8 @@ fn client_config(
         }
     };
     let mut config = builder.with_client_cert_resolver(request);
-    // Each connection has its own configuration, so that renewed files are read. There is never a session to resume,
-    // and the default cache for sessions is large.
+    // Each connection has its own configuration, so that renewed certificates and keys are read. There is never a
+    // session to resume, and the default cache for sessions is large.
     config.resumption = Resumption::disabled();
     Ok(config)
 }

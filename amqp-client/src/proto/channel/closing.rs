@@ -100,7 +100,7 @@ impl<P: PublishData> Channel<P> {
         self.end(&closed, shared);
     }
 
-    /// The server closed the channel. This also answers the requests to close it.
+    /// The server closed the channel. Pending close requests of the application succeed.
     pub(super) fn closed_by_server(&mut self, closed: &Arc<Closed>, shared: &mut Shared<P>) {
         self.reply_to_close(shared);
         self.end(closed, shared);

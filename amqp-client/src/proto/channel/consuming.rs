@@ -67,8 +67,8 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
-    /// Whether the server would find the tag in use if a consume was added now. `after_queued_methods`: the consume is sent
-    /// after the queued methods, not at once.
+    /// Whether the tag is still in use when the server receives a new basic.consume. `after_queued_methods` is true if
+    /// that consume waits behind the queued methods, and false if it is sent at once.
     pub(in crate::proto) fn has_consumer(
         &self,
         tag: &ShortStr<'_>,

@@ -120,7 +120,7 @@ impl<P: PublishData> Channel<P> {
         source: Option<&Bytes>,
         shared: &mut Shared<P>,
     ) -> Result<Next, Violation> {
-        // The last part is not counted, because the message is complete then and leaves the channel.
+        // The last body frame is not charged to `assembly_bytes`, because it completes the message.
         let missing = self.missing.saturating_sub(payload.len() as u64);
         if missing > 0 {
             self.charge_assembly(payload.len(), shared)?;

@@ -108,9 +108,9 @@ impl<P: PublishData> Connection<P> {
     fn close_channels(&mut self, closed: &Arc<Closed>, written: u64) {
         let channels = std::mem::take(&mut self.channels);
         let unhandled = channels.iter().flatten().map(|channel| channel.unhandled());
-        let alone = unhandled.sum::<usize>() == 1;
+        let single_publish = unhandled.sum::<usize>() == 1;
         for mut channel in channels.into_iter().flatten() {
-            channel.connection_closed(closed, written, alone, &mut self.shared);
+            channel.connection_closed(closed, written, single_publish, &mut self.shared);
             self.keep_outcomes(*channel);
         }
         self.timers.clear();

@@ -73,9 +73,9 @@ impl<P: PublishData> Connection<P> {
     /// Returns the next event. [`Event::Settled`] moves the outcome out of the connection, so
     /// [`publish_state`](Self::publish_state) then returns [`PublishState::Missing`] for that publish.
     pub fn poll_event(&mut self) -> Option<Event<P>> {
-        while let Some((id, keep)) = self.shared.events.next_settled() {
+        while let Some((id, data)) = self.shared.events.next_settled() {
             if let PublishState::Settled(outcome) = self.publish_state(&id.channel, id.seq) {
-                return Some(Event::Settled(id, keep, outcome));
+                return Some(Event::Settled(id, data, outcome));
             }
         }
         self.poll_other_event()

@@ -96,8 +96,8 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// After malformed input no further frame can be recognised, not even close-ok. The connection ends when its close
-    /// is sent.
+    /// Ends the connection without waiting for close-ok, because no frame can be decoded after malformed input. The
+    /// client's connection.close stays in the outgoing buffer for the owner to send.
     fn stop_listening(&mut self) {
         if let State::Closing { closed, .. } = &self.state {
             let closed = closed.clone();

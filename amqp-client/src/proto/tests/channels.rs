@@ -479,7 +479,7 @@ fn a_large_header_counts_as_a_part_of_its_message() {
         ..crate::Limits::default()
     };
     let with_header = |on, len: usize| {
-        // All bytes except those of the table: class, weight, size, flags, the table's length.
+        // The table gets the bytes that remain after class, weight, body size, flags and the table's length field.
         let table = vec![0; len - (2 + 2 + 8 + 2 + 4)];
         let header = content::ContentHeader {
             class_id: 60,

@@ -53,7 +53,7 @@ fn a_close_waits_for_confirms_for_half_of_its_deadline() {
     assert!(session.sent().is_empty());
     session.pass(seconds(1));
     assert_eq!(session.sent(), ["0 connection.close 200"]);
-    // Still in time: the server sends the confirms that it had buffered.
+    // A confirm that arrives between connection.close and close-ok still settles its publish.
     session.feed(wire().ack(1, 1, false));
     assert_eq!(session.outcomes(), [(1, "acked")]);
     session.pass(seconds(14));

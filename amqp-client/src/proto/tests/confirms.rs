@@ -21,7 +21,7 @@ fn each_option_is_kept() {
         timeout: Some(seconds(7)),
         wait: seconds(8),
         adds_return_number: false,
-        late_returns: Some(seconds(9)),
+        return_wait: Some(seconds(9)),
     };
     assert_eq!(options, expected);
     // With 0 the channel could never publish.
@@ -190,7 +190,7 @@ fn publishes_before_the_select_do_not_count() {
         .view(id)
         .select_confirms(request, ConfirmOptions::default())
         .expect("plain");
-    // It is unknown whether the broker would count the publish.
+    // Before select-ok a publish is refused, because the broker may or may not give it a sequence number.
     assert_eq!(session.try_publish(id, plain("x")), Err(NotSent::Full));
     let again = session.conn.next_request();
     let again = session

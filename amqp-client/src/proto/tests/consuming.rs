@@ -255,7 +255,7 @@ fn the_server_cancels_a_consumer() {
     session
         .settle(tag, false, Settle::Ack)
         .expect("acking afterwards works");
-    // RabbitMQ 4.3 keeps a consumer whose ack timed out until the client cancels it too.
+    // After an ack timeout, RabbitMQ 4.3 sends basic.cancel but keeps the consumer until the client also cancels it.
     assert_eq!(session.sent(), ["1 basic.cancel c", "1 basic.ack 1"]);
     // Until then the server delivers to the consumer.
     session.feed(wire().deliver(1, "c", 2));
@@ -523,7 +523,7 @@ fn effects_of(bytes: &[u8], cuts: &[usize]) -> (Vec<String>, Vec<String>) {
     let mut session = Session::open();
     let (id, other) = (session.channel(), session.channel());
     session.consumer(id, "c", false);
-    session.consumer(other, "forgotten", false);
+    session.consumer(other, "remaining", false);
     let forgotten = session.consumer(other, "quiet", true);
     session.view(other).forget_consumer(forgotten);
     session.sent();
@@ -574,7 +574,7 @@ fn a_whole_delivery_has_the_same_effect_as_its_frames() {
         ),
         (
             "of two channels",
-            wire().deliver(1, "c", 1).deliver(2, "forgotten", 1),
+            wire().deliver(1, "c", 1).deliver(2, "remaining", 1),
         ),
         (
             "with properties",
@@ -617,7 +617,7 @@ fn a_whole_delivery_has_the_same_effect_as_its_frames() {
         (
             "beside another",
             head(1, HEADER, 4)
-                .deliver(2, "forgotten", 1)
+                .deliver(2, "remaining", 1)
                 .raw(frame::BODY, 1, b"body"),
         ),
         (

@@ -1,4 +1,4 @@
-//! The connection cut at every byte of a session of 50 publishes, in both directions.
+//! Repeats a session of 50 publishes, and cuts the connection at each byte offset of each direction.
 
 use super::*;
 use amqp_codec::Method;

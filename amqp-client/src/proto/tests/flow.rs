@@ -120,7 +120,7 @@ fn a_blocked_connection_refuses_only_publishes() {
     session
         .view(id)
         .send(&basic::Qos::default())
-        .expect("other methods go");
+        .expect("only publishes are blocked");
     assert_eq!(session.sent(), ["1 basic.qos"]);
     session.feed(wire().method(0, connection::Unblocked {}));
     assert!(matches!(session.events()[..], [Event::Unblocked]));

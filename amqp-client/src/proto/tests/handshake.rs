@@ -185,7 +185,7 @@ fn a_server_that_expects_tls_is_recognised_by_its_alert() {
 }
 
 /// The client's frames after an error. Specification, 2.2.4: before open is sent, an error only ends the stream.
-fn complaint(step: Step, code: u16) -> Vec<String> {
+fn close_frames(step: Step, code: u16) -> Vec<String> {
     match step {
         Step::Start | Step::Credentials => Vec::new(),
         Step::Open => vec![format!("0 connection.close {code}")],
@@ -209,7 +209,7 @@ fn garbage_is_a_violation() {
                 assert!(matches!(failure(&mut session), HandshakeError::NotAmqp(_)));
                 continue;
             }
-            assert_eq!(session.sent(), complaint(step, code));
+            assert_eq!(session.sent(), close_frames(step, code));
             match failure(&mut session) {
                 HandshakeError::Closed {
                     step: reached,
@@ -240,7 +240,7 @@ fn a_method_out_of_turn_is_a_violation() {
             let mut session = at_step(step);
             session.feed(out_of_turn());
             let code = if index == 3 { 504 } else { 503 };
-            assert_eq!(session.sent(), complaint(step, code));
+            assert_eq!(session.sent(), close_frames(step, code));
             let failure = failure(&mut session);
             assert!(
                 matches!(failure, HandshakeError::Closed { step: reached, .. } if reached == step)
@@ -271,7 +271,7 @@ fn a_handshake_that_is_too_long_fails() {
     session.feed_bytes(&long);
     assert!(session.sent().is_empty() && session.events().is_empty());
     session.feed_bytes(&[0]);
-    assert_eq!(session.sent(), complaint(Step::Credentials, 506));
+    assert_eq!(session.sent(), close_frames(Step::Credentials, 506));
     match failure(&mut session) {
         HandshakeError::Closed { closed, .. } => {
             let violation = Violation::HandshakeTooLong {

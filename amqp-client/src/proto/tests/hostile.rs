@@ -136,7 +136,7 @@ fn replies_accumulate_up_to_the_limit() {
 }
 
 #[test]
-fn a_transaction_does_not_include_requeued_deliveries() {
+fn requeued_deliveries_cannot_be_acked_after_a_rollback() {
     let (mut session, id) = tx_channel();
     for tag in 1..=100 {
         session.feed(wire().deliver(1, "nobody", tag));

@@ -189,7 +189,7 @@ fn a_return_affects_only_its_own_publish() {
 }
 
 #[test]
-fn the_keep_value_can_be_changed_until_the_outcome() {
+fn publish_data_can_be_changed_until_the_outcome() {
     let mut fixture = Fixture::new(2);
     let PublishState::Open(kept) = fixture.publishes.publish_state(PublishSeq(1)) else {
         panic!("it is open");
@@ -288,7 +288,7 @@ fn a_return_frees_its_wait_for_returns_deadline() {
 
 /// `next_deadline` skips settled publishes, so that they cause no wake-ups.
 #[test]
-fn what_is_settled_has_no_deadline() {
+fn a_settled_publish_has_no_deadline() {
     let start = Instant::now();
     let mut fixture = Fixture::new(0);
     for number in 1..=3 {

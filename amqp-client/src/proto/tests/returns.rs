@@ -32,7 +32,9 @@ fn returns(session: &mut Session) -> Vec<(u64, FollowedBy)> {
 }
 
 /// The outcomes of the publishes, and the numbers of the messages that were returned later.
-fn with_late(session: &mut Session) -> (Vec<(u64, &'static str)>, Vec<Option<u64>>) {
+fn outcomes_and_late_returns(
+    session: &mut Session,
+) -> (Vec<(u64, &'static str)>, Vec<Option<u64>>) {
     let (mut outcomes, mut late) = (Vec::new(), Vec::new());
     for event in session.events() {
         match event {
@@ -245,7 +247,7 @@ fn a_return_without_a_known_number_leaves_mandatory_publishes_unknown() {
         session.feed(wire().returned(1, &same, 1).ack(1, 4, false));
         assert_eq!(session.outcomes(), [(4, "acked")]);
         session.feed(server);
-        let (outcomes, late) = with_late(&mut session);
+        let (outcomes, late) = outcomes_and_late_returns(&mut session);
         assert_eq!(
             (&outcomes[..], &late[..]),
             (&[(3, "unknown")][..], &[None][..])
@@ -273,7 +275,10 @@ fn a_return_never_matches_a_publish_made_after_its_first_frame() {
     session.publish(id, same.clone());
     session.feed_bytes(rest);
     session.feed(wire().ack(1, 1, false));
-    assert_eq!(with_late(&mut session), (vec![(1, "acked")], vec![None]));
+    assert_eq!(
+        outcomes_and_late_returns(&mut session),
+        (vec![(1, "acked")], vec![None])
+    );
 }
 
 #[test]
@@ -282,7 +287,10 @@ fn a_return_after_the_outcome_names_the_publish() {
     let same = mandatory("same");
     publish_all(&mut session, id, &vec![same.clone(); 3]);
     session.feed(wire().ack(1, 1, false).returned(1, &same, 1));
-    assert_eq!(with_late(&mut session), (vec![(1, "acked")], vec![Some(1)]));
+    assert_eq!(
+        outcomes_and_late_returns(&mut session),
+        (vec![(1, "acked")], vec![Some(1)])
+    );
     session.feed(
         wire()
             .returned(1, &same, 2)
@@ -290,13 +298,13 @@ fn a_return_after_the_outcome_names_the_publish() {
             .ack(1, 2, false),
     );
     assert_eq!(
-        with_late(&mut session),
+        outcomes_and_late_returns(&mut session),
         (vec![(2, "returned")], vec![Some(2)])
     );
     session.pass(seconds(30));
     session.feed(wire().returned(1, &same, 3));
     assert_eq!(
-        with_late(&mut session),
+        outcomes_and_late_returns(&mut session),
         (vec![(3, "unknown")], vec![Some(3)])
     );
     assert_eq!(session.status(id).counts.late_returns, 3);
@@ -410,7 +418,10 @@ fn without_numbers_one_mandatory_publish_is_in_flight_at_a_time() {
         Err(NotSent::Unconfirmed { timed_out })
     );
     session.feed(wire().returned_with(1, &same, &Properties::EMPTY));
-    assert_eq!(with_late(&mut session), (vec![], vec![Some(3)]));
+    assert_eq!(
+        outcomes_and_late_returns(&mut session),
+        (vec![], vec![Some(3)])
+    );
     session.feed(wire().ack(1, 3, false));
     session.publish(id, same);
 }
@@ -447,7 +458,7 @@ fn the_outcome_of_a_dropped_confirm_is_not_kept() {
     assert_eq!(
         session.conn.forget(publish(1)),
         1,
-        "`forget` returns the keep value"
+        "`forget` returns the publish data"
     );
     session.conn.forget(publish(2));
     session.feed(
@@ -458,7 +469,7 @@ fn the_outcome_of_a_dropped_confirm_is_not_kept() {
     );
     // The returned message is still reported.
     assert_eq!(
-        with_late(&mut session),
+        outcomes_and_late_returns(&mut session),
         (vec![(3, "acked"), (4, "nacked")], vec![Some(2)])
     );
     assert!(matches!(

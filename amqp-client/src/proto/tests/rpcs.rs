@@ -195,7 +195,7 @@ fn an_abandoned_consumer_is_cancelled_before_the_next_one_starts() {
     session
         .view(id)
         .consume(requests[1], &consume, None)
-        .expect("the first is cancelled before");
+        .expect("the abandoned consumer frees its tag");
     assert_eq!(session.sent(), ["1 basic.consume"]);
     let consumer_tag = || text("ctag");
     session.feed(wire().method(
@@ -257,7 +257,7 @@ fn the_message_of_an_abandoned_get_is_requeued() {
 }
 
 #[test]
-fn got_and_empty() {
+fn a_get_is_answered_by_get_ok_or_get_empty() {
     let mut session = Session::open();
     let id = session.channel();
     let requests: Vec<_> = (0..2)
