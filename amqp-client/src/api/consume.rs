@@ -19,7 +19,8 @@ use crate::proto::{ConsumerId, STREAM_OFFSET};
 ///
 /// Consume from it with [`Consume::direct_reply_to`]. Then publish requests on the same channel, with this name as
 /// [`Message::reply_to`](crate::Message::reply_to). RabbitMQ replaces that property with a generated routing key. The
-/// receiver publishes its reply to the default exchange with that key. `tests/examples/rpc.rs` shows both sides.
+/// receiver publishes its reply to the default exchange with that key. `tests/examples/direct_reply_to.rs`
+/// shows both sides.
 pub const DIRECT_REPLY_TO: ShortStr<'static> = short!("amq.rabbitmq.reply-to");
 
 /// The default limit of unsettled deliveries of a consumer.
