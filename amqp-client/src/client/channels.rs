@@ -22,7 +22,7 @@ pub(super) struct Channels {
     opening: Arc<tokio::sync::Mutex<()>>,
     /// Limits the concurrent retries on dedicated channels. If the broker closes a shared channel and it is unknown
     /// which publish was the cause, each unconfirmed publish is retried on a dedicated channel.
-    pub(super) alone: Semaphore,
+    pub(super) dedicated: Semaphore,
     /// The time and the error of the last attempt to open a channel, if it failed.
     refused: Mutex<Option<(Instant, Arc<Error>)>>,
 }
@@ -48,7 +48,7 @@ impl Channels {
         Channels {
             open: Mutex::default(),
             opening: Arc::default(),
-            alone: Semaphore::new(MAX_DEDICATED),
+            dedicated: Semaphore::new(MAX_DEDICATED),
             refused: Mutex::default(),
         }
     }

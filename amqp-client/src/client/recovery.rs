@@ -170,9 +170,11 @@ async fn consumers_have_tried(shared: &Shared, session: u64) {
     let subscriptions = shared.subscriptions.lock().clone();
     let all = async {
         for subscription in subscriptions {
-            let mut tried = subscription.tried.subscribe();
+            let mut last_tried_session = subscription.last_tried_session.subscribe();
             // The sender lives as long as `subscription`.
-            let _ = tried.wait_for(|tried| *tried >= session).await;
+            let _ = last_tried_session
+                .wait_for(|last_tried_session| *last_tried_session >= session)
+                .await;
         }
     };
     // A queue that does not answer delays the recovery by `call_deadline` at most.

@@ -52,7 +52,7 @@ pub(super) struct Subscribed {
     /// The number of the last session on which the subscription has tried to consume. The recovery waits until `tried`
     /// is at least the number of the new session. `tried` is `u64::MAX` before the first consumer has started and after
     /// the subscription has ended, so that the recovery does not wait.
-    pub(super) tried: watch::Sender<u64>,
+    pub(super) last_tried_session: watch::Sender<u64>,
     /// True while the subscription has a consumer, and while its first consumer is starting.
     pub(super) consumes: AtomicBool,
     /// The most recent consumer. A subscription notices a cancel or a closed channel only when it is polled. Until

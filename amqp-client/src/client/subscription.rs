@@ -184,7 +184,7 @@ impl Entry {
     fn new(client: Arc<Handle>, queue: ShortStr<'static>) -> Self {
         let subscribed = Arc::new(Subscribed {
             queue,
-            tried: watch::Sender::new(u64::MAX),
+            last_tried_session: watch::Sender::new(u64::MAX),
             consumes: AtomicBool::new(true),
             consumer: Mutex::default(),
             was_used: AtomicBool::new(false),
@@ -237,7 +237,7 @@ impl Subscription {
         let (connection, consumer) = client.on_connection(attempt).await?;
         *subscribed.consumer.lock() = Some(consumer.id());
         subscribed.was_used.store(true, Ordering::Relaxed);
-        subscribed.tried.send_replace(0);
+        subscribed.last_tried_session.send_replace(0);
         let feed = Arc::new(Feed::new(consume));
         let (lost, lost_rx) = watch::channel(None);
         let keeper = Keeper {
@@ -425,7 +425,7 @@ struct Keeper {
 impl Drop for Keeper {
     fn drop(&mut self) {
         self.feed.end(None);
-        self.subscribed.tried.send_replace(u64::MAX);
+        self.subscribed.last_tried_session.send_replace(u64::MAX);
     }
 }
 
@@ -492,7 +492,7 @@ impl Keeper {
             Session { connection, number } = open_session(&mut sessions).await;
             let consume = self.feed.next_consume();
             let started = begin(&self.shared, &consume, &connection).await;
-            self.subscribed.tried.send_replace(number);
+            self.subscribed.last_tried_session.send_replace(number);
             let error = match started {
                 Ok(consumer) => return Ok((connection, consumer)),
                 Err(error) => error,

@@ -315,6 +315,6 @@ mod uris {
         assert_eq!(error, UriError::Scheme);
         let none: [&str; 0] = [];
         let error = ConnectOptions::from_uris(none).expect_err("there is none");
-        assert_eq!(error, UriError::None);
+        assert_eq!(error, UriError::EmptyList);
     }
 }

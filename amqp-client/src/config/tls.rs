@@ -39,7 +39,7 @@ pub struct Tls {
     pub(crate) server_name: Option<ServerName>,
     pub(crate) min_version: TlsVersion,
     #[cfg(feature = "rustls")]
-    pub(crate) ready: Option<Arc<rustls::ClientConfig>>,
+    pub(crate) rustls_config: Option<Arc<rustls::ClientConfig>>,
 }
 
 #[cfg(feature = "rustls")]
@@ -180,7 +180,7 @@ impl Tls {
     #[cfg(feature = "rustls")]
     pub fn from_rustls(config: Arc<rustls::ClientConfig>) -> Self {
         Tls {
-            ready: Some(config),
+            rustls_config: Some(config),
             ..Tls::default()
         }
     }
@@ -255,7 +255,7 @@ impl Tls {
             return Err(TlsConfigError::KeyWithoutCertificate);
         }
         #[cfg(feature = "rustls")]
-        if self.ready.is_some()
+        if self.rustls_config.is_some()
             && (!self.roots.is_empty()
                 || self.certificate.is_some()
                 || self.verify != Verify::default()

@@ -186,7 +186,7 @@ pub(super) struct State {
     by_number: IdMap<u16, usize>,
     consumers: IdMap<ConsumerId, ConsumerSlot>,
     /// The totals of the unread returned messages of all channels.
-    kept: ReturnTotals,
+    return_totals: ReturnTotals,
     /// The number of consumers that keep the task from reading, because they are over their budget.
     stalled: usize,
     /// Whether the task must be woken, because a consumer has stopped stalling the connection.
@@ -232,7 +232,7 @@ impl State {
             channels: Slab::new(),
             by_number: IdMap::default(),
             consumers: IdMap::default(),
-            kept: ReturnTotals::default(),
+            return_totals: ReturnTotals::default(),
             stalled: 0,
             wake_to_read: false,
             events,

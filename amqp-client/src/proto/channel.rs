@@ -92,7 +92,7 @@ pub(super) struct Channel<P> {
     pub(super) needs_deadlines: bool,
     /// Whether a message was published outside confirm mode. The client cannot tell whether the broker has handled such
     /// a message yet.
-    has_unconfirmed: bool,
+    published_without_confirms: bool,
 }
 
 pub(super) enum State {
@@ -162,7 +162,7 @@ impl<P: PublishData> Channel<P> {
             close_requests: Vec::new(),
             timer: None,
             needs_deadlines: false,
-            has_unconfirmed: false,
+            published_without_confirms: false,
         };
         channel.call(request, &channel::Open::default(), shared);
         channel
@@ -183,7 +183,7 @@ impl<P: PublishData> Channel<P> {
 
     /// Whether the channel is outside confirm mode, and its mode allows a publish now.
     #[inline(never)]
-    pub(super) fn takes_unconfirmed(&self) -> bool {
+    pub(super) fn can_publish_without_confirms(&self) -> bool {
         match &self.mode {
             Mode::Plain => true,
             Mode::Selecting(_) | Mode::Confirm(_) => false,
@@ -201,7 +201,9 @@ impl<P: PublishData> Channel<P> {
     pub(super) fn unhandled(&self) -> usize {
         match &self.mode {
             Mode::Confirm(publishes) => publishes.in_flight(),
-            Mode::Plain | Mode::Selecting(_) | Mode::Tx(_) => self.has_unconfirmed.into(),
+            Mode::Plain | Mode::Selecting(_) | Mode::Tx(_) => {
+                self.published_without_confirms.into()
+            }
         }
     }
 
@@ -335,7 +337,7 @@ impl<P: PublishData> Channel<P> {
     pub(super) fn publish(
         &mut self,
         unsent: &mut Unsent,
-        keep: P,
+        data: P,
         shared: &mut Shared<P>,
     ) -> Option<PublishSeq> {
         let publication = unsent.publication();
@@ -352,9 +354,9 @@ impl<P: PublishData> Channel<P> {
                 self.needs_deadlines = true;
                 shared.needs_deadlines.push(number);
             }
-            return Some(publishes.publish(unsent, start, keep));
+            return Some(publishes.publish(unsent, start, data));
         }
-        self.has_unconfirmed = true;
+        self.published_without_confirms = true;
         if let Mode::Tx(transaction) = &mut self.mode {
             transaction.published(&publication.message);
         }

@@ -68,8 +68,8 @@ impl<P> Events<P> {
     }
 
     #[inline]
-    pub(super) fn settled(&mut self, id: PublishId, keep: P) {
-        self.settled.push_back((id, keep));
+    pub(super) fn settled(&mut self, id: PublishId, data: P) {
+        self.settled.push_back((id, data));
     }
 
     #[inline]

@@ -93,7 +93,7 @@ struct Outcomes<P> {
 struct Open<P> {
     publication: Publication,
     /// The owner's [`PublishData`] for this publish.
-    keep: P,
+    data: P,
     /// The offset of its first byte in the outgoing stream; `u64::MAX` until that is known.
     start: u64,
     /// Set if the broker has returned the message. Its confirm follows.
@@ -266,7 +266,7 @@ impl<P: PublishData> Publishes<P> {
 
     /// Registers a publish whose first byte is at `start` of the outgoing stream.
     #[inline]
-    pub(crate) fn publish(&mut self, unsent: &mut Unsent, start: u64, keep: P) -> PublishSeq {
+    pub(crate) fn publish(&mut self, unsent: &mut Unsent, start: u64, data: P) -> PublishSeq {
         let message = &unsent.publication().message;
         if message.is_mandatory() {
             self.last_mandatory = self.open.next_tag();
@@ -274,7 +274,7 @@ impl<P: PublishData> Publishes<P> {
         self.outcomes.bytes += message.body().len();
         PublishSeq(self.open.push_with(|| Open {
             publication: unsent.take(),
-            keep,
+            data,
             start,
             returned: None,
             forgotten: false,
@@ -303,7 +303,7 @@ impl<P: PublishData> Publishes<P> {
             return PublishState::Settled(outcome);
         }
         match self.unsettled_mut(seq.0) {
-            Some(open) => PublishState::Open(&mut open.keep),
+            Some(open) => PublishState::Open(&mut open.data),
             None => PublishState::Missing,
         }
     }
@@ -319,7 +319,7 @@ impl<P: PublishData> Publishes<P> {
     pub(crate) fn forget(&mut self, seq: PublishSeq, report: &mut Report<'_, P>) -> P {
         if let Some(open) = self.unsettled_mut(seq.0) {
             open.forgotten = true;
-            return std::mem::take(&mut open.keep);
+            return std::mem::take(&mut open.data);
         }
         if let PublishState::Settled(outcome) = self.publish_state(seq) {
             report.unwanted(outcome);
@@ -568,7 +568,7 @@ impl<P: PublishData> Outcomes<P> {
         }
     }
 
-    /// The fast path of `confirm`: settles a publish as acked. Moves only the body and `keep` out of `open`. The caller
+    /// The fast path of `confirm`: settles a publish as acked. Moves only the body and `data` out of `open`. The caller
     /// drops the other fields in place.
     #[inline]
     fn ack(&mut self, seq: u64, open: &mut Open<P>, report: &mut Report<'_, P>) {
@@ -578,8 +578,8 @@ impl<P: PublishData> Outcomes<P> {
         report.spent.push(body);
         if !open.forgotten {
             self.acked.insert(seq);
-            if open.keep.wants_event() {
-                report.settled(seq, std::mem::take(&mut open.keep));
+            if open.data.wants_event() {
+                report.settled(seq, std::mem::take(&mut open.data));
             }
         }
     }
@@ -616,7 +616,7 @@ impl<P: PublishData> Outcomes<P> {
     fn settle(&mut self, seq: u64, open: Open<P>, ending: Ending, report: &mut Report<'_, P>) {
         let Open {
             mut publication,
-            keep,
+            data,
             returned,
             forgotten,
             ..
@@ -638,8 +638,8 @@ impl<P: PublishData> Outcomes<P> {
         if forgotten {
             return report.unwanted(outcome);
         }
-        if keep.wants_event() {
-            report.settled(seq, keep);
+        if data.wants_event() {
+            report.settled(seq, data);
         }
         match outcome {
             Outcome::Acked => self.acked.insert(seq),
@@ -706,12 +706,12 @@ impl ReturnNote {
 
 impl<P> Report<'_, P> {
     #[inline]
-    fn settled(&mut self, seq: u64, keep: P) {
+    fn settled(&mut self, seq: u64, data: P) {
         let id = PublishId {
             channel: self.channel,
             seq: PublishSeq(seq),
         };
-        self.events.settled(id, keep);
+        self.events.settled(id, data);
     }
 
     /// The owner has given up the outcome. A returned message is reported as [`Event::Returned`].

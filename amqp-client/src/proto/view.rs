@@ -38,14 +38,14 @@ pub struct Permit<'a, P> {
 
 impl<P: PublishData> Permit<'_, P> {
     /// Encodes the message into the outgoing buffer. In confirm mode the same call starts to track the publish, so a
-    /// confirm cannot arrive too early. `keep` is the caller's own data for this publish.
-    /// [`Event::Settled`](super::Event::Settled) returns `keep` with the outcome. Outside confirm mode `keep` is
+    /// confirm cannot arrive too early. `data` is the caller's own data for this publish.
+    /// [`Event::Settled`](super::Event::Settled) returns `data` with the outcome. Outside confirm mode `data` is
     /// dropped.
     ///
     /// Returns the number of the publish. Outside confirm mode there is none.
     #[inline]
-    pub fn publish(self, unsent: &mut Unsent, keep: P) -> Option<PublishSeq> {
-        self.channel.publish(unsent, keep, self.shared)
+    pub fn publish(self, unsent: &mut Unsent, data: P) -> Option<PublishSeq> {
+        self.channel.publish(unsent, data, self.shared)
     }
 }
 
@@ -172,7 +172,7 @@ impl<P: PublishData> ChannelView<'_, P> {
         let room_in_channel = if let Mode::Confirm(publishes) = &self.channel.mode {
             publishes.has_room(need)
         } else {
-            self.channel.takes_unconfirmed()
+            self.channel.can_publish_without_confirms()
         };
         let outgoing = &self.shared.outgoing;
         if !room_in_channel

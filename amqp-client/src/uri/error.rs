@@ -81,7 +81,7 @@ pub enum UriError {
     },
     /// A list of URIs is empty.
     #[error("there is no URI in the list")]
-    None,
+    EmptyList,
     /// A TLS parameter in an `amqp://` URI, which does not use TLS.
     #[error("URI parameter `{name}` needs the scheme amqps")]
     TlsParameter {

@@ -69,7 +69,7 @@ impl ConnectOptions {
     /// ```
     pub fn from_uris<U: AsRef<str>>(uris: impl IntoIterator<Item = U>) -> Result<Self, UriError> {
         let mut uris = uris.into_iter();
-        let first: Uri = uris.next().ok_or(UriError::None)?.as_ref().parse()?;
+        let first: Uri = uris.next().ok_or(UriError::EmptyList)?.as_ref().parse()?;
         let mut options = ConnectOptions::from(&first);
         options.addresses = options.addresses_or_default();
         for (index, uri) in uris.enumerate() {

@@ -27,7 +27,7 @@ pub(super) struct Call<'p> {
     nacked: bool,
     /// Whether the next attempt uses a dedicated channel. Set when a publish made the broker close the channel, and the
     /// client cannot tell which publish. The dedicated channel shows whether this publish was the cause.
-    alone: bool,
+    dedicated: bool,
     /// The original exchange and routing key, if the message was rerouted.
     rerouted_from: Option<(ShortStr<'static>, ShortStr<'static>)>,
 }
@@ -39,7 +39,7 @@ impl<'p> Call<'p> {
             until: began + publisher.options.deadline,
             unknown: None,
             nacked: false,
-            alone: false,
+            dedicated: false,
             rerouted_from: None,
         }
     }
@@ -96,11 +96,11 @@ impl<'p> Call<'p> {
         let not_sent = FailureReason::NotSent;
         // The permit is held until the outcome is known.
         let mut _permit = None;
-        if self.alone {
-            let permit = timeout_at(until, publisher.channels.alone.acquire()).await;
+        if self.dedicated {
+            let permit = timeout_at(until, publisher.channels.dedicated.acquire()).await;
             _permit = Some(permit.map_err(|_| not_sent(NotSentReason::Full))?);
         }
-        let exchange = (!self.alone).then_some(&publication.exchange);
+        let exchange = (!self.dedicated).then_some(&publication.exchange);
         let channel = publisher.channel(exchange, until).await.map_err(not_sent)?;
         let mut copy = publication.clone();
         if publisher.options.mark_duplicates && (self.nacked || self.unknown.is_some()) {
@@ -135,7 +135,7 @@ impl<'p> Call<'p> {
                         self.unknown = None;
                     }
                     UnknownReason::ChannelClosed(closed) => {
-                        self.alone = is_about_a_publish(closed);
+                        self.dedicated = is_about_a_publish(closed);
                     }
                     _ => {}
                 }

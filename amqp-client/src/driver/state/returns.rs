@@ -43,8 +43,8 @@ impl State {
         let Some(slot) = slot else {
             return self.discard(returned);
         };
-        self.kept.messages += 1;
-        self.kept.bytes += size(&returned);
+        self.return_totals.messages += 1;
+        self.return_totals.bytes += size(&returned);
         self.channels[slot].returns.push(returned, &mut self.later);
         while self.keeps_too_much() && self.evict_returned() {}
     }
@@ -58,8 +58,8 @@ impl State {
 
     /// Drops the messages that wait on a channel whose handles were dropped.
     pub(super) fn drop_returns(&mut self, returns: ReturnsQueue) {
-        self.kept.messages -= returns.queue.len();
-        self.kept.bytes -= returns.bytes;
+        self.return_totals.messages -= returns.queue.len();
+        self.return_totals.bytes -= returns.bytes;
         for returned in returns.queue {
             self.discard(returned);
         }
@@ -67,14 +67,14 @@ impl State {
 
     fn keeps_too_much(&self) -> bool {
         let limits = self.conn.limits();
-        let ReturnTotals { messages, bytes } = self.kept;
+        let ReturnTotals { messages, bytes } = self.return_totals;
         messages > limits.returned_messages || (bytes > limits.returned_bytes && messages > 1)
     }
 
     /// Drops the oldest message of the channel that buffers most, so that channels that are read lose nothing. Returns
     /// whether there was a message.
     fn evict_returned(&mut self) -> bool {
-        let too_many = self.kept.messages > self.conn.limits().returned_messages;
+        let too_many = self.return_totals.messages > self.conn.limits().returned_messages;
         let share = |returns: &&mut ReturnsQueue| match too_many {
             true => returns.queue.len(),
             false => returns.bytes,
@@ -84,7 +84,7 @@ impl State {
             .map(|(_, channel)| &mut channel.returns)
             .max_by_key(share);
         let Some(most) = most else { return false };
-        let Some(oldest) = most.pop(&mut self.kept) else {
+        let Some(oldest) = most.pop(&mut self.return_totals) else {
             return false;
         };
         most.missed += 1;
@@ -106,7 +106,7 @@ impl State {
         if returns.missed > 0 {
             return Poll::Ready(Some(Err(std::mem::take(&mut returns.missed))));
         }
-        match returns.pop(&mut self.kept) {
+        match returns.pop(&mut self.return_totals) {
             Some(returned) => Poll::Ready(Some(Ok(returned))),
             None if channel.closed.is_some() => Poll::Ready(None),
             None => {
@@ -151,12 +151,12 @@ fn size(returned: &Returned) -> usize {
 }
 
 impl ReturnsQueue {
-    fn pop(&mut self, kept: &mut ReturnTotals) -> Option<Returned> {
+    fn pop(&mut self, return_totals: &mut ReturnTotals) -> Option<Returned> {
         let returned = self.queue.pop_front()?;
         let size = size(&returned);
         self.bytes -= size;
-        kept.bytes -= size;
-        kept.messages -= 1;
+        return_totals.bytes -= size;
+        return_totals.messages -= 1;
         Some(returned)
     }
 

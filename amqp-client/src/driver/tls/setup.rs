@@ -30,16 +30,16 @@ pub(super) fn connector(tls: &Tls) -> Result<Connector, TlsConfigError> {
         Some(config::ServerName::Name(name)) => Some(name.clone()),
         Some(config::ServerName::Disabled) | None => None,
     };
-    let provider = match &tls.ready {
-        Some(ready) => ready.crypto_provider().clone(),
+    let provider = match &tls.rustls_config {
+        Some(rustls_config) => rustls_config.crypto_provider().clone(),
         None => provider()?,
     };
     let request = Arc::new(CertificateRequest {
         certificate: client_certificate(tls, &provider)?,
         asked: AtomicBool::new(false),
     });
-    let mut config = match &tls.ready {
-        Some(ready) => ready.clone(),
+    let mut config = match &tls.rustls_config {
+        Some(rustls_config) => rustls_config.clone(),
         None => Arc::new(client_config(tls, provider, request.clone())?),
     };
     if let Some(config::ServerName::Disabled) = tls.server_name {

@@ -200,7 +200,7 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
         match self.requeue_dropped(delivery, shared) {
-            true => self.count_answer(&basic::Nack::default(), shared),
+            true => self.charge_held_reply(&basic::Nack::default(), shared),
             false => Ok(()),
         }
     }

@@ -352,7 +352,7 @@ impl<P: PublishData> Channel<P> {
 
     /// Charges a reply to `held_reply_bytes` if a pending commit or rollback holds the reply back. The limit stops a
     /// server that would make the held frames grow without end.
-    pub(super) fn count_answer(
+    pub(super) fn charge_held_reply(
         &mut self,
         answer: &impl MethodFields,
         shared: &Shared<P>,
@@ -391,7 +391,7 @@ impl<P: PublishData> Channel<P> {
             let consumer_tag = cancel.consumer_tag.as_borrowed();
             let ok = basic::CancelOk { consumer_tag };
             self.send(&ok, shared);
-            self.count_answer(&ok, shared)?;
+            self.charge_held_reply(&ok, shared)?;
         }
         Ok(())
     }
@@ -403,7 +403,7 @@ impl<P: PublishData> Channel<P> {
             ..Default::default()
         };
         self.send(&ok, shared);
-        self.count_answer(&ok, shared)
+        self.charge_held_reply(&ok, shared)
     }
 
     fn recv_close(&mut self, close: &channel::Close<'_>, shared: &mut Shared<P>) {
