@@ -124,6 +124,9 @@ impl Connection {
     /// First waits for outstanding confirms, for at most half of the close deadline. Then waits for the server's
     /// close-ok until the deadline. All other calls on the connection fail.
     ///
+    /// A clean end of the stream counts as close-ok, and a reset does not. A proxy can end the stream too, so only a
+    /// confirm proves that a message has arrived.
+    ///
     /// # Errors
     /// The connection ended in another way: the server closed it first, the transport failed, or the server did not
     /// reply in time.

@@ -108,15 +108,18 @@ impl<P: PublishData> Connection<P> {
 
     /// The peer ended the stream, or the transport failed. The transport had accepted `written` bytes in all.
     pub fn handle_transport_end(&mut self, written: u64, cause: CloseCause) {
+        let is_clean =
+            cause == CloseCause::EndOfStream && written >= self.shared.outgoing.handed_out();
         let closed = match &self.state {
-            // The server may end the stream instead of sending close-ok.
+            // The server may end the stream instead of sending close-ok. After a reset, it may not have read the last
+            // frames. A close because of an error keeps that error.
             State::Closing {
                 closed, sent: true, ..
-            } => closed.clone(),
+            } if is_clean || closed.cause.is_some() => closed.clone(),
             State::Handshake { .. }
             | State::Open
             | State::Draining { .. }
-            | State::Closing { sent: false, .. }
+            | State::Closing { .. }
             | State::Closed(_) => Arc::new(Closed::by_transport(cause)),
         };
         self.terminate_after(written, closed);

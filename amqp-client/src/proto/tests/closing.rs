@@ -46,6 +46,22 @@ fn a_close_waits_for_confirms_then_for_close_ok() {
 }
 
 #[test]
+fn a_close_fails_if_the_server_may_not_have_read_it() {
+    let reset = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
+    for (unwritten, cause) in [
+        (0, CloseCause::Io(reset.into())),
+        (1, CloseCause::EndOfStream),
+    ] {
+        let mut session = Session::open();
+        close(&mut session);
+        assert_eq!(session.sent(), ["0 connection.close 200"]);
+        let written = session.written - unwritten;
+        session.conn.handle_transport_end(written, cause.clone());
+        assert_eq!(closed(&session.events()).cause, Some(cause));
+    }
+}
+
+#[test]
 fn a_close_waits_for_confirms_for_half_of_its_deadline() {
     let (mut session, _) = with_publish();
     close(&mut session);
