@@ -52,7 +52,7 @@ pub enum FailureReason {
     /// The broker refused the message (basic.nack), usually because a queue is full.
     ///
     /// If the message was routed to several queues, the other queues may have a copy from each attempt. The copies
-    /// have the same id.
+    /// have the same id. So the reason stays `Rejected` if a later attempt is unroutable, invalid or not sent.
     Rejected,
     /// The message may be in its queues. Publish it again with the same id; it may then arrive twice.
     Unknown(UnknownReason),

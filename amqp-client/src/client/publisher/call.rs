@@ -206,7 +206,9 @@ impl<'p> Call<'p> {
                 tracing::debug!(last = %Chain(&last), "a publish whose outcome is unknown failed again");
                 FailureReason::Unknown(reason)
             }
-            None if self.nacked && matches!(last, FailureReason::NotSent(_)) => {
+            // Any other reason would say that no queue has the message.
+            None if self.nacked => {
+                tracing::debug!(last = %Chain(&last), "a publish that was nacked has failed");
                 FailureReason::Rejected
             }
             None => last,
