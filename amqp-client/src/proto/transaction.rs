@@ -32,6 +32,8 @@ struct Ending {
     requeued: Vec<u64>,
     /// Frames to send after the reply. RabbitMQ ends the connection if it receives any before it has replied.
     held: Vec<u8>,
+    /// The highest delivery that an ack or nack in `held` settles with `multiple`.
+    held_through: Option<u64>,
     /// The number of bytes in `held` that answer methods sent by the server.
     answers: usize,
 }
@@ -44,6 +46,8 @@ pub(super) struct Ended {
     pub(super) requeued: Vec<u64>,
     /// The frames to send now.
     pub(super) held: Vec<u8>,
+    /// The frames in `held` settle every delivery up to this one.
+    pub(super) held_through: Option<u64>,
 }
 
 impl Transaction {
@@ -69,8 +73,11 @@ impl Transaction {
         None
     }
 
-    pub(super) fn settled(&mut self, delivery: u64) {
+    pub(super) fn settled(&mut self, delivery: u64, multiple: bool) {
         self.settled.push(delivery);
+        if multiple && let Some(ending) = &mut self.ending {
+            ending.held_through = ending.held_through.max(Some(delivery));
+        }
     }
 
     /// The client has requeued a delivery that the program has dropped.
@@ -103,6 +110,7 @@ impl Transaction {
             settled: std::mem::take(&mut self.settled),
             requeued: std::mem::take(&mut self.requeued),
             held: Vec::new(),
+            held_through: None,
             answers: 0,
         });
     }
@@ -113,6 +121,7 @@ impl Transaction {
             settled,
             requeued,
             held,
+            held_through,
             ..
         } = self.ending.take().unwrap_or_default();
         (self.returnable, self.returnable_bytes) = (0, 0);
@@ -121,6 +130,7 @@ impl Transaction {
             settled,
             requeued,
             held,
+            held_through,
         }
     }
 }

@@ -149,7 +149,7 @@ impl<P: PublishData> Channel<P> {
         let mode = &mut self.mode;
         self.consumers.settle(delivery_tag, multiple, |delivery| {
             if let Mode::Tx(transaction) = mode {
-                transaction.settled(delivery);
+                transaction.settled(delivery, multiple);
             }
         });
         self.send_settle(delivery_tag, multiple, how, shared);

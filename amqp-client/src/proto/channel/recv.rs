@@ -245,7 +245,8 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
         let rpc = self.take_answered_rpc(method)?;
-        let Ended { returned, .. } = self.end_transaction(shared);
+        let Ended { returned, held, .. } = self.end_transaction();
+        self.send_held(&held, shared);
         self.reply(&rpc, Reply::Committed(returned), shared);
         Ok(())
     }
@@ -260,27 +261,38 @@ impl<P: PublishData> Channel<P> {
             returned,
             settled,
             requeued,
-            ..
-        } = self.end_transaction(shared);
+            held,
+            held_through,
+        } = self.end_transaction();
         for delivery in settled {
-            self.consumers.restore(delivery);
+            match &mut self.mode {
+                // A held ack or nack settles the delivery again, in the next transaction.
+                Mode::Tx(next) if Some(delivery) <= held_through => next.settled(delivery, true),
+                Mode::Tx(_) | Mode::Plain | Mode::Selecting(_) | Mode::Confirm(_) => {
+                    self.consumers.restore(delivery)
+                }
+            }
         }
+        // The requeues go first. Otherwise a held ack with `multiple` would ack these deliveries.
         for delivery in requeued {
             self.requeue(delivery, shared);
         }
+        self.send_held(&held, shared);
         self.reply(&rpc, Reply::RolledBack(returned), shared);
         Ok(())
     }
 
-    fn end_transaction(&mut self, shared: &mut Shared<P>) -> Ended {
+    fn end_transaction(&mut self) -> Ended {
         let Mode::Tx(transaction) = &mut self.mode else {
             return Ended::default();
         };
-        let ended = transaction.end();
+        transaction.end()
+    }
+
+    fn send_held(&mut self, held: &[u8], shared: &mut Shared<P>) {
         shared
             .outgoing
-            .frames(&mut self.backlog, |buf| buf.extend_from_slice(&ended.held));
-        ended
+            .frames(&mut self.backlog, |buf| buf.extend_from_slice(held));
     }
 
     fn recv_consume_ok(

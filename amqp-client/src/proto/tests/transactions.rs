@@ -156,6 +156,44 @@ fn deliveries_without_a_consumer_are_requeued_again_after_each_rollback() {
 }
 
 #[test]
+fn a_held_multiple_ack_covers_what_the_rollback_made_unsettled() {
+    let (mut session, id) = tx_channel();
+    let tags = session.deliver_to_consumer(id, 1..=3);
+    session.ack(id, tags[0], false).expect("outstanding");
+    session.ack(id, tags[2], false).expect("outstanding");
+    let request = session.conn.next_request();
+    session.view(id).rollback(request).expect("in tx mode");
+    session.ack(id, tags[1], true).expect("held back");
+    session.feed(wire().method(1, tx::RollbackOk {}));
+    assert_eq!(
+        session.ack(id, tags[0], false),
+        Err(UsageError::UnknownDeliveryTag(1))
+    );
+    session.ack(id, tags[2], false).expect("not covered");
+    let request = session.conn.next_request();
+    session.view(id).rollback(request).expect("in tx mode");
+    session.feed(wire().method(1, tx::RollbackOk {}));
+    session.ack(id, tags[0], false).expect("outstanding again");
+}
+
+#[test]
+fn a_held_multiple_ack_follows_the_repeated_requeues() {
+    let (mut session, id) = tx_channel();
+    session.feed(wire().deliver(1, "nobody", 1));
+    session.sent();
+    let tags = session.deliver_to_consumer(id, 2..=2);
+    let request = session.conn.next_request();
+    session.view(id).rollback(request).expect("in tx mode");
+    session.ack(id, tags[0], true).expect("held back");
+    session.sent();
+    session.feed(wire().method(1, tx::RollbackOk {}));
+    assert_eq!(
+        session.sent(),
+        ["1 basic.nack 1 requeue", "1 basic.ack 2 multiple"]
+    );
+}
+
+#[test]
 fn acks_sent_after_a_commit_belong_to_the_next_transaction() {
     let (mut session, id) = tx_channel();
     let tags = session.deliver_to_consumer(id, 1..=2);
