@@ -129,11 +129,20 @@ impl Declared {
                 continue;
             }
             match declaring.declare_when_unlocked(item).await? {
-                Ok(()) => self.inner.lock().remember(item),
+                Ok(()) => self.remember(item),
                 Err(error) => failures.push(NotDeclared::new(item, error)),
             }
         }
         Ok(failures)
+    }
+
+    /// Records an item that the application has declared. If it was not restored, leaves its bindings to the repair.
+    fn remember(&self, item: &Item) {
+        let mut inner = self.inner.lock();
+        inner.remember(item);
+        if !inner.not_restored.is_empty() {
+            self.wake_repair.notify_one();
+        }
     }
 
     /// Declares everything again on a new connection. Reports the items that fail, and leaves them to
@@ -430,7 +439,11 @@ impl Inner {
         {
             self.names.remove(local);
         }
-        self.restored(item);
+        if self.is_not_restored(item) {
+            self.repaired(item);
+        } else {
+            self.restored(item);
+        }
     }
 
     fn remembers(&self, item: &Item) -> bool {

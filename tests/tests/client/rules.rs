@@ -102,6 +102,25 @@ async fn rule_04_what_cannot_be_restored_is_reported_and_the_rest_is_restored() 
 }
 
 #[tokio::test]
+async fn rule_04_a_queue_that_the_application_restores_has_its_bindings() {
+    let (broker, client, _) = restarted_with_a_changed_queue().await;
+    let publisher = client.publisher();
+    // The binding is restored, and then deleted with the conflicting queue.
+    publisher.publish("news", "", message("tea")).await.unwrap();
+    broker.queue("changed").delete();
+    let queue = QueueDeclare::new("changed")
+        .durable()
+        .message_ttl(Duration::from_secs(60));
+    client.declare(Topology::new().queue(queue)).await.unwrap();
+    soon("the binding", async {
+        while publisher.publish("news", "", message("tea")).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn rule_04_a_queue_that_is_restored_late_has_its_bindings() {
     let (broker, client, _error) = restarted_with_a_changed_queue().await;
     // The bindings go with the queue that was in the way.
