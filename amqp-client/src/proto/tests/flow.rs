@@ -280,10 +280,7 @@ fn unsent_replies_are_dropped_with_their_channel() {
 }
 
 fn refused(session: &mut Session, id: ChannelId, message: Message) -> UsageError {
-    let before = message.clone();
-    let published = session.try_publish(id, publication(message.clone()));
-    assert_eq!(message, before);
-    match published {
+    match session.try_publish(id, publication(message)) {
         Err(NotSent::Usage(error)) => error,
         other => panic!("{other:?}"),
     }
