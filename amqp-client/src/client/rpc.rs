@@ -67,7 +67,8 @@ impl Requester {
     }
 
     /// How long [`request`](Self::request) may take, including the wait for a connection. Default: 30 seconds. A
-    /// request that no server has taken by then expires.
+    /// request that no server has taken expires, but possibly later: its time to live is the time that is left before
+    /// it waits for room to be sent, and begins when it reaches the queue.
     #[must_use]
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline.min(MAX_TTL);
@@ -76,7 +77,8 @@ impl Requester {
 
     /// Sends a request to this queue, and waits for the reply. The reply needs no ack.
     ///
-    /// The request gets its own correlation id, and expires at the deadline. It is sent only once. If the connection is lost before the reply
+    /// The request gets its own correlation id, and a time to live. A server may still get it after the
+    /// [deadline](Self::deadline). It is sent only once. If the connection is lost before the reply
     /// arrives, the caller must decide whether to repeat the request.
     ///
     /// # Errors

@@ -25,7 +25,7 @@ const QUEUE_EXPIRES: Duration = Duration::from_secs(60);
 /// acked after its reply was published. If the server crashes before, the request is handled again.
 ///
 /// Publishing a reply has the default deadline of a [`Publisher`]. If the publish fails, the server logs a warning and
-/// still acks the request. The requester has given up by then, so handling the request again would not help.
+/// still acks the request. The request is not handled again, and a requester that still waits may get no reply.
 ///
 /// The server declares its queue. The broker deletes the queue after a minute without a server. Until then, requests
 /// wait for a server that restarts. Afterwards they fail at once.

@@ -97,10 +97,10 @@ impl FireAndForget {
 /// use amqp_client::Message;
 ///
 /// let mut transaction = client.transaction();
-/// transaction.publish("", "debits", Message::new("10").mandatory()).await?;
-/// transaction.publish("", "credits", Message::new("10").mandatory()).await?;
+/// transaction.publish("", "ledger", Message::new("debit 10").mandatory()).await?;
+/// transaction.publish("", "ledger", Message::new("credit 10").mandatory()).await?;
 /// let committed = transaction.commit().await?;
-/// assert!(committed.returned.is_empty(), "both queues exist");
+/// assert!(committed.returned.is_empty(), "the queue exists");
 /// # Ok(())
 /// # }
 /// ```
