@@ -116,3 +116,21 @@ async fn a_test_can_put_messages_with_properties() {
     assert_eq!(delivery.routing_key(), "new");
     assert_eq!(delivery.body(), b"job");
 }
+
+#[tokio::test]
+async fn an_expired_message_behind_a_live_one_is_not_delivered() {
+    let broker = Broker::start().await.unwrap();
+    let queue = broker.queue("jobs");
+    assert!(queue.declare());
+    let properties = Properties {
+        expiration: Some(short!("1")),
+        ..Default::default()
+    };
+    let stale = Message::new(&short!(""), &short!("jobs"), &properties, "stale".into());
+    assert!(queue.put("first") && queue.put_message(stale) && queue.put("last"));
+    tokio::time::sleep(Duration::from_millis(5)).await;
+    let mut consumer = consumer(&broker, "jobs").await;
+    let first = next(&mut consumer).await;
+    assert_eq!(first.body(), b"first");
+    assert_eq!(next(&mut consumer).await.body(), b"last");
+}

@@ -164,7 +164,7 @@ impl<S: Subscriber> Queue<S> {
     /// Delivers messages while consumers have room, and then drops expired messages and those above the limits.
     pub(super) fn advance(&mut self, now: Instant) {
         self.expire(now, false);
-        self.deliver();
+        self.deliver(now);
         self.expire(now, true);
         while self.settings.overflow == Overflow::DropHead
             && self.is_over(self.ready.len(), self.ready.bytes())
@@ -188,7 +188,7 @@ impl<S: Subscriber> Queue<S> {
         }
     }
 
-    fn deliver(&mut self) {
+    fn deliver(&mut self, now: Instant) {
         while self.ready.len() > 0
             && let Some(consumer) = self.consumers.next(self.settings.single_active)
             && let Some(entry) = self.ready.pop()
@@ -211,6 +211,7 @@ impl<S: Subscriber> Queue<S> {
                     self.consumers.set_room(&consumer, false);
                 }
             }
+            self.expire(now, false);
         }
     }
 
