@@ -56,6 +56,8 @@ use server::Shared;
 /// The broker behaves like RabbitMQ 4.0, except for these differences:
 /// - Durable exchanges and queues, and persistent messages, are lost when the broker is dropped.
 /// - Quorum queues count deliveries and have one copy. Streams are refused.
+/// - An `at-least-once` dead letter waits for room in a full queue, but no longer counts towards the length of the queue it
+///   left. It is lost if it has no route, or if the full queue is deleted.
 /// - Plugins, policies and the management interface do not exist, nor does AMQP 1.0. The login mechanism `EXTERNAL` is a
 ///   plugin.
 /// - Headers of messages are relayed unchanged, and refused if nested deeper than 128. RabbitMQ re-encodes them.

@@ -2,11 +2,11 @@ use std::time::{Duration, Instant};
 
 use amqp_broker::Broker;
 use amqp_broker::protocol::Message;
-use amqp_client::Consume;
 use amqp_client::codec::basic::Properties;
-use amqp_client::codec::short;
+use amqp_client::codec::{short, table};
+use amqp_client::{Consume, QueueDeclare};
 
-use crate::client::{connect, consumer, next};
+use crate::client::{bodies, connect, consumer, next};
 
 #[tokio::test]
 async fn deliveries_are_lost_and_repeated() {
@@ -133,4 +133,31 @@ async fn an_expired_message_behind_a_live_one_is_not_delivered() {
     let first = next(&mut consumer).await;
     assert_eq!(first.body(), b"first");
     assert_eq!(next(&mut consumer).await.body(), b"last");
+}
+
+#[tokio::test]
+async fn an_at_least_once_dead_letter_waits_for_room() {
+    let broker = Broker::start().await.unwrap();
+    let connection = connect(&broker, "client").await;
+    let channel = connection.open_channel().await.unwrap();
+    let jobs = table! { "x-max-length" => 1, "x-overflow" => "reject-publish" };
+    let retry = table! {
+        "x-queue-type" => "quorum",
+        "x-message-ttl" => 0,
+        "x-overflow" => "reject-publish",
+        "x-dead-letter-strategy" => "at-least-once",
+        "x-dead-letter-exchange" => "",
+        "x-dead-letter-routing-key" => "jobs",
+    };
+    for (name, arguments) in [("jobs", jobs), ("retry", retry)] {
+        let declare = QueueDeclare::new(name).durable().arguments(arguments);
+        channel.queue_declare(declare).await.unwrap();
+    }
+    for body in ["1", "2", "3"] {
+        assert!(broker.queue("retry").put(body));
+    }
+    for body in ["1", "2", "3"] {
+        assert_eq!(bodies(&broker, "jobs"), [body]);
+        broker.queue("jobs").purge();
+    }
 }

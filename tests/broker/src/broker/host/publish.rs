@@ -169,7 +169,12 @@ impl<S: Subscriber> VirtualHost<S> {
             for Dead { letter, reason } in dead {
                 let (letter, keys) = letter.die(&name, reason, &settings, time);
                 let route = self.dead_letter_route(letter, &keys);
-                if !route.queues.is_empty() {
+                if settings.at_least_once {
+                    for target in route.queues {
+                        let letter = Arc::clone(&route.letter);
+                        self.change_one(target, now, |queue| queue.waiting.push_back(letter));
+                    }
+                } else if !route.queues.is_empty() {
                     self.put_one(&route, now);
                 }
             }

@@ -1,3 +1,4 @@
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -46,6 +47,8 @@ pub(super) struct Queue<S> {
     pub(super) used: Instant,
     /// Messages for the dead letter exchange.
     pub(super) dead: Vec<Dead>,
+    /// At-least-once dead letters of other queues that wait for room in this one.
+    pub(super) waiting: VecDeque<Arc<Letter>>,
     /// The queue's deadline in the timers of the virtual host.
     pub(super) timer: Option<Instant>,
     next_place: u64,
@@ -72,6 +75,7 @@ impl<S: Subscriber> Queue<S> {
             consumers: Consumers::new(),
             used: now,
             dead: Vec::new(),
+            waiting: VecDeque::new(),
             timer: None,
             next_place: 0,
             _memory: memory,
@@ -161,8 +165,20 @@ impl<S: Subscriber> Queue<S> {
         }
     }
 
-    /// Delivers messages while consumers have room, and then drops expired messages and those above the limits.
+    /// Delivers and drops messages, and fills the room that this makes with waiting dead letters.
     pub(super) fn advance(&mut self, now: Instant) {
+        self.drain(now);
+        while let Some(next) = self.waiting.front()
+            && !self.refuses(next.message.body().len())
+            && let Some(letter) = self.waiting.pop_front()
+        {
+            self.push(letter, now);
+            self.drain(now);
+        }
+    }
+
+    /// Delivers messages while consumers have room, and then drops expired messages and those above the limits.
+    fn drain(&mut self, now: Instant) {
         self.expire(now, false);
         self.deliver(now);
         self.expire(now, true);

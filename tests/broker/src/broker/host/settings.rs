@@ -48,6 +48,8 @@ pub(super) struct DeadLetters {
     pub(super) exchange: Name,
     /// Replaces the routing keys of the message.
     pub(super) key: Option<Name>,
+    /// Dead letters wait for room in a queue that refuses them.
+    pub(super) at_least_once: bool,
 }
 
 /// The values that an argument may have.
@@ -173,6 +175,8 @@ impl Settings {
         let dead_letters = text("x-dead-letter-exchange").map(|exchange| DeadLetters {
             exchange,
             key: text("x-dead-letter-routing-key"),
+            at_least_once: arguments.get_str("x-dead-letter-strategy") == Some("at-least-once")
+                && arguments.get_str("x-overflow") == Some("reject-publish"),
         });
         if dead_letters.is_none() && arguments.contains_key("x-dead-letter-routing-key") {
             let reason = "routing_key_but_no_dlx_defined";
