@@ -99,6 +99,9 @@ impl Builder {
 
     /// Blocks publishers while messages take more than this many bytes of memory, counted with what the broker keeps for
     /// each. Default: 1 GiB.
+    ///
+    /// Dead letters can multiply without a publisher. Above twice this limit, one that has died in another queue or for
+    /// another reason before and would go to several queues is dropped, even with the strategy `at-least-once`.
     pub fn memory_max(mut self, bytes: usize) -> Self {
         self.memory_max = bytes;
         self

@@ -58,6 +58,7 @@ use server::Shared;
 /// - Quorum queues count deliveries and have one copy. Streams are refused.
 /// - An `at-least-once` dead letter waits for room in a full queue, but no longer counts towards the length of the queue it
 ///   left. It is lost if it has no route, or if the full queue is deleted.
+/// - Dead letters that multiply are dropped far above [`Builder::memory_max`].
 /// - Plugins, policies and the management interface do not exist, nor does AMQP 1.0. The login mechanism `EXTERNAL` is a
 ///   plugin.
 /// - Headers of messages are relayed unchanged, and refused if nested deeper than 128. RabbitMQ re-encodes them.

@@ -51,7 +51,8 @@ impl Shared {
         let timer = Arc::new(Notify::new());
         let started = (now(), SystemTime::now());
         let host = |name: &String| {
-            let host = VirtualHost::new(name, gauge.add(0), topology.add(0), started);
+            let mut host = VirtualHost::new(name, gauge.add(0), topology.add(0), started);
+            host.multiply_max = memory_max.saturating_mul(2);
             let host = Host::new(host, Arc::clone(&timer));
             (name.clone(), Arc::new(host))
         };

@@ -4,7 +4,7 @@ use amqp_broker::Broker;
 use amqp_broker::protocol::Message;
 use amqp_client::codec::basic::Properties;
 use amqp_client::codec::{short, table};
-use amqp_client::{Consume, QueueDeclare};
+use amqp_client::{Binding, Consume, QueueDeclare};
 
 use crate::client::{bodies, connect, consumer, next};
 
@@ -160,4 +160,27 @@ async fn an_at_least_once_dead_letter_waits_for_room() {
         assert_eq!(bodies(&broker, "jobs"), [body]);
         broker.queue("jobs").purge();
     }
+}
+
+#[tokio::test]
+async fn dead_letters_stop_multiplying_when_memory_is_full() {
+    let broker = Broker::builder()
+        .memory_max(64 << 10)
+        .start()
+        .await
+        .unwrap();
+    let queue = broker.queue("jobs");
+    assert!(queue.declare());
+    let connection = connect(&broker, "client").await;
+    let channel = connection.open_channel().await.unwrap();
+    let bind = |name| channel.bind(Binding::queue(name).to("amq.fanout"));
+    bind("jobs").await.unwrap();
+    for name in ["1", "2", "3", "4", "5", "6", "7"] {
+        let arguments = table! { "x-message-ttl" => 0, "x-dead-letter-exchange" => "amq.fanout" };
+        let declare = QueueDeclare::new(name).durable().arguments(arguments);
+        channel.queue_declare(declare).await.unwrap();
+        bind(name).await.unwrap();
+    }
+    assert!(broker.queue("1").put("seed"));
+    assert!((7..300).contains(&queue.ready()), "{}", queue.ready());
 }

@@ -61,6 +61,8 @@ pub(crate) struct VirtualHost<S> {
     with_dead_letters: VecDeque<QueueId>,
     /// The memory of messages.
     gauge: Gauge,
+    /// The memory of messages above which dead letters stop multiplying.
+    pub(crate) multiply_max: usize,
     /// The memory of exchanges, queues and bindings.
     topology: Gauge,
     next_id: u64,
@@ -101,6 +103,7 @@ impl<S: Subscriber> VirtualHost<S> {
             timers: BTreeSet::new(),
             with_dead_letters: VecDeque::new(),
             gauge,
+            multiply_max: usize::MAX,
             topology,
             next_id: 1,
             started,

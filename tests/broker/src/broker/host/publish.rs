@@ -187,6 +187,10 @@ impl<S: Subscriber> VirtualHost<S> {
         self.find_queues(&exchange, keys.iter(), &headers, &mut queues);
         let goes_round = |name| letter.goes_round(name);
         queues.retain(|id| !self.queue_name(*id).is_some_and(goes_round));
+        // Blocking publishers does not stop n queues that feed each other from making n! copies.
+        if letter.deaths.len() > 1 && queues.len() > 1 && self.gauge.total() > self.multiply_max {
+            queues.clear();
+        }
         Route::new(letter, queues)
     }
 }
