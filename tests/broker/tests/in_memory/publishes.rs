@@ -2,9 +2,9 @@ use std::time::{Duration, Instant};
 
 use amqp_broker::Broker;
 use amqp_client::codec::ReplyCode;
-use amqp_client::{ConfirmOptions, Message, Outcome, UnknownReason};
+use amqp_client::{ConfirmOptions, Consume, Message, Outcome, UnknownReason};
 
-use crate::client::{bodies, connect, order, publisher};
+use crate::client::{bodies, connect, next, order, publisher};
 
 #[tokio::test]
 async fn a_nack_comes_as_often_as_it_was_asked_for() {
@@ -142,4 +142,29 @@ async fn a_return_can_come_after_the_ack() {
         order(&channel, "patient").await,
         Outcome::Returned(_)
     ));
+}
+
+#[tokio::test]
+async fn direct_replies_wait_for_a_slow_requester() {
+    let broker = Broker::start().await.unwrap();
+    let server = publisher(&broker).await;
+    let connection = connect(&broker, "client").await;
+    let channel = connection.open_channel().await.unwrap();
+    let consume = Consume::new("amq.rabbitmq.reply-to").no_ack();
+    let mut replies = channel.consume(consume).await.unwrap();
+    let request = Message::new("?").reply_to("amq.rabbitmq.reply-to");
+    channel.publish("", "orders", request).await.unwrap();
+    let requests = broker.queue("orders").wait_for(1).await.unwrap();
+    let key = requests[0].properties().reply_to.unwrap().to_string();
+    let requester = broker.client("client").unwrap();
+    requester.silence();
+    for number in 0..10 {
+        let reply = Message::new(vec![number; 1_000_000]);
+        let confirm = server.publish("", key.as_str(), reply).await.unwrap();
+        assert!(confirm.await.is_acked());
+    }
+    requester.resume();
+    for number in 0..10 {
+        assert_eq!(next(&mut replies).await.body()[0], number);
+    }
 }

@@ -163,6 +163,9 @@ impl<S: Subscriber> VirtualHost<S> {
 
     /// Notes that the consumer can take messages.
     pub(crate) fn room(&mut self, id: QueueId, consumer: &S, now: Instant) {
+        if id == QueueId::NONE {
+            return self.replies.room(consumer);
+        }
         self.change(id, now, |queue| queue.consumers.set_room(consumer, true));
     }
 

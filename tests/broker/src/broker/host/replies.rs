@@ -1,3 +1,4 @@
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use amqp_codec::{ShortStr, basic};
@@ -22,6 +23,22 @@ struct Requester<S> {
     origin: Origin,
     /// The routing key of its replies.
     key: Name,
+    /// Replies for which its connection has no room yet. They count as memory of messages.
+    waiting: VecDeque<Arc<Letter>>,
+}
+
+impl<S: Subscriber> Requester<S> {
+    fn deliver(&mut self) {
+        let queue = ShortStr::from_static(PSEUDO_QUEUE);
+        while let Some(letter) = self.waiting.front() {
+            let held = Held::of_no_queue(Arc::clone(letter));
+            let delivered = self.consumer.deliver(&queue, &letter.message, false, held);
+            if matches!(delivered, Delivered::NoRoom(_)) {
+                return;
+            }
+            self.waiting.pop_front();
+        }
+    }
 }
 
 /// Whether this is the queue name of direct reply-to.
@@ -51,6 +68,7 @@ impl<S: Subscriber> Replies<S> {
             consumer,
             origin,
             key,
+            waiting: VecDeque::new(),
         });
         Ok(())
     }
@@ -72,19 +90,19 @@ impl<S: Subscriber> Replies<S> {
         is_pseudo_queue(name) || self.0.iter().any(|requester| requester.key == *name)
     }
 
-    /// Delivers a reply. It is dropped if the requester has gone or does not read.
-    pub(super) fn deliver(&self, letter: &Arc<Letter>) {
+    /// Delivers a reply as soon as there is room. It is dropped if the requester has gone.
+    pub(super) fn deliver(&mut self, letter: &Arc<Letter>) {
         let key = letter.message.routing_key();
-        if let Some(requester) = self.0.iter().find(|requester| requester.key == key) {
-            let held = Held::of_no_queue(Arc::clone(letter));
-            let queue = ShortStr::from_static(PSEUDO_QUEUE);
-            let (Delivered::Unsettled
-            | Delivered::Settled(_)
-            | Delivered::NoRoom(_)
-            | Delivered::Gone(_)) =
-                requester
-                    .consumer
-                    .deliver(&queue, &letter.message, false, held);
+        if let Some(requester) = self.0.iter_mut().find(|requester| requester.key == key) {
+            requester.waiting.push_back(Arc::clone(letter));
+            requester.deliver();
+        }
+    }
+
+    /// Delivers the replies that wait for this consumer.
+    pub(super) fn room(&mut self, consumer: &S) {
+        if let Some(requester) = self.0.iter_mut().find(|it| it.consumer == *consumer) {
+            requester.deliver();
         }
     }
 }
