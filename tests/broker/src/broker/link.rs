@@ -1,3 +1,4 @@
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
@@ -23,6 +24,8 @@ pub(crate) struct Link {
     faults: Arc<Faults>,
     protocol: Mutex<Connection<Held>>,
     wire: Mutex<Wire>,
+    /// The second copies of repeated deliveries that wait for room. Locked after `protocol`.
+    copies: Mutex<HashMap<ConsumerId, (Message, bool, Held)>>,
     /// Wakes the connection's task.
     pub(crate) wake: Notify,
     /// Set by the login.
@@ -54,6 +57,7 @@ impl Link {
             faults: Arc::clone(faults),
             protocol: Mutex::new(protocol),
             wire: Mutex::default(),
+            copies: Mutex::default(),
             wake: Notify::new(),
             name: OnceLock::new(),
             host: OnceLock::new(),
@@ -134,6 +138,9 @@ impl Subscriber for Remote {
         let connection = self.link.name();
         let mut cut = false;
         let delivered = self.link.tell(|protocol| {
+            if !self.deliver_copy(protocol) {
+                return Delivered::NoRoom(held);
+            }
             if !protocol.has_room(self.id, message.body().len()) {
                 return deliver(protocol, held);
             }
@@ -151,10 +158,10 @@ impl Subscriber for Remote {
                 None => deliver(protocol, held),
                 Some(DeliverFault::Lose) => Delivered::Settled(held),
                 Some(DeliverFault::Repeat) => {
-                    let copy = held.copy();
+                    let copy = (message.clone(), redelivered, held.copy());
                     let delivered = deliver(protocol, held);
-                    // If there is no room for the second copy, the consumer gets one.
-                    drop(deliver(protocol, copy));
+                    lock(&self.link.copies).insert(self.id, copy);
+                    self.deliver_copy(protocol);
                     delivered
                 }
                 Some(DeliverFault::Cut) => {
@@ -178,10 +185,29 @@ impl Subscriber for Remote {
 
     fn cancel(&self) {
         self.link.tell(|protocol| protocol.cancel(self.id));
+        self.forget_copy();
     }
 }
 
 impl Remote {
+    /// Delivers the second copy of a repeated delivery, if one waits. Returns whether other messages may follow.
+    pub(crate) fn deliver_copy(&self, protocol: &mut Connection<Held>) -> bool {
+        let mut copies = lock(&self.link.copies);
+        if let Some((message, again, held)) = copies.remove(&self.id)
+            && let Delivered::NoRoom(held) =
+                protocol.deliver(self.id, &message, Redelivered(again), held)
+        {
+            copies.insert(self.id, (message, again, held));
+            return false;
+        }
+        true
+    }
+
+    /// Drops the copy that waits for a consumer that has ended.
+    pub(crate) fn forget_copy(&self) {
+        lock(&self.link.copies).remove(&self.id);
+    }
+
     /// Delivers a message that the virtual host already counts as delivered.
     fn deliver_late(&self, message: &Message, redelivered: bool, held: Held) {
         let delivered = self.link.tell(|protocol| {

@@ -116,6 +116,7 @@ impl Session {
             Event::Room { consumer } => {
                 if let Some(queue) = self.consumers.get(&consumer) {
                     let remote = self.remote(consumer);
+                    self.link.tell(|protocol| remote.deliver_copy(protocol));
                     host.with(|host, now| host.room(*queue, &remote, now));
                 }
             }
@@ -314,6 +315,7 @@ impl Session {
         if let Some(queue) = self.consumers.remove(&consumer) {
             let remote = self.remote(consumer);
             host.with(|host, now| host.cancelled(queue, &remote, now));
+            remote.forget_copy();
         }
     }
 

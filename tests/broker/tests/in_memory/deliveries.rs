@@ -184,3 +184,22 @@ async fn dead_letters_stop_multiplying_when_memory_is_full() {
     assert!(broker.queue("1").put("seed"));
     assert!((7..300).contains(&queue.ready()), "{}", queue.ready());
 }
+
+#[tokio::test]
+async fn a_repeated_delivery_waits_for_the_prefetch() {
+    let broker = Broker::start().await.unwrap();
+    let queue = broker.queue("jobs");
+    assert!(queue.declare());
+    assert!(queue.put("1") && queue.put("2"));
+    let fault = broker.on_deliver("jobs").repeat().always();
+    let connection = connect(&broker, "client").await;
+    let channel = connection.open_channel().await.unwrap();
+    let consume = Consume::new("jobs").prefetch(1);
+    let mut consumer = channel.consume(consume).await.unwrap();
+    for body in [b"1", b"1", b"2", b"2"] {
+        let delivery = next(&mut consumer).await;
+        assert_eq!(delivery.body(), body);
+        delivery.ack().unwrap();
+    }
+    assert_eq!(fault.strikes(), 2);
+}

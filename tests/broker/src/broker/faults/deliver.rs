@@ -31,7 +31,7 @@ impl<'b> OnDeliver<'b> {
         self.with(DeliverFault::Lose)
     }
 
-    /// The consumer gets the message twice, with a delivery tag for each.
+    /// The consumer gets the message twice, with a delivery tag for each. The second waits for room in the prefetch.
     pub fn repeat(self) -> Often<'b> {
         self.with(DeliverFault::Repeat)
     }
