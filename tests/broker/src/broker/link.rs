@@ -141,7 +141,7 @@ impl Subscriber for Remote {
             if !self.deliver_copy(protocol) {
                 return Delivered::NoRoom(held);
             }
-            if !protocol.has_room(self.id, message.body().len()) {
+            if held.entry.was_delayed || !protocol.has_room(self.id, message.body().len()) {
                 return deliver(protocol, held);
             }
             let fault = self.link.faults.deliver.pick(|filter| {
@@ -209,7 +209,8 @@ impl Remote {
     }
 
     /// Delivers a message that the virtual host already counts as delivered.
-    fn deliver_late(&self, message: &Message, redelivered: bool, held: Held) {
+    fn deliver_late(&self, message: &Message, redelivered: bool, mut held: Held) {
+        held.entry.was_delayed = true;
         let delivered = self.link.tell(|protocol| {
             protocol.release(self.id);
             protocol.deliver(self.id, message, Redelivered(redelivered), held)

@@ -203,3 +203,19 @@ async fn a_repeated_delivery_waits_for_the_prefetch() {
     }
     assert_eq!(fault.strikes(), 2);
 }
+
+#[tokio::test]
+async fn a_delivery_is_delayed_once_even_if_it_finds_no_room() {
+    let broker = Broker::start().await.unwrap();
+    let queue = broker.queue("jobs");
+    assert!(queue.declare());
+    let mut consumer = consumer(&broker, "jobs").await;
+    let fault = broker.on_deliver("jobs").delay(Duration::ZERO).always();
+    for _ in 0..10 {
+        assert!(queue.put(vec![0; 1_000_000]));
+    }
+    for _ in 0..10 {
+        next(&mut consumer).await.ack().unwrap();
+    }
+    assert_eq!(fault.strikes(), 10);
+}

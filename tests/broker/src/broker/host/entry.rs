@@ -12,6 +12,8 @@ pub(crate) struct Entry {
     pub(super) expires: Option<Instant>,
     /// How often the message was delivered and requeued.
     pub(super) deliveries: u32,
+    /// A fault has delayed this delivery already, so that none strikes until the message is requeued.
+    pub(crate) was_delayed: bool,
 }
 
 /// Identifies a queue from its declaration to its deletion. If it is declared again, it has a new id.
@@ -40,6 +42,7 @@ impl Held {
                 place: 0,
                 expires: None,
                 deliveries: 0,
+                was_delayed: false,
             },
         }
     }

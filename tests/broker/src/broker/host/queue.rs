@@ -111,6 +111,7 @@ impl<S: Subscriber> Queue<S> {
             place,
             expires,
             deliveries: 0,
+            was_delayed: false,
         });
     }
 
@@ -156,6 +157,7 @@ impl<S: Subscriber> Queue<S> {
     }
 
     fn requeue(&mut self, mut entry: Entry) {
+        entry.was_delayed = false;
         entry.deliveries = entry.deliveries.saturating_add(1);
         match self.settings.delivery_limit {
             Some(limit) if entry.deliveries > limit => {
