@@ -84,6 +84,7 @@ impl Link {
         result
     }
 
+    /// The faults of the transport. Locked after `protocol`.
     pub(crate) fn wire(&self) -> MutexGuard<'_, Wire> {
         lock(&self.wire)
     }
@@ -92,6 +93,11 @@ impl Link {
     pub(crate) fn spoil(&self, change: impl FnOnce(&mut Wire)) {
         change(&mut self.wire());
         self.wake.notify_one();
+    }
+
+    /// Cuts the connection after the output that it has now.
+    pub(crate) fn cut_here(&self) {
+        self.spoil(|wire| wire.is_ending = true);
     }
 
     pub(crate) fn fail(&self, channel: ChannelId, code: ReplyCode, text: &str) {
@@ -136,8 +142,7 @@ impl Subscriber for Remote {
             protocol.deliver(self.id, message, Redelivered(redelivered), held)
         };
         let connection = self.link.name();
-        let mut cut = false;
-        let delivered = self.link.tell(|protocol| {
+        self.link.tell(|protocol| {
             if !self.deliver_copy(protocol) {
                 return Delivered::NoRoom(held);
             }
@@ -165,7 +170,7 @@ impl Subscriber for Remote {
                     delivered
                 }
                 Some(DeliverFault::Cut) => {
-                    cut = true;
+                    self.link.cut_here();
                     deliver(protocol, held)
                 }
                 Some(DeliverFault::Delay(time)) => {
@@ -176,11 +181,7 @@ impl Subscriber for Remote {
                     Delivered::Unsettled
                 }
             }
-        });
-        if cut {
-            self.link.spoil(|wire| wire.cut_when_written = true);
-        }
-        delivered
+        })
     }
 
     fn cancel(&self) {
@@ -192,6 +193,9 @@ impl Subscriber for Remote {
 impl Remote {
     /// Delivers the second copy of a repeated delivery, if one waits. Returns whether other messages may follow.
     pub(crate) fn deliver_copy(&self, protocol: &mut Connection<Held>) -> bool {
+        if self.link.wire().is_ending {
+            return false;
+        }
         let mut copies = lock(&self.link.copies);
         if let Some((message, again, held)) = copies.remove(&self.id)
             && let Delivered::NoRoom(held) =
@@ -213,6 +217,9 @@ impl Remote {
         held.entry.was_delayed = true;
         let delivered = self.link.tell(|protocol| {
             protocol.release(self.id);
+            if self.link.wire().is_ending {
+                return Delivered::Gone(held);
+            }
             protocol.deliver(self.id, message, Redelivered(redelivered), held)
         });
         let host = self.link.host.get().and_then(Weak::upgrade);

@@ -56,6 +56,9 @@ impl Session {
     /// Handles received bytes, deadlines and heartbeats.
     pub(super) fn handle_events(&mut self, input: &mut Input) {
         loop {
+            if self.link.wire().is_ending {
+                input.buffer().clear();
+            }
             let event = self.link.protocol().poll(input, now());
             match event {
                 Some(event) => self.handle(event),
@@ -426,7 +429,7 @@ impl Session {
                 let link = Arc::clone(&self.link);
                 self.link.later(time, move || link.confirm(id));
             }
-            Some((PublishFault::Cut, _)) => self.link.spoil(|wire| wire.cut_when_written = true),
+            Some((PublishFault::Cut, _)) => self.link.cut_here(),
             _ => self.link.confirm(id),
         }
         true

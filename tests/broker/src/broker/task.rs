@@ -59,6 +59,9 @@ where
         let (reads, deadline, has_ended) = {
             let mut protocol = link.protocol();
             protocol.take_output(&mut batch, now());
+            // Under the lock of the protocol, so that the delivery that was struck is in the output.
+            let mut wire = link.wire();
+            wire.cut_when_written |= wire.is_ending;
             let has_ended = protocol.has_ended();
             (protocol.wants_input(), protocol.deadline(), has_ended)
         };

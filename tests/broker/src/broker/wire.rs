@@ -26,6 +26,8 @@ pub(crate) struct Wire {
     pub(crate) is_cut: bool,
     /// Cut the connection when all output has been written.
     pub(crate) cut_when_written: bool,
+    /// A fault has struck that cuts the connection: input is ignored, and nothing more is delivered.
+    pub(crate) is_ending: bool,
     /// How many more bytes the client gets before the connection is cut.
     pub(crate) cut_after: Option<u64>,
     /// The method at which the connection is cut.

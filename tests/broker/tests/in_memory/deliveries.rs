@@ -219,3 +219,19 @@ async fn a_delivery_is_delayed_once_even_if_it_finds_no_room() {
     }
     assert_eq!(fault.strikes(), 10);
 }
+
+#[tokio::test]
+async fn nothing_is_delivered_or_acknowledged_after_a_cut() {
+    let broker = Broker::start().await.unwrap();
+    let queue = broker.queue("jobs");
+    assert!(queue.declare());
+    assert!(queue.put("1") && queue.put("2"));
+    broker.on_deliver("jobs").cut().once();
+    let mut first = consumer(&broker, "jobs").await;
+    while let Some(Ok(delivery)) = first.next().await {
+        let _ = delivery.ack();
+    }
+    let mut second = consumer(&broker, "jobs").await;
+    let both = [next(&mut second).await, next(&mut second).await];
+    assert_eq!(both.map(|delivery| delivery.redelivered()), [true, false]);
+}

@@ -168,3 +168,20 @@ async fn direct_replies_wait_for_a_slow_requester() {
         assert_eq!(next(&mut replies).await.body()[0], number);
     }
 }
+
+#[tokio::test]
+async fn nothing_is_published_after_a_cut() {
+    let broker = Broker::start().await.unwrap();
+    let channel = publisher(&broker).await;
+    broker.on_publish("orders").cut().nth(2);
+    let client = broker.client("publisher").unwrap();
+    client.stop_reading();
+    let mut confirms = Vec::new();
+    for body in ["before", "cut", "after"] {
+        let confirm = channel.publish("", "orders", Message::new(body)).await;
+        confirms.push(confirm.unwrap());
+    }
+    client.resume();
+    assert!(!confirms.pop().unwrap().await.is_acked());
+    assert_eq!(bodies(&broker, "orders"), ["before", "cut"]);
+}

@@ -74,7 +74,8 @@ impl<'b> OnPublish<'b> {
         self.with(PublishFault::Close(code, text.to_owned()))
     }
 
-    /// The broker takes the message and cuts the connection instead of confirming it.
+    /// The broker takes the message and cuts the connection instead of confirming it. It ignores what the client sent
+    /// later. In a transaction the fault strikes at the commit, which is completed and answered.
     pub fn cut(self) -> Often<'b> {
         self.with(PublishFault::Cut)
     }
