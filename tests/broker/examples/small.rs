@@ -7,9 +7,8 @@ use std::io::Result;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use amqp_broker::protocol::{
-    Batch, Config, Connection, ConsumerId, Delivered, Event, Message, Outcome, Redelivered,
-};
+use amqp_broker::protocol::{Batch, Config, Connection, ConsumerId, Event, Message};
+use amqp_broker::protocol::{Delivered, Outcome, Redelivered};
 use amqp_codec::{Method, ReplyCode, ShortStr, queue};
 use bytes::Buf;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -17,6 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
 type Name = ShortStr<'static>;
+type Queues = BTreeMap<Name, Queue>;
 
 /// A client: its connection, and what wakes the connection's task. A delivery keeps where to requeue its message.
 struct Client(Mutex<Connection<(Name, Message)>>, Notify);
@@ -28,12 +28,9 @@ struct Queue {
     consumers: VecDeque<(Arc<Client>, ConsumerId)>,
 }
 
-type Queues = BTreeMap<Name, Queue>;
-
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
-    let address = std::env::args().nth(1);
-    let address = address.as_deref().unwrap_or("127.0.0.1:5673");
+    let address = std::env::args().nth(1).unwrap_or("127.0.0.1:5673".into());
     listen(TcpListener::bind(address).await?).await
 }
 
@@ -90,9 +87,10 @@ fn handle(client: &Arc<Client>, queues: &mut Queues, event: Event<(Name, Message
                     let name = format!("amq.gen-{}", queues.len());
                     declare.queue = ShortStr::cut(&name).into_owned();
                 }
-                queues.entry(declare.queue.clone()).or_default();
-                let (queue, none) = (declare.queue, queue::DeclareOk::default());
-                connection.reply(channel, queue::DeclareOk { queue, ..none });
+                let queue = queues.entry(declare.queue.clone()).or_default();
+                let mut ok = queue::DeclareOk::default();
+                (ok.queue, ok.message_count) = (declare.queue, queue.messages.len() as u32);
+                connection.reply(channel, ok);
             }
             other => connection.fail(channel, ReplyCode::NOT_IMPLEMENTED, &other.id().to_string()),
         },

@@ -39,6 +39,8 @@ async fn work(url: &str) {
         );
         assert_eq!(outcome.is_acked(), !returned, "{outcome:?}");
     }
+    let declared = channel.queue_declare(QueueDeclare::new("work")).await;
+    assert_eq!(declared.unwrap().message_count, 1);
     let mut consumer = channel.consume(Consume::new("work")).await.unwrap();
     for redelivered in [false, true] {
         let delivery = consumer.next().await.unwrap().unwrap();
@@ -50,4 +52,9 @@ async fn work(url: &str) {
         }
     }
     connection.close().await.unwrap();
+}
+
+#[test]
+fn it_has_at_most_150_lines() {
+    assert!(include_str!("../examples/small.rs").lines().count() <= 150);
 }
