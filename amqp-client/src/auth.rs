@@ -8,9 +8,9 @@ use zeroize::Zeroize;
 
 /// Bytes that `Debug` does not show, and that are overwritten with zeros when dropped.
 ///
-/// This does not cover copies: the text of a URI still contains its password, and the outgoing buffer contains the
-/// login until the buffer is reused. [`Sasl::AmqPlain`] encodes the password in a temporary table, whose memory is
-/// freed without being overwritten.
+/// Copies of the bytes are not overwritten: the text of a URI still contains its password, and the outgoing buffer
+/// contains the login until the buffer is reused. [`Sasl::AmqPlain`] encodes the password in a temporary table, whose
+/// memory is freed without being overwritten.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret(Vec<u8>);
 

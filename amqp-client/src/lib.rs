@@ -25,8 +25,8 @@
 //! The [`guide`] has a page for each task, and shows how to port programs from lapin or amqprs.
 //!
 //! - [`Client`] connects again when its connection is lost. It restores its topology and its consumers, and publishes a
-//!   message until a queue has it. The module [`client`] has a table of what happens in each failure. All other handles
-//!   belong to a single connection.
+//!   message until a queue has it. The module [`client`] has a table of what happens in each failure. The handles below
+//!   belong to a single connection, and do not recover.
 //! - [`Connection`] opens [`Channel`]s. A channel can be turned into a [`ConfirmChannel`], on which every publish has
 //!   an outcome, or a [`TxChannel`], which has transactions. Mixing the modes does not compile.
 //! - [`Consumer`] is a stream of [`Delivery`]s. A delivery is acked, requeued or rejected by its own methods, or by its

@@ -160,7 +160,7 @@ impl Message {
     }
 
     /// Further routing keys, by which the broker also routes the message (RabbitMQ: the header `CC`, which consumers
-    /// see). Replaces earlier ones.
+    /// see). Replaces the keys of an earlier call.
     ///
     /// ```
     /// use amqp_client::Message;

@@ -93,8 +93,8 @@ pub enum UnknownReason {
     TimedOut,
     /// The broker closed the channel or connection because of this publish. The client infers this if the text of a 403
     /// or 404 names the exchange of the publish, or if no other publish was in flight. The broker would refuse the same
-    /// publish again. If the exchange was deleted while several publishes to it were in flight, the earlier messages
-    /// may still have reached their queues.
+    /// publish again. The message may still be in a queue: if an exchange is deleted while publishes to it are in
+    /// flight, the broker may already have routed some of them.
     Refused(Arc<Closed>),
     /// The channel ended before the confirm came. If the broker closed it because of an error, another request on the
     /// channel probably caused that error.

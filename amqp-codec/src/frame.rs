@@ -503,7 +503,7 @@ pub(crate) fn prefix(
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct ProtocolHeader {
-    /// The protocol id: 0 for AMQP itself, 2 for TLS and 3 for SASL in AMQP 1.0, 1 in historical headers.
+    /// The protocol id, normally 0. AMQP 1.0 also uses 2 for TLS and 3 for SASL. Historical headers use 1.
     pub id: u8,
     /// The major version.
     pub major: u8,

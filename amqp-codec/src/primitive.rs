@@ -37,8 +37,8 @@ pub(crate) fn finish<'a, T>(input: &'a [u8], parsed: Parsed<'a, T>) -> Result<T,
     Err(DecodeError { kind, offset })
 }
 
-// These parsers replace nom's number parsers. The compiler does not inline nom's, so they would take most of the time
-// needed to decode a frame.
+// These parsers replace nom's number parsers. The compiler does not inline nom's parsers, and calling them would
+// dominate the time to decode a frame.
 
 #[inline]
 fn chunk<const N: usize>(input: &[u8]) -> Parsed<'_, [u8; N]> {

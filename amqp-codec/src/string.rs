@@ -81,7 +81,7 @@ impl<'a> ShortStr<'a> {
         Ok((rest, Self::from_wire(bytes)))
     }
 
-    /// Takes bytes that followed an 8-bit length. They cannot be too long.
+    /// Borrows `bytes` without checking the length. On the wire they had an 8-bit length prefix, so they always fit.
     #[inline]
     pub(crate) fn from_wire(bytes: &'a [u8]) -> Self {
         Self(ByteStr::Borrowed(bytes))
@@ -95,8 +95,8 @@ impl<'a> ShortStr<'a> {
         }
     }
 
-    /// Truncates the text to at most 255 bytes, at a character boundary. For reply texts, which must not fail
-    /// because of their length.
+    /// Truncates the text to at most 255 bytes, at a character boundary. Use this for reply texts, so that a long text
+    /// does not cause an error.
     ///
     /// ```
     /// use amqp_codec::ShortStr;

@@ -14,7 +14,8 @@ pub fn step(name: &str) {
     }
 }
 
-/// The URL of the broker: `AMQP_URL`, or that of a broker in memory, which runs until the program ends.
+/// Returns `AMQP_URL` if it is set. Otherwise starts an in-memory broker and returns its URL. That broker runs until
+/// the program ends.
 ///
 /// # Errors
 /// The in-memory broker cannot bind a TCP port.

@@ -31,7 +31,7 @@ use crate::proto::PublishSeq;
 ///
 /// The client itself refuses what every broker would refuse, with a [`UsageError`](crate::error::UsageError): names of
 /// more than 255 bytes, reserved names, methods that do not fit a frame, and changes to the default exchange.
-/// [`proto`](crate::proto) and the codec do not refuse these.
+/// The lower layers, [`proto`](crate::proto) and the codec, do not have these checks.
 ///
 /// This API omits the features that make RabbitMQ close the connection (540): `immediate` of basic.publish,
 /// `prefetch_size` of basic.qos, basic.recover without requeue, and channel.flow from the client. The client obeys a
@@ -40,8 +40,9 @@ use crate::proto::PublishSeq;
 /// [`no_wait`](Self::no_wait) sends methods with the no-wait flag, so that the broker does not reply.
 ///
 /// # Cancel safety
-/// Dropping the future of any call leaves the channel usable. The reply is ignored. If the reply brings a consumer or a
-/// message, the consumer is cancelled and the message requeued. A declare, bind or delete that was sent takes effect.
+/// Dropping the future of any call leaves the channel usable. The reply is ignored. If the call started a consumer, the
+/// client cancels the consumer. If the call fetched a message, the client requeues the message. A declare, bind or
+/// delete that was sent takes effect.
 ///
 /// # Closing
 /// Dropping the last handle closes the channel in the background, after its publishes are settled. Consumers,
@@ -216,7 +217,7 @@ impl Channel {
 }
 
 /// Only channels in confirm mode can be cloned. A clone of a plain channel could still publish after confirm.select,
-/// and the client could not distinguish such publishes from numbered ones.
+/// but would have no way to return the outcomes of those publishes.
 impl Clone for ConfirmChannel {
     fn clone(&self) -> Self {
         Channel {

@@ -13,7 +13,7 @@ pub(super) fn exchange_declare(
 ) -> Result<exchange::Declare<'_>, UsageError> {
     let method = declare.method()?;
     not_default(&method.exchange)?;
-    // Repeating the declaration of a predefined exchange is valid. The broker checks whether it is the same.
+    // Repeating the declaration of a predefined exchange is valid. The broker checks that the options match.
     if !method.passive && !is_predefined(&method.exchange) {
         not_reserved(&method.exchange)?;
     }

@@ -9,8 +9,8 @@ use crate::driver::{ChannelCore, PublishSpan};
 use crate::outcome::Outcome;
 use crate::proto::PublishSeq;
 
-/// A future of the [`Outcome`] of a publish. It always completes, at the latest with the confirm timeout or the end of
-/// the connection.
+/// A future of the [`Outcome`] of a publish. It always completes, at the latest when the confirm timeout expires or the
+/// connection ends.
 ///
 /// Dropping it does not affect the publish, which counts toward the in-flight limits until it is settled. If the broker
 /// returns the message of a dropped `Confirm`, read the message from [`returns`](super::Channel::returns).

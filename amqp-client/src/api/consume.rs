@@ -191,7 +191,7 @@ pub struct Consumer {
     id: ConsumerId,
     tag: ShortStr<'static>,
     queue: ShortStr<'static>,
-    /// Deliveries from the shared state that the stream has not returned yet.
+    /// Deliveries that were moved out of the connection's shared state, and that `poll_next` has not returned yet.
     taken: Taken,
     cancelled_by_server: bool,
     on_drop: OnDrop,
@@ -214,7 +214,7 @@ impl Consumer {
             cancelled_by_server: false,
             on_drop: consume.on_drop(),
         };
-        // If this fails or is dropped, dropping `consumer` cancels the consumer.
+        // If the call fails or this future is dropped, `Consumer::drop` cancels the consumer on the server.
         let ok = call.reply::<basic::Consume>(core.deadlines().rpc).await?;
         consumer.tag = ok.consumer_tag;
         Ok(consumer)

@@ -117,8 +117,8 @@ impl<M> Channel<M> {
     /// Deletes an exchange (exchange.delete), with all bindings from and to it. Succeeds if it does not exist.
     ///
     /// # Errors
-    /// By the client: a name that begins with `amq.`; the default exchange. By the server: 406 if something is bound to
-    /// the exchange and [`ExchangeDelete::if_unused`] is set.
+    /// The client refuses the default exchange, and a name that begins with `amq.`. The server reports 406 if something
+    /// is bound to the exchange and [`ExchangeDelete::if_unused`] is set.
     ///
     /// # Cancel safety
     /// If the future is dropped, a method that was already sent still takes effect.
@@ -133,9 +133,9 @@ impl<M> Channel<M> {
     /// numbers of its messages and consumers.
     ///
     /// # Errors
-    /// By the client: a name that begins with `amq.`, unless the declaration is passive; an invalid argument. By the
-    /// server: 405 if the queue belongs to another connection, 406 if it exists with other options, 404 if a passive
-    /// declaration finds none.
+    /// The client refuses an invalid argument. It also refuses a name that begins with `amq.`, unless the declaration
+    /// is passive. The server reports 405 if the queue belongs to another connection, 406 if the queue exists with
+    /// other options, and 404 if a passive declaration finds no queue.
     ///
     /// # Cancel safety
     /// If the future is dropped, a method that was already sent still takes effect.
@@ -192,8 +192,8 @@ impl<M> Channel<M> {
     /// binding has no effect.
     ///
     /// # Errors
-    /// By the client: a binding to the default exchange. (Every queue is already bound to that exchange.) By the
-    /// server: 404 if the queue or exchange does not exist.
+    /// The client refuses a binding to the default exchange, because every queue is already bound to that exchange. The
+    /// server reports 404 if the queue or exchange does not exist.
     ///
     /// # Cancel safety
     /// If the future is dropped, a method that was already sent still takes effect.
@@ -264,8 +264,9 @@ impl<M> Channel<M> {
     /// [`Consume::prefetch`].
     ///
     /// # Errors
-    /// By the client: a tag that another consumer of the channel has; an invalid argument. By the server: 404 if the
-    /// queue does not exist, 403 if it has an exclusive consumer, 405 if it belongs to another connection.
+    /// The client refuses an invalid argument, and a consumer tag that is already in use on the channel. The server
+    /// reports 404 if the queue does not exist, 403 if it has an exclusive consumer, 405 if it belongs to another
+    /// connection.
     ///
     /// # Cancel safety
     /// Dropping the future cancels the consumer, and requeues its deliveries.
@@ -299,7 +300,7 @@ impl<M> Channel<M> {
         &self,
         queue: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>,
     ) -> Result<Option<Got>, Error> {
-        self.get_by(checked::get(queue)?, OnDrop::Log).await
+        self.send_get(checked::get(queue)?, OnDrop::Log).await
     }
 
     /// Like [`get`](Self::get), without an ack: the server removes the message when it has sent it.
@@ -317,10 +318,10 @@ impl<M> Channel<M> {
             no_ack: true,
             ..checked::get(queue)?
         };
-        self.get_by(get, OnDrop::Nothing).await
+        self.send_get(get, OnDrop::Nothing).await
     }
 
-    async fn get_by(&self, get: basic::Get<'_>, on_drop: OnDrop) -> Result<Option<Got>, Error> {
+    async fn send_get(&self, get: basic::Get<'_>, on_drop: OnDrop) -> Result<Option<Got>, Error> {
         let call = self.core.send(|view, request| view.get(request, &get))?;
         let deadline = self.core.deadlines().rpc;
         match call.within(deadline, MethodId::BASIC_GET).await? {

@@ -24,7 +24,7 @@ use crate::error::UsageError;
 ///   and the errors of later calls then name the method. Publishes that are not confirmed by then have an unknown
 ///   outcome.
 ///
-/// The protocol has no such form of queue.unbind and basic.qos.
+/// queue.unbind and basic.qos do not have a no-wait flag.
 ///
 /// ```no_run
 /// use amqp_client::{Binding, Connection, QueueDeclare};

@@ -167,7 +167,8 @@ impl<M: Mode> Future for Publish<'_, M> {
 }
 
 impl<M: Mode> Publish<'_, M> {
-    /// The message could not be sent at once. Waits if the reason is temporary.
+    /// Sets `slow` after the first attempt to send has failed. If the reason is temporary, stores a future that waits
+    /// for room. Otherwise stores the reason.
     #[cold]
     fn refused(&mut self, reason: NotSent, span: PublishSpan) {
         let Channel { core, mode } = self.channel;

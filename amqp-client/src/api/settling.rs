@@ -15,8 +15,8 @@ impl ConfirmChannel {
     ///
     /// # Errors
     /// [`ErrorKind::NotAcked`](crate::error::ErrorKind::NotAcked) if some publishes were not acked;
-    /// [`Error::not_acked`] has the counts. Fails with a timeout if the deadline passes first. The next call then also
-    /// counts the outcomes that this call did not report.
+    /// [`Error::not_acked`] has the counts. Fails with a timeout if the deadline passes first. After a timeout, the
+    /// next call reports the outcomes instead.
     ///
     /// # Cancel safety
     /// Safe: the next call reports the outcomes instead.

@@ -33,7 +33,8 @@ struct Open {
     channel: Arc<ConfirmChannel>,
 }
 
-/// The largest number of channels. Beyond it the oldest channel closes, after its publishes are settled.
+/// The maximum number of shared channels. Opening one more evicts the oldest channel, which closes after its publishes
+/// are settled.
 const MAX: usize = 64;
 
 /// The largest number of publishes that have a channel of their own at the same time.

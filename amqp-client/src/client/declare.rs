@@ -28,7 +28,7 @@ pub(super) struct Declared {
     any_server_named: AtomicBool,
     /// The declarations and deletions in progress, by the application or by [`Self::repair`].
     changes: watch::Sender<Vec<Change>>,
-    /// Wakes the repair.
+    /// Wakes [`Self::repair`] when there is a new item to repair.
     wake_repair: Notify,
 }
 
@@ -42,13 +42,13 @@ struct Inner {
     not_restored: Vec<Item>,
     /// The items of `not_restored` whose declaration made the broker close the connection. They are not tried again.
     refused: Vec<Item>,
-    /// The item that the recovery declares at present.
+    /// The item that [`Declared::restore`] is declaring now.
     restoring: Option<Item>,
 }
 
 /// How long to retry a declaration that fails with `RESOURCE_LOCKED`. The broker keeps an exclusive queue locked until
 /// it notices that the old connection is lost.
-const LOCKED: Duration = Duration::from_secs(5);
+const LOCKED_RETRY_TIME: Duration = Duration::from_secs(5);
 
 impl Declared {
     /// The name of a queue at the broker. It differs from the local name if the server names the queue.
@@ -83,7 +83,8 @@ impl Declared {
         local.is_ok_and(|local| self.inner.lock().names.contains_key(&local))
     }
 
-    /// Whether `reply_to` of the message may be a queue that the server names.
+    /// Whether [`rename`](Self::rename) may be needed: the message has a `reply_to`, and a server-named queue was
+    /// declared.
     #[inline]
     pub(super) fn may_rename(&self, message: &Message) -> bool {
         self.any_server_named.load(Ordering::Relaxed)
@@ -157,8 +158,8 @@ impl Declared {
     ) -> Result<(), Error> {
         let mut items = self.inner.lock().disconnected();
         sort(&mut items);
-        let patience = options.call_deadline() / 2;
-        let mut declaring = Declaring::new(self, connection, options, patience);
+        let item_timeout = options.call_deadline() / 2;
+        let mut declaring = Declaring::new(self, connection, options, item_timeout);
         for item in items {
             // The application may have dropped the last subscription to the queue.
             if !self.inner.lock().remembers(&item) {
@@ -175,8 +176,9 @@ impl Declared {
         Ok(())
     }
 
-    /// The connection has ended. If the broker closed it because of the item that was being restored, returns the error of
-    /// that item. The item is not declared again, because the broker would close every new connection too.
+    /// Called when the connection has ended. Returns an error if the broker closed the connection because of the item
+    /// that was being restored. The item is not declared again, because the broker would close every new connection
+    /// too.
     pub(super) fn refused(&self, closed: &Arc<Closed>) -> Option<NotDeclared> {
         let mut inner = self.inner.lock();
         let item = inner.restoring.take()?;
@@ -234,9 +236,9 @@ impl Declared {
                 if !self.inner.lock().is_not_restored(&item) {
                     continue;
                 }
-                // Each timeout halves `patience`. Without this reset, the last items would get too little time in every
-                // round.
-                declaring.patience = options.call_deadline();
+                // Each timeout halves `item_timeout`. Without this reset, the last items would get too little time in
+                // every round.
+                declaring.item_timeout = options.call_deadline();
                 match declaring.declare(&item).await {
                     Ok(Ok(())) => items.extend(self.inner.lock().repaired(&item)),
                     Ok(Err(error)) => {
@@ -272,7 +274,7 @@ impl Declared {
         changing
     }
 
-    /// Begins to repair an item, unless the application declares or deletes it now.
+    /// Marks an item as being repaired. Returns `None` if the application is declaring or deleting the item.
     fn begin_repair(&self, item: &Item) -> Option<Changing<'_>> {
         let items: Arc<[Item]> = Arc::from([item.clone()]);
         let begins = self.changes.send_if_modified(|changes| {
@@ -473,8 +475,8 @@ impl Inner {
         items.cloned().collect()
     }
 
-    /// Marks an item as repaired, and returns its bindings, which must be declared again. The repair may have succeeded
-    /// because somebody deleted a conflicting exchange or queue. That deletion also removed the bindings.
+    /// Marks an item as repaired, and returns its bindings, which must be declared again. The bindings may be gone: an
+    /// operator may have deleted the exchange or queue to resolve a conflict, and that also deletes its bindings.
     fn repaired(&mut self, item: &Item) -> Vec<Item> {
         self.restored(item);
         let bindings = self.items.iter().filter(|other| other.is_binding_of(item));
@@ -534,7 +536,7 @@ struct Declaring<'d> {
     locked_until: Instant,
     /// How long the next item may take. Halved by each timeout, so that all timeouts add up to less than twice the
     /// initial value.
-    patience: Duration,
+    item_timeout: Duration,
 }
 
 impl<'d> Declaring<'d> {
@@ -542,15 +544,15 @@ impl<'d> Declaring<'d> {
         declared: &'d Declared,
         connection: &'d Connection,
         options: &'d ClientOptions,
-        patience: Duration,
+        item_timeout: Duration,
     ) -> Self {
         Declaring {
             declared,
             connection,
             options,
             channel: None,
-            locked_until: Instant::now() + LOCKED,
-            patience,
+            locked_until: Instant::now() + LOCKED_RETRY_TIME,
+            item_timeout,
         }
     }
 
@@ -578,11 +580,11 @@ impl<'d> Declaring<'d> {
                 None => self.connection.open_channel().await?,
             };
             let declare = self.declared.declare_one(&channel, item, self.options);
-            let declared = timeout(self.patience, declare).await;
+            let declared = timeout(self.item_timeout, declare).await;
             let overdue = |_| {
                 Err(Error::timeout(
                     Operation::Reply(item.method()),
-                    self.patience,
+                    self.item_timeout,
                 ))
             };
             let error = match declared.unwrap_or_else(overdue) {
@@ -594,7 +596,7 @@ impl<'d> Declaring<'d> {
                 Err(error) => error,
             };
             if error.kind() == ErrorKind::Timeout {
-                self.patience /= 2;
+                self.item_timeout /= 2;
             }
             if !(is_missing(&error) && self.declared.forget_name(item)) {
                 return Ok(Err(error));

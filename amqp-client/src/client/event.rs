@@ -70,7 +70,7 @@ pub enum ClientEvent {
     Ready,
     /// The connection ended.
     Disconnected(Arc<Closed>),
-    /// The client is closed. Events of calls that were running may follow.
+    /// The client is closed. Calls that are still running may report more events after this one.
     Closed,
 }
 

@@ -113,7 +113,7 @@ impl Facade {
         metrics::describe_counter!(
             SENT,
             Unit::Count,
-            "Publishes that have ended; without error.type, the message was sent and no failure is known"
+            "Completed publishes; error.type is set if the publish failed or its outcome is unknown"
         );
         metrics::describe_histogram!(
             LATENCY,

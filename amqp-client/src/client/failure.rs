@@ -36,8 +36,9 @@ pub struct PublishFailure {
     pub publication: Box<Publication>,
 }
 
-/// Why a message was not confirmed. `{:#}` also shows the causes. A queue may have the message after
-/// [`Unknown`](Self::Unknown) and [`Rejected`](Self::Rejected), and in a rare case after [`Invalid`](Self::Invalid).
+/// Why a message was not confirmed. `{:#}` also shows the causes. If the reason is [`Unknown`](Self::Unknown) or
+/// [`Rejected`](Self::Rejected), the message may still have reached a queue. In a rare case, this also applies to
+/// [`Invalid`](Self::Invalid).
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum FailureReason {
@@ -202,7 +203,7 @@ impl fmt::Display for PublishFailure {
     }
 }
 
-/// The source is that of the reason.
+/// `source` forwards to the [`FailureReason`].
 impl StdError for PublishFailure {
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
         self.reason.source()

@@ -29,8 +29,8 @@ where
     let consume = Consume::new(queue).prefetch(at_once);
     let mut subscription = client.consume(consume).await?;
     let mut running = JoinSet::new();
-    // `stop` must be dropped before the tasks are joined. A worker's `stop` owns a `watch::Sender`. While that sender
-    // exists, the tasks keep retrying refused publishes to the retry or parked queue.
+    // `stop` must be dropped before the tasks are joined. Dropping it tells a worker's tasks to stop retrying refused
+    // publishes (see `Worker::run`). Otherwise the join could wait for ever.
     {
         let mut stop = pin!(stop);
         loop {

@@ -11,7 +11,7 @@
 //!     .binding(Binding::queue("billing").to("orders").key("order.*"));
 //! client.declare(topology).await?;
 //!
-//! // Persistent and mandatory: now a queue has the order, on disk.
+//! // Messages are persistent and mandatory by default. When `publish` returns `Ok`, a queue has the order on disk.
 //! let publisher = client.publisher();
 //! publisher.publish("orders", "order.created", Message::new("{}")).await?;
 //!
@@ -60,7 +60,7 @@
 //! - `tracing` gets a span for each publish, each processed message and each ack. It gets an event for each outcome of
 //!   a publish (target `amqp_client::outcomes`), at `WARN` if the publish failed, otherwise at `DEBUG`.
 //! - With the feature `opentelemetry`, the processing of a message belongs to the trace of its publish. [`Worker`] and
-//!   [`Server`] do this automatically, other programs with [`Delivery::process_span`]. The application sets the
+//!   [`Server`] do this automatically. Other consumers call [`Delivery::process_span`]. The application sets the
 //!   propagator (`opentelemetry::global::set_text_map_propagator`).
 //!
 //! # Safe messages
@@ -203,8 +203,8 @@ impl Client {
     ///
     /// # Errors
     /// The client is closed, was not connected in time, or could not declare some parts. In the last case the other
-    /// parts are declared. If another connection holds an exclusive queue, the client first retries for 5 seconds: that
-    /// connection may be lost, and the broker may not have noticed yet.
+    /// parts are declared. If another connection holds an exclusive queue, the client retries for 5 seconds before it
+    /// fails. The other connection may already be dead, and the broker frees the queue when it notices that.
     ///
     /// # Cancel safety
     /// The parts that were already declared stay, and are declared again after a reconnect.
@@ -225,8 +225,8 @@ impl Client {
     /// Deletes the parts of a topology, with the messages in its queues, and does not declare them again.
     ///
     /// # Errors
-    /// The broker refused to delete a part. The client deletes bindings, then queues, then exchanges, and stops at the
-    /// first error. Or the client is closed, or was not connected in time.
+    /// The client is closed or was not connected in time, or the broker refused to delete a part. The client deletes
+    /// bindings, then queues, then exchanges, and stops at the first error.
     ///
     /// # Cancel safety
     /// The parts that were already deleted stay deleted.

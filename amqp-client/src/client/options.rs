@@ -62,8 +62,8 @@ impl ClientOptions {
     /// Opens each connection with this function. It gets the options for the attempt, with the addresses in the order
     /// in which to try them. For credentials that expire, or for another transport ([`Connection::open_over`]).
     ///
-    /// An attempt fails after twice the [connect deadline](ConnectOptions::connect_deadline), so that the function has as
-    /// much time for its own work as for connecting.
+    /// Each call of the function times out after twice the [connect deadline](ConnectOptions::connect_deadline). The
+    /// extra time is for work such as fetching a token.
     ///
     /// ```
     /// use amqp_client::{ClientOptions, ConnectOptions, Connection, error::Error};

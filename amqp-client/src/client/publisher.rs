@@ -385,8 +385,8 @@ impl Publisher {
     }
 
     /// Returns the cached channel for the message's exchange. Returns `None` if the publish needs the slow path
-    /// (`Call`). For example, the message is invalid, or `Call` may have to translate a local queue name in `reply_to`
-    /// to the name that the broker chose.
+    /// (`Call`). An invalid message needs the slow path. So does a message whose `reply_to` may refer to a server-named
+    /// queue, because the client must insert the queue's current name.
     #[inline]
     fn cached_channel(
         &self,
@@ -395,7 +395,8 @@ impl Publisher {
     ) -> Option<Arc<ConfirmChannel>> {
         let Options { confirm, .. } = &*self.options;
         let sendable = invalid.is_none() && !self.client.declared.may_rename(&publication.message);
-        // With `wait_for_returns`, the outcome may come after the deadline. Only `Call` enforces the deadline then.
+        // With `wait_for_returns`, the outcome may come after the deadline. The fast path has no timer of its own, so
+        // such a publish uses `Call`.
         (sendable && confirm.return_wait.is_none())
             .then(|| self.channels.get(&publication.exchange, confirm))
             .flatten()

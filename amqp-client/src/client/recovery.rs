@@ -109,7 +109,7 @@ async fn recover(shared: &Arc<Shared>, mut connection: Option<Connection>) {
         if let Some(error) = refused {
             options.report(ClientEvent::NotRestored(Arc::new(error)));
         }
-        // Keeps the delay growing for a broker that accepts connections and drops them at once.
+        // Only a long-lived connection resets the backoff. A broker may accept connections and drop them at once.
         if began.elapsed() > backoff.longest() {
             backoff.reset();
         }

@@ -22,7 +22,7 @@ const QUEUE_EXPIRES: Duration = Duration::from_secs(60);
 ///
 /// The reply is published to the queue in `reply_to`, with the correlation id of the request. If the handler fails or
 /// panics, or if its reply is invalid, the reply has the text of the error and the header [`REQUEST_FAILED`]. A request is
-/// acked after its reply was published. If the server crashes before, the request is handled again.
+/// acked after its reply was published. If the server crashes before the ack, the request is handled again.
 ///
 /// Publishing a reply has the default deadline of a [`Publisher`]. If the publish fails, the server logs a warning and
 /// still acks the request. The request is not handled again, and a requester that still waits may get no reply.

@@ -49,9 +49,9 @@ pub(super) struct Session {
 /// The client's record of a subscription.
 pub(super) struct Subscribed {
     pub(super) queue: ShortStr<'static>,
-    /// The number of the last session on which the subscription has tried to consume. The recovery waits until `tried`
-    /// is at least the number of the new session. `tried` is `u64::MAX` before the first consumer has started and after
-    /// the subscription has ended, so that the recovery does not wait.
+    /// The number of the last session on which the subscription has tried to consume. The recovery waits until this
+    /// value reaches the number of the new session. The value is `u64::MAX` before the first consumer has started and
+    /// after the subscription has ended, so that the recovery does not wait.
     pub(super) last_tried_session: watch::Sender<u64>,
     /// True while the subscription has a consumer, and while its first consumer is starting.
     pub(super) consumes: AtomicBool,
@@ -181,7 +181,7 @@ impl Shared {
         }
     }
 
-    /// The reason if a channel has no room for a publish.
+    /// Returns why a publish was not sent, after it timed out waiting for room on its channel.
     pub(super) fn why_no_room(&self) -> NotSentReason {
         match &*self.state.borrow() {
             State::Ready(connection) if connection.blocked().is_some() => NotSentReason::Blocked,

@@ -99,7 +99,7 @@ struct Slot {
     waker: Option<Waker>,
 }
 
-/// A consumer with its number in the subscription.
+/// A consumer and its sequence number. A subscription numbers its successive consumers from 0.
 struct Numbered(u64, Consumer);
 
 impl Feed {
@@ -162,8 +162,7 @@ impl Feed {
     }
 
     /// Ends the subscription. Only the first call sets the error. Also cancels a consumer that still waits in the slot.
-    /// Left in the slot, that consumer would live until the last delivery is dropped, because deliveries own the
-    /// `Feed`.
+    /// Each delivery keeps the `Feed` alive, so that consumer would otherwise live until the last delivery is dropped.
     fn end(&self, error: Option<Arc<Error>>) {
         self.change(|slot| {
             if !std::mem::replace(&mut slot.ended, true) {
@@ -455,7 +454,7 @@ impl Keeper {
                 // This fails when the subscription is dropped, which also ends this task.
                 _ = lost.wait_for(|lost| *lost == Some(number)) => {}
             }
-            // Keeps the delay growing for a consumer that ends soon after each start. Each restart redelivers messages,
+            // Only a long-lived consumer resets the backoff. Each restart redelivers messages,
             // so fast restarts would soon reach the delivery limit of a quorum queue.
             if started.elapsed() > backoff.longest() {
                 backoff.reset();
@@ -489,7 +488,7 @@ impl Keeper {
                 _ = connection.closed() => backoff.reset(),
             }
             let number;
-            Session { connection, number } = open_session(&mut sessions).await;
+            Session { connection, number } = wait_for_session(&mut sessions).await;
             let consume = self.feed.next_consume();
             let started = begin(&self.shared, &consume, &connection).await;
             self.subscribed.last_tried_session.send_replace(number);
@@ -519,7 +518,7 @@ impl Keeper {
     }
 }
 
-async fn open_session(sessions: &mut watch::Receiver<Option<Session>>) -> Session {
+async fn wait_for_session(sessions: &mut watch::Receiver<Option<Session>>) -> Session {
     let is_open = |session: &Option<Session>| {
         (session.as_ref()).is_some_and(|session| session.connection.is_open())
     };

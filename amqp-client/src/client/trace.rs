@@ -12,7 +12,7 @@ use super::shared::Shared;
 use crate::error::{Chain, OneLine};
 use crate::message::Publication;
 
-/// The target of these events. Failed publishes are logged at `WARN`, all others at `DEBUG`.
+/// The `tracing` target for publish outcomes. Failed publishes are logged at `WARN`, all others at `DEBUG`.
 const OUTCOMES: &str = "amqp_client::outcomes";
 
 /// Counts and logs the outcome of one publish, exactly once. Dropping a `PublishRecord` without an outcome records the

@@ -161,7 +161,8 @@ impl Transaction {
     ///
     /// # Errors
     /// [`CommitError::Unknown`] if the channel or connection ended after the commit was sent. After
-    /// [`CommitError::NotCommitted`], no message is in a queue. After [`CommitError::Refused`], some messages may be.
+    /// [`CommitError::NotCommitted`], no message is in a queue. After [`CommitError::Refused`], some messages may be in
+    /// their queues.
     ///
     /// # Cancel safety
     /// Dropping the future closes the channel. It is then unknown whether the transaction was committed.

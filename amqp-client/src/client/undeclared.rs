@@ -12,7 +12,8 @@ use crate::error::{Chain, Error};
 pub struct NotDeclared {
     /// The type and name of the part, for example `the queue 'billing'`.
     pub what: String,
-    /// The argument that differs from that of the existing exchange or queue (406), if the broker names it.
+    /// The name of the conflicting argument, if the exchange or queue already exists with another value (406). `None`
+    /// if the broker names no argument.
     pub argument: Option<String>,
     /// The error.
     #[source]

@@ -1,4 +1,5 @@
-//! Handles several messages of a queue at the same time, with retries, and parks those that fail for good.
+//! Handles several messages of a queue at the same time, with retries, and moves a message to a separate queue if its
+//! last retry fails.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -26,16 +27,16 @@ const RETRIES: &str = "x-retries";
 const ERROR: &str = "x-error";
 /// The header that marks a message that was parked without its own headers.
 const HEADERS_DROPPED: &str = "x-headers-dropped";
-/// The largest number of characters of an error in the header.
+/// The maximum length of the header `x-error`, in characters.
 const MAX_ERROR: usize = 1000;
 
 /// Handles the messages of a queue. Made by [`Client::worker`].
 ///
 /// A message is acked when its handler succeeds. If the handler fails or panics, the message waits in the queue
 /// `NAME.retry`, and is then handled again. After the last retry it goes to the queue `NAME.parked`, for manual
-/// inspection. The worker declares both queues. A message leaves its queue only when the next queue has it. It may
-/// therefore be handled twice, but is never lost. A failed message counts towards [`at_once`](Self::at_once) until it
-/// has left its queue.
+/// inspection. The worker declares both queues. The worker acks a failed message only after the broker has confirmed
+/// its copy in one of these queues. A message may therefore be handled twice, but is never lost. A failed message
+/// counts towards [`at_once`](Self::at_once) until it has left its queue.
 ///
 /// The headers of a failed message may be impossible to publish, for example if they leave no room in a frame for the
 /// worker's own headers. The worker then logs an error and parks the message at once, without its headers. The parked

@@ -56,7 +56,7 @@ impl ConfirmOptions {
     }
 
     /// How long a publish waits while the limits are reached or the broker has blocked the connection. After that the
-    /// message is given back unsent. Default: 30 seconds.
+    /// publish fails, and the error contains the unsent message. Default: 30 seconds.
     #[must_use]
     pub fn wait(mut self, wait: Duration) -> Self {
         self.wait = wait;

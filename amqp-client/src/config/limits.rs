@@ -115,9 +115,9 @@ limits! {
         /// replies to the server, acks and calls. Default: 2 MiB. Beyond the limit the client stops reading until it
         /// has written enough of these frames. Calls and heartbeats can still time out meanwhile.
         control_frame_bytes: usize = 2 << 20,
-        /// The bytes of replies to the server that one channel may hold back during a commit or rollback, when nothing
-        /// may be sent on the channel. Default: 4 MiB. Beyond the limit the connection is closed, with
-        /// [`Violation::TooManyHeldReplies`](crate::error::Violation::TooManyHeldReplies) (506).
+        /// The bytes of replies to the server that one channel may buffer during a commit or rollback. The channel
+        /// cannot send them until the commit or rollback is complete. Default: 4 MiB. Beyond the limit the connection
+        /// is closed, with [`Violation::TooManyHeldReplies`](crate::error::Violation::TooManyHeldReplies) (506).
         held_reply_bytes: usize = 4 << 20,
     }
 }

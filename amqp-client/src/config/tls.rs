@@ -221,8 +221,8 @@ impl Tls {
         self
     }
 
-    /// The name to send and to verify, if it is not the host's: for several addresses that share a certificate, or for
-    /// a host given by its IP address.
+    /// The server name to send (SNI) and to expect in the server's certificate. Default: the host of the address. Use
+    /// it for several addresses that share a certificate, or for a host given by its IP address.
     pub fn server_name(mut self, name: impl Into<String>) -> Self {
         self.server_name = Some(ServerName::Name(name.into()));
         self

@@ -105,7 +105,7 @@ impl Drop for Call {
     }
 }
 
-/// The result of closing the connection: an error if it ended for another reason.
+/// The result of closing the connection: `Ok` only if the client's own close ended the connection cleanly.
 pub(crate) fn close_result(closed: Arc<Closed>) -> Result<(), Error> {
     match (closed.initiator, &closed.cause) {
         (Initiator::Client, None) => Ok(()),

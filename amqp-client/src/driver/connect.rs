@@ -206,7 +206,7 @@ impl Search {
     }
 }
 
-/// The time for one address.
+/// One address's share of the connect deadline: the time limit for the attempt.
 #[derive(Clone, Copy)]
 struct Share {
     length: Duration,

@@ -250,7 +250,8 @@ impl ChannelCore {
             close(view, request);
             Ok(())
         };
-        // The server may send many deliveries before its close-ok. The client must read them to get the close-ok.
+        // The server may send many deliveries before its close-ok. Raise the consumers' buffer budgets, so that the
+        // client keeps reading until the close-ok.
         let call = self.start_call(send, |state, _| state.lift_budgets(self.slot))?;
         call.within(self.deadlines().close, MethodId::CHANNEL_CLOSE)
             .await?;

@@ -70,8 +70,8 @@ pub(crate) struct Wakeup<'a> {
 }
 
 impl Wakeup<'_> {
-    /// Stores the waker in `place`. If the waker is not cloned yet, asks [`poll`] for a second call instead. `later`
-    /// drops the previous waker.
+    /// Stores the waker in `place`, and passes the previous waker to [`Later`] to be dropped. If the waker is not
+    /// cloned yet, only sets `needs_clone`. [`poll`] then clones the waker and polls the state again.
     #[inline]
     pub(super) fn keep(&mut self, place: &mut Option<Waker>, later: &mut Later) {
         if place

@@ -55,7 +55,7 @@ impl Shared {
         }
     }
 
-    /// Changes the state, and wakes the task if it sleeps.
+    /// Runs `act` on the locked state, and handles the resulting events. Wakes the connection's task if it sleeps.
     #[inline]
     pub(super) fn with<R>(&self, act: impl FnOnce(&mut State) -> R) -> R {
         let mut state = self.state.lock();
@@ -69,7 +69,7 @@ impl Shared {
 
     /// Publishes a message if there is room. Wakes the connection's task. Unlike `with`, handles no events, because
     /// buffering a publish cannot complete a future.
-    // The compiler would not inline it, which costs 37 instructions for each publish.
+    // Without `always`, this method is not inlined, and each publish takes 37 more instructions.
     #[inline(always)]
     pub(super) fn publish(
         &self,
@@ -86,7 +86,7 @@ impl Shared {
     }
 
     /// Returns true if the publish is acked and its channel has not ended. In that case, removes the stored outcome.
-    // The compiler would not inline it, which costs 7 instructions for each publish.
+    // Without `always`, this method is not inlined, and each publish takes 7 more instructions.
     #[inline(always)]
     pub(super) fn take_acked(&self, id: &ChannelId, seq: PublishSeq) -> bool {
         self.state.lock().conn.take_acked(id, seq)
@@ -156,7 +156,7 @@ impl Shared {
 /// Releases the lock, wakes the task if asked to, and runs the collected work.
 fn unlock(mut state: MutexGuard<'_, State>, wake_task: bool) {
     let task = match wake_task {
-        true => state.take_asleep(),
+        true => state.take_waker_if_asleep(),
         false => None,
     };
     let mut later = std::mem::take(&mut state.later);
@@ -262,7 +262,7 @@ impl State {
 
     /// Returns the waker of the task if it sleeps. Marks the task as awake, so the caller must wake the task. Code that
     /// adds outgoing frames must call this method.
-    pub(super) fn take_asleep(&mut self) -> Option<Waker> {
+    pub(super) fn take_waker_if_asleep(&mut self) -> Option<Waker> {
         if std::mem::take(&mut self.asleep) {
             self.task.clone()
         } else {

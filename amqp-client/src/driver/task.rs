@@ -50,7 +50,7 @@ pub(super) struct Task<T> {
     later: Later,
     /// The bytes that the transport has accepted.
     written: u64,
-    /// Whether some of them may still be in the transport, such as an incomplete TLS record.
+    /// Whether the transport may still buffer written bytes, such as an incomplete TLS record.
     unflushed: bool,
     broken: Option<Broken>,
     /// Set when a deadline has passed: the bytes that may still be read before the timeout is handled.
@@ -60,8 +60,8 @@ pub(super) struct Task<T> {
     linger_until: Option<Instant>,
 }
 
-/// A write has failed. The peer's last frames may contain the reason: they are read until the stream ends, or until the
-/// time `until`.
+/// A write has failed. The task keeps reading, because the peer's last frames may contain the reason. Reading stops at
+/// the end of the stream, or at the deadline `until`.
 struct Broken {
     error: io::Error,
     until: Instant,
@@ -201,8 +201,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         });
     }
 
-    /// Sets the deadline for writing the last frames after the connection has ended. Returns `Ready` if no frames can
-    /// or need to be sent.
+    /// Sets the deadline for writing the last frames after the connection has ended. Returns `Ready` if a write has
+    /// failed, or if there are no frames to send.
     fn start_linger(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<()> {
         if self.broken.is_none() && self.shared.look(|state| state.conn.has_final_frames()) {
             self.linger_until = Some(now + LINGER);
@@ -278,7 +278,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
             let is_due = |deadline: Option<Instant>| deadline.is_some_and(|at| at <= now);
             let deadline = next_deadline(state);
             if is_due(deadline) {
-                // The heartbeat does not wait until all input is read, because the input may never end.
+                // Timeouts are handled only after the pending input is read. A due heartbeat is sent at once, because
+                // the input may never end.
                 state.conn.send_heartbeat(now);
                 return match is_due(next_deadline(state)) {
                     true => Next::Overdue,
@@ -286,7 +287,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
                 };
             }
             let may_go_on = match reading {
-                Reading::Blocked => false,
+                Reading::Drained => false,
                 Reading::MayGoOn => true,
                 // Since the pause, the program may have taken deliveries, or the unsent replies may have been written.
                 Reading::Paused => state.may_read(),
@@ -324,7 +325,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
                 return pin!(tokio::task::yield_now()).poll(cx);
             }
             (Some(1..), Reading::MayGoOn) => return Poll::Ready(()),
-            (Some(_), Reading::MayGoOn | Reading::Blocked | Reading::Paused) => self.overdue = None,
+            (Some(_), Reading::MayGoOn | Reading::Drained | Reading::Paused) => self.overdue = None,
         }
         if let Some(broken) = self.broken.take_if(|broken| broken.until <= now) {
             self.transport_ended(CloseCause::Io(IoError::from(broken.error)));
@@ -342,7 +343,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
                 return Reading::Paused;
             }
             if !self.read(cx, now) {
-                return Reading::Blocked;
+                return Reading::Drained;
             }
             if self.read_in_turn >= READ_IN_A_TURN {
                 break;
@@ -363,7 +364,7 @@ enum Next {
 /// Why [`Task::read_some`] stopped.
 enum Reading {
     /// The transport has no more input, and will wake the task.
-    Blocked,
+    Drained,
     /// The transport may have more input.
     MayGoOn,
     /// A consumer's buffer is full, or too many replies to the peer are unsent.

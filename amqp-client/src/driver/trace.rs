@@ -119,7 +119,8 @@ fn end_publish(span: Option<Box<Span>>, channel: u16, seq: PublishSeq, outcome: 
 
 /// The span of a channel, within the span of its connection.
 pub(crate) fn channel_span(connection: &Span, channel: ChannelId) -> Span {
-    // With `parent: connection` a subscriber panics if the connection was opened under another subscriber.
+    // Uses `in_scope` instead of `parent: connection`. An explicit parent makes the subscriber panic if a different
+    // subscriber created the parent span.
     connection.in_scope(|| {
         tracing::debug_span!(
             "channel",

@@ -65,8 +65,8 @@ pub enum UsageError {
     /// The channel already has a consumer with this tag.
     #[error("the channel already has a consumer with the tag {0:?}")]
     ConsumerTagInUse(ShortStr<'static>),
-    /// A consumer that is started with no-wait needs a tag from the caller, because the server does not reply with its
-    /// own.
+    /// A consumer that is started with no-wait needs a tag from the caller, because the server sends no consume-ok with
+    /// a generated tag.
     #[error("a consumer that is started with no-wait needs a tag")]
     NoConsumerTag,
     /// A consumer of `amq.rabbitmq.reply-to` must be started without acks.
@@ -98,12 +98,12 @@ pub enum NotSent {
     /// broker has stopped the channel (channel.flow).
     #[error("there is no room for the message now")]
     Full,
-    /// Publishes that have timed out fill the in-flight limit. They count towards the limit until the broker confirms
-    /// them. If it never does, the channel takes no further message: open another channel. With
+    /// The channel is at its in-flight limit because of timed-out publishes. These count as in flight until the broker
+    /// confirms them. If it never does, the channel takes no further message: open another channel. With
     /// `ConfirmOptions::without_return_numbers` set, a single unconfirmed mandatory publish blocks all later mandatory
     /// publishes.
     #[error(
-        "there is no room until the broker confirms publishes that timed out ({timed_out}): open another channel"
+        "there is no room until the broker confirms publishes that timed out (count: {timed_out}): open another channel"
     )]
     Unconfirmed {
         /// How many publishes have timed out.

@@ -56,7 +56,8 @@ pub enum Violation {
         /// The limit.
         max: usize,
     },
-    /// The client holds back its replies to the server during a commit or rollback. These replies exceed
+    /// The server sent too many methods that need a reply while a commit or rollback was pending. The client buffers
+    /// its replies during that time, and the buffer exceeded
     /// [`Limits::held_reply_bytes`](crate::Limits::held_reply_bytes).
     #[error("more than {max} bytes of replies wait for the end of a commit or rollback")]
     TooManyHeldReplies {

@@ -49,7 +49,7 @@ pub enum ErrorKind {
     Json,
     /// A transaction was not committed, or it is unknown whether it was. Source: [`CommitError`].
     Commit,
-    /// A publish was not acked. Source: its [`Outcome`], or for many publishes [`NotAcked`], with the counts.
+    /// A publish was not acked. Source: [`Outcome`] for a single publish, or [`NotAcked`] for several publishes.
     NotAcked,
     /// Something else, made by [`Error::other`]. It has the text and the source of the wrapped error.
     Other,

@@ -71,7 +71,7 @@ pub enum HandshakeError {
     /// Client and server cannot agree on frame size or number of channels.
     #[error(transparent)]
     Tune(#[from] TuneError),
-    /// The login, with the client properties, is larger than any broker accepts. It was not sent.
+    /// The login frame (credentials and client properties) is larger than any broker accepts. It was not sent.
     #[error(
         "the login has {size} bytes, client properties included, and brokers take {max} at most"
     )]

@@ -191,7 +191,7 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
-    /// Whether publishes wait for their outcomes.
+    /// Whether any publish has no outcome yet.
     pub(super) fn has_unsettled(&self) -> bool {
         matches!(&self.mode, Mode::Confirm(publishes) if publishes.unsettled() > 0)
     }

@@ -249,8 +249,8 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// Whether more replies wait to be sent than [`Limits::control_frame_bytes`] allows. The owner must then not read from the
-    /// peer.
+    /// Whether the client's unsent replies exceed [`Limits::control_frame_bytes`]. While this is true, the owner must
+    /// not read from the peer.
     pub fn is_overfull(&self) -> bool {
         self.shared.outgoing.is_overfull()
     }

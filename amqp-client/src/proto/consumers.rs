@@ -11,7 +11,7 @@ use crate::error::Violation;
 /// The consumers of one channel, and its unsettled deliveries.
 #[derive(Debug)]
 pub(super) struct Consumers {
-    /// A tree, because comparing the tags of a few consumers costs less than hashing one.
+    /// Not a `HashMap`: a channel has few consumers, and comparing a few tags is faster than hashing a tag.
     by_tag: BTreeMap<ShortStr<'static>, Consumer>,
     /// Deliveries that the client has not acked, nacked or rejected.
     unsettled: TagRing<()>,

@@ -71,8 +71,8 @@ pub(super) enum Origin {
     Consumer(Option<ConsumerId>),
     /// basic.get-ok, with the number of messages left in the queue.
     Get { message_count: u32 },
-    /// basic.return. Only publishes with a number below `before` existed when the method frame arrived, so the return
-    /// belongs to one of them.
+    /// basic.return. `before` is the next publish sequence number at the time the method frame arrived. The return can
+    /// only belong to a publish with a lower number.
     Return { code: ReplyCode, before: u64 },
 }
 

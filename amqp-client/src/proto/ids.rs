@@ -1,7 +1,7 @@
 //! Identifiers.
 
-/// One channel of one connection. A channel number can be used again after the channel has closed; its incarnation
-/// cannot.
+/// One channel of one connection. Channel numbers are reused after a close. The field `incarnation` distinguishes
+/// channels that have the same number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ChannelId {
     /// The number of the connection, unique in the process.
@@ -26,8 +26,8 @@ pub struct PublishId {
 pub struct ConsumerId(pub RequestId);
 
 /// The number of a publish on its channel: 1 for the first after `confirm.select`. The broker's acks and nacks carry it
-/// as their delivery tag. A [`DeliveryTag`](super::DeliveryTag) is something else: it identifies a delivery to the
-/// client.
+/// as their delivery tag. A [`DeliveryTag`](super::DeliveryTag) is something else: it identifies a message that the
+/// broker has delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PublishSeq(pub u64);
 

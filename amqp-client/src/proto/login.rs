@@ -1,4 +1,4 @@
-//! The program's part of the login.
+//! Runs the configured SASL mechanisms during the handshake.
 
 use std::fmt;
 use std::sync::Arc;

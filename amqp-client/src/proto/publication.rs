@@ -46,7 +46,7 @@ pub(super) fn put(
     outgoing.content(channel, backlog, mark, encode, message.body())
 }
 
-/// Encodes the header with a message's number.
+/// Encodes the `x-return-number` entry of the headers table.
 #[inline]
 fn return_header(number: u64) -> [u8; RETURN_HEADER_LEN] {
     let mut header = [0; RETURN_HEADER_LEN];

@@ -23,7 +23,8 @@ use crate::error::{Closed, Violation};
 use crate::message::{Message, Publication, Unsent};
 use crate::outcome::{FollowedBy, Outcome, Returned, UnknownReason};
 
-/// A value that the owner of a connection keeps for a publish in confirm mode until its outcome.
+/// Data that the owner of a connection attaches to a publish in confirm mode. The connection stores the data until the
+/// publish has an outcome.
 pub trait PublishData: Default {
     /// Whether the owner wants an [`Event::Settled`] for the outcome. The outcome is kept in any case, until the owner
     /// takes it.
@@ -132,7 +133,7 @@ pub(crate) enum ReturnOf {
 
 /// The state of a publish.
 pub enum PublishState<'a, P> {
-    /// The publish has no outcome yet. Has the value that the owner keeps for it.
+    /// The publish has no outcome yet. Contains the publish's [`PublishData`].
     Open(&'a mut P),
     /// The publish has this outcome. Later queries for the publish yield `Missing`.
     Settled(Outcome),
@@ -315,7 +316,8 @@ impl<P: PublishData> Publishes<P> {
         }
     }
 
-    /// The owner gives up the outcome. Returns the value that was kept for the publish.
+    /// Records that the owner will not take the outcome. Returns the publish's [`PublishData`], or the default if the
+    /// publish is already settled.
     pub(crate) fn forget(&mut self, seq: PublishSeq, report: &mut Report<'_, P>) -> P {
         if let Some(open) = self.unsettled_mut(seq.0) {
             open.forgotten = true;
@@ -427,10 +429,10 @@ impl<P: PublishData> Publishes<P> {
     /// is neither settled nor returned. All those publishes get the outcome `Unknown`.
     #[cold]
     fn recv_unknown_return(&mut self, before: u64, report: &mut Report<'_, P>) {
-        let may_be =
+        let may_match =
             |open: &Open<P>| open.publication.message.is_mandatory() && open.returned.is_none();
         let open = self.open.iter_after(0).take_while(|(seq, _)| *seq < before);
-        let open = open.filter(|(_, open)| may_be(open)).map(|(seq, _)| seq);
+        let open = open.filter(|(_, open)| may_match(open)).map(|(seq, _)| seq);
         for seq in open.collect::<Vec<_>>() {
             if let Some(open) = self.open.remove(seq) {
                 self.late.insert(seq);
@@ -470,7 +472,7 @@ impl<P: PublishData> Publishes<P> {
     /// Removes the deadlines of settled publishes when the list has grown long. Deadlines normally leave only from the
     /// front, so one unconfirmed publish would keep all later deadlines in memory.
     fn compact_deadlines(&mut self) {
-        if self.deadlines.len() <= DEADLINES_KEPT + 2 * self.open.len() {
+        if self.deadlines.len() <= COMPACT_ABOVE + 2 * self.open.len() {
             return;
         }
         let mut open = self.open.iter_after(0).map(|(seq, _)| seq).peekable();
@@ -519,9 +521,12 @@ impl<P: PublishData> Publishes<P> {
         }
     }
 
-    /// Settles all remaining publishes because the channel has ended. `alone` is true if only one publish was in
-    /// flight. If the broker refused a publish, it must then be that publish. `lost` returns the [`UnknownReason`] for
-    /// a publish that was not refused, given the offset of its first byte in the outgoing stream.
+    /// Settles all remaining publishes because the channel has ended.
+    ///
+    /// `alone` is true if only one publish was in flight, so that no other publish can have caused the close.
+    ///
+    /// `lost` is called for each publish that is not known to be refused. It takes the offset of the publish in the
+    /// outgoing stream, and returns the [`UnknownReason`].
     pub(crate) fn end(
         &mut self,
         closed: &Arc<Closed>,
@@ -603,7 +608,7 @@ impl<P: PublishData> Outcomes<P> {
             {
                 self.awaiting_return.insert(seq, open);
                 self.waits.push_back((seq, until));
-                if self.waits.len() > DEADLINES_KEPT + 2 * self.awaiting_return.len() {
+                if self.waits.len() > COMPACT_ABOVE + 2 * self.awaiting_return.len() {
                     let awaiting = &self.awaiting_return;
                     self.waits.retain(|(seq, _)| awaiting.contains_key(seq));
                 }
@@ -649,7 +654,7 @@ impl<P: PublishData> Outcomes<P> {
 }
 
 /// A list of deadlines up to this length is not compacted.
-const DEADLINES_KEPT: usize = 64;
+const COMPACT_ABOVE: usize = 64;
 
 /// The properties of a message that determine whether there is room for it.
 #[derive(Debug, Clone, Copy)]

@@ -14,9 +14,9 @@ use super::ids::RequestId;
 /// A synchronous method that waits for its turn or for its reply.
 #[derive(Debug)]
 pub(super) struct Rpc {
-    /// The request that waits for the reply, or `None` if there is none or its caller gave up. With `None` the client
-    /// still waits for the reply, to keep later replies matched to their methods. It also undoes an abandoned open,
-    /// consume or get.
+    /// The caller's request. `None` if the client sent the method by itself, or if the caller gave up. The client still
+    /// waits for the reply, so that later replies match their methods. If the caller gave up an open, consume or get,
+    /// the client undoes that method after the reply.
     pub(super) request: Option<RequestId>,
     /// The id of the method, used to match a reply or an error to this entry.
     pub(super) method: MethodId,
@@ -33,7 +33,8 @@ pub(super) struct Rpc {
 /// The method to send next.
 pub(super) struct ToSend {
     pub(super) method: MethodId,
-    /// For consume: the prefetch to set before it. For qos: the prefetch that it sets.
+    /// For basic.consume: the prefetch to set before the consumer starts. For basic.qos: the prefetch of the whole
+    /// channel.
     pub(super) prefetch: Option<u16>,
     pub(super) frame: Vec<u8>,
 }
@@ -90,8 +91,10 @@ impl RpcQueue {
     }
 
     /// Handles basic.qos-ok. Returns `true` if it answers a basic.qos that the client sent for a consumer. No caller
-    /// waits for that reply. A qos-ok does not say which basic.qos it answers. A caller's basic.qos therefore counts as
-    /// answered only after all those sent for consumers.
+    /// waits for that reply.
+    ///
+    /// A qos-ok does not say which basic.qos it answers. The client therefore counts each qos-ok against `prefetches`
+    /// first. A qos-ok goes to a caller only when `prefetches` is 0.
     pub(super) fn recv_prefetch_ok(&mut self) -> bool {
         let answers = self.prefetches > 0;
         self.prefetches -= usize::from(answers);

@@ -34,7 +34,7 @@ struct Ending {
     held: Vec<u8>,
     /// The highest delivery that an ack or nack in `held` settles with `multiple`.
     held_through: Option<u64>,
-    /// The number of bytes in `held` that answer methods sent by the server.
+    /// How many bytes of `held` are the client's replies to server methods.
     answers: usize,
 }
 

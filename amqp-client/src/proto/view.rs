@@ -37,8 +37,8 @@ pub struct Permit<'a, P> {
 }
 
 impl<P: PublishData> Permit<'_, P> {
-    /// Encodes the message into the outgoing buffer. In confirm mode the same call starts to track the publish, so a
-    /// confirm cannot arrive too early. `data` is the caller's own data for this publish.
+    /// Encodes the message into the outgoing buffer. In confirm mode this call also registers the publish, so the
+    /// client knows the publish before its confirm arrives. `data` is the caller's own data for this publish.
     /// [`Event::Settled`](super::Event::Settled) returns `data` with the outcome. Outside confirm mode `data` is
     /// dropped.
     ///
@@ -247,7 +247,7 @@ impl<P: PublishData> ChannelView<'_, P> {
         Ok(())
     }
 
-    /// Starts a consumer. Its id is that of the request. The reply is awaited, even if `no_wait` is set.
+    /// Starts a consumer. Its `ConsumerId` is made from `request`. Ignores `no_wait`, so the server always replies.
     ///
     /// `prefetch` limits the unsettled deliveries of this consumer; 0 is no limit. It is sent in a basic.qos before
     /// consume. With `None`, the last basic.qos of the channel applies.

@@ -332,7 +332,7 @@ fn gather<const N: usize>(strings: &[&[u8]; N], bytes: &mut Vec<u8>) -> Strings 
 /// The offset of the next part.
 #[expect(
     clippy::cast_possible_truncation,
-    reason = "strings of a method and a header, each within a frame"
+    reason = "the strings and the properties each come from one frame, whose size is a u32"
 )]
 fn position(bytes: &[u8]) -> u32 {
     bytes.len() as u32

@@ -1,10 +1,10 @@
 #![expect(
     clippy::arithmetic_side_effects,
-    reason = "positions within a list that is in memory, and lengths read from it"
+    reason = "offsets into encoded properties in memory, and lengths read from those bytes"
 )]
 #![expect(
     clippy::cast_possible_truncation,
-    reason = "a list without headers has less than 3 KiB, and headers have 4 GiB at most"
+    reason = "properties without headers have less than 3 KiB, and headers have 4 GiB at most"
 )]
 
 use alloc::vec::Vec;
@@ -248,8 +248,8 @@ fn value_end(flag: u16, values: &[u8], at: usize) -> Option<usize> {
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct PropertyBuf {
     flags: u16,
-    /// Stored outside `bytes`. Many programs set the delivery mode first, and `content-type` would then have to be
-    /// inserted in front of it.
+    /// Stored outside `bytes`. Many programs set the delivery mode before `content-type`, which comes first on the
+    /// wire. If both were in `bytes`, setting `content-type` would have to move the delivery mode.
     delivery_mode: u8,
     /// The length of the values that precede the headers on the wire: `content-type` and `content-encoding`.
     before_headers: u16,

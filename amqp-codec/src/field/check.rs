@@ -104,7 +104,7 @@ impl Walk {
 
     #[expect(
         clippy::arithmetic_side_effects,
-        reason = "`entry` has found the depth to be within a limit of 16 bits"
+        reason = "`entry` has checked the depth against `table_depth`, which is a u16"
     )]
     fn enter(&mut self, level: Level) {
         self.outer.push(core::mem::replace(&mut self.level, level));

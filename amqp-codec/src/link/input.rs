@@ -163,9 +163,10 @@ impl Input {
         self.failed_method
     }
 
-    /// Continues after the frame that [`decode`](Self::decode) failed on. After an invalid frame, the caller sends
-    /// connection.close and still has to decode close-ok. Returns false if the end of that frame is unknown, or if
-    /// another call of `decode` has discarded bytes since the error. Then nothing more can be decoded.
+    /// Resumes decoding after an invalid frame, so that the caller can receive the reply to its connection.close.
+    ///
+    /// Returns false if the end of the invalid frame is unknown, or if a call of [`decode`](Self::decode) has discarded
+    /// bytes since the error. Then nothing more can be decoded.
     pub fn resume(&mut self) -> bool {
         if self.can_resume {
             self.failed = false;

@@ -58,7 +58,7 @@ impl Batch {
         self.spliced.push_back((self.frames.len(), body));
     }
 
-    /// Prepares a batch that has been sent for reuse.
+    /// Clears a completely sent batch, so that it can be reused.
     fn reset(&mut self) {
         self.frames.clear();
         self.frames.shrink_to(KEEP_CAPACITY);
@@ -378,7 +378,7 @@ impl Outgoing {
         let (start, head) = (self.position(), self.batch.frames.len());
         encode(&mut self.batch.frames);
         if !backlog.is_empty() {
-            self.backlog_head(backlog, mark, head);
+            self.move_head_to_backlog(backlog, mark, head);
             self.backlog_body(backlog, body);
             return u64::MAX;
         }
@@ -393,7 +393,7 @@ impl Outgoing {
 
     /// Moves the method and the header of the last message, which start at `head`, from the batch to the backlog.
     #[cold]
-    fn backlog_head(&mut self, backlog: &mut Backlog, mark: Option<u64>, head: usize) {
+    fn move_head_to_backlog(&mut self, backlog: &mut Backlog, mark: Option<u64>, head: usize) {
         let frames = self.batch.frames.drain(head..);
         self.backlogged += backlog.push_frames(mark, |buf| buf.extend(frames));
     }
@@ -493,8 +493,7 @@ impl Outgoing {
         self.reply_bytes = 0;
     }
 
-    /// Hands the current batch to the caller, who writes it to the transport. `sent` must be empty before the call, and
-    /// holds the batch to write afterwards.
+    /// Swaps the current batch with `sent`, which must be empty. The caller then writes `sent` to the transport.
     pub fn hand_out(&mut self, sent: &mut Batch) {
         debug_assert!(
             sent.is_empty(),

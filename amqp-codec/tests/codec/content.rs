@@ -518,7 +518,7 @@ proptest! {
         Just(Event::Method), (0u64..20).prop_map(Event::Header), (0usize..12).prop_map(Event::Body),
     ], 0..40)) {
         let mut assembler = Assembler::new();
-        // What may come next: None a method, Some(None) a header, Some(Some(n)) n bytes of body.
+        // The next valid frame: `None` = a method, `Some(None)` = a header, `Some(Some(n))` = up to n body bytes.
         let mut expected: Option<Option<u64>> = None;
         for event in events {
             match event {

@@ -47,7 +47,7 @@ fn nesting_is_bounded_not_recursed() {
         assert!(!table.has_non_finite());
         let mut other = table.clone();
         other.extend([(amqp_codec::short!(""), 1)]);
-        assert!(table.eq_as_map(&other), "the first of two keys counts");
+        assert!(table.eq_as_map(&other), "a duplicate key is ignored");
         assert!(table.contains_as_map(&other, &[]));
         let mut deeper = Table::EMPTY;
         deeper.insert("", table.get("").unwrap()).unwrap();

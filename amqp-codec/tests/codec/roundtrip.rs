@@ -1,5 +1,5 @@
-//! Decoded bytes are encoded to the same bytes, and encoded values are decoded to the same values. The result does not
-//! depend on how the bytes are split.
+//! Round trips: decoding and then encoding gives the original bytes. Encoding and then decoding gives the original
+//! value. The result does not depend on how the bytes are split.
 
 use amqp_codec::basic::Properties;
 use amqp_codec::content::Announced;

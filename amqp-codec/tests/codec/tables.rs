@@ -314,7 +314,8 @@ fn contains_as_map() {
     assert!(!table! { "a" => 1 }.contains_as_map(&sent, &["BCC"]));
     assert!(!table! { "a" => 1, "b" => 3 }.contains_as_map(&sent, &["BCC"]));
     assert!(back.contains_as_map(&Table::EMPTY, &[]));
-    // Counts the keys that are in the map but not in the table. The values of ignored keys are not compared.
+    // `count_extra_keys` counts the keys of `back` that its argument lacks. The values of ignored keys are not
+    // compared.
     let map = back.to_map();
     assert_eq!(map.count_extra_keys(&sent, &["BCC"]), Some(1));
     assert_eq!(map.count_extra_keys(&sent, &[]), None);

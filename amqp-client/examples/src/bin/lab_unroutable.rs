@@ -1,5 +1,6 @@
-//! Lab: publishes messages to exchanges without bindings. The broker confirms every message, though no queue takes it. The
-//! mandatory flag makes the publisher report this, and an alternate exchange saves the message.
+//! Lab: publishes messages to exchanges without bindings. The broker confirms a message even if no queue takes it. With
+//! the mandatory flag, such a publish fails as unroutable. An alternate exchange routes the message to a fallback
+//! queue.
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
 
 use amqp_broker::Broker;

@@ -18,8 +18,8 @@ pub enum ExchangeKind {
     Topic,
     /// Routes to the bindings whose arguments match the headers: see [`HeadersMatch`].
     Headers,
-    /// An exchange type that a plugin adds. An unknown type closes the channel, or the connection (RabbitMQ before
-    /// 4.0).
+    /// An exchange type that a plugin adds. If the type is unknown, the broker closes the channel. RabbitMQ before 4.0
+    /// closes the connection instead.
     Other(ShortStr<'static>),
 }
 
@@ -95,7 +95,8 @@ words! {
         Balanced = "balanced",
     }
 
-    /// Which headers must match a binding to an exchange of type `headers` (`x-match`).
+    /// How a `headers` exchange compares the headers of a message with those of a binding (`x-match`). Each variant
+    /// says which headers must match.
     HeadersMatch {
         /// All headers of the binding, except those that begin with `x-`.
         All = "all",

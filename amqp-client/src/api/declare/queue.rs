@@ -41,7 +41,7 @@ pub struct QueueDeclare {
 }
 
 impl QueueDeclare {
-    /// A queue with this name. For the empty name the server chooses one, which is in the [`QueueInfo`].
+    /// A queue with this name. If the name is empty, the server chooses a name and returns it in [`QueueInfo`].
     pub fn new<'a>(name: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>) -> Self {
         let mut refused = FirstError::default();
         let method = queue::Declare {

@@ -76,7 +76,7 @@ impl Wake for Waiting {
 }
 
 /// Stores the waker. Cloning or dropping a waker can run user code, so both happen outside the lock.
-fn keep(waiting: &Mutex<Option<Waker>>, waker: &Waker) {
+fn store_waker(waiting: &Mutex<Option<Waker>>, waker: &Waker) {
     let waker = waker.clone();
     let before = waiting.lock().replace(waker);
     drop(before);
@@ -103,7 +103,7 @@ impl PublishSink {
                 Ok(outcome) => self.outcomes.push_back(outcome),
                 // The `on_unroutable` callback panicked. Propagates the panic, as `Publisher::publish` does.
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                // The runtime ends.
+                // The task was cancelled because the runtime is shutting down.
                 Err(_) => {}
             }
         }
@@ -115,7 +115,7 @@ impl PublishSink {
         fewer_than: usize,
         cx: &Context<'_>,
     ) -> Poll<Result<(), Infallible>> {
-        keep(&self.waiting.sender, cx.waker());
+        store_waker(&self.waiting.sender, cx.waker());
         self.collect();
         match self.running.len() < fewer_than {
             true => Poll::Ready(Ok(())),
@@ -165,7 +165,7 @@ impl Stream for PublishSink {
 
     /// `None` after the sink was closed and all outcomes were read.
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        keep(&self.waiting.reader, cx.waker());
+        store_waker(&self.waiting.reader, cx.waker());
         self.collect();
         match self.outcomes.pop_front() {
             Some(outcome) => Poll::Ready(Some(outcome)),

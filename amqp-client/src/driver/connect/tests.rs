@@ -121,7 +121,8 @@ async fn an_address_is_shown_once() {
     }
 }
 
-/// The resolver never answers for one name. This lookup gets only a part of the deadline, like an address.
+/// The resolver never answers for one name. Like a connection attempt, the lookup may use only a part of the time until
+/// the deadline.
 #[tokio::test(start_paused = true)]
 async fn a_slow_resolver_has_only_a_part_of_the_deadline() {
     let refused = refusing().await;

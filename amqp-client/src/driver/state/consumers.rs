@@ -38,7 +38,7 @@ pub(super) struct ConsumerSlot {
     pub(super) taken: Taken,
     /// The memory of the deliveries in `queue`.
     pub(super) buffered: usize,
-    /// This many deliveries may wait, whatever their size. The broker sends no more until some are settled.
+    /// The prefetch limit, or 0 if there is none. `queue` may hold this many deliveries even if they exceed `budget`.
     pub(super) prefetch: usize,
     /// The limit for `buffered`, in bytes. It applies only while `queue` holds more than `prefetch` deliveries.
     pub(super) budget: usize,
@@ -250,7 +250,7 @@ impl State {
     }
 
     /// Returns the next delivery, and moves the later ones to the consumer's [`Taken`], which must be empty. Fails if
-    /// there is none and the consumer has ended.
+    /// no delivery is buffered and the consumer has ended.
     pub(in crate::driver) fn poll_deliveries(
         &mut self,
         consumer: ConsumerId,

@@ -29,7 +29,7 @@ impl RequestSlot {
 }
 
 impl State {
-    /// Registers a request and sends it. If `send` fails, there is no request.
+    /// Registers a request and sends it. If `send` fails, removes the request again.
     pub(in crate::driver) fn request<R>(
         &mut self,
         send: impl FnOnce(&mut State, RequestId) -> Result<R, UsageError>,

@@ -71,8 +71,8 @@ impl State {
         messages > limits.returned_messages || (bytes > limits.returned_bytes && messages > 1)
     }
 
-    /// Drops the oldest message of the channel that buffers most, so that channels that are read lose nothing. Returns
-    /// whether there was a message.
+    /// Drops the oldest return of the channel that buffers most. This protects the channels whose returns the program
+    /// reads. Returns whether a message was dropped.
     fn evict_returned(&mut self) -> bool {
         let too_many = self.return_totals.messages > self.conn.limits().returned_messages;
         let share = |returns: &&mut ReturnsQueue| match too_many {

@@ -55,8 +55,8 @@ impl<T> Queue<T> {
 
 /// Publishes that wait for room: they would exceed the limits of publishes in flight, or the outgoing buffer.
 ///
-/// Any publish that finds room may take it. A woken future may never be polled again, so it must not reserve room.
-/// The task therefore wakes the futures in waves of growing size, until the room is taken.
+/// Room is not reserved for a woken future, because that future might never be polled again. The first publish that
+/// finds the room takes it. The task therefore wakes the futures in waves of growing size, until the room is taken.
 #[derive(Default)]
 pub(super) struct RoomWaiters {
     queue: Queue<RoomNeeded>,
@@ -267,11 +267,11 @@ fn next_with_room<'a>(
     if !has_to_wait(*need) {
         return Some(*key);
     }
-    let optional = RoomNeeded {
+    let not_mandatory = RoomNeeded {
         mandatory: false,
         ..*need
     };
-    if has_to_wait(optional) {
+    if has_to_wait(not_mandatory) {
         return None;
     }
     // All mandatory messages wait for the same confirm.

@@ -22,7 +22,7 @@ use super::{CertificateRequest, Connector};
 use crate::auth::Secret;
 use crate::config::{self, Pem, Tls, TlsConfigError, TlsVersion, Verify};
 
-/// How long the platform's authorities are kept before they are read again.
+/// How long the platform's root certificates are cached before they are read again.
 const ROOTS_MAX_AGE: Duration = Duration::from_secs(60);
 
 pub(super) fn connector(tls: &Tls) -> Result<Connector, TlsConfigError> {
@@ -228,7 +228,7 @@ fn malformed(pem: &Pem, error: impl std::fmt::Display) -> TlsConfigError {
     }
 }
 
-/// The text of a PEM error. Quotes nothing, because the PEM may be a key.
+/// The text of a PEM error. The text contains none of the input, because the input may be a private key.
 fn pem_fault(error: &pem::Error) -> &'static str {
     match error {
         pem::Error::MissingSectionEnd { .. } => "a section does not end",

@@ -133,7 +133,8 @@ impl<P: PublishData> Channel<P> {
     }
 
     /// Ends the channel because the connection ended. `written`: how many bytes of the outgoing stream may have reached
-    /// the broker. `alone`: at most one publish of the connection was in flight.
+    /// the broker. `alone`: exactly one publish was in flight on the whole connection, so that publish may have caused
+    /// the close.
     pub(in crate::proto) fn connection_closed(
         &mut self,
         connection: &Arc<Closed>,

@@ -138,7 +138,7 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
-    /// Settles an unsettled delivery, or with `multiple` all up to it.
+    /// Settles an unsettled delivery. With `multiple`, also settles all earlier deliveries.
     pub(in crate::proto) fn settle(
         &mut self,
         delivery_tag: u64,

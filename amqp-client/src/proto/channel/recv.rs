@@ -362,8 +362,9 @@ impl<P: PublishData> Channel<P> {
 
     // ----- methods that the server initiates -----
 
-    /// Charges a reply to `held_reply_bytes` if a pending commit or rollback holds the reply back. The limit stops a
-    /// server that would make the held frames grow without end.
+    /// While a commit or rollback is pending, the client buffers its replies to the server. Counts `answer` against the
+    /// limit `held_reply_bytes` in that case. The limit stops a server that would make the held frames grow without
+    /// end.
     pub(super) fn charge_held_reply(
         &mut self,
         answer: &impl MethodFields,

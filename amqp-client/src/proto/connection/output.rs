@@ -27,7 +27,8 @@ impl<P: PublishData> Connection<P> {
         {
             // Further replies to the server must not delay the close.
             self.shared.outgoing.seal();
-            // The close has its own batch, so `sent` implies that the transport has accepted all publishes.
+            // Sends connection.close only after all earlier batches are written. `sent` then implies that the transport
+            // has accepted all publishes.
             if self.shared.outgoing.is_empty() {
                 *sent = true;
                 let closed = closed.clone();

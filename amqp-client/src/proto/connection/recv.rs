@@ -32,9 +32,10 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// Like [`handle_input`](Self::handle_input), but handles at most `frames` frames. A complete delivery may count as
-    /// one frame. The connection's owner can release its lock between calls. Returns whether there may be more. Before
-    /// the next call, the owner answers the [challenge](Self::take_challenge) if there is one.
+    /// Like [`handle_input`](Self::handle_input), but handles at most `frames` frames. The frames of a small delivery
+    /// may count as one if they have all arrived. The connection's owner can release its lock between calls. Returns
+    /// whether there may be more. Before the next call, the owner answers the [challenge](Self::take_challenge) if
+    /// there is one.
     pub fn handle_some_input(&mut self, now: Instant, input: &mut Input, frames: usize) -> bool {
         self.heartbeat.received(now);
         self.shared.now = now;
@@ -89,7 +90,7 @@ impl<P: PublishData> Connection<P> {
             }
             (_, InputError::Decode(error)) => {
                 self.fail(now, error.into());
-                self.stop_listening();
+                self.end_without_close_ok();
             }
             // Only the first bytes of a connection are checked for a protocol header and for TLS.
             (_, _) => {}
@@ -98,7 +99,7 @@ impl<P: PublishData> Connection<P> {
 
     /// Ends the connection without waiting for close-ok, because no frame can be decoded after malformed input. The
     /// client's connection.close stays in the outgoing buffer for the owner to send.
-    fn stop_listening(&mut self) {
+    fn end_without_close_ok(&mut self) {
         if let State::Closing { closed, .. } = &self.state {
             let closed = closed.clone();
             self.shared.events.push_back(Event::Closed(closed.clone()));

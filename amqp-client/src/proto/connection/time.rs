@@ -60,7 +60,7 @@ impl<P: PublishData> Connection<P> {
             return;
         }
         if let Some(silence) = self.heartbeat.peer_gone(now) {
-            return self.terminate(self.closed_for(CloseCause::HeartbeatTimeout(silence)));
+            return self.terminate(self.closed_by_timeout(CloseCause::HeartbeatTimeout(silence)));
         }
         self.send_heartbeat(now);
         self.expire_confirms(now);
@@ -68,10 +68,10 @@ impl<P: PublishData> Connection<P> {
         match &self.state {
             State::Handshake { deadline, .. } if now >= *deadline => {
                 let cause = CloseCause::HandshakeTimeout(self.options.deadlines.handshake);
-                self.terminate(self.closed_for(cause));
+                self.terminate(self.closed_by_timeout(cause));
             }
             State::Closing { deadline, .. } if now >= *deadline => {
-                self.terminate(self.closed_for(CloseCause::CloseTimeout));
+                self.terminate(self.closed_by_timeout(CloseCause::CloseTimeout));
             }
             State::Handshake { .. }
             | State::Open
@@ -98,7 +98,7 @@ impl<P: PublishData> Connection<P> {
     }
 
     /// Returns the [`Closed`] for a timeout. A connection that was already closing keeps its original reason.
-    fn closed_for(&self, cause: CloseCause) -> Arc<Closed> {
+    fn closed_by_timeout(&self, cause: CloseCause) -> Arc<Closed> {
         Arc::new(match &self.state {
             State::Closing { closed, .. } => Closed {
                 cause: closed.cause.clone().or(Some(cause)),

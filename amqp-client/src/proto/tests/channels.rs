@@ -110,7 +110,7 @@ fn a_repeated_close_does_not_close_a_new_channel() {
     session.sent();
     let next = session.channel();
     session.feed(close(closed.number));
-    session.view(next).check_open().expect("another number");
+    session.view(next).check_open().expect("still open");
 }
 
 #[test]

@@ -85,7 +85,7 @@ fn a_close_waits_for_confirms_for_half_of_its_deadline() {
 }
 
 #[test]
-fn what_is_unconfirmed_at_the_end_is_unknown() {
+fn a_publish_unconfirmed_at_close_has_an_unknown_outcome() {
     let (mut session, _) = with_publish();
     close(&mut session);
     session.pass(seconds(30));
@@ -145,7 +145,7 @@ fn the_servers_close_is_reported_with_code_text_and_method() {
     let opening = session.conn.open_channel(request).expect("free");
     session.transmit();
     session.client_bytes.clear();
-    // The transport does not have the publish yet.
+    // This second publish stays in the outgoing buffer.
     session.publish(
         ChannelId {
             incarnation: 1,

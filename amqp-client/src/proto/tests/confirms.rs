@@ -349,7 +349,7 @@ fn publishes_in_flight_are_bounded() {
 }
 
 #[test]
-fn each_outcome_but_acked_brings_the_message_back() {
+fn every_outcome_except_acked_contains_the_message() {
     let mut session = Session::open();
     let id = session.confirm_channel(ConfirmOptions::default());
     let sent: Vec<_> = (0..4).map(|n| mandatory(format!("message {n}"))).collect();

@@ -158,7 +158,7 @@ fn reject_settles_a_single_delivery() {
 }
 
 #[test]
-fn deliveries_without_acks_cannot_be_acked() {
+fn no_ack_deliveries_cannot_be_acked() {
     let mut session = Session::open();
     let id = session.channel();
     session.consumer(id, "quiet", true);
@@ -335,7 +335,7 @@ fn the_prefetch_is_sent_with_consume() {
     assert!(session.sent().is_empty(), "they wait for their turn");
     session.feed(wire().method(1, amqp_codec::queue::DeclareOk::default()));
     assert_eq!(session.sent(), ["1 basic.qos", "1 basic.consume"]);
-    // The reply to an abandoned consume comes too.
+    // The server still answers an abandoned consume. The client then cancels that consumer.
     session.view(id).abandon(first);
     session.events();
     let ok = |tag| basic::ConsumeOk {
@@ -497,9 +497,9 @@ fn the_parts_of_a_delivery() {
     }
 }
 
-/// basic.deliver on `channel`, then a frame of type `kind` on `of_channel`. The payload of the second frame is a
+/// basic.deliver on `channel`, then a frame of type `kind` on `second_channel`. The payload of the second frame is a
 /// content header that announces `body_size`.
-fn head(channel: u16, (kind, of_channel): (u8, u16), body_size: u64) -> Wire {
+fn head(channel: u16, (kind, second_channel): (u8, u16), body_size: u64) -> Wire {
     let deliver = basic::Deliver {
         consumer_tag: text("c"),
         delivery_tag: 1,
@@ -514,7 +514,7 @@ fn head(channel: u16, (kind, of_channel): (u8, u16), body_size: u64) -> Wire {
     let mut payload = Vec::new();
     header.encode(&mut payload).expect("a vector has room");
     let wire = wire().method(channel, deliver);
-    wire.raw(kind, of_channel, &payload)
+    wire.raw(kind, second_channel, &payload)
 }
 
 /// Feeds these bytes in pieces that end at these offsets, then a delivery and a heartbeat. Returns the events, and the

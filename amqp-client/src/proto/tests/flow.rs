@@ -28,7 +28,7 @@ fn a_heartbeat_is_sent_after_half_the_interval_of_silence() {
         }
     }
     assert_eq!(at, [5, 10]);
-    // All frames count, not only heartbeats.
+    // Every sent frame postpones the next heartbeat.
     let id = session.channel();
     let opened = session.now - start;
     assert_eq!(opened, seconds(12));

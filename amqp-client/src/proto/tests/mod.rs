@@ -1,4 +1,5 @@
-//! Transcripts in raw frames and virtual time: the test plays the server and the clock.
+//! Tests of the protocol state machine. Each test acts as the server: it feeds raw frames, and advances a virtual
+//! clock.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

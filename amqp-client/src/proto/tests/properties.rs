@@ -134,7 +134,7 @@ impl Session {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
-    /// Each publish has exactly one outcome, which the first ack or nack for it determines.
+    /// Each publish has exactly one outcome. The first ack or nack for a publish is final.
     #[test]
     fn each_publish_has_one_outcome(
         steps in steps(),

@@ -45,10 +45,10 @@ impl Fixture {
         fixture
     }
 
-    fn publish(&mut self, number: u64, asked: bool) {
-        let seq = self
-            .publishes
-            .publish(&mut Unsent::new(mandatory("x")), 0, WantsEvent(asked));
+    fn publish(&mut self, number: u64, wants_event: bool) {
+        let seq =
+            self.publishes
+                .publish(&mut Unsent::new(mandatory("x")), 0, WantsEvent(wants_event));
         assert_eq!(seq, PublishSeq(number));
     }
 
@@ -80,8 +80,8 @@ impl Fixture {
 
     /// Takes the outcome of a publish, which must be `Acked`.
     fn take(&mut self, number: u64) {
-        let standing = self.publishes.publish_state(PublishSeq(number));
-        assert!(matches!(standing, PublishState::Settled(Outcome::Acked)));
+        let state = self.publishes.publish_state(PublishSeq(number));
+        assert!(matches!(state, PublishState::Settled(Outcome::Acked)));
     }
 
     fn returned(&mut self, number: u64) {
@@ -94,12 +94,13 @@ impl Fixture {
         self.with(|publishes, report| publishes.recv_return(returned, report));
     }
 
-    /// Checks the events, the outcomes of the publishes from 1 on, and the counts. Takes these outcomes.
+    /// Checks the events, outcomes and counts. `report` lists the publishes that caused an event. `outcomes` starts at
+    /// publish 1. Reading an outcome removes it, so the next call sees "missing".
     fn expect(&mut self, report: &[u64], outcomes: &[&str], counts: Counts) {
         let mut events = VecDeque::new();
         self.events.take_settled(&mut events);
-        let of = |(id, asked): (PublishId, WantsEvent)| {
-            assert_eq!((id.channel, asked), (CHANNEL, WantsEvent(true)));
+        let of = |(id, wants_event): (PublishId, WantsEvent)| {
+            assert_eq!((id.channel, wants_event), (CHANNEL, WantsEvent(true)));
             id.seq.0
         };
         assert_eq!(events.into_iter().map(of).collect::<Vec<_>>(), report);
@@ -218,9 +219,9 @@ fn late_confirms_are_counted() {
         fixture.ack(tag, multiple);
         assert_eq!(fixture.publishes.counts().late, late);
         for number in 1..=3 {
-            let standing = fixture.publishes.publish_state(PublishSeq(number));
+            let state = fixture.publishes.publish_state(PublishSeq(number));
             assert!(matches!(
-                standing,
+                state,
                 PublishState::Settled(Outcome::Unknown { .. })
             ));
         }
@@ -271,11 +272,8 @@ fn a_return_frees_its_wait_for_returns_deadline() {
         // The first one goes on waiting.
         if number > 1 {
             fixture.returned(number);
-            let standing = fixture.publishes.publish_state(PublishSeq(number));
-            assert!(matches!(
-                standing,
-                PublishState::Settled(Outcome::Returned(_))
-            ));
+            let state = fixture.publishes.publish_state(PublishSeq(number));
+            assert!(matches!(state, PublishState::Settled(Outcome::Returned(_))));
         }
     }
     let footprint = fixture.publishes.footprint();

@@ -24,8 +24,8 @@ fn publish_all(session: &mut Session, id: ChannelId, publications: &[Publication
 
 /// The number of each returned publish, and whether it was also acked or nacked.
 fn returns(session: &mut Session) -> Vec<(u64, FollowedBy)> {
-    let of = |(keep, outcome)| match outcome {
-        Outcome::Returned(returned) => Some((keep, returned.followed)),
+    let of = |(seq, outcome)| match outcome {
+        Outcome::Returned(returned) => Some((seq, returned.followed)),
         Outcome::Acked | Outcome::Nacked(_) | Outcome::Unknown { .. } => None,
     };
     session.settled().into_iter().filter_map(of).collect()
@@ -38,7 +38,7 @@ fn outcomes_and_late_returns(
     let (mut outcomes, mut late) = (Vec::new(), Vec::new());
     for event in session.events() {
         match event {
-            Event::Settled(_, keep, outcome) => outcomes.push((keep, name(&outcome))),
+            Event::Settled(_, seq, outcome) => outcomes.push((seq, name(&outcome))),
             Event::Returned(_, returned) => late.push(returned.number),
             other => panic!("{other:?}"),
         }
@@ -255,7 +255,7 @@ fn a_return_without_a_known_number_leaves_mandatory_publishes_unknown() {
         assert_eq!(
             session.status(id).in_flight,
             3,
-            "its confirm may still come"
+            "the confirm of publish 3 may still come"
         );
         session.feed(wire().ack(1, 3, true));
         assert_eq!(session.outcomes(), [(1, "returned"), (2, "acked")]);
@@ -380,9 +380,7 @@ fn an_acked_publish_is_never_refused() {
         "no exchange 'ex'",
     ));
     let is_refusal = |event| match event {
-        Event::Settled(_, keep, Outcome::Unknown { reason, .. }) => {
-            Some((keep, reason.is_refusal()))
-        }
+        Event::Settled(_, seq, Outcome::Unknown { reason, .. }) => Some((seq, reason.is_refusal())),
         _ => None,
     };
     let settled: Vec<_> = session
@@ -526,12 +524,9 @@ fn returns_are_matched_by_number_not_by_the_next_confirm() {
     let transcript = server.0.clone();
     session.feed(server);
     let ours: Vec<u64> = {
-        let mut keeps: Vec<_> = returns(&mut session)
-            .iter()
-            .map(|(keep, _)| *keep)
-            .collect();
-        keeps.sort_unstable();
-        keeps
+        let mut seqs: Vec<_> = returns(&mut session).iter().map(|(seq, _)| *seq).collect();
+        seqs.sort_unstable();
+        seqs
     };
     assert_eq!(ours, unroutable);
 

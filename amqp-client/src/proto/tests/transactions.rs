@@ -214,7 +214,7 @@ fn acks_sent_after_a_commit_belong_to_the_next_transaction() {
 }
 
 #[test]
-fn a_refused_commit_has_its_reason_and_returns() {
+fn a_refused_commit_reports_its_reason_and_returned_messages() {
     let (mut session, id) = tx_channel();
     let sent = mandatory("a");
     session.publish(id, sent.clone());

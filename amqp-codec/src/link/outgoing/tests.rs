@@ -149,7 +149,7 @@ fn an_empty_body_has_no_frame() {
 }
 
 #[test]
-fn a_sealed_output_does_not_keep_the_peer_from_being_read() {
+fn a_sealed_output_does_not_pause_reading() {
     let mut outgoing = Outgoing::new(3, 3);
     outgoing.write(|buf| buf.extend_from_slice(b"owed"));
     assert!(outgoing.is_overfull());
