@@ -174,6 +174,9 @@ impl Client {
     ///
     /// # Errors
     /// The URI is invalid.
+    ///
+    /// # Panics
+    /// If called outside a tokio runtime.
     pub fn start<O>(options: O) -> Result<Client, Error>
     where
         O: TryInto<ClientOptions>,

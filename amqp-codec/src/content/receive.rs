@@ -20,7 +20,7 @@ pub enum ReceiveError {
     /// The frame is malformed.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// The frame is valid, but arrived in the wrong order.
+    /// The frame is valid, but arrived in the wrong order, or its message is too large.
     #[error(transparent)]
     Content(#[from] ContentError),
 }
