@@ -239,11 +239,12 @@ impl<'a> Components<'a> {
     }
 
     /// Whether the URI looks like `user:12/secret@host`. This could mean host `user`, port 12 and virtual host
-    /// `secret@host`, but a password with an unescaped `/` is more likely.
+    /// `secret@host`, but a password with an unescaped `/` is more likely. The same holds for `user:p@ss/word@host`.
     fn looks_like_userinfo_cut_in_two(&self) -> bool {
         let after_address = self.host_and_port.rsplit(']').next();
         let has_port = after_address.is_some_and(|text| text.contains(':'));
-        self.userinfo.is_none() && has_port && self.path.contains('@')
+        let has_password = self.userinfo.is_some_and(|text| text.contains(':'));
+        (has_port || has_password) && self.path.contains('@')
     }
 
     fn parse(&self, scheme: Scheme) -> Result<Uri, UriError> {

@@ -51,7 +51,9 @@ pub enum UriError {
     Fragment,
     /// The URI has an `@` after the host, probably because a password has an unescaped `/`, `?` or `#`. Any part of the
     /// URI may belong to that password, so the error quotes none. An `@` in a virtual host is written %40.
-    #[error("faulty URI: `/`, `?` and `#` in a user name or password are written %2F, %3F and %23")]
+    #[error(
+        "faulty URI: `/`, `?` and `#` in a user name or password are written %2F, %3F and %23, and `@` in a virtual host is written %40"
+    )]
     UnescapedUserInfo,
     /// An unknown query parameter.
     #[error("unknown URI parameter `{name}`")]

@@ -452,6 +452,7 @@ fn no_error_shows_a_part_of_a_password() {
         "amqp://user:12/hunter2@host",
         "amqp://user:12/hunter2@host?heartbeat=3",
         "amqp://user:hunter2/3@host",
+        "amqp://user:p@ss/hunter2@host",
         "amqp://user:hunter2#3@host",
         "amqp://user:hunter2?heartbeat=x@host",
         "amqp://user@corp:hunter2?3@host",
