@@ -337,15 +337,7 @@ fn measure(load: &Load, options: &Options, counter: CallCounter) -> Result<Cost,
         rate: 1e9 / nanoseconds(wall),
         allocations: measure::per_message(count, |count| Ok(load.run(count)?.allocations))?,
         system_calls: measure::per_message(count, |count| load.system_calls(count, counter))?,
-        instructions: measure::per_message(count, |count| fewest_instructions(load, count))?,
-    })
-}
-
-/// The lowest count of three runs. Each wait for the broker adds instructions, and the system's scheduler decides how
-/// often the client waits.
-fn fewest_instructions(load: &Load, count: u64) -> Result<u64, Failure> {
-    (0..3).try_fold(u64::MAX, |fewest, _| {
-        Ok(fewest.min(load.instructions(count)?))
+        instructions: measure::per_message(count, |count| load.instructions(count))?,
     })
 }
 
