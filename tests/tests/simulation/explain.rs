@@ -55,6 +55,8 @@ impl Who {
         let channel = self.token.and_then(|token| truth.channel(token));
         let (broken, calm) = (connection.broken, world.plan.calm);
         let connection_closed = connection.closed;
+        // The broker ends the stream some seconds after the client's close, even if the network still delays its close-ok.
+        let close_ok_may_be_late = connection.close_came && !calm;
         let channel_closed = channel.and_then(|channel| channel.closed);
         // The channel may end before it has identified itself.
         let mut unknown = truth.channels.iter();
@@ -71,6 +73,7 @@ impl Who {
             (Initiator::Server, _) => {
                 code == connection_closed || code == channel_closed || unknown_closed
             }
+            (Initiator::Transport, Some(CloseCause::Io(_))) if close_ok_may_be_late => true,
             (Initiator::Transport, Some(CloseCause::EndOfStream | CloseCause::Io(_))) => {
                 broken || connection_closed.is_some()
             }
