@@ -73,6 +73,7 @@ impl Transaction {
         None
     }
 
+    #[cold]
     pub(super) fn settled(&mut self, delivery: u64, multiple: bool) {
         self.settled.push(delivery);
         if multiple && let Some(ending) = &mut self.ending {

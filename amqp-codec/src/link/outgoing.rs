@@ -172,24 +172,16 @@ impl Backlog {
         self.pieces.is_empty()
     }
 
-    /// Appends the frames that `write` encodes, and returns their length in bytes.
-    #[expect(clippy::unreachable, reason = "does not depend on received bytes")]
-    fn push_frames(&mut self, mark: Option<u64>, write: impl FnOnce(&mut Vec<u8>)) -> usize {
-        let extends = mark.is_none() && matches!(self.pieces.back(), Some(Piece::Frames { .. }));
-        if !extends {
-            self.pieces.push_back(Piece::Frames {
-                bytes: Vec::new(),
+    /// Appends encoded frames. Frames with a mark start a new piece.
+    fn push_frames(&mut self, mark: Option<u64>, frames: &[u8]) {
+        self.bytes += frames.len();
+        match (mark, self.pieces.back_mut()) {
+            (None, Some(Piece::Frames { bytes, .. })) => bytes.extend_from_slice(frames),
+            _ => self.pieces.push_back(Piece::Frames {
+                bytes: frames.to_vec(),
                 mark,
-            });
+            }),
         }
-        let Some(Piece::Frames { bytes, .. }) = self.pieces.back_mut() else {
-            unreachable!("a piece of frames was just pushed");
-        };
-        let before = bytes.len();
-        write(bytes);
-        let grown = bytes.len() - before;
-        self.bytes += grown;
-        grown
     }
 }
 
@@ -316,18 +308,21 @@ impl Outgoing {
 
     /// Adds complete frames of a channel, after the channel's backlog.
     pub fn frames(&mut self, backlog: &mut Backlog, write: impl FnOnce(&mut Vec<u8>)) {
-        if backlog.is_empty() {
-            self.write(write);
-        } else if !self.sealed {
-            let grown = backlog.push_frames(None, write);
-            self.backlogged += grown;
-            backlog.reply_bytes += grown;
-            self.reply_bytes_backlogged += grown;
+        if self.sealed {
+            return;
         }
+        let start = self.batch.frames.len();
+        write(&mut self.batch.frames);
+        let len = self.batch.frames.len() - start;
+        if !backlog.is_empty() {
+            self.move_to_backlog(backlog, None, start);
+        }
+        self.count_as_reply(backlog, len);
     }
 
     /// Counts `bytes` of the last message as a reply, see [`is_overfull`](Self::is_overfull). Call it for messages that
     /// the peer has requested, as with basic.get.
+    #[inline]
     pub fn count_as_reply(&mut self, backlog: &mut Backlog, bytes: usize) {
         if backlog.is_empty() {
             self.reply_bytes += bytes;
@@ -351,8 +346,8 @@ impl Outgoing {
         self.reply_bytes += self.batch.frames.len() - before;
     }
 
-    /// Drops all later frames, except for those of [`write_even_if_sealed`](Self::write_even_if_sealed). Call it after connection.close, or
-    /// when the transport has failed.
+    /// Drops all later frames, except for those of [`write_even_if_sealed`](Self::write_even_if_sealed). Call it
+    /// after connection.close, or when the transport has failed.
     pub fn seal(&mut self) {
         self.sealed = true;
     }
@@ -378,7 +373,7 @@ impl Outgoing {
         let (start, head) = (self.position(), self.batch.frames.len());
         encode(&mut self.batch.frames);
         if !backlog.is_empty() {
-            self.move_head_to_backlog(backlog, mark, head);
+            self.move_to_backlog(backlog, mark, head);
             self.backlog_body(backlog, body);
             return u64::MAX;
         }
@@ -391,11 +386,12 @@ impl Outgoing {
         start
     }
 
-    /// Moves the method and the header of the last message, which start at `head`, from the batch to the backlog.
+    /// Moves the last frames of the batch, from the offset `start` on, to the backlog.
     #[cold]
-    fn move_head_to_backlog(&mut self, backlog: &mut Backlog, mark: Option<u64>, head: usize) {
-        let frames = self.batch.frames.drain(head..);
-        self.backlogged += backlog.push_frames(mark, |buf| buf.extend(frames));
+    fn move_to_backlog(&mut self, backlog: &mut Backlog, mark: Option<u64>, start: usize) {
+        let frames = self.batch.frames.drain(start..);
+        self.backlogged += frames.len();
+        backlog.push_frames(mark, frames.as_slice());
     }
 
     #[cold]
