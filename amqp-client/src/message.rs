@@ -45,9 +45,7 @@ macro_rules! string_setters {
             #[must_use]
             #[inline]
             pub fn $name(mut self, value: impl AsRef<[u8]>) -> Self {
-                if self.properties.set_short_str(Property::$property, value.as_ref()).is_err() {
-                    self.invalid = Some(Property::$property);
-                }
+                self.set_string(Property::$property, value.as_ref());
                 self
             }
         )*
@@ -102,15 +100,25 @@ impl Message {
     /// broker drops such a message.
     #[must_use]
     pub fn mandatory(mut self) -> Self {
-        self.mandatory = true;
+        self.set_mandatory();
         self
+    }
+
+    #[inline]
+    pub(crate) fn set_mandatory(&mut self) {
+        self.mandatory = true;
     }
 
     /// Asks the broker to keep the message on disk, if its queue is durable (delivery mode 2).
     #[must_use]
     pub fn persistent(mut self) -> Self {
-        self.properties.set_octet(Property::DeliveryMode, 2);
+        self.set_persistent();
         self
+    }
+
+    #[inline]
+    pub(crate) fn set_persistent(&mut self) {
+        self.properties.set_octet(Property::DeliveryMode, 2);
     }
 
     /// Allows the broker to lose the message when it restarts (delivery mode 1).
@@ -187,6 +195,14 @@ impl Message {
         match keys.collect::<Result<Array<'static>, TooLong>>() {
             Ok(keys) => self.header(header, keys),
             Err(_) => self.refused(Property::Headers),
+        }
+    }
+
+    /// Sets a property that is a short string. A value that is too long makes the message invalid.
+    #[inline]
+    pub(crate) fn set_string(&mut self, property: Property, value: &[u8]) {
+        if self.properties.set_short_str(property, value).is_err() {
+            self.invalid = Some(property);
         }
     }
 

@@ -479,25 +479,25 @@ impl Publisher {
         } = &*self.options;
         let has = |message: &Message, property| message.encoded_properties().has(property);
         if *mandatory && !message.is_mandatory() {
-            change(message, Message::mandatory);
+            message.set_mandatory();
         }
         if !has(message, Property::DeliveryMode) {
-            change(message, Message::persistent);
+            message.set_persistent();
         }
         if let Some(content_type) = &defaults.content_type
             && !has(message, Property::ContentType)
         {
-            change(message, |message| message.content_type(content_type));
+            message.set_string(Property::ContentType, content_type.as_bytes());
         }
         if let Some(app_id) = &defaults.app_id
             && !has(message, Property::AppId)
         {
-            change(message, |message| message.app_id(app_id));
+            message.set_string(Property::AppId, app_id.as_bytes());
         }
         if let Some(kind) = &defaults.kind
             && !has(message, Property::Kind)
         {
-            change(message, |message| message.kind(kind));
+            message.set_string(Property::Kind, kind.as_bytes());
         }
         if defaults.timestamp && !has(message, Property::Timestamp) {
             change(message, |message| message.timestamp(SystemTime::now()));
@@ -510,7 +510,7 @@ impl Publisher {
             Some(id) => id,
             None => {
                 let id = self.client.ids.next();
-                change(message, |message| message.message_id(&id));
+                message.set_string(Property::MessageId, id.as_bytes());
                 id
             }
         }
