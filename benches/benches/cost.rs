@@ -138,17 +138,18 @@ const ACKS: [(u64, Limits); 2] = [
             // A client that waits for the next delivery sends its acks first. How often it waits depends on the system's
             // scheduler: from 0.00 to 0.17 calls in ten runs. If it sent each ack on its own, it would be 1.
             system_calls: 0.5,
-            ..Limits::new(1.1, None, 2_760.0)
+            // The waits also change the instructions, by about 40.
+            ..Limits::new(1.1, None, 2_820.0)
         },
     ),
     (100, Limits::new(1.1, Some(2_400.0), 2_430.0)),
 ];
 
-/// The ways to use `Publisher`: a name, an argument of the load program, and the most instructions of a publish as a
-/// multiple of those on a channel.
-const PUBLISHERS: [(&str, Option<&str>, f64); 2] = [
-    ("the same through `Publisher`", None, 1.3),
-    ("the same, with metrics", Some("--metrics"), 1.5),
+/// The ways to use `Publisher`: a name, an argument of the load program, and the target and the regression limit for the
+/// instructions, as multiples of those on a channel. The count on a channel varies by 5 % from run to run.
+const PUBLISHERS: [(&str, Option<&str>, f64, f64); 2] = [
+    ("the same through `Publisher`", None, 1.3, 1.37),
+    ("the same, with metrics", Some("--metrics"), 1.5, 1.5),
 ];
 
 /// The cost of a message.
@@ -262,11 +263,11 @@ fn publisher(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
         let bare = measure(&bare, options, counter)?;
         let work = "confirmed publish, standard message, a future each";
         print(Client::AmqpClient, work, ack_every, &bare, None);
-        for (work, argument, times) in PUBLISHERS {
+        for (work, argument, target, limit) in PUBLISHERS {
             let mut publisher = publisher.clone();
             publisher.args.extend(argument.map(String::from));
-            let limit = times * bare.instructions;
-            let limits = Limits::new(bare.allocations + 0.05, Some(limit), limit);
+            let [target, limit] = [target, limit].map(|times| times * bare.instructions);
+            let limits = Limits::new(bare.allocations + 0.05, Some(target), limit);
             let cost = measure(&publisher, options, counter)?;
             within_limits &= print(Client::AmqpClient, work, ack_every, &cost, Some(&limits));
         }
