@@ -166,7 +166,7 @@ pub struct Returned {
     /// mode, or if the returned message does not contain it.
     pub number: Option<u64>,
     /// Whether the broker also acked or nacked the publish.
-    pub followed: FollowedBy,
+    pub followed_by: FollowedBy,
 }
 
 /// The reason of the return, without the message.

@@ -181,8 +181,8 @@ fn a_whole_content_is_one_allocation() {
     // Class, weight, size and no properties.
     let header = [&[0, 60, 0, 0, 0, 0, 0, 0, 0, 0, 0, 16, 0, 0][..]].concat();
     let (counted, content) = allocations(|| {
-        let whole = content::Whole::new(&header, &[b'x'; 16], &Limits::default()).unwrap();
-        Content::from_whole(7, &[b"tag", b"exchange", b"key"], &whole)
+        let whole = content::SmallContent::new(&header, &[b'x'; 16], &Limits::default()).unwrap();
+        Content::from_small(7, &[b"tag", b"exchange", b"key"], &whole)
     });
     assert_eq!(counted, (1, 14 + 2 + 16));
     assert_eq!(content.body(), [b'x'; 16]);

@@ -1,5 +1,5 @@
 use amqp_codec::basic::Properties;
-use amqp_codec::content::{Content, ContentError, Whole};
+use amqp_codec::content::{Content, ContentError, SmallContent};
 use amqp_codec::{Assembler, ContentHeader, Limits};
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::Bytes;
@@ -189,7 +189,7 @@ impl<'a> Channel<'a> {
         self.check(result, limits);
     }
 
-    /// The content is returned if it is complete, and is the one that was sent. `Whole` returns the same.
+    /// The content is returned if it is complete, and is the one that was sent. `SmallContent` returns the same.
     fn check(&mut self, result: Result<Option<Content<u32>>, ContentError>, limits: &Limits) {
         let found = result.expect("as announced");
         let complete = matches!(&self.expected, Expected::Body { body, size, .. } if body.len() as u64 == *size);
@@ -209,11 +209,11 @@ impl<'a> Channel<'a> {
         let mut header = [BASIC.to_be_bytes(), [0; 2]].concat();
         header.extend(size.to_be_bytes());
         header.extend(&properties);
-        let whole = Whole::new(&header, &body, limits);
+        let whole = SmallContent::new(&header, &body, limits);
         let small = 1..=Assembler::<u32>::SMALL_BODY;
         assert_eq!(whole.is_some(), small.contains(&body.len()));
         if let Some(whole) = whole {
-            let found = Content::from_whole(started.method, &started.strings, &whole);
+            let found = Content::from_small(started.method, &started.strings, &whole);
             is_as_sent(found, &started, &properties, &body);
         }
     }

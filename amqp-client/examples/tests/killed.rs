@@ -133,7 +133,7 @@ async fn each_order_takes_effect_exactly_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_that_no_queue_takes_is_parked() {
     let broker = Broker::start().await.unwrap();
-    broker.on_publish("orders").give_back().always();
+    broker.on_publish("orders").return_message().always();
     let folder = tempfile::tempdir().unwrap();
     let relay = Program::start("outbox", folder.path(), &broker, &["tea", "milk"], "")
         .0

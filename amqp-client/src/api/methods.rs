@@ -254,7 +254,7 @@ impl<M> Channel<M> {
     /// # Cancel safety
     /// If the future is dropped, a method that was already sent still takes effect.
     pub async fn shared_prefetch(&self, deliveries: u16) -> Result<(), Error> {
-        let send = |view: &mut View<'_>, request| view.share_prefetch(request, deliveries);
+        let send = |view: &mut View<'_>, request| view.set_shared_prefetch(request, deliveries);
         let call = self.core.send(send)?;
         call.reply::<basic::Qos>(self.core.deadlines().rpc).await?;
         Ok(())

@@ -179,7 +179,7 @@ impl Declared {
     /// Called when the connection has ended. Returns an error if the broker closed the connection because of the item
     /// that was being restored. The item is not declared again, because the broker would close every new connection
     /// too.
-    pub(super) fn refused(&self, closed: &Arc<Closed>) -> Option<NotDeclared> {
+    pub(super) fn record_refusal(&self, closed: &Arc<Closed>) -> Option<NotDeclared> {
         let mut inner = self.inner.lock();
         let item = inner.restoring.take()?;
         let is_refused =
@@ -202,7 +202,7 @@ impl Declared {
     /// Called when a subscription fails to restart. If its queue is in the topology but does not exist, schedules the
     /// queue for repair. A restored auto-delete queue can be missing: if the broker notices the lost connection late,
     /// it deletes the queue after the client has declared it again.
-    pub(super) fn not_consuming(&self, queue: &ShortStr<'_>, error: &Error) {
+    pub(super) fn repair_if_missing(&self, queue: &ShortStr<'_>, error: &Error) {
         if !is_missing(error) && self.name(queue).is_ok() {
             return;
         }

@@ -104,7 +104,7 @@ async fn recover(shared: &Arc<Shared>, mut connection: Option<Connection>) {
         if !shared.set_state(State::Recovering(closed.clone())) {
             return;
         }
-        let refused = shared.declared.refused(&closed);
+        let refused = shared.declared.record_refusal(&closed);
         options.report(ClientEvent::Disconnected(closed));
         if let Some(error) = refused {
             options.report(ClientEvent::NotRestored(Arc::new(error)));

@@ -509,7 +509,7 @@ impl Keeper {
                 return Err(error);
             }
             let queue = &self.subscribed.queue;
-            self.shared.declared.not_consuming(queue, &error);
+            self.shared.declared.repair_if_missing(queue, &error);
             self.shared.options.report(ClientEvent::NotConsuming {
                 queue: queue.clone(),
                 error: Arc::new(error),

@@ -40,7 +40,7 @@ impl ChannelCore {
                     state.add_consumer(self.slot(), id, bounds, taken);
                     Ok(id)
                 }
-                Err(error) => Err(state.explain(self.slot(), error)),
+                Err(error) => Err(state.with_close_reason(self.slot(), error)),
             }
         })
     }

@@ -10,7 +10,7 @@ use tracing::Span;
 
 use super::call::Call;
 use super::event::Event;
-use super::state::{Shared, State, Waiting};
+use super::state::{OutcomeWaker, Shared, State};
 use super::trace::channel_span;
 use crate::config::Deadlines;
 use crate::error::{Closed, Error, NotSent, UsageError};
@@ -21,7 +21,7 @@ use crate::proto::{
 };
 
 /// A channel of a connection.
-pub(crate) type View<'a> = ChannelView<'a, Waiting>;
+pub(crate) type View<'a> = ChannelView<'a, OutcomeWaker>;
 
 /// Shared by all handles of a connection. Dropping the last handle closes the connection.
 pub(crate) struct ConnectionCore {
@@ -50,7 +50,7 @@ impl ConnectionCore {
     pub(crate) fn start_close(&self, code: ReplyCode, text: ShortStr<'static>) {
         let now = tokio::time::Instant::now().into_std();
         self.shared.with(|state| {
-            state.lift_all_budgets();
+            state.raise_all_consumer_budgets();
             state.conn.close(now, code, text);
         });
     }
@@ -191,7 +191,7 @@ impl ChannelCore {
                 .conn
                 .channel(self.id)
                 .and_then(|mut view| act(&mut view));
-            result.map_err(|error| state.explain(self.slot, error))
+            result.map_err(|error| state.with_close_reason(self.slot, error))
         })
     }
 
@@ -224,7 +224,7 @@ impl ChannelCore {
         };
         let (request, ()) = self.shared().with(|state| {
             let sent = state.request(start);
-            sent.map_err(|error| state.explain(self.slot, error))
+            sent.map_err(|error| state.with_close_reason(self.slot, error))
         })?;
         Ok(Call::new(self.shared().clone(), request, self.id))
     }
@@ -252,7 +252,7 @@ impl ChannelCore {
         };
         // The server may send many deliveries before its close-ok. Raise the consumers' buffer budgets, so that the
         // client keeps reading until the close-ok.
-        let call = self.start_call(send, |state, _| state.lift_budgets(self.slot))?;
+        let call = self.start_call(send, |state, _| state.raise_consumer_budgets(self.slot))?;
         call.within(self.deadlines().close, MethodId::CHANNEL_CLOSE)
             .await?;
         Ok(())

@@ -21,7 +21,7 @@ use self::consumers::ConsumerSlot;
 pub use self::consumers::Overflow;
 pub(crate) use self::consumers::{Bounds, ConsumerEnd, Taken};
 use self::events::Events;
-pub(crate) use self::publishes::Waiting;
+pub(crate) use self::publishes::OutcomeWaker;
 use self::requests::RequestSlot;
 use self::returns::{ReturnTotals, ReturnsQueue};
 use self::waiting::{EndWaiters, RoomWaiters, SettleWaiters};
@@ -47,7 +47,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(conn: Connection<Waiting>) -> Self {
+    pub(super) fn new(conn: Connection<OutcomeWaker>) -> Self {
         Shared {
             state: Mutex::new(State::new(conn)),
             ended: OnceLock::new(),
@@ -102,7 +102,7 @@ impl Shared {
             let State {
                 conn, later: new, ..
             } = &mut *state;
-            conn.take_spent(&mut new.bodies);
+            conn.take_spent_bodies(&mut new.bodies);
             std::mem::swap(new, later);
             result
         };
@@ -160,7 +160,7 @@ fn unlock(mut state: MutexGuard<'_, State>, wake_task: bool) {
         false => None,
     };
     let mut later = std::mem::take(&mut state.later);
-    state.conn.take_spent(&mut later.bodies);
+    state.conn.take_spent_bodies(&mut later.bodies);
     drop(state);
     if let Some(task) = task {
         task.wake();
@@ -169,11 +169,11 @@ fn unlock(mut state: MutexGuard<'_, State>, wake_task: bool) {
 }
 
 pub(super) struct State {
-    pub(super) conn: Connection<Waiting>,
+    pub(super) conn: Connection<OutcomeWaker>,
     /// Work to do after the state is unlocked.
     later: Later,
     /// Settled publishes, on the way to their futures. Empty between uses, and kept for its allocated memory.
-    settled: VecDeque<(PublishId, Waiting)>,
+    settled: VecDeque<(PublishId, OutcomeWaker)>,
     /// Messages on the way to their consumers. Empty between uses, and kept for its allocated memory.
     delivered: VecDeque<(ConsumerId, Delivery)>,
     requests: IdMap<RequestId, RequestSlot>,
@@ -219,7 +219,7 @@ struct ChannelSlot {
 }
 
 impl State {
-    fn new(conn: Connection<Waiting>) -> Self {
+    fn new(conn: Connection<OutcomeWaker>) -> Self {
         let events = Events::new(conn.limits().events);
         State {
             conn,
@@ -273,13 +273,13 @@ impl State {
     /// Whether the task may read: the connection has not ended, no consumer stalls it, and the unsent replies are
     /// within `Limits::control_frame_bytes`.
     pub(super) fn may_read(&self) -> bool {
-        !self.conn.is_overfull() && !self.is_stalled() && self.conn.closed().is_none()
+        !self.conn.has_too_many_replies() && !self.is_stalled() && self.conn.closed().is_none()
     }
 
     /// Whether there is work to do after the state is unlocked.
     #[inline]
     fn has_deferred_work(&self) -> bool {
-        !self.later.is_empty() || self.conn.has_spent()
+        !self.later.is_empty() || self.conn.has_spent_bodies()
     }
 
     /// Handles the events of the state machine.
@@ -304,7 +304,7 @@ impl State {
         }
     }
 
-    fn hand_out(&mut self, event: proto::Event<Waiting>) {
+    fn hand_out(&mut self, event: proto::Event<OutcomeWaker>) {
         use proto::Event::*;
         match event {
             // `Settled` does not occur here: `hand_out_all` gets settled publishes from `take_settled`.
@@ -327,22 +327,22 @@ impl State {
                     channel,
                     consumer_tag,
                 };
-                self.tell(Level::INFO, event);
+                self.emit_event(Level::INFO, event);
             }
             ChannelClosed(id, closed, counts) => self.channel_closed(id, &closed, counts),
             Opened => self.handshake_done(Ok(())),
             HandshakeFailed(error) => self.handshake_done(Err(error)),
-            Blocked(reason) => self.tell(Level::WARN, Event::Blocked(reason)),
-            Unblocked => self.tell(Level::INFO, Event::Unblocked),
+            Blocked(reason) => self.emit_event(Level::WARN, Event::Blocked(reason)),
+            Unblocked => self.emit_event(Level::INFO, Event::Unblocked),
             Closed(closed) => {
                 let level = level_of(&closed).min(Level::INFO);
-                self.tell(level, Event::Closed(closed));
+                self.emit_event(level, Event::Closed(closed));
             }
         }
     }
 
     /// Logs an event, and passes it to the subscribers.
-    fn tell(&mut self, level: Level, event: Event) {
+    fn emit_event(&mut self, level: Level, event: Event) {
         self.later.log(level, &event);
         self.events.push(event, &mut self.later);
     }
@@ -428,7 +428,7 @@ impl State {
             channel: id,
             closed: closed.clone(),
         };
-        self.tell(level_of(closed), event);
+        self.emit_event(level_of(closed), event);
         let Some(slot) = self.slot_of(id) else { return };
         self.by_number.remove(&id.number);
         let channel = &mut self.channels[slot];
@@ -449,7 +449,7 @@ impl State {
     }
 
     /// Replaces the state machine's "no such channel" by the reason for which the channel ended.
-    pub(super) fn explain(&self, slot: usize, error: UsageError) -> UsageError {
+    pub(super) fn with_close_reason(&self, slot: usize, error: UsageError) -> UsageError {
         match (&error, &self.channels[slot].closed) {
             (UsageError::NoChannel | UsageError::ConnectionClosed(_), Some(closed)) => {
                 match &closed.cause {

@@ -131,7 +131,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         self.broken = Some(Broken { error, until });
         self.shared.with_task(&mut self.later, |state| {
             state.conn.stop_sending();
-            state.lift_all_budgets();
+            state.raise_all_consumer_budgets();
         });
     }
 

@@ -83,7 +83,7 @@ impl fmt::Display for TlsReason {
                 "the server's certificate is from an authority that is not trusted"
             }
             TlsReason::WrongSignature => {
-                "the server's certificate is not signed by the trusted authority that it names as its issuer"
+                "the server's certificate names a trusted issuer, but has an invalid signature"
             }
             TlsReason::CertificateRevoked => "the server's certificate was revoked",
             TlsReason::CertificateInvalid => "the server's certificate cannot be accepted",

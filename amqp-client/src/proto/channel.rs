@@ -198,7 +198,7 @@ impl<P: PublishData> Channel<P> {
 
     /// The number of publishes that the broker may not have handled yet. Outside confirm mode the number is unknown:
     /// returns 1 if the channel has ever published, otherwise 0.
-    pub(super) fn unhandled(&self) -> usize {
+    pub(super) fn publishes_in_flight(&self) -> usize {
         match &self.mode {
             Mode::Confirm(publishes) => publishes.in_flight(),
             Mode::Plain | Mode::Selecting(_) | Mode::Tx(_) => {

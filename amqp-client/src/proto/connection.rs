@@ -75,7 +75,7 @@ enum State {
     /// The client closes the connection, and waits for the outcomes of its publishes.
     Draining {
         closed: Arc<Closed>,
-        until: Instant,
+        drain_deadline: Instant,
         deadline: Instant,
     },
     /// connection.close was sent, or will be when the transport has accepted all earlier frames.
@@ -251,8 +251,8 @@ impl<P: PublishData> Connection<P> {
 
     /// Whether the client's unsent replies exceed [`Limits::control_frame_bytes`]. While this is true, the owner must
     /// not read from the peer.
-    pub fn is_overfull(&self) -> bool {
-        self.shared.outgoing.is_overfull()
+    pub fn has_too_many_replies(&self) -> bool {
+        self.shared.outgoing.has_too_many_replies()
     }
 
     /// Returns the id for a new request.

@@ -71,9 +71,9 @@ pub(super) enum Origin {
     Consumer(Option<ConsumerId>),
     /// basic.get-ok, with the number of messages left in the queue.
     Get { message_count: u32 },
-    /// basic.return. `before` is the next publish sequence number at the time the method frame arrived. The return can
+    /// basic.return. `next_seq` is the next publish sequence number at the time the method frame arrived. The return can
     /// only belong to a publish with a lower number.
-    Return { code: ReplyCode, before: u64 },
+    Return { code: ReplyCode, next_seq: u64 },
 }
 
 /// A message from a queue, with all of its bytes in one allocation.

@@ -117,7 +117,7 @@ pub(crate) struct IncomingReturn {
     pub(crate) number: Option<u64>,
     /// The value of `next_seq` at the time when basic.return arrived. The return must belong to a publish with a lower
     /// number.
-    pub(crate) before: u64,
+    pub(crate) next_seq: u64,
 }
 
 /// The publish to which a return belongs.
@@ -354,7 +354,7 @@ impl<P: PublishData> Publishes<P> {
         let first = self.open.first().unwrap_or(u64::MAX);
         if multiple || tag == first {
             let (open, outcomes) = (&mut self.open, &mut self.outcomes);
-            open.clear_through(tag, |seq, place| {
+            open.remove_through_in_place(tag, |seq, place| {
                 outcomes.confirm(seq, place, verdict, until, report);
             });
         } else {
@@ -402,8 +402,8 @@ impl<P: PublishData> Publishes<P> {
             // Only one mandatory publish is in flight at a time.
             false => Some(self.last_mandatory),
         };
-        let Some(number) = number.filter(|number| (1..returned.before).contains(number)) else {
-            self.recv_unknown_return(returned.before, report);
+        let Some(number) = number.filter(|number| (1..returned.next_seq).contains(number)) else {
+            self.recv_unknown_return(returned.next_seq, report);
             return ReturnOf::Unknown;
         };
         let IncomingReturn { code, text, .. } = returned;
@@ -428,10 +428,13 @@ impl<P: PublishData> Publishes<P> {
     /// Handles a returned message without a valid number. The return could belong to any earlier mandatory publish that
     /// is neither settled nor returned. All those publishes get the outcome `Unknown`.
     #[cold]
-    fn recv_unknown_return(&mut self, before: u64, report: &mut Report<'_, P>) {
+    fn recv_unknown_return(&mut self, next_seq: u64, report: &mut Report<'_, P>) {
         let may_match =
             |open: &Open<P>| open.publication.message.is_mandatory() && open.returned.is_none();
-        let open = self.open.iter_after(0).take_while(|(seq, _)| *seq < before);
+        let open = self
+            .open
+            .iter_after(0)
+            .take_while(|(seq, _)| *seq < next_seq);
         let open = open.filter(|(_, open)| may_match(open)).map(|(seq, _)| seq);
         for seq in open.collect::<Vec<_>>() {
             if let Some(open) = self.open.remove(seq) {
@@ -700,7 +703,7 @@ impl ReturnNote {
             text,
             publication,
             number: Some(seq.0),
-            followed: match ending {
+            followed_by: match ending {
                 Ending::Ack => FollowedBy::Ack,
                 Ending::Nack => FollowedBy::Nack,
                 Ending::Lost(_) => FollowedBy::Nothing,

@@ -162,7 +162,7 @@ impl<T> TagRing<T> {
     /// Removes all tags up to and including `tag`, lowest first. The cost is proportional to their number.
     #[inline]
     pub(crate) fn remove_through(&mut self, tag: u64, mut each: impl FnMut(u64, T)) {
-        self.clear_through(tag, |tag, place| {
+        self.remove_through_in_place(tag, |tag, place| {
             if let Some(value) = place.take() {
                 each(tag, value);
             }
@@ -172,7 +172,11 @@ impl<T> TagRing<T> {
     /// Like [`remove_through`](Self::remove_through), but `visit` borrows each entry. A value that `visit` does not
     /// take is dropped in place. This avoids moving large values.
     #[inline]
-    pub(crate) fn clear_through(&mut self, tag: u64, mut visit: impl FnMut(u64, &mut Option<T>)) {
+    pub(crate) fn remove_through_in_place(
+        &mut self,
+        tag: u64,
+        mut visit: impl FnMut(u64, &mut Option<T>),
+    ) {
         while let Some(entry) = self.stragglers.first_entry() {
             if *entry.key() > tag {
                 return;

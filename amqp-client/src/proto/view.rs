@@ -226,14 +226,14 @@ impl<P: PublishData> ChannelView<'_, P> {
     ///
     /// # Errors
     /// Like [`call`](Self::call).
-    pub fn share_prefetch(
+    pub fn set_shared_prefetch(
         &mut self,
         request: RequestId,
         deliveries: u16,
     ) -> Result<(), UsageError> {
         self.check_open()?;
         self.channel
-            .share_prefetch(request, deliveries, self.shared);
+            .set_shared_prefetch(request, deliveries, self.shared);
         Ok(())
     }
 

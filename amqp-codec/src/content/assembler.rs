@@ -6,7 +6,7 @@ use bytes::{Buf as _, Bytes};
 use thiserror::Error;
 
 use super::header::{Announced, FIXED};
-use super::{RawProperties, Whole};
+use super::{RawProperties, SmallContent};
 use crate::basic::Properties;
 use crate::{DecodeError, EncodeError, Limits, MethodId, ReplyCode, Table};
 
@@ -380,7 +380,11 @@ impl<M> Content<M> {
         clippy::arithmetic_side_effects,
         reason = "lengths of values in memory"
     )]
-    pub fn from_whole<const N: usize>(method: M, strings: &[&[u8]; N], rest: &Whole<'_>) -> Self {
+    pub fn from_small<const N: usize>(
+        method: M,
+        strings: &[&[u8]; N],
+        rest: &SmallContent<'_>,
+    ) -> Self {
         let lens = strings.iter().map(|string| string.len());
         let len = lens.sum::<usize>() + rest.properties().len() + rest.body().len();
         let mut bytes = Vec::with_capacity(len);

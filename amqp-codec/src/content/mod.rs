@@ -8,7 +8,7 @@ mod encode;
 mod header;
 mod properties;
 mod receive;
-mod whole;
+mod small;
 
 pub use assembler::{Assembler, Content, ContentError};
 pub use encode::{
@@ -18,7 +18,7 @@ pub use encode::{
 pub use header::{Announced, ContentHeader};
 pub use properties::{Property, PropertyBuf, RawProperties};
 pub use receive::{ReceiveError, Received};
-pub use whole::Whole;
+pub use small::SmallContent;
 
 /// The longest body in bytes that shares one allocation with the rest of its content.
 const SMALL_BODY: usize = 8 << 10;

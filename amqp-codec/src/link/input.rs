@@ -4,7 +4,7 @@ use core::fmt;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use crate::content::Whole;
+use crate::content::SmallContent;
 use crate::{DecodeError, Limits, Method, MethodId, ProtocolHeader, RawFrame, basic, frame};
 
 /// Payloads of up to this many bytes are always copied. A larger payload may share the memory of the read buffer.
@@ -65,7 +65,7 @@ pub enum InputFrame<'a> {
         /// The method.
         method: &'a Method<'a>,
         /// Header and body.
-        content: &'a Whole<'a>,
+        content: &'a SmallContent<'a>,
     },
     /// A content header.
     Header {
@@ -428,7 +428,7 @@ fn whole_content<'a>(
     channel: u16,
     behind: &'a [u8],
     limits: &Limits,
-) -> Option<(Whole<'a>, usize)> {
+) -> Option<(SmallContent<'a>, usize)> {
     let (header, header_len) = RawFrame::parse(behind, limits).ok()??;
     let (body, body_len) = RawFrame::parse(behind.get(header_len..)?, limits).ok()??;
     let in_order = (header.kind, body.kind) == (frame::HEADER, frame::BODY);
@@ -436,7 +436,7 @@ fn whole_content<'a>(
     if !in_order || !of_channel {
         return None;
     }
-    let content = Whole::new(header.payload, body.payload, limits)?;
+    let content = SmallContent::new(header.payload, body.payload, limits)?;
     Some((content, header_len.saturating_add(body_len)))
 }
 

@@ -154,7 +154,7 @@ impl Buf for Batch {
 pub struct Backlog {
     pieces: VecDeque<Piece>,
     bytes: usize,
-    /// The bytes of replies added since the backlog was last empty. See [`Outgoing::is_overfull`].
+    /// The bytes of replies added since the backlog was last empty. See [`Outgoing::has_too_many_replies`].
     reply_bytes: usize,
 }
 
@@ -201,9 +201,9 @@ pub struct Outgoing {
     handed_out: u64,
     /// The number of bytes in all backlogs.
     backlogged: usize,
-    /// The bytes in the batch that count for [`is_overfull`](Self::is_overfull).
+    /// The bytes in the batch that count for [`has_too_many_replies`](Self::has_too_many_replies).
     reply_bytes: usize,
-    /// The bytes in the backlogs that count for [`is_overfull`](Self::is_overfull).
+    /// The bytes in the backlogs that count for [`has_too_many_replies`](Self::has_too_many_replies).
     reply_bytes_backlogged: usize,
     /// The channels with a backlog, in the order of their turns.
     turns: VecDeque<u16>,
@@ -220,7 +220,7 @@ pub struct Outgoing {
 
 impl Outgoing {
     /// Returns an empty output. `limit` applies to all waiting bytes, see [`has_room`](Self::has_room). `reply_limit`
-    /// applies to waiting replies, see [`is_overfull`](Self::is_overfull).
+    /// applies to waiting replies, see [`has_too_many_replies`](Self::has_too_many_replies).
     pub fn new(limit: usize, reply_limit: usize) -> Self {
         Outgoing {
             batch: Batch::new(),
@@ -247,7 +247,7 @@ impl Outgoing {
 
     /// Whether [`spent`](Self::spent) contains bodies.
     #[inline]
-    pub fn has_spent(&self) -> bool {
+    pub fn has_spent_bodies(&self) -> bool {
         !self.spent.is_empty()
     }
 
@@ -277,7 +277,7 @@ impl Outgoing {
     /// All frames except messages count as replies. Messages do not count, because confirms must still be read while a
     /// large message is being sent. Call [`count_as_reply`](Self::count_as_reply) to count a message as a reply. Always false after
     /// [`seal`](Self::seal), because no more replies are sent.
-    pub fn is_overfull(&self) -> bool {
+    pub fn has_too_many_replies(&self) -> bool {
         !self.sealed && self.reply_bytes + self.reply_bytes_backlogged > self.reply_limit
     }
 
@@ -320,7 +320,7 @@ impl Outgoing {
         self.count_as_reply(backlog, len);
     }
 
-    /// Counts `bytes` of the last message as a reply, see [`is_overfull`](Self::is_overfull). Call it for messages that
+    /// Counts `bytes` of the last message as a reply, see [`has_too_many_replies`](Self::has_too_many_replies). Call it for messages that
     /// the peer has requested, as with basic.get.
     #[inline]
     pub fn count_as_reply(&mut self, backlog: &mut Backlog, bytes: usize) {

@@ -1,5 +1,5 @@
 use amqp_codec::basic::{self, Properties};
-use amqp_codec::content::{self, Assembler, Content, ContentError, ContentHeader, Whole};
+use amqp_codec::content::{self, Assembler, Content, ContentError, ContentHeader, SmallContent};
 use amqp_codec::{EncodeError, Frame, Limits, Method, RawFrame, ReplyCode, frame, short};
 use bytes::Bytes;
 use proptest::collection::vec;
@@ -484,7 +484,7 @@ proptest! {
         prop_assert_eq!(content.into_body(), body);
     }
 
-    /// `Content::from_whole` and an assembler make the same content.
+    /// `Content::from_small` and an assembler make the same content.
     #[test]
     fn whole_or_assembled(
         strings in [strategies::short(), strategies::short()],
@@ -495,9 +495,9 @@ proptest! {
         let header = ContentHeader { class_id: 60, body_size: body.len() as u64, properties };
         let mut payload = Vec::new();
         header.encode(&mut payload).unwrap();
-        let whole = Whole::new(&payload, &body, &limits()).unwrap();
+        let whole = SmallContent::new(&payload, &body, &limits()).unwrap();
         prop_assert_eq!((whole.header_len(), whole.body()), (payload.len(), &body[..]));
-        let content = Content::from_whole(7, &strings, &whole);
+        let content = Content::from_small(7, &strings, &whole);
 
         let mut assembler = Assembler::new();
         assembler.start(7, &strings).unwrap();
@@ -562,11 +562,11 @@ enum Event {
     Body(usize),
 }
 
-/// `Whole::new` returns `None` for a content that is incomplete, not small or malformed.
+/// `SmallContent::new` returns `None` for a content that is incomplete, not small or malformed.
 #[test]
 fn whole_needs_a_valid_header_and_a_complete_small_body() {
     let is_whole = |payload: &[u8], body: &[u8], limits: &Limits| {
-        let whole = Whole::new(payload, body, limits);
+        let whole = SmallContent::new(payload, body, limits);
         assert!(whole.is_none_or(|whole| whole.body() == body));
         whole.is_some()
     };

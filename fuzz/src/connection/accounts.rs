@@ -172,7 +172,7 @@ impl Accounts {
             }
             Event::Returned(id, returned) => {
                 assert!(!self.channel(id).closed);
-                assert_eq!(returned.followed, FollowedBy::Nothing);
+                assert_eq!(returned.followed_by, FollowedBy::Nothing);
                 assert!(!self.honest);
             }
             Event::Delivered(consumer, delivery) => self.delivered(consumer, delivery),
@@ -230,7 +230,7 @@ impl Accounts {
             Outcome::Nacked(_) => assert_eq!(verdict, Some(Verdict::Nack)),
             Outcome::Returned(returned) => {
                 assert!(self.words.returned(number, since));
-                match returned.followed {
+                match returned.followed_by {
                     FollowedBy::Ack => assert_eq!(verdict, Some(Verdict::Ack)),
                     FollowedBy::Nack => assert_eq!(verdict, Some(Verdict::Nack)),
                     FollowedBy::Nothing => {}

@@ -298,7 +298,7 @@ impl Session {
             return;
         }
         // Then the owner of the connection must not read.
-        if self.conn.is_overfull() {
+        if self.conn.has_too_many_replies() {
             self.transmit();
         }
         let rest = self.on_the_way.split_off(len);

@@ -130,7 +130,7 @@ pub(super) enum Ask {
         multiple: bool,
         how: How,
     },
-    GiveBack {
+    RequeueDropped {
         which: u8,
     },
     ForgetConsumer {

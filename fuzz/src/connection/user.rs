@@ -180,7 +180,7 @@ impl Session {
                 multiple,
                 how,
             } => self.settle(id, which, multiple, how),
-            Ask::GiveBack { which } => {
+            Ask::RequeueDropped { which } => {
                 let (conn, accounts) = (&mut self.conn, &self.accounts);
                 if let Some(delivery) = recent(&accounts.deliveries, which)
                     && let Ok(mut view) = conn.channel(id)

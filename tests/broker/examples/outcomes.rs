@@ -56,7 +56,7 @@ async fn with_faults(broker: &Broker) -> Result<(), Box<dyn Error>> {
     let publish = async |what| publish(&channel, what, "orders", order().mandatory()).await;
     broker.on_publish("demo").nack().once();
     publish("the broker fails to store it").await?;
-    broker.on_publish("demo").give_back().once();
+    broker.on_publish("demo").return_message().once();
     publish("the queue has just been unbound").await?;
     broker.on_publish("demo").lose().once();
     publish("the broker never answers").await?;
@@ -106,7 +106,7 @@ fn row(what: &str, outcome: &Outcome) {
     match outcome {
         Outcome::Acked => line(what, "acked", "the broker took responsibility"),
         Outcome::Returned(returned) => {
-            let followed = format!("{}, then {:?}", returned.code, returned.followed);
+            let followed = format!("{}, then {:?}", returned.code, returned.followed_by);
             line(what, "returned", &followed);
         }
         Outcome::Nacked(_) => line(what, "nacked", "the broker refused it"),

@@ -35,7 +35,7 @@ mod nack {
             .publish("", "work", message("tea"))
             .await
             .unwrap();
-        assert_eq!(nacks.strikes(), 3);
+        assert_eq!(nacks.times_applied(), 3);
         let messages = broker.queue("work").messages();
         assert_eq!(messages.len(), 1);
         assert_eq!(messages[0].properties().message_id, Some(published.id));
@@ -76,7 +76,7 @@ mod nack {
             let message = message("tea").header("filler", "x".repeat(len));
             let result = publisher.publish("", "work", message).await;
             let reason = result.unwrap_err().reason;
-            if nack.strikes() > 0 {
+            if nack.times_applied() > 0 {
                 assert!(matches!(reason, FailureReason::Rejected), "{reason}");
                 return;
             }
@@ -221,10 +221,10 @@ mod in_flight {
             futures_util::future::join_all((0..3).map(publish))
         });
         let release = async {
-            assert!(held.struck(4).await);
+            assert!(held.wait_until_applied(4).await);
             // A fifth publish would have arrived before this answer on the same connection.
             client.declare(topology()).await.unwrap();
-            assert_eq!(held.strikes(), 4);
+            assert_eq!(held.times_applied(), 4);
             held.release();
         };
         let publishes = futures_util::future::join_all(publishes);
@@ -522,7 +522,7 @@ mod cancelled {
         let publisher = client.publisher();
         let publish = publisher.publish("", "other", message("tea"));
         let cancel = async {
-            assert!(held.struck(1).await);
+            assert!(held.wait_until_applied(1).await);
             let operator = Connection::open(broker.url()).await.unwrap();
             let channel = operator.open_channel().await.unwrap();
             let delete = QueueDelete::new("work");
@@ -585,7 +585,7 @@ mod close {
         let held = broker.on_publish("work").hold().once();
         let publish = publisher.publish("", "work", message("coffee"));
         let close = async {
-            assert!(held.struck(1).await);
+            assert!(held.wait_until_applied(1).await);
             let release = async {
                 // After the client has started to close.
                 client
@@ -619,7 +619,7 @@ mod close {
         let mut publish = pin!(publisher.publish("", "work", message("coffee")));
         tokio::select! {
             published = &mut publish => panic!("{published:?}"),
-            is_held = held.struck(1) => assert!(is_held),
+            is_held = held.wait_until_applied(1) => assert!(is_held),
         }
         let mut state = client.state();
         tokio::select! {

@@ -172,13 +172,13 @@ mod order {
     #[tokio::test]
     async fn publishes_that_are_awaited_stay_in_order_when_some_are_repeated() {
         let (broker, client) = stage().await;
-        let nacks = broker.on_publish("work").nack().share(0.3);
+        let nacks = broker.on_publish("work").nack().fraction(0.3);
         let publisher = client.publisher();
         for number in 0..20 {
             let publish = publisher.publish("", "work", numbered(number));
             publish.await.unwrap();
         }
-        assert!(nacks.strikes() > 3);
+        assert!(nacks.times_applied() > 3);
         let expected = (0..20).map(|number| number.to_string());
         assert_eq!(bodies(&broker), expected.collect::<Vec<_>>());
     }
@@ -274,7 +274,7 @@ mod sink {
         for _ in 0..3 {
             sink.feed(publication()).await.unwrap();
         }
-        assert!(held.struck(3).await);
+        assert!(held.wait_until_applied(3).await);
         let fourth = async {
             sink.feed(publication()).await.unwrap();
             sink.close().await.unwrap();
@@ -374,7 +374,7 @@ mod refused {
             published.unwrap();
         };
         let release = async {
-            assert!(held.struck(1).await);
+            assert!(held.wait_until_applied(1).await);
             held.release();
         };
         let (_, refused, others, ()) = tokio::join!(first, refused, others, release);

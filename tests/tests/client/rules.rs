@@ -51,7 +51,7 @@ async fn rule_03_a_connection_lost_during_recovery_restarts_all_of_it() {
     for method in [MethodId::QUEUE_DECLARE, MethodId::BASIC_CONSUME] {
         let fault = broker.on_connect().cut_at(method).once();
         reconnected(&client, || cut(&broker)).await;
-        assert_eq!(fault.strikes(), 1);
+        assert_eq!(fault.times_applied(), 1);
         assert!(broker.queue("first").exists());
         broker.queue("second").put("tea");
         assert_eq!(next(&mut subscription).await.ack(), Settled::Sent);
@@ -375,7 +375,7 @@ async fn rule_15_publishes_that_were_open_settle_when_the_connection_goes() {
     let held = broker.on_publish("work").hold().always();
     let publishes = (0..100).map(|_| publisher.publish("", "work", message("tea")));
     let cut = async {
-        assert!(held.struck(100).await);
+        assert!(held.wait_until_applied(100).await);
         cut(&broker);
     };
     let all = async { tokio::join!(futures_util::future::join_all(publishes), cut).0 };
@@ -476,7 +476,7 @@ async fn rule_19_the_first_connect_succeeds_when_the_broker_is_there() {
     let broker = Broker::start().await.unwrap();
     let refused = broker.on_connect().cut_after(0).times(3);
     connect(options(broker.address())).await;
-    assert_eq!(refused.strikes(), 3);
+    assert_eq!(refused.times_applied(), 3);
 }
 
 #[tokio::test]

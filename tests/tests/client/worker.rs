@@ -162,12 +162,12 @@ fn failing(
 async fn keeps_a_message_until_the_next_queue_takes_it() {
     let (broker, client) = stage().await;
     // Each attempt declares the queue again and publishes twice.
-    let returned = broker.on_publish("work.retry").give_back().times(8);
+    let returned = broker.on_publish("work.retry").return_message().times(8);
     let calls = Arc::new(AtomicUsize::new(0));
     let handle = failing("no".to_owned(), calls.clone());
     broker.queue("work").put("tea");
     let (stop, running) = run(&client, handle);
-    assert!(returned.struck(8).await);
+    assert!(returned.wait_until_applied(8).await);
     assert_eq!(calls.load(Ordering::SeqCst), 1);
     broker.queue("work.parked").wait_for(1).await.unwrap();
     assert_eq!(calls.load(Ordering::SeqCst), 3);
@@ -179,11 +179,11 @@ async fn keeps_a_message_until_the_next_queue_takes_it() {
 async fn gives_a_message_back_that_no_queue_takes_when_the_client_closes() {
     let (broker, _) = stage().await;
     let client = patient(&broker).await;
-    let returned = broker.on_publish("work.retry").give_back().always();
+    let returned = broker.on_publish("work.retry").return_message().always();
     let handle = failing("no".to_owned(), Arc::default());
     broker.queue("work").put("tea");
     let (_stop, running) = run(&client, handle);
-    assert!(returned.struck(10).await);
+    assert!(returned.wait_until_applied(10).await);
     soon("the end", client.close()).await.unwrap();
     soon("the worker", running).await.unwrap();
     until("the message", || broker.queue("work").ready() == 1).await;

@@ -241,7 +241,7 @@ async fn settle(sent: Sent, confirm: Confirm) -> (u64, Sent, Said) {
         Outcome::Returned(returned) => {
             assert_eq!(returned.code, ReplyCode::NO_ROUTE);
             assert_eq!(returned.text, "NO_ROUTE");
-            assert_eq!(returned.followed, FollowedBy::Ack);
+            assert_eq!(returned.followed_by, FollowedBy::Ack);
             assert_eq!(returned.publication.exchange, "mixed");
             assert_eq!(returned.publication.routing_key, sent.routing_key);
             assert_eq!(returned.publication.message, sent.message);

@@ -62,7 +62,7 @@ async fn outside_confirm_mode(broker: &'static Broker) {
     assert_eq!(first.publication.message.body(), "1");
     let id = &first.publication.message.properties().message_id;
     assert_eq!(id.as_ref().unwrap(), &"1");
-    assert_eq!(first.followed, FollowedBy::Nothing);
+    assert_eq!(first.followed_by, FollowedBy::Nothing);
 
     // The empty message has no body frame.
     let last = next(&mut returns).await;
@@ -89,7 +89,7 @@ async fn of_dropped_confirms(broker: &'static Broker) {
 
     let dropped = next(&mut returns).await;
     assert_eq!(dropped.publication.message, message("1"));
-    assert_eq!(dropped.followed, FollowedBy::Ack);
+    assert_eq!(dropped.followed_by, FollowedBy::Ack);
     // The other channel has its own stream, with only this message.
     let kept = returned(soon("an outcome", kept).await).await;
     assert_eq!(kept.publication.message, message("2"));
@@ -144,7 +144,7 @@ async fn with_every_property_and_re_encoded_headers(broker: &'static Broker) {
         let returned = returned(soon("an outcome", confirm).await).await;
         assert_eq!(returned.publication.message, message);
         assert_eq!(returned.code, ReplyCode::NO_ROUTE);
-        assert_eq!(returned.followed, FollowedBy::Ack);
+        assert_eq!(returned.followed_by, FollowedBy::Ack);
     }
     connection.close().await.unwrap();
 }
@@ -166,7 +166,7 @@ async fn of_equal_messages(broker: &'static Broker) {
         for (lost, routed) in confirms {
             assert_eq!(soon("an ack", routed).await, Outcome::Acked);
             let returned = returned(soon("an outcome", lost).await).await;
-            assert_eq!(returned.followed, FollowedBy::Ack);
+            assert_eq!(returned.followed_by, FollowedBy::Ack);
             // The returned message is the published one, without the number.
             assert_eq!(returned.publication.message, equal());
         }

@@ -91,7 +91,7 @@ async fn returns_come_with_the_commit(broker: &'static Broker) {
         .iter()
         .map(|returned| {
             assert_eq!(returned.code, ReplyCode::NO_ROUTE);
-            assert_eq!(returned.followed, FollowedBy::Nothing);
+            assert_eq!(returned.followed_by, FollowedBy::Nothing);
             returned.publication.message.body().clone()
         })
         .collect();

@@ -154,7 +154,7 @@ async fn acks_of_others_between_a_return_and_its_own() {
             Outcome::Returned(returned) => {
                 assert_eq!(index, 149);
                 assert_eq!(returned.publication.message.body(), "150".as_bytes());
-                assert_eq!(returned.followed, FollowedBy::Ack);
+                assert_eq!(returned.followed_by, FollowedBy::Ack);
                 assert_eq!(returned.number, Some(150));
                 assert_eq!(
                     (returned.code, returned.text),
@@ -199,7 +199,7 @@ async fn return_then_nack_is_returned_and_says_so() {
     let Outcome::Returned(first) = confirms.pop().unwrap().await else {
         panic!("it came back");
     };
-    assert_eq!(first.followed, FollowedBy::Nack);
+    assert_eq!(first.followed_by, FollowedBy::Nack);
     assert_eq!(body(second), "2");
     let counts = channel.status().counts;
     assert_eq!((counts.returned, counts.nacked), (1, 1));
@@ -216,7 +216,7 @@ async fn return_without_its_ack_is_returned_when_the_connection_goes() {
     let Outcome::Returned(returned) = &outcomes[1] else {
         unreachable!()
     };
-    assert_eq!(returned.followed, FollowedBy::Nothing);
+    assert_eq!(returned.followed_by, FollowedBy::Nothing);
     drop((connection, channel, outcomes));
     no_task_left().await;
 }
@@ -240,7 +240,7 @@ async fn return_behind_its_ack() {
         match &outcomes[1] {
             Outcome::Returned(returned) => {
                 assert_eq!(
-                    (returned.number, returned.followed),
+                    (returned.number, returned.followed_by),
                     (Some(2), FollowedBy::Ack)
                 );
                 assert_eq!(began.elapsed(), wait);

@@ -347,7 +347,7 @@ fn check(session: &Session, got: &[usize], written: u64, starts: &[u64], how: Br
                     "{number}"
                 );
                 assert!(matches!(
-                    returned.followed,
+                    returned.followed_by,
                     FollowedBy::Ack | FollowedBy::Nothing
                 ));
                 let body = returned.publication.message.body();

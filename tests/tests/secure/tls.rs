@@ -182,7 +182,7 @@ async fn unknown_authority(node: &'static Node) {
     let tls = Tls::new().ca_file(Authority::new("Strangers", directory.path()).ca());
     refused(options.clone().tls(tls), TlsReason::UnknownAuthority, &says).await;
     // A new authority is another one, even if its name is the same.
-    let says = ["not signed by the trusted authority that it names as its issuer"];
+    let says = ["names a trusted issuer, but has an invalid signature"];
     let tls = Tls::new().ca_file(Authority::new("The tests", directory.path()).ca());
     refused(options.clone().tls(tls), TlsReason::WrongSignature, &says).await;
     // The platform does not trust a test's authority either.

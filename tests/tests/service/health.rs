@@ -187,7 +187,7 @@ async fn publishes_in_flight_and_slow_confirms() {
     let quick = |limit| client.health().confirm_latency(limit);
     let slow = Duration::from_millis(150);
     let look = async {
-        assert!(held.struck(3).await);
+        assert!(held.wait_until_applied(3).await);
         assert_eq!(few(2).not_ready(), [NotReady::InFlight(3)]);
         assert!(few(3).is_ready());
         until("an old publish", || !young(slow).is_ready()).await;

@@ -18,9 +18,9 @@ use crate::support::*;
 async fn the_outcomes_of_many_publishes_add_up() {
     let count: u64 = std::env::var("AMQP_PUBLISHES").map_or(30_000, |count| count.parse().unwrap());
     let (broker, client) = stage().await;
-    broker.on_publish("work").nack().share(0.2);
-    broker.on_publish("work").give_back().share(0.05);
-    broker.on_publish("work").lose().share(0.01);
+    broker.on_publish("work").nack().fraction(0.2);
+    broker.on_publish("work").return_message().fraction(0.05);
+    broker.on_publish("work").lose().fraction(0.01);
     let publisher = client.publisher().deadline(Duration::from_secs(3));
     let long = "x".repeat(256);
     let publishes = stream::iter(0..count).map(|_| {
@@ -102,7 +102,7 @@ async fn each_metric_moves_when_it_should() {
     let publisher = client.publisher();
     let publish = publisher.publish("", "work", message("tea"));
     let look = async {
-        assert!(held.struck(1).await);
+        assert!(held.wait_until_applied(1).await);
         let metrics = client.metrics();
         assert_eq!((metrics.in_flight, metrics.in_flight_bytes), (1, 3));
         until("the age to grow", || {
@@ -293,7 +293,7 @@ async fn the_gauges_of_the_crate_metrics_return_to_exactly_zero() {
     let held = broker.on_publish("work").hold().times(2);
     let (one, two) = (client.publisher(), other.publisher());
     let look = async {
-        assert!(held.struck(2).await);
+        assert!(held.wait_until_applied(2).await);
         for _ in 0..1000 {
             client.metrics();
             other.metrics();

@@ -119,7 +119,7 @@ async fn a_request_ends_at_its_deadline_and_its_late_reply_is_nobodys() {
         matches!(failure, RequestFailure::NoReply(None)),
         "{failure}"
     );
-    assert!(soon("the late reply", late.struck(1)).await);
+    assert!(soon("the late reply", late.wait_until_applied(1)).await);
     assert_eq!(ask(&client.requester(), "3").await.unwrap(), "9");
 }
 
@@ -133,7 +133,7 @@ async fn a_lost_connection_ends_a_request_and_the_next_one_is_sent_behind_the_re
     broker.on_connect().cut_at(MethodId::BASIC_CONSUME).once();
     let lost = broker.on_deliver("amq.rabbitmq.reply-to").lose().once();
     let cut = async {
-        assert!(lost.struck(1).await);
+        assert!(lost.wait_until_applied(1).await);
         broker.clients().last().unwrap().cut();
     };
     let (failure, ()) = tokio::join!(ask(&requester, "3"), cut);

@@ -201,7 +201,7 @@ impl State {
     /// Adds `Limits::undelivered_bytes` to the budget of a consumer that is about to end. Deliveries may still arrive
     /// before cancel-ok or close-ok. From then on an overflow always closes the channel, because a stalled connection
     /// would never read that reply.
-    pub(super) fn lift_budget(&mut self, consumer: ConsumerId) {
+    pub(super) fn raise_consumer_budget(&mut self, consumer: ConsumerId) {
         let more = self.conn.limits().undelivered_bytes;
         if let Some(slot) = self.consumers.get_mut(&consumer)
             && !std::mem::replace(&mut slot.lifted, true)
@@ -213,17 +213,17 @@ impl State {
     }
 
     /// Raises the budgets of all consumers of a channel that is about to close.
-    pub(in crate::driver) fn lift_budgets(&mut self, slot: usize) {
+    pub(in crate::driver) fn raise_consumer_budgets(&mut self, slot: usize) {
         for consumer in self.channels[slot].consumers.clone() {
-            self.lift_budget(consumer);
+            self.raise_consumer_budget(consumer);
         }
     }
 
     /// Raises the budgets of all consumers of a connection that is about to close.
-    pub(in crate::driver) fn lift_all_budgets(&mut self) {
+    pub(in crate::driver) fn raise_all_consumer_budgets(&mut self) {
         let slots: Vec<_> = self.channels.iter().map(|(slot, _)| slot).collect();
         for slot in slots {
-            self.lift_budgets(slot);
+            self.raise_consumer_budgets(slot);
         }
     }
 

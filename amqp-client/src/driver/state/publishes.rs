@@ -13,9 +13,9 @@ use crate::proto::{ChannelId, PublishData, PublishId, PublishSeq, PublishState};
 
 /// The waker of the future that waits for the outcome of a publish.
 #[derive(Debug, Default)]
-pub(crate) struct Waiting(pub(super) Option<Waker>);
+pub(crate) struct OutcomeWaker(pub(super) Option<Waker>);
 
-impl PublishData for Waiting {
+impl PublishData for OutcomeWaker {
     #[inline]
     fn wants_event(&self) -> bool {
         self.0.is_some()
@@ -33,7 +33,7 @@ impl State {
     ) -> Result<Option<PublishSeq>, NotSent> {
         let reason = match self.conn.channel(*id) {
             Ok(mut view) => match view.permit(&unsent.publication().message) {
-                Ok(permit) => return Ok(permit.publish(unsent, Waiting::default())),
+                Ok(permit) => return Ok(permit.publish(unsent, OutcomeWaker::default())),
                 Err(reason) => reason,
             },
             Err(error) => error.into(),
@@ -44,7 +44,7 @@ impl State {
     #[cold]
     fn explain_not_sent(&self, slot: usize, reason: NotSent) -> NotSent {
         match reason {
-            NotSent::Usage(error) => NotSent::Usage(self.explain(slot, error)),
+            NotSent::Usage(error) => NotSent::Usage(self.with_close_reason(slot, error)),
             NotSent::Full | NotSent::Unconfirmed { .. } | NotSent::Blocked => reason,
         }
     }

@@ -108,7 +108,7 @@ impl State {
     /// Registers a request that cancels a consumer.
     pub(in crate::driver) fn add_cancel(&mut self, request: RequestId, consumer: ConsumerId) {
         self.cancels.insert(request, consumer);
-        self.lift_budget(consumer);
+        self.raise_consumer_budget(consumer);
     }
 
     /// Abandons a request whose caller no longer waits, even if the reply has arrived. Releases what the caller would

@@ -39,7 +39,7 @@ impl State {
         let is_read = slot.is_some_and(|slot| self.channels[slot].returns.wanted);
         // If the program does not read returns, it learns of them only from the log.
         let level = if is_read { Level::DEBUG } else { Level::WARN };
-        self.tell(level, event(channel, &returned));
+        self.emit_event(level, event(channel, &returned));
         let Some(slot) = slot else {
             return self.discard(returned);
         };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
-use super::{ChannelSlot, State, Waiting};
+use super::{ChannelSlot, OutcomeWaker, State};
 use crate::driver::later::{Later, Wakeup};
 use crate::error::{Closed, NotSent};
 use crate::proto::{ChannelId, ConfirmStatus, Connection, PublishSeq, RoomNeeded};
@@ -243,7 +243,7 @@ impl State {
 
 /// Checks whether the channel is open and has the room that `need` describes.
 fn room_for(
-    conn: &mut Connection<Waiting>,
+    conn: &mut Connection<OutcomeWaker>,
     id: ChannelId,
     need: RoomNeeded,
 ) -> Result<(), NotSent> {
@@ -257,7 +257,7 @@ fn room_for(
 /// `ConfirmOptions::without_return_numbers`, a mandatory message waits for the confirm of the previous mandatory
 /// message. Messages that are not mandatory may overtake the waiting message.
 fn next_with_room<'a>(
-    conn: &mut Connection<Waiting>,
+    conn: &mut Connection<OutcomeWaker>,
     id: ChannelId,
     mut waiting: impl Iterator<Item = (&'a u64, &'a (RoomNeeded, Option<Waker>))>,
 ) -> Option<u64> {

@@ -40,7 +40,7 @@ impl<P: PublishData> Channel<P> {
     }
 
     /// Limits the unsettled deliveries on the whole channel.
-    pub(in crate::proto) fn share_prefetch(
+    pub(in crate::proto) fn set_shared_prefetch(
         &mut self,
         request: RequestId,
         deliveries: u16,
@@ -90,7 +90,7 @@ impl<P: PublishData> Channel<P> {
         tag: ShortStr<'static>,
         shared: &mut Shared<P>,
     ) {
-        let cancel = self.cancel_of(Some(request), tag);
+        let cancel = self.cancel_rpc(Some(request), tag);
         self.rpcs.push(cancel);
         self.send_next_rpc(shared);
     }
@@ -115,7 +115,7 @@ impl<P: PublishData> Channel<P> {
         // If a cancel for this tag is already queued, a new consumer with the tag may be queued behind it. A second
         // cancel would end that one.
         if let Some(tag) = tag.filter(|tag| !self.rpcs.cancels(tag)) {
-            let cancel = self.cancel_of(None, tag);
+            let cancel = self.cancel_rpc(None, tag);
             self.rpcs.push(cancel);
             self.send_next_rpc(shared);
         }
@@ -123,7 +123,7 @@ impl<P: PublishData> Channel<P> {
 
     /// Builds a basic.cancel. The channel awaits cancel-ok even if no caller does (`request` is `None`), because
     /// deliveries can arrive until the cancel-ok.
-    pub(super) fn cancel_of(
+    pub(super) fn cancel_rpc(
         &self,
         request: Option<RequestId>,
         consumer_tag: ShortStr<'static>,

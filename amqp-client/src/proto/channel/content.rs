@@ -1,6 +1,6 @@
 //! Messages from the server: deliveries, messages from basic.get, and returns.
 
-use amqp_codec::content::{Announced, Content, Whole};
+use amqp_codec::content::{Announced, Content, SmallContent};
 use amqp_codec::{Limits, MethodId, ReplyCode, ShortStr, basic};
 use bytes::Bytes;
 
@@ -21,13 +21,13 @@ impl<P: PublishData> Channel<P> {
         &mut self,
         returned: &basic::Return<'_>,
     ) -> Result<(), Violation> {
-        let before = match &self.mode {
+        let next_seq = match &self.mode {
             Mode::Confirm(publishes) => publishes.next_seq().0,
             Mode::Plain | Mode::Selecting(_) | Mode::Tx(_) => 0,
         };
         let origin = Origin::Return {
             code: returned.reply_code,
-            before,
+            next_seq,
         };
         let strings = [
             &returned.exchange,
@@ -50,7 +50,7 @@ impl<P: PublishData> Channel<P> {
     pub(super) fn recv_whole_delivery(
         &mut self,
         deliver: &basic::Deliver<'_>,
-        content: &Whole<'_>,
+        content: &SmallContent<'_>,
         shared: &mut Shared<P>,
     ) -> Result<Next, Violation> {
         self.incoming.expect_method()?;
@@ -59,7 +59,7 @@ impl<P: PublishData> Channel<P> {
             channel: self.id,
             tag: deliver.delivery_tag,
         };
-        let content = Content::from_whole((), &strings_of(deliver), content);
+        let content = Content::from_small((), &strings_of(deliver), content);
         let delivery = Delivery::new(tag, deliver.redelivered, content);
         self.deliver(consumer, delivery, shared)?;
         Ok(Next::Stays)
@@ -168,8 +168,8 @@ impl<P: PublishData> Channel<P> {
                 self.deliver(consumer, delivery, shared)
             }
             Origin::Get { message_count } => self.recv_got(content, message_count, shared),
-            Origin::Return { code, before } => {
-                self.recv_return(code, before, content, shared);
+            Origin::Return { code, next_seq } => {
+                self.recv_return(code, next_seq, content, shared);
                 self.close_if_settled(shared);
                 Ok(())
             }
@@ -260,7 +260,7 @@ impl<P: PublishData> Channel<P> {
     fn recv_return(
         &mut self,
         code: ReplyCode,
-        before: u64,
+        next_seq: u64,
         content: Content<DeliveryHead>,
         shared: &mut Shared<P>,
     ) {
@@ -270,7 +270,7 @@ impl<P: PublishData> Channel<P> {
                 code,
                 text: short(content.string(2)).into_owned(),
                 number: number_of(&content, &shared.bounds.decoding),
-                before,
+                next_seq,
             };
             number = match publishes.recv_return(incoming, &mut shared.report(self.id)) {
                 ReturnOf::Open => return,
@@ -322,6 +322,6 @@ fn unclaimed_return(
             message,
         },
         number,
-        followed: FollowedBy::Nothing,
+        followed_by: FollowedBy::Nothing,
     }
 }

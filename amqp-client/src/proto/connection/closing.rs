@@ -19,7 +19,7 @@ impl<P: PublishData> Connection<P> {
     pub fn close(&mut self, now: Instant, code: ReplyCode, text: ShortStr<'static>) {
         let closed = Arc::new(Closed::by_client(code, text));
         #[expect(clippy::arithmetic_side_effects, reason = "two is not zero")]
-        let (until, deadline) = (
+        let (drain_deadline, deadline) = (
             after(now, self.options.deadlines.close / 2),
             after(now, self.options.deadlines.close),
         );
@@ -28,7 +28,7 @@ impl<P: PublishData> Connection<P> {
             State::Open => {
                 self.state = State::Draining {
                     closed,
-                    until,
+                    drain_deadline,
                     deadline,
                 };
                 self.close_if_drained(now);
@@ -40,13 +40,13 @@ impl<P: PublishData> Connection<P> {
     pub(super) fn close_if_drained(&mut self, now: Instant) {
         let State::Draining {
             closed,
-            until,
+            drain_deadline,
             deadline,
         } = &self.state
         else {
             return;
         };
-        if now >= *until
+        if now >= *drain_deadline
             || !self
                 .channels
                 .iter()
@@ -107,8 +107,11 @@ impl<P: PublishData> Connection<P> {
 
     fn close_channels(&mut self, closed: &Arc<Closed>, written: u64) {
         let channels = std::mem::take(&mut self.channels);
-        let unhandled = channels.iter().flatten().map(|channel| channel.unhandled());
-        let single_publish = unhandled.sum::<usize>() == 1;
+        let in_flight = channels
+            .iter()
+            .flatten()
+            .map(|channel| channel.publishes_in_flight());
+        let single_publish = in_flight.sum::<usize>() == 1;
         for mut channel in channels.into_iter().flatten() {
             channel.connection_closed(closed, written, single_publish, &mut self.shared);
             self.keep_outcomes(*channel);

@@ -100,21 +100,21 @@ impl<P: PublishData> Connection<P> {
         self.shared.events.take_settled(taken);
     }
 
-    /// Whether [`take_spent`](Self::take_spent) would return a body.
+    /// Whether [`take_spent_bodies`](Self::take_spent_bodies) would return a body.
     #[inline]
-    pub fn has_spent(&self) -> bool {
-        self.shared.outgoing.has_spent()
+    pub fn has_spent_bodies(&self) -> bool {
+        self.shared.outgoing.has_spent_bodies()
     }
 
     /// Swaps the list of message bodies that are no longer needed with `taken`, which must be empty. Dropping a body
     /// can run code of the program, so the owner must not hold a lock then.
     #[inline]
-    pub fn take_spent(&mut self, taken: &mut Vec<Bytes>) {
+    pub fn take_spent_bodies(&mut self, taken: &mut Vec<Bytes>) {
         debug_assert!(taken.is_empty(), "`taken` must be empty");
         std::mem::swap(self.shared.outgoing.spent(), taken);
     }
 
-    /// Stores a body that the owner no longer needs. [`take_spent`](Self::take_spent) returns it for dropping.
+    /// Stores a body that the owner no longer needs. [`take_spent_bodies`](Self::take_spent_bodies) returns it for dropping.
     pub fn defer_drop(&mut self, body: Bytes) {
         self.shared.outgoing.spent().push(body);
     }

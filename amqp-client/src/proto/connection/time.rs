@@ -43,7 +43,7 @@ impl<P: PublishData> Connection<P> {
     pub fn poll_timeout(&self) -> Option<Instant> {
         let of_state = match &self.state {
             State::Handshake { deadline, .. } | State::Closing { deadline, .. } => Some(*deadline),
-            State::Draining { until, .. } => Some(*until),
+            State::Draining { drain_deadline, .. } => Some(*drain_deadline),
             State::Open => None,
             State::Closed(_) => return None,
         };

@@ -31,7 +31,7 @@ fn a_channel_error_leaves_unconfirmed_publishes_unknown() {
     }
     let mut unknown = Vec::new();
     for event in events {
-        let Event::Settled(_, keep, outcome) = event else {
+        let Event::Settled(_, publish_number, outcome) = event else {
             panic!("{event:?}")
         };
         if let Outcome::Unknown {
@@ -44,8 +44,8 @@ fn a_channel_error_leaves_unconfirmed_publishes_unknown() {
             };
             assert_eq!(reason.code, ReplyCode::NOT_FOUND);
             assert_eq!(reason.text.as_bytes(), b"no exchange 'missing'");
-            assert_eq!(*publication, sent[keep as usize - 1]);
-            unknown.push(keep);
+            assert_eq!(*publication, sent[publish_number as usize - 1]);
+            unknown.push(publish_number);
         }
     }
     assert_eq!(unknown, [4, 6, 7, 8, 9, 10]);

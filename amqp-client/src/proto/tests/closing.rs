@@ -172,14 +172,14 @@ fn the_servers_close_is_reported_with_code_text_and_method() {
         .filter_map(|event| match event {
             Event::Settled(
                 _,
-                keep,
+                publish_number,
                 Outcome::Unknown {
                     reason: UnknownReason::ConnectionClosed { written, closed },
                     ..
                 },
             ) => {
                 assert_eq!(closed.code, ReplyCode::CONNECTION_FORCED);
-                Some((*keep, *written))
+                Some((*publish_number, *written))
             }
             _ => None,
         })

@@ -3,7 +3,7 @@ use crate::counts::Counts;
 use crate::outcome::FollowedBy;
 
 fn seqs(range: std::ops::RangeInclusive<u64>, name: &'static str) -> Vec<(u64, &'static str)> {
-    range.map(|keep| (keep, name)).collect()
+    range.map(|publish_number| (publish_number, name)).collect()
 }
 
 #[test]
@@ -199,9 +199,9 @@ fn publishes_before_the_select_do_not_count() {
     assert_eq!(again, Err(UsageError::WrongMode));
     session.feed(wire().method(1, confirm::SelectOk {}));
     session.events();
-    let keep = session.publish(id, plain("x"));
+    let publish_number = session.publish(id, plain("x"));
     session.feed(wire().ack(1, 1, false));
-    assert_eq!(session.outcomes(), [(keep, "acked")]);
+    assert_eq!(session.outcomes(), [(publish_number, "acked")]);
 }
 
 #[test]
@@ -368,16 +368,19 @@ fn every_outcome_except_acked_contains_the_message() {
     let events = session.events();
     let mut came_back = Vec::new();
     for event in events {
-        if let Event::Settled(_, keep, outcome) = event {
+        if let Event::Settled(_, publish_number, outcome) = event {
             if let Outcome::Returned(returned) = &outcome {
-                let followed = if keep == 1 {
+                let followed = if publish_number == 1 {
                     FollowedBy::Ack
                 } else {
                     FollowedBy::Nothing
                 };
-                assert_eq!(returned.followed, followed);
+                assert_eq!(returned.followed_by, followed);
             }
-            came_back.push((keep, outcome.into_publication().expect("not acked")));
+            came_back.push((
+                publish_number,
+                outcome.into_publication().expect("not acked"),
+            ));
         }
     }
     assert_eq!(came_back, (1..).zip(sent).collect::<Vec<_>>());

@@ -370,7 +370,10 @@ fn the_channel_prefetch_is_sent_again_after_a_consumer_prefetch() {
     let mut session = Session::open();
     let id = session.channel();
     let (share, start) = (session.conn.next_request(), session.conn.next_request());
-    session.view(id).share_prefetch(share, 3).expect("open");
+    session
+        .view(id)
+        .set_shared_prefetch(share, 3)
+        .expect("open");
     assert_eq!(session.sent(), ["1 basic.qos"]);
     session.feed(wire().method(1, basic::QosOk {}));
     assert!(matches!(&session.events()[..], [Event::Reply(request, Ok(_))] if *request == share));
@@ -402,7 +405,10 @@ fn an_abandoned_channel_prefetch_is_not_sent_with_a_consumer_prefetch() {
     let call = session.view(id).call(first, &basic::Recover::default());
     call.expect("open");
     let (share, start) = (session.conn.next_request(), session.conn.next_request());
-    session.view(id).share_prefetch(share, 3).expect("open");
+    session
+        .view(id)
+        .set_shared_prefetch(share, 3)
+        .expect("open");
     session.view(id).abandon(share);
     let consume = basic::Consume::default();
     let started = session.view(id).consume(start, &consume, Some(100));

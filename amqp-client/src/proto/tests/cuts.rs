@@ -206,8 +206,8 @@ impl Report {
             Event::Reply(_, Ok(Reply::Method(Method::ConfirmSelectOk(_)))) => {
                 self.publish_some(*id)
             }
-            Event::Settled(_, keep, outcome) => {
-                self.outcomes.push((keep, outcome));
+            Event::Settled(_, publish_number, outcome) => {
+                self.outcomes.push((publish_number, outcome));
                 let settled = self.outcomes.len() as u64;
                 if settled == PUBLISHES {
                     let now = self.session.now;
@@ -240,9 +240,9 @@ impl Report {
     fn check(&mut self, cut: Cut, starts: &[u64], ends: &[u64]) {
         self.session.assert_over();
         let mut outcomes: Vec<Option<Outcome>> = vec![None; PUBLISHES as usize];
-        for (keep, outcome) in std::mem::take(&mut self.outcomes) {
-            let slot = &mut outcomes[keep as usize - 1];
-            assert!(slot.is_none(), "{cut:?}: {keep} settled twice");
+        for (publish_number, outcome) in std::mem::take(&mut self.outcomes) {
+            let slot = &mut outcomes[publish_number as usize - 1];
+            assert!(slot.is_none(), "{cut:?}: {publish_number} settled twice");
             *slot = Some(outcome);
         }
         let written = self.sent.len() as u64;
@@ -385,8 +385,8 @@ fn at_every_byte_each_publish_ends_in_one_outcome() {
     let mut whole = play(Cut::Never);
     let (starts, ends) = publish_offsets(&whole.sent);
     assert_eq!((starts.len(), ends.len()), (50, 50));
-    for (keep, outcome) in &whole.outcomes {
-        assert_eq!(name(outcome), verdict(*keep));
+    for (publish_number, outcome) in &whole.outcomes {
+        assert_eq!(name(outcome), verdict(*publish_number));
     }
     whole.check(Cut::Never, &starts, &ends);
     let (client_bytes, server_bytes) = (whole.sent.len() as u64, whole.server_bytes);

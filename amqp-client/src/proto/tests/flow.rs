@@ -224,7 +224,7 @@ fn only_publishes_wait_for_room_in_the_buffer() {
         .send(&basic::Qos::default())
         .expect("only publishes wait");
     assert!(
-        !session.conn.is_overfull(),
+        !session.conn.has_too_many_replies(),
         "the client's own messages do not count"
     );
     session.transmit();
@@ -248,21 +248,21 @@ fn the_client_stops_reading_while_the_peer_reads_no_replies() {
         ..Default::default()
     };
     let mut owed = 0;
-    while !session.conn.is_overfull() {
+    while !session.conn.has_too_many_replies() {
         session.feed(wire().method(1, flow));
         owed += 1;
         assert!(owed < 1000, "no bound");
     }
     session.transmit();
-    assert!(!session.conn.is_overfull());
+    assert!(!session.conn.has_too_many_replies());
     // The same while a large body is being sent.
     session.publish(id, plain(vec![0; 10_000_000]));
     for _ in 0..owed {
         session.feed(wire().method(1, flow));
     }
-    assert!(session.conn.is_overfull());
+    assert!(session.conn.has_too_many_replies());
     session.transmit();
-    assert!(!session.conn.is_overfull());
+    assert!(!session.conn.has_too_many_replies());
     assert_eq!(session.conn.footprint().waiting, 0);
 }
 
@@ -274,9 +274,9 @@ fn unsent_replies_are_dropped_with_their_channel() {
     for _ in 0..1000 {
         session.feed(wire().method(1, channel::Flow::default()));
     }
-    assert!(session.conn.is_overfull());
+    assert!(session.conn.has_too_many_replies());
     session.feed(wire().channel_close(1, ReplyCode::NOT_FOUND, "no"));
-    assert!(!session.conn.is_overfull());
+    assert!(!session.conn.has_too_many_replies());
 }
 
 fn refused(session: &mut Session, id: ChannelId, message: Message) -> UsageError {

@@ -296,13 +296,13 @@ impl Session {
     }
 
     fn try_publish(&mut self, id: ChannelId, publication: Publication) -> Result<u64, NotSent> {
-        let keep = self.published + 1;
+        let publish_number = self.published + 1;
         let mut unsent = Unsent::new(publication);
         let mut view = self.conn.channel(id)?;
         view.permit(&unsent.publication().message)?
-            .publish(&mut unsent, keep);
-        self.published = keep;
-        Ok(keep)
+            .publish(&mut unsent, publish_number);
+        self.published = publish_number;
+        Ok(publish_number)
     }
 
     /// Bytes arrive from the server.
@@ -368,7 +368,7 @@ impl Session {
     /// The publishes that were settled since the last call. There must be no other events.
     fn settled(&mut self) -> Vec<(u64, Outcome)> {
         let settled = |event| match event {
-            Event::Settled(_, keep, outcome) => (keep, outcome),
+            Event::Settled(_, publish_number, outcome) => (publish_number, outcome),
             other => panic!("not settled: {other:?}"),
         };
         self.events().into_iter().map(settled).collect()
@@ -378,7 +378,7 @@ impl Session {
         let settled = self.settled();
         settled
             .iter()
-            .map(|(keep, outcome)| (*keep, name(outcome)))
+            .map(|(publish_number, outcome)| (*publish_number, name(outcome)))
             .collect()
     }
 

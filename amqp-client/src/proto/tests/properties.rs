@@ -48,7 +48,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 /// One publish, with its state in the model.
 struct Sent {
-    keep: u64,
+    publish_number: u64,
     publication: Publication,
     at: Instant,
     returned: bool,
@@ -77,7 +77,7 @@ impl Model {
         if !sent.settled {
             sent.settled = true;
             let name = if sent.returned { "returned" } else { name };
-            self.expected.insert(sent.keep, name);
+            self.expected.insert(sent.publish_number, name);
         }
     }
 
@@ -166,13 +166,13 @@ proptest! {
                     let publication = publication(message);
                     let in_flight = session.status(id).in_flight;
                     match session.try_publish(id, publication.clone()) {
-                        Ok(keep) => {
+                        Ok(publish_number) => {
                             prop_assert!(in_flight < 20);
                             let tag = session.status(id).last;
                             // The timeout of the publish starts at the next `transmit`.
                             session.transmit();
                             let at = session.now;
-                            model.publish(tag, Sent { keep, publication, at, returned: false, settled: false });
+                            model.publish(tag, Sent { publish_number, publication, at, returned: false, settled: false });
                         }
                         Err(error) => {
                             prop_assert_eq!(error, NotSent::Full);
@@ -223,8 +223,8 @@ proptest! {
                 }
             }
             for event in session.events() {
-                if let Event::Settled(_, keep, outcome) = event {
-                    prop_assert!(outcomes.insert(keep, outcome).is_none(), "{} settled twice", keep);
+                if let Event::Settled(_, publish_number, outcome) = event {
+                    prop_assert!(outcomes.insert(publish_number, outcome).is_none(), "{} settled twice", publish_number);
                 }
             }
             if session.conn.channel(id).is_err() {
@@ -243,13 +243,13 @@ proptest! {
         session.cut();
         model.close();
         for event in session.events() {
-            if let Event::Settled(_, keep, outcome) = event {
-                prop_assert!(outcomes.insert(keep, outcome).is_none(), "{} settled twice", keep);
+            if let Event::Settled(_, publish_number, outcome) = event {
+                prop_assert!(outcomes.insert(publish_number, outcome).is_none(), "{} settled twice", publish_number);
             }
         }
         session.assert_over();
         prop_assert_eq!(outcomes.len() as u64, session.published);
-        let names: BTreeMap<_, _> = outcomes.iter().map(|(keep, outcome)| (*keep, name(outcome))).collect();
+        let names: BTreeMap<_, _> = outcomes.iter().map(|(publish_number, outcome)| (*publish_number, name(outcome))).collect();
         prop_assert_eq!(names, model.expected);
     }
 }
@@ -377,7 +377,7 @@ proptest! {
         for event in session.events() {
             prop_assert!(!over, "after the end: {:?}", event);
             match event {
-                Event::Settled(_, keep, _) => *settled.entry(keep).or_insert(0) += 1,
+                Event::Settled(_, publish_number, _) => *settled.entry(publish_number).or_insert(0) += 1,
                 Event::Reply(request, _) => *requests.entry(request).or_insert(0) += 1,
                 Event::Closed(_) | Event::HandshakeFailed(_) => over = true,
                 _ => {}

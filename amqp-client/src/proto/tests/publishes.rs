@@ -89,7 +89,7 @@ impl Fixture {
             code: ReplyCode::NO_ROUTE,
             text: ShortStr::EMPTY,
             number: Some(number),
-            before: u64::MAX,
+            next_seq: u64::MAX,
         };
         self.with(|publishes, report| publishes.recv_return(returned, report));
     }

@@ -25,7 +25,7 @@ fn publish_all(session: &mut Session, id: ChannelId, publications: &[Publication
 /// The number of each returned publish, and whether it was also acked or nacked.
 fn returns(session: &mut Session) -> Vec<(u64, FollowedBy)> {
     let of = |(seq, outcome)| match outcome {
-        Outcome::Returned(returned) => Some((seq, returned.followed)),
+        Outcome::Returned(returned) => Some((seq, returned.followed_by)),
         Outcome::Acked | Outcome::Nacked(_) | Outcome::Unknown { .. } => None,
     };
     session.settled().into_iter().filter_map(of).collect()
@@ -118,7 +118,7 @@ fn the_outcome_is_returned_even_if_no_confirm_follows_the_return() {
     );
     let events = session.events();
     assert!(
-        matches!(&events[0], Event::Settled(_, 2, Outcome::Returned(returned)) if returned.followed == FollowedBy::Nothing)
+        matches!(&events[0], Event::Settled(_, 2, Outcome::Returned(returned)) if returned.followed_by == FollowedBy::Nothing)
     );
 }
 
@@ -436,7 +436,7 @@ fn outside_confirm_mode_returns_are_events() {
         [Event::Returned(channel, returned)] => {
             assert_eq!((*channel, &returned.publication), (id, &sent));
             assert_eq!(
-                (returned.number, returned.followed),
+                (returned.number, returned.followed_by),
                 (None, FollowedBy::Nothing)
             );
         }

@@ -152,9 +152,9 @@ fn an_empty_body_has_no_frame() {
 fn a_sealed_output_does_not_pause_reading() {
     let mut outgoing = Outgoing::new(3, 3);
     outgoing.write(|buf| buf.extend_from_slice(b"owed"));
-    assert!(outgoing.is_overfull());
+    assert!(outgoing.has_too_many_replies());
     outgoing.seal();
-    assert!(!outgoing.is_overfull());
+    assert!(!outgoing.has_too_many_replies());
 }
 
 #[test]

@@ -111,9 +111,9 @@ impl Broker {
     /// ```
     /// # async fn example(broker: amqp_broker::Broker) {
     /// broker.on_publish("orders").key("order.created").nack().nth(3);
-    /// broker.on_publish(None).connection("billing").lose().share(0.1);
+    /// broker.on_publish(None).connection("billing").lose().fraction(0.1);
     /// let held = broker.on_publish("orders").hold().always();
-    /// assert!(held.struck(2).await);
+    /// assert!(held.wait_until_applied(2).await);
     /// held.release();
     /// # }
     /// ```

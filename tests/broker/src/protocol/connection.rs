@@ -330,7 +330,7 @@ impl<D> Connection<D> {
         if matches!(self.phase, Phase::LoginDecision | Phase::OpenDecision) {
             return Some(Stall::Broker);
         }
-        if self.outgoing.is_overfull() {
+        if self.outgoing.has_too_many_replies() {
             return Some(Stall::Client);
         }
         let next = input.next_channel()?;

@@ -93,7 +93,7 @@ async fn channels_and_connections_are_closed_by_command() {
         .publish("", "orders", Message::new("1"))
         .await
         .unwrap();
-    assert!(held.struck(1).await);
+    assert!(held.wait_until_applied(1).await);
     let client = broker.client("publisher").unwrap();
     client.close_channel(1, ReplyCode::PRECONDITION_FAILED, "enough");
     assert_closed(&confirm.await, "406 PRECONDITION_FAILED - enough");
@@ -102,7 +102,7 @@ async fn channels_and_connections_are_closed_by_command() {
         .publish("", "orders", Message::new("2"))
         .await
         .unwrap();
-    assert!(held.struck(2).await);
+    assert!(held.wait_until_applied(2).await);
     drop(broker);
     assert_closed(&confirm.await, "320 CONNECTION_FORCED");
 }

@@ -201,7 +201,7 @@ async fn a_repeated_delivery_waits_for_the_prefetch() {
         assert_eq!(delivery.body(), body);
         delivery.ack().unwrap();
     }
-    assert_eq!(fault.strikes(), 2);
+    assert_eq!(fault.times_applied(), 2);
 }
 
 #[tokio::test]
@@ -217,7 +217,7 @@ async fn a_delivery_is_delayed_once_even_if_it_finds_no_room() {
     for _ in 0..10 {
         next(&mut consumer).await.ack().unwrap();
     }
-    assert_eq!(fault.strikes(), 10);
+    assert_eq!(fault.times_applied(), 10);
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ async fn a_nack_comes_as_often_as_it_was_asked_for() {
         Outcome::Nacked(_)
     ));
     assert!(matches!(order(&channel, "taken").await, Outcome::Acked));
-    assert_eq!(fault.strikes(), 1);
+    assert_eq!(fault.times_applied(), 1);
     assert_eq!(bodies(&broker, "orders"), ["taken"]);
 }
 
@@ -45,7 +45,7 @@ async fn faults_find_their_messages() {
 async fn a_routable_message_comes_back() {
     let broker = Broker::start().await.unwrap();
     let channel = publisher(&broker).await;
-    broker.on_publish("orders").give_back().once();
+    broker.on_publish("orders").return_message().once();
     match order(&channel, "unlucky").await {
         Outcome::Returned(returned) => assert_eq!(returned.code, ReplyCode::NO_ROUTE),
         other => panic!("{other:?}"),
@@ -82,7 +82,7 @@ async fn confirms_are_held_until_they_are_released() {
         .publish("", "orders", Message::new("2"))
         .await
         .unwrap();
-    assert!(fault.struck(2).await);
+    assert!(fault.wait_until_applied(2).await);
     broker.queue("orders").wait_for(2).await.unwrap();
     assert_eq!(channel.status().in_flight, 2);
     fault.release();

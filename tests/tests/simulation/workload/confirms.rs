@@ -531,7 +531,7 @@ fn settled(actor: &Actor, one: Pending, outcome: Outcome, who: Who) {
                     format_args!("publish {seq} was returned as {returned:?}"),
                 );
             }
-            ConfirmEnd::Returned(returned.followed)
+            ConfirmEnd::Returned(returned.followed_by)
         }
         Outcome::Unknown { reason, .. } => match reason {
             UnknownReason::TimedOut => {

@@ -60,7 +60,7 @@ impl<'b> OnPublish<'b> {
     }
 
     /// The broker returns the message as unroutable, whether it is mandatory or not, and confirms it.
-    pub fn give_back(self) -> Often<'b> {
+    pub fn return_message(self) -> Often<'b> {
         self.with(PublishFault::Return)
     }
 

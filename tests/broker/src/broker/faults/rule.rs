@@ -49,8 +49,8 @@ pub(crate) struct Schedule {
     /// The number of events with the fault. `None` for no limit.
     times: Option<u64>,
     /// The part of the events that have the fault, from 0 to 1.
-    share: f64,
-    /// The sum of `share` over the events since the last fault.
+    fraction: f64,
+    /// The sum of `fraction` over the events since the last fault.
     owed: f64,
 }
 
@@ -60,7 +60,7 @@ impl Schedule {
         Self {
             skip: 0,
             times,
-            share: 1.0,
+            fraction: 1.0,
             owed: 0.0,
         }
     }
@@ -74,9 +74,9 @@ impl Schedule {
     }
 
     /// A part of the events, evenly spread.
-    pub(crate) fn share(share: f64) -> Self {
+    pub(crate) fn fraction(fraction: f64) -> Self {
         Self {
-            share: share.clamp(0.0, 1.0),
+            fraction: fraction.clamp(0.0, 1.0),
             ..Self::every(None)
         }
     }
@@ -95,7 +95,7 @@ impl Schedule {
             self.skip -= 1;
             return false;
         }
-        self.owed += self.share;
+        self.owed += self.fraction;
         // The sum of ten times 0.1 is slightly less than 1.
         let strikes = self.owed > 1.0 - 1e-9;
         if strikes {
@@ -181,13 +181,13 @@ pub struct Fault(Arc<Record>);
 
 impl Fault {
     /// How often the fault has happened.
-    pub fn strikes(&self) -> u64 {
+    pub fn times_applied(&self) -> u64 {
         *self.0.strikes.borrow()
     }
 
     /// Waits until the fault has happened this often. Returns false if it has not within ten seconds.
     #[must_use = "the fault may not have happened"]
-    pub async fn struck(&self, times: u64) -> bool {
+    pub async fn wait_until_applied(&self, times: u64) -> bool {
         let mut strikes = self.0.strikes.subscribe();
         let struck = strikes.wait_for(|strikes| *strikes >= times);
         tokio::time::timeout(PATIENCE, struck).await.is_ok()
@@ -213,8 +213,8 @@ impl Fault {
 }
 
 /// Chooses how often a fault happens. The fault starts with one of the calls [`once`](Self::once),
-/// [`times`](Self::times), [`nth`](Self::nth), [`share`](Self::share) and [`always`](Self::always).
-#[must_use = "the fault starts with `once`, `times`, `nth`, `share` or `always`"]
+/// [`times`](Self::times), [`nth`](Self::nth), [`fraction`](Self::fraction) and [`always`](Self::always).
+#[must_use = "the fault starts with `once`, `times`, `nth`, `fraction` or `always`"]
 pub struct Often<'b>(Box<dyn FnOnce(Schedule) -> Fault + 'b>);
 
 impl fmt::Debug for Often<'_> {
@@ -246,8 +246,8 @@ impl<'b> Often<'b> {
     }
 
     /// In a part of all cases, evenly spread: 0.1 stands for every tenth case.
-    pub fn share(self, share: f64) -> Fault {
-        (self.0)(Schedule::share(share))
+    pub fn fraction(self, fraction: f64) -> Fault {
+        (self.0)(Schedule::fraction(fraction))
     }
 
     /// Each time, until [`Fault::release`].
@@ -272,7 +272,7 @@ mod tests {
         assert_eq!(strikes(Schedule::every(Some(2)), 5), [1, 2]);
         assert_eq!(strikes(Schedule::every(None), 3), [1, 2, 3]);
         assert_eq!(strikes(Schedule::nth(3), 5), [3]);
-        assert_eq!(strikes(Schedule::share(0.1), 30), [10, 20, 30]);
+        assert_eq!(strikes(Schedule::fraction(0.1), 30), [10, 20, 30]);
     }
 
     #[test]

@@ -363,7 +363,7 @@ impl<D> Connection<D> {
     }
 }
 
-/// Sends a message that counts as a reply, see [`Outgoing::is_overfull`].
+/// Sends a message that counts as a reply, see [`Outgoing::has_too_many_replies`].
 fn send_owed<D>(
     outgoing: &mut Outgoing,
     channel: &mut Channel<D>,

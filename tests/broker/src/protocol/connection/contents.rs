@@ -1,6 +1,6 @@
 //! Published messages, from their frames to the event.
 
-use amqp_codec::content::{Announced, Whole};
+use amqp_codec::content::{Announced, SmallContent};
 use amqp_codec::{Content, ReplyCode, basic};
 use bytes::Bytes;
 
@@ -25,13 +25,13 @@ impl<D> Connection<D> {
         &mut self,
         number: u16,
         publish: &basic::Publish<'_>,
-        rest: &Whole<'_>,
+        rest: &SmallContent<'_>,
     ) -> Result<(), Fault> {
         refuse_immediate(publish)?;
         let address = [publish.exchange.as_bytes(), publish.routing_key.as_bytes()];
         self.published(
             number,
-            Content::from_whole(publish.mandatory, &address, rest),
+            Content::from_small(publish.mandatory, &address, rest),
         )
     }
 

@@ -4,15 +4,15 @@ use crate::{Limits, MethodId};
 
 /// The header and the body of a small content, if both frames have arrived. This is the case for nearly all messages.
 ///
-/// [`Content::from_whole`](super::Content::from_whole) builds the same content as an [`Assembler`](super::Assembler)
+/// [`Content::from_small`](super::Content::from_small) builds the same content as an [`Assembler`](super::Assembler)
 /// does, but keeps no state between frames.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Whole<'a> {
+pub struct SmallContent<'a> {
     properties: &'a [u8],
     body: &'a [u8],
 }
 
-impl<'a> Whole<'a> {
+impl<'a> SmallContent<'a> {
     /// Checks the payloads of a header frame and a body frame. Returns `None` for an invalid frame, for an incomplete
     /// or empty body, and for a body that is not small. The caller then passes the frames to an
     /// [`Assembler`](super::Assembler), which handles the other cases and returns the errors.
@@ -24,7 +24,7 @@ impl<'a> Whole<'a> {
             && announced.body_size <= limits.body_max;
         let properties = header.get(FIXED..)?;
         (whole && !body.is_empty() && body.len() <= SMALL_BODY)
-            .then_some(Whole { properties, body })
+            .then_some(SmallContent { properties, body })
     }
 
     /// The encoded properties, which start with the flags.
