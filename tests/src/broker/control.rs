@@ -67,7 +67,7 @@ impl Broker {
     /// # Errors
     /// The command fails or takes longer than three minutes.
     pub async fn try_ctl(&self, arguments: &[&str]) -> Result<String, ControlError> {
-        let mut erlang = node::distribution(&self.0.ports);
+        let mut erlang = node::common_arguments(&self.0.ports);
         // This process only calls the node, and needs no port of its own. Its name must be unique at any time.
         let name = format!("ctl-{}@127.0.0.1", rand::random::<u32>());
         erlang.extend(

@@ -219,7 +219,7 @@ pub(super) fn environment(ports: &Ports, directory: &Path) -> Vec<(&'static str,
 /// Starts Erlang like `rabbitmq-server`, but seconds faster. The distribution runs from the start on a fixed port, so
 /// that epmd is neither needed nor started. Erlang does not search every plugin for its modules.
 fn arguments(ports: &Ports) -> Vec<String> {
-    let mut arguments = distribution(ports);
+    let mut arguments = common_arguments(ports);
     let interface = format!(
         "{{{}}}",
         ports.host.octets().map(|octet| octet.to_string()).join(",")
@@ -238,15 +238,9 @@ fn arguments(ports: &Ports) -> Vec<String> {
             "w",
             "+B",
             "i",
-            // Two schedulers that sleep when idle, because many nodes and tests share a machine.
+            // Only two schedulers, because many nodes and tests share a machine.
             "+S",
             "2:2",
-            "+sbwt",
-            "none",
-            "+sbwtdcpu",
-            "none",
-            "+sbwtdio",
-            "none",
             "-kernel",
             "inet_dist_use_interface",
             &interface,
@@ -265,12 +259,14 @@ fn arguments(ports: &Ports) -> Vec<String> {
     arguments
 }
 
-/// The module by which Erlang finds the node without epmd.
-pub(super) fn distribution(ports: &Ports) -> Vec<String> {
-    vec![
-        "-start_epmd".into(),
-        "false".into(),
-        "-erl_epmd_port".into(),
-        ports.distribution.to_string(),
-    ]
+/// The arguments of Erlang for a node and for `rabbitmqctl`.
+pub(super) fn common_arguments(ports: &Ports) -> Vec<String> {
+    // Erlang finds the node by its port, without epmd.
+    let port = format!("-start_epmd false -erl_epmd_port {}", ports.distribution);
+    // Idle schedulers sleep. By default they spin and yield, and then a command takes minutes on a busy machine.
+    let idle = "+sbwt none +sbwtdcpu none +sbwtdio none";
+    port.split(' ')
+        .chain(idle.split(' '))
+        .map(str::to_owned)
+        .collect()
 }
