@@ -14,7 +14,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let client = Client::connect(url).await?;
     let topology = Topology::new()
         .exchange(ExchangeDeclare::new("logs", ExchangeKind::Fanout).durable())
-        // `screen` and `disk` are names within this program. The broker chooses the real names of the queues.
+        // `screen` and `disk` are aliases that only this program knows. The broker chooses the real names of the
+        // queues.
         .server_named_queue("screen", QueueDeclare::new("").exclusive())
         .server_named_queue("disk", QueueDeclare::new("").exclusive())
         .binding(Binding::queue("screen").to("logs"))

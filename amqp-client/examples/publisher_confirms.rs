@@ -1,4 +1,4 @@
-//! The seventh RabbitMQ tutorial: three ways to wait for confirms. The fastest keeps many messages in flight.
+//! The seventh RabbitMQ tutorial: three ways to wait for confirms. The fastest way keeps many messages in flight.
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
 
 use std::time::Instant;

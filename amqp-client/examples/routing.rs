@@ -1,5 +1,5 @@
-//! The fourth RabbitMQ tutorial: subscribers choose messages by routing key. Here one subscriber receives only errors, for the
-//! disk, and another one receives all messages, for the screen.
+//! The fourth RabbitMQ tutorial: subscribers choose messages by routing key. The subscriber `disk` receives only
+//! errors, and the subscriber `screen` receives all messages.
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
 
 use amqp_broker::Broker;

@@ -1,5 +1,5 @@
-//! The fifth RabbitMQ tutorial: subscribers choose messages by patterns for routing keys. `*` matches one word, `#` any number
-//! of words.
+//! The fifth RabbitMQ tutorial: subscribers choose messages with routing key patterns. `*` matches one word, and `#`
+//! matches any number of words.
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
 
 use amqp_broker::Broker;

@@ -23,7 +23,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let done = done.clone();
         tokio::spawn(async move {
             while let Some(task) = tasks.next().await {
-                // Each dot in a task takes a tenth of a second.
+                // Each dot in a task stands for 100 ms of work.
                 let dots = task.body().iter().filter(|byte| **byte == b'.').count();
                 tokio::time::sleep(Duration::from_millis(100) * dots as u32).await;
                 // If this worker dies before the ack, the broker gives the task to the other worker.

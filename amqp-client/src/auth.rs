@@ -9,13 +9,13 @@ use zeroize::Zeroize;
 /// Bytes that `Debug` does not show, and that are overwritten with zeros when dropped.
 ///
 /// Copies of the bytes are not overwritten: the text of a URI still contains its password, and the outgoing buffer
-/// contains the login until the buffer is reused. [`Sasl::AmqPlain`] encodes the password in a temporary table, whose
-/// memory is freed without being overwritten.
+/// contains the SASL response until the buffer is reused. [`Sasl::AmqPlain`] encodes the password in a temporary table,
+/// whose memory is freed without being overwritten.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret(Vec<u8>);
 
 impl Secret {
-    /// The bytes themselves.
+    /// Returns the secret bytes.
     pub fn reveal(&self) -> &[u8] {
         &self.0
     }
@@ -51,7 +51,7 @@ impl From<&str> for Secret {
     }
 }
 
-/// A user name and a password. `Debug` shows the name alone.
+/// A user name and a password. `Debug` shows only the user name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Credentials {
     /// The user name.
@@ -72,8 +72,8 @@ impl Default for Credentials {
 
 /// A SASL mechanism. It creates one [`Login`] for each connection.
 ///
-/// [`Sasl`] has the usual mechanisms. A program can implement others. The methods of this trait are called on a thread
-/// of the runtime, so they should not block for long:
+/// [`Sasl`] provides the common mechanisms. Implement this trait to add another mechanism. The methods are called on a
+/// runtime thread, so they should not block for long.
 ///
 /// ```
 /// use amqp_client::{AuthError, Credentials, Login, Mechanism, Secret};
@@ -105,17 +105,18 @@ impl Default for Credentials {
 /// }
 /// ```
 pub trait Mechanism: fmt::Debug + Send + Sync {
-    /// The name as servers announce it, for example `PLAIN`: 1 to 20 of the characters `A-Z 0-9 - _` (RFC 4422).
+    /// Returns the name under which servers announce the mechanism, for example `PLAIN`. A name consists of 1 to 20
+    /// characters from `A-Z 0-9 - _` (RFC 4422).
     fn name(&self) -> &str;
 
-    /// Begins one login.
+    /// Begins the login for one connection.
     ///
     /// # Errors
-    /// The mechanism cannot express these credentials. Nothing is sent.
+    /// Fails if the mechanism cannot encode these credentials. Nothing is sent.
     fn login(&self, credentials: &Credentials) -> Result<Box<dyn Login>, AuthError>;
 }
 
-/// One login. It answers challenges until the server accepts the login or ends the connection.
+/// The state of a login in progress. It answers challenges until the server accepts the login or ends the connection.
 pub trait Login: Send {
     /// Returns the response for start-ok.
     ///
@@ -126,25 +127,25 @@ pub trait Login: Send {
     /// Returns the answer (secure-ok) to one challenge (secure).
     ///
     /// # Errors
-    /// The mechanism cannot answer the challenge. The default implementation always fails. The connection is not
-    /// opened.
+    /// Fails if the mechanism cannot answer the challenge, in which case the connection is not opened. The default
+    /// implementation always fails.
     fn respond(&mut self, challenge: &[u8]) -> Result<Secret, AuthError> {
         let _ = challenge;
         Err(AuthError::UnexpectedChallenge)
     }
 }
 
-/// The mechanisms of this crate. None of them answers challenges.
+/// The built-in mechanisms. None of them answers challenges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Sasl {
-    /// `PLAIN`: user name and password as they are.
+    /// `PLAIN`: sends the user name and password as plain text.
     Plain,
-    /// `AMQPLAIN`: user name and password in a field table.
+    /// `AMQPLAIN`: sends the user name and password in a field table.
     AmqPlain,
-    /// `EXTERNAL`: the TLS client certificate names the user.
+    /// `EXTERNAL`: the TLS client certificate identifies the user.
     External,
-    /// `ANONYMOUS`: no user name (RabbitMQ since 4.0).
+    /// `ANONYMOUS`: logs in without a user name. RabbitMQ supports this mechanism since 4.0.
     Anonymous,
 }
 
@@ -152,12 +153,12 @@ pub enum Sasl {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AuthError {
-    /// The server offers none of the wanted mechanisms.
+    /// The server offers none of the configured mechanisms.
     #[error("the server offers the authentication mechanisms {offered:?}, none of {wanted:?}")]
     NoCommonMechanism {
         /// The configured mechanisms, in order of preference.
         wanted: Vec<String>,
-        /// The server's list, separated by spaces.
+        /// The mechanisms that the server offers, separated by spaces.
         offered: String,
     },
     /// The user name or password contains a NUL byte, which PLAIN uses as its separator.
@@ -171,7 +172,7 @@ pub enum AuthError {
     Mechanism(String),
 }
 
-/// The first of `wanted` that is in the server's space-separated list `offered`.
+/// Returns the first mechanism in `wanted` that the server offers. `offered` is a space-separated list of names.
 pub(crate) fn choose<'a>(
     wanted: &'a [Arc<dyn Mechanism>],
     offered: &[u8],
@@ -205,7 +206,7 @@ impl Sasl {
         }
     }
 
-    /// The name in the URI parameter `auth_mechanism`, in lower case. Parsing is case-insensitive.
+    /// Returns the lower-case name of the mechanism for the URI parameter `auth_mechanism`.
     pub fn uri_name(self) -> &'static str {
         match self {
             Sasl::Plain => "plain",
@@ -215,7 +216,7 @@ impl Sasl {
         }
     }
 
-    /// The inverse of [`Sasl::uri_name`].
+    /// Returns the mechanism with this [URI name](Sasl::uri_name), ignoring case.
     pub fn from_uri_name(name: &str) -> Option<Sasl> {
         Sasl::ALL
             .into_iter()
@@ -232,14 +233,14 @@ impl Mechanism for Sasl {
         let response = match self {
             Sasl::Plain => plain(credentials)?,
             Sasl::AmqPlain => amqplain(credentials),
-            // RabbitMQ ignores both responses.
+            // RabbitMQ ignores the response for these two mechanisms.
             Sasl::External | Sasl::Anonymous => Secret::default(),
         };
         Ok(Box::new(OneResponse(response)))
     }
 }
 
-/// RFC 4616: authorization identity (none), NUL, user name, NUL, password.
+/// Encodes the PLAIN response (RFC 4616): an empty authorization identity, NUL, the user name, NUL, the password.
 fn plain(credentials: &Credentials) -> Result<Secret, AuthError> {
     let (username, password) = (
         credentials.username.as_bytes(),
@@ -254,7 +255,7 @@ fn plain(credentials: &Credentials) -> Result<Secret, AuthError> {
     Ok(Secret([&[0], username, &[0], password].concat()))
 }
 
-/// The entries of a field table, without the length in front.
+/// Encodes the AMQPLAIN response, which is a field table without its length prefix.
 fn amqplain(credentials: &Credentials) -> Secret {
     let table = Table::from([
         (

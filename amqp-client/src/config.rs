@@ -71,16 +71,16 @@ pub enum ConfigError {
     /// The virtual host does not fit into a short string.
     #[error("the virtual host has {len} bytes, at most 255 are possible")]
     VirtualHostTooLong {
-        /// Its length in bytes.
+        /// The length of the virtual host name in bytes.
         len: usize,
     },
     /// The locale does not fit into a short string.
     #[error("the locale has {len} bytes, at most 255 are possible")]
     LocaleTooLong {
-        /// Its length in bytes.
+        /// The length of the locale in bytes.
         len: usize,
     },
-    /// The largest frame is smaller than the protocol allows.
+    /// The maximum frame size is smaller than the protocol allows.
     #[error("frame_max is {frame_max}, the protocol's minimum is 4096 bytes")]
     FrameMaxTooSmall {
         /// The configured value in bytes.
@@ -89,7 +89,7 @@ pub enum ConfigError {
     /// One of the [`Limits`] is below its minimum.
     #[error("the limit {limit} is below its minimum of {minimum}")]
     LimitTooSmall {
-        /// Its name.
+        /// The name of the limit.
         limit: &'static str,
         /// The minimum.
         minimum: u32,
@@ -100,7 +100,7 @@ pub enum ConfigError {
     /// The list of authentication mechanisms is empty.
     #[error("no authentication mechanism is configured")]
     NoMechanism,
-    /// A float in the client properties is infinite or NaN. RabbitMQ would end the connection.
+    /// A float in the client properties is infinite or NaN. RabbitMQ ends the connection if it receives such a value.
     #[error("a float in the client properties is not finite")]
     NonFiniteProperty,
     /// The TLS options are invalid.
@@ -128,19 +128,19 @@ impl Default for ConnectOptions {
 
 impl Default for Deadlines {
     fn default() -> Self {
-        let usual = Duration::from_secs(30);
+        let default_deadline = Duration::from_secs(30);
         Deadlines {
-            connect: usual,
+            connect: default_deadline,
             handshake: Duration::from_secs(10),
-            rpc: usual,
-            close: usual,
-            confirm: usual,
+            rpc: default_deadline,
+            close: default_deadline,
+            confirm: default_deadline,
         }
     }
 }
 
 impl Deadlines {
-    /// Shortens deadlines to [`NEVER`], so that adding them to an `Instant` does not overflow.
+    /// Caps each deadline at [`NEVER`], so that adding the deadline to an `Instant` does not overflow.
     #[cfg(feature = "tokio")]
     pub(crate) fn clamped(self) -> Self {
         Deadlines {
@@ -153,7 +153,7 @@ impl Deadlines {
     }
 }
 
-/// 30 years, longer than any program runs. An `Instant` may not be able to express more.
+/// A duration of 30 years, which stands for "no deadline". Adding a longer duration to an `Instant` might overflow.
 pub(crate) const NEVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
 impl From<&ConnectOptions> for ConnectOptions {
@@ -163,34 +163,37 @@ impl From<&ConnectOptions> for ConnectOptions {
 }
 
 impl ConnectOptions {
-    /// The defaults: user `guest` at localhost, virtual host `/`, the server's limits.
+    /// Creates the default options: user `guest` at localhost, virtual host `/`, and the limits that the server
+    /// proposes.
     pub fn new() -> Self {
         ConnectOptions::default()
     }
 
-    /// Adds an address: a host name or an IP address (IPv6 without brackets). Without any, the address is localhost
-    /// with the default port. If a host name resolves to several addresses, each of them is tried, in the resolver's
-    /// order.
+    /// Adds an address. `host` is a host name or an IP address (IPv6 without brackets). If no address is added, the
+    /// client connects to localhost on the default port. If a host name resolves to several IP addresses, the client
+    /// tries them in the resolver's order.
     ///
-    /// The addresses are tried in order until a connection is open. They share the connect deadline: each gets an equal
-    /// part of the time that is left, but at least a second. The last addresses may therefore not be tried.
+    /// The addresses are tried in order until a connection is open. Each address gets an equal share of the time left
+    /// until the connect deadline, but at least a second. The deadline may therefore pass before all addresses are
+    /// tried.
     ///
-    /// The next address is tried after any error that may concern only this address: name resolution, TCP, TLS, a
-    /// timeout, a protocol violation, too many connections, or a close by the server with a code such as 320 or 541. The
-    /// search ends after an error that the other addresses would repeat: the server refuses the credentials (403) or the
-    /// virtual host (530), or client and server cannot agree on an authentication mechanism or on limits.
+    /// The client tries the next address after any error that may be specific to one address: a failure of name
+    /// resolution, TCP or TLS, a timeout, a protocol violation, too many connections, or a close by the server with a
+    /// code such as 320 or 541. The client gives up if the other addresses would fail in the same way: the server
+    /// refuses the credentials (403) or the virtual host (530), or client and server cannot agree on an authentication
+    /// mechanism or on limits.
     pub fn address(mut self, host: impl Into<String>, port: u16) -> Self {
         self.addresses.push((host.into(), port));
         self
     }
 
-    /// The virtual host. Default: `/`. The empty name is valid too.
+    /// Sets the virtual host. Default: `/`. An empty name is valid.
     pub fn virtual_host(mut self, name: impl Into<String>) -> Self {
         self.virtual_host = name.into();
         self
     }
 
-    /// User name and password. Default: `guest` and `guest`.
+    /// Sets the user name and password. Default: `guest` and `guest`.
     pub fn credentials(mut self, username: impl Into<String>, password: impl Into<Secret>) -> Self {
         self.credentials = Credentials {
             username: username.into(),
@@ -204,24 +207,25 @@ impl ConnectOptions {
         self.mechanisms([Arc::new(mechanism) as Arc<dyn Mechanism>])
     }
 
-    /// The authentication mechanisms, in order of preference. The first one that the server offers is used.
+    /// Sets the authentication mechanisms, in order of preference. The client uses the first mechanism in this list
+    /// that the server supports.
     pub fn mechanisms(mut self, mechanisms: impl IntoIterator<Item = Arc<dyn Mechanism>>) -> Self {
         self.mechanisms = mechanisms.into_iter().collect();
         self
     }
 
-    /// The name of the connection, as the broker's list of connections shows it.
+    /// Sets the name that the broker shows in its list of connections.
     pub fn connection_name(mut self, name: impl Into<String>) -> Self {
         self.connection_name = Some(name.into());
         self
     }
 
-    /// Adds client properties. They replace earlier properties of the same names, such as `product`, `version`,
-    /// `platform` and `capabilities`. Keep them short: they are sent in the connection.start-ok frame. RabbitMQ before
-    /// 4.1 limits that frame to 4096 bytes.
+    /// Adds client properties. Each property replaces an existing property of the same name, including the defaults
+    /// `product`, `version`, `platform` and `capabilities`. Keep the properties short, because they are sent in the
+    /// connection.start-ok frame, which RabbitMQ before 4.1 limits to 4096 bytes.
     ///
-    /// A table `capabilities` replaces all capabilities that this crate announces. The broker uses only what is
-    /// announced.
+    /// A `capabilities` table replaces all capabilities that this crate announces. The broker uses only the announced
+    /// capabilities.
     pub fn client_properties(mut self, properties: Table<'static>) -> Self {
         for (name, value) in &properties {
             set(&mut self.client_properties, name, value);
@@ -229,13 +233,14 @@ impl ConnectOptions {
         self
     }
 
-    /// The locale of the broker's texts. Default: `en_US`, the only locale that RabbitMQ has.
+    /// Sets the locale of the broker's reply texts. Default: `en_US`, the only locale that RabbitMQ supports.
     pub fn locale(mut self, locale: impl Into<String>) -> Self {
         self.locale = locale.into();
         self
     }
 
-    /// The heartbeat interval. A number means seconds; 0 turns heartbeats off. Default: the server's proposal.
+    /// Sets the heartbeat interval. A plain number is in seconds, and 0 turns heartbeats off. Default: the server's
+    /// proposal.
     pub fn heartbeat(mut self, heartbeat: impl Into<WantedHeartbeat>) -> Self {
         self.heartbeat = heartbeat.into();
         self
@@ -247,7 +252,8 @@ impl ConnectOptions {
         self
     }
 
-    /// See [`Limits::frame_bytes`]. RabbitMQ since 4.1 ends the connection without a reason if this is below 8192.
+    /// See [`Limits::frame_bytes`]. If `bytes` is below 8192, RabbitMQ since 4.1 ends the connection without giving a
+    /// reason.
     pub fn frame_max(mut self, bytes: u32) -> Self {
         self.limits.frame_bytes = bytes;
         self
@@ -259,15 +265,15 @@ impl ConnectOptions {
         self
     }
 
-    /// How long opening a connection may take: name resolution, all addresses, TLS and the handshake. Default: 30
-    /// seconds.
+    /// How long opening a connection may take in total, including name resolution, TLS and the AMQP handshake for all
+    /// addresses. Default: 30 seconds.
     pub fn connect_deadline(mut self, deadline: Duration) -> Self {
         self.deadlines.connect = deadline;
         self
     }
 
-    /// How long the AMQP handshake with one address may take, from the protocol header to open-ok. The TLS handshake
-    /// before it has the same deadline. Default: 10 seconds, like RabbitMQ's own timeout.
+    /// How long the AMQP handshake with one address may take, from the protocol header to open-ok. The same time limit
+    /// applies separately to the TLS handshake. Default: 10 seconds, like RabbitMQ's own timeout.
     pub fn handshake_deadline(mut self, deadline: Duration) -> Self {
         self.deadlines.handshake = deadline;
         self
@@ -285,8 +291,8 @@ impl ConnectOptions {
         self
     }
 
-    /// How long the confirm of a publish may take. After that the outcome of the publish is unknown. Default: 30
-    /// seconds. A channel with its own [`ConfirmOptions`] uses their [`timeout`](ConfirmOptions::timeout) instead.
+    /// How long a publish waits for its confirm before its outcome is reported as unknown. Default: 30 seconds. A
+    /// channel with its own [`ConfirmOptions`] uses [`ConfirmOptions::timeout`] instead.
     pub fn confirm_deadline(mut self, deadline: Duration) -> Self {
         self.deadlines.confirm = deadline;
         self
@@ -307,7 +313,7 @@ impl ConnectOptions {
     /// Checks the options.
     ///
     /// # Errors
-    /// The first invalid option.
+    /// Returns an error for the first invalid option.
     pub fn validate(&self) -> Result<(), ConfigError> {
         if self.virtual_host.len() > ShortStr::MAX_LEN {
             return Err(ConfigError::VirtualHostTooLong {
@@ -339,7 +345,7 @@ impl ConnectOptions {
             .heartbeat(self.heartbeat)
     }
 
-    /// The addresses to try, in order; never empty.
+    /// Returns the addresses to try, in order. The list is never empty.
     pub fn addresses_or_default(&self) -> Vec<(String, u16)> {
         if self.addresses.is_empty() {
             vec![(
@@ -351,7 +357,7 @@ impl ConnectOptions {
         }
     }
 
-    /// The client properties to send, with the connection's name.
+    /// Returns the client properties to send in start-ok, including the connection name.
     pub(crate) fn start_ok_properties(&self) -> Table<'static> {
         let mut properties = self.client_properties.clone();
         if let Some(name) = &self.connection_name {

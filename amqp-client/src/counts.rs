@@ -7,23 +7,24 @@ use crate::outcome::Outcome;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Counts {
-    /// Settled as [`Outcome::Acked`].
+    /// The number of publishes with the outcome [`Outcome::Acked`].
     pub acked: u64,
-    /// Settled as [`Outcome::Returned`].
+    /// The number of publishes with the outcome [`Outcome::Returned`].
     pub returned: u64,
-    /// Settled as [`Outcome::Nacked`].
+    /// The number of publishes with the outcome [`Outcome::Nacked`].
     pub nacked: u64,
-    /// Settled as [`Outcome::Unknown`].
+    /// The number of publishes with the outcome [`Outcome::Unknown`].
     pub unknown: u64,
-    /// Confirms that came after their publish had timed out. [`settled`](Counts::settled) does not include them.
+    /// The number of confirms that arrived after their publish had timed out. [`settled`](Counts::settled) does not
+    /// include this count.
     pub late: u64,
-    /// Messages that the broker returned after their publish had its outcome. [`settled`](Counts::settled) does not
-    /// include them.
+    /// The number of messages that the broker returned when their publish already had an outcome.
+    /// [`settled`](Counts::settled) does not include this count.
     pub late_returns: u64,
 }
 
 impl Counts {
-    /// How many publishes were settled.
+    /// Returns the number of settled publishes. A publish is settled once it has an outcome.
     #[expect(
         clippy::arithmetic_side_effects,
         reason = "a u64 does not overflow by counting publishes"
@@ -37,7 +38,7 @@ impl Counts {
         self.settled() == self.acked
     }
 
-    /// The counts that were added since `earlier`.
+    /// Returns how much each count has grown since `earlier`.
     pub fn since(&self, earlier: &Counts) -> Counts {
         Counts {
             acked: self.acked.saturating_sub(earlier.acked),

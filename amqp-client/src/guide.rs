@@ -1,10 +1,10 @@
-//! A guide with one page for each task. The programs on these pages start a broker in memory, from the crate `amqp-broker`. To use
-//! RabbitMQ, pass its URI to [`Client::connect`](crate::Client::connect).
+//! A guide with one page for each task. The programs on these pages start an in-memory broker from the crate
+//! `amqp-broker`. To use RabbitMQ instead, pass its URI to [`Client::connect`](crate::Client::connect).
 //!
 //! | task | page |
 //! |---|---|
 //! | publish without losing messages | [`publishing`] |
-//! | write an order to a database and publish it, or neither | [`outbox`] |
+//! | store an order in a database and publish it, so that both happen or neither does | [`outbox`] |
 //! | consume, and handle each message once | [`consuming`] |
 //! | retry messages after a failure | [`retries`] |
 //! | send a request to another service, and wait for the reply | [`requests`] |
@@ -16,7 +16,7 @@
 //! | write a broker or a proxy | [`protocol`] |
 //! | port a program | [`from_lapin`], [`from_amqprs`] |
 
-/// Declares a module for each page. Its text is a file in `amqp-client/guide`.
+/// Declares a module for each page. The text of each page comes from a file in `amqp-client/guide`.
 macro_rules! pages {
     ($($name:ident)*) => {
         $(#[doc = include_str!(concat!("../guide/", stringify!($name), ".md"))] pub mod $name {})*

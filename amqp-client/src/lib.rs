@@ -24,43 +24,44 @@
 //!
 //! The [`guide`] has a page for each task, and shows how to port programs from lapin or amqprs.
 //!
-//! - [`Client`] connects again when its connection is lost. It restores its topology and its consumers, and publishes a
-//!   message until a queue has it. The module [`client`] has a table of what happens in each failure. The handles below
-//!   belong to a single connection, and do not recover.
+//! - [`Client`] reconnects when its connection is lost. It restores its topology and its consumers, and retries a
+//!   publish until the message reaches a queue. The module [`client`] has a table of what happens after each kind of
+//!   failure. The other types in this list belong to a single connection, and do not reconnect.
 //! - [`Connection`] opens [`Channel`]s. A channel can be turned into a [`ConfirmChannel`], on which every publish has
-//!   an outcome, or a [`TxChannel`], which has transactions. Mixing the modes does not compile.
-//! - [`Consumer`] is a stream of [`Delivery`]s. A delivery is acked, requeued or rejected by its own methods, or by its
-//!   [`Acker`].
-//! - [`error`] has the error types. Their causes are typed too.
+//!   an outcome, or a [`TxChannel`], which supports transactions. Code that mixes the two modes does not compile.
+//! - [`Consumer`] is a stream of [`Delivery`]s. To ack, requeue or reject a delivery, call a method on the delivery or
+//!   on its [`Acker`].
+//! - [`error`] contains the error types and the types of their causes.
 //! - [`proto`] is the connection as a state machine, for programs that do their own I/O. It does not need
 //!   the feature `tokio`.
 //!
-//! Names, routing keys and other short texts have at most 255 bytes. Calls accept `&str`, `String` or
-//! [`ShortStr`](codec::ShortStr). A text of up to 22 bytes is copied without an allocation. [`short!`] makes a
-//! `ShortStr` from a constant, which is never copied.
+//! Names, routing keys and other short strings are limited to 255 bytes. Calls accept `&str`, `String` or
+//! [`ShortStr`](codec::ShortStr). A string of up to 22 bytes is copied without an allocation. [`short!`] makes a
+//! `ShortStr` from a constant without copying the bytes.
 //!
 //! Publishes are buffered. Before the program exits, await their outcomes or [`Connection::close`]. Otherwise, messages
 //! that are not yet written to the socket are lost.
 //!
-//! The futures must be polled in a tokio runtime with time enabled. Elsewhere a call that has to wait panics, like
-//! tokio's timers.
+//! The futures must be polled in a tokio runtime with time enabled. Outside such a runtime, a call panics as soon as it
+//! has to wait, as tokio's timers do.
 //!
-//! No call waits forever: [`ConnectOptions`] has the deadlines for connecting, replies, confirms and closing. Every
-//! future can be dropped. Its documentation describes the effect under "Cancel safety".
+//! No call waits forever, because [`ConnectOptions`] sets deadlines for connecting, replies, confirms and closing.
+//! Every future can be dropped before it completes. Each method documents the effect under "Cancel safety".
 //!
-//! Spans and events go to `tracing`. The spans follow OpenTelemetry's messaging conventions. There is a span for each
-//! connection, for each channel, for each synchronous method until its reply, and for each publish until its outcome
-//! (target `amqp_client::publish`). [`Consumer::process_span`] creates one for processing a delivery. Each frame is an
-//! event at `TRACE` (target `amqp_client::frames`). Payloads, header values and secrets are never logged.
+//! The library emits spans and events through `tracing`. The spans follow OpenTelemetry's messaging conventions. Each
+//! connection and each channel has a span. A synchronous method has a span until its reply arrives, and a publish has a
+//! span until its outcome is known (target `amqp_client::publish`). [`Consumer::process_span`] creates a span for
+//! processing a delivery. Each frame is logged at `TRACE` level (target `amqp_client::frames`). Payloads, header values
+//! and secrets are never logged.
 //!
 //! The library never runs your code while it holds a connection's lock. `tracing` subscribers, wakers and the
 //! destructors of message bodies (`Bytes::from_owner`) may therefore call into the connection.
 
 #![forbid(unsafe_code)]
-// docs.rs shows which feature an item needs.
+// Makes docs.rs show which Cargo feature an item needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
-// What a peer sends or a URI contains must not cause a panic or an overflow. Each `#[expect]` of these lints gives the
-// reason why the code is safe.
+// Input from a peer or a URI must not cause a panic or an overflow. Each `#[expect]` of these lints gives the reason
+// why the code is safe.
 #![cfg_attr(
     not(test),
     warn(
@@ -146,7 +147,8 @@ pub use error::Error;
 pub use message::{Message, Publication, RETURN_NUMBER, Unsent};
 pub use outcome::{FollowedBy, Outcome, Returned, UnknownReason};
 pub use proto::Death;
-/// The version of rustls that this crate uses, for [`Tls::from_rustls`](config::Tls::from_rustls).
+/// Re-exports the version of rustls that this crate uses. Use it to build the configuration for
+/// [`Tls::from_rustls`](config::Tls::from_rustls).
 #[cfg(feature = "rustls")]
 pub use tokio_rustls::rustls;
 #[cfg(feature = "tokio")]

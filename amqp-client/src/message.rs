@@ -18,8 +18,9 @@ pub const RETURN_NUMBER: &str = "x-return-number";
 
 /// A message to publish: body, properties, and the mandatory flag.
 ///
-/// Text setters copy their argument, which can be a string or bytes. Text of more than 255 bytes cannot be sent. A
-/// chain of setters needs no `?`: the message remembers the invalid property, and publishing fails with
+/// The setters for text properties copy their argument, which can be a string or bytes. Text of more than 255 bytes is
+/// invalid. Setters do not return errors, so they can be chained without `?`. Instead, the message remembers the
+/// invalid property, and publishing fails with
 /// [`UsageError::InvalidProperty`](crate::error::UsageError::InvalidProperty).
 ///
 /// A clone shares the body and copies the properties.
@@ -53,7 +54,7 @@ macro_rules! string_setters {
 }
 
 impl Message {
-    /// A message with this body, without properties, not mandatory.
+    /// Creates a message with the given body. The message has no properties and is not mandatory.
     #[inline]
     pub fn new(body: impl Into<Bytes>) -> Self {
         Message {
@@ -64,25 +65,25 @@ impl Message {
         }
     }
 
-    /// A message with exactly these properties. The message is invalid if the properties are too large, or if the
-    /// headers are malformed or contain an infinite float or NaN. Other values are sent unchecked, even if a broker
-    /// would refuse them.
+    /// Creates a message with the given body and properties. The message is invalid if the properties are too large, or
+    /// if the headers are malformed or contain an infinite float or NaN. Other values are sent unchecked, even if a
+    /// broker would refuse them.
     pub fn with_properties(body: impl Into<Bytes>, properties: &Properties<'_>) -> Self {
         let message = Message::new(body);
         match PropertyBuf::try_from(properties) {
-            Ok(properties) => message.take_properties(properties),
-            Err(_) => message.refused(Property::Headers),
+            Ok(properties) => message.replace_properties(properties),
+            Err(_) => message.mark_invalid(Property::Headers),
         }
     }
 
-    fn take_properties(mut self, properties: PropertyBuf) -> Self {
+    fn replace_properties(mut self, properties: PropertyBuf) -> Self {
         self.properties = properties;
         self.properties.remove_header(RETURN_NUMBER.as_bytes());
         let headers = self.headers_checked();
-        // RabbitMQ ends the connection for infinite floats and NaN.
+        // RabbitMQ closes the connection if a header contains an infinite float or NaN.
         match headers.map(|headers| headers.is_some_and(|all| all.has_non_finite())) {
             Ok(false) => self,
-            Ok(true) | Err(_) => self.refused(Property::Headers),
+            Ok(true) | Err(_) => self.mark_invalid(Property::Headers),
         }
     }
 
@@ -91,13 +92,13 @@ impl Message {
         self
     }
 
-    fn refused(mut self, property: Property) -> Self {
+    fn mark_invalid(mut self, property: Property) -> Self {
         self.invalid = Some(property);
         self
     }
 
-    /// Asks the broker to return the message if no queue takes it (basic.publish `mandatory`). Without this flag the
-    /// broker drops such a message.
+    /// Asks the broker to return the message if it cannot be routed to any queue (basic.publish `mandatory`). Without
+    /// this flag, the broker drops an unroutable message.
     #[must_use]
     pub fn mandatory(mut self) -> Self {
         self.set_mandatory();
@@ -121,41 +122,44 @@ impl Message {
         self.properties.set_octet(Property::DeliveryMode, 2);
     }
 
-    /// Allows the broker to lose the message when it restarts (delivery mode 1).
+    /// Marks the message as transient (delivery mode 1). The message may be lost when the broker restarts.
     #[must_use]
     pub fn transient(mut self) -> Self {
         self.properties.set_octet(Property::DeliveryMode, 1);
         self
     }
 
-    /// The priority, from 0 to 255. The queue must have priorities (`x-max-priority`).
+    /// Sets the priority, from 0 to 255. The priority takes effect only in a queue that supports priorities
+    /// (`x-max-priority`).
     #[must_use]
     pub fn priority(mut self, priority: u8) -> Self {
         self.properties.set_octet(Property::Priority, priority);
         self
     }
 
-    /// The time at which the message was created, in whole seconds. A time before 1970 (UTC) is invalid.
+    /// Sets the time at which the message was created, in whole seconds. A time before 1970 (UTC) is invalid.
     #[must_use]
     pub fn timestamp(mut self, at: SystemTime) -> Self {
         match at.duration_since(SystemTime::UNIX_EPOCH) {
-            Ok(since) => {
-                self.properties.set_timestamp(since.as_secs());
+            Ok(since_epoch) => {
+                self.properties.set_timestamp(since_epoch.as_secs());
                 self
             }
-            Err(_) => self.refused(Property::Timestamp),
+            Err(_) => self.mark_invalid(Property::Timestamp),
         }
     }
 
-    /// How long the message may wait in a queue before it is dropped or dead-lettered (`expiration`, in whole
-    /// milliseconds, at most ten years). With 0 it expires unless it can be delivered at once.
+    /// Sets how long the message may wait in a queue before it is dropped or dead-lettered. The TTL is sent as
+    /// `expiration` in whole milliseconds, and must not exceed ten years. With a TTL of zero, the message expires
+    /// unless it can be delivered immediately.
     #[must_use]
     pub fn ttl(self, ttl: Duration) -> Self {
         self.expiration(ttl.as_millis().to_string())
     }
 
-    /// The `expiration` as text: a number of milliseconds, at most ten years. Any other text makes the message invalid,
-    /// because RabbitMQ would close the channel (406). [`Message::ttl`] takes a `Duration` instead.
+    /// Sets `expiration` from text. The text must be a number of milliseconds that does not exceed ten years. Any other
+    /// text makes the message invalid, because RabbitMQ would close the channel (406). [`Message::ttl`] takes a
+    /// `Duration` instead.
     #[must_use]
     pub fn expiration(mut self, millis: impl AsRef<[u8]>) -> Self {
         let millis = millis.as_ref();
@@ -163,12 +167,12 @@ impl Message {
             |properties: &mut PropertyBuf| properties.set_short_str(Property::Expiration, millis);
         match is_expiration(millis) && set(&mut self.properties).is_ok() {
             true => self,
-            false => self.refused(Property::Expiration),
+            false => self.mark_invalid(Property::Expiration),
         }
     }
 
-    /// Further routing keys, by which the broker also routes the message (RabbitMQ: the header `CC`, which consumers
-    /// see). Replaces the keys of an earlier call.
+    /// Sets additional routing keys for the message, replacing the keys of an earlier call. The keys are sent in
+    /// RabbitMQ's `CC` header, which consumers can see.
     ///
     /// ```
     /// use amqp_client::Message;
@@ -194,7 +198,7 @@ impl Message {
         let keys = keys.into_iter().map(|key| owned(key.as_ref()));
         match keys.collect::<Result<Array<'static>, TooLong>>() {
             Ok(keys) => self.header(header, keys),
-            Err(_) => self.refused(Property::Headers),
+            Err(_) => self.mark_invalid(Property::Headers),
         }
     }
 
@@ -207,22 +211,22 @@ impl Message {
     }
 
     string_setters! {
-        /// The MIME type of the body.
+        /// Sets the MIME type of the body.
         content_type => ContentType,
-        /// The MIME encoding of the body.
+        /// Sets the MIME encoding of the body.
         content_encoding => ContentEncoding,
-        /// Connects this message with another one, usually a reply with its request.
+        /// Sets the correlation id, which usually links a reply to its request.
         correlation_id => CorrelationId,
-        /// The address for replies, usually the name of a queue or [`DIRECT_REPLY_TO`](crate::DIRECT_REPLY_TO).
+        /// Sets the address for replies, usually a queue name or [`DIRECT_REPLY_TO`](crate::DIRECT_REPLY_TO).
         reply_to => ReplyTo,
-        /// The id of the message. It stays the same when the message is published again, so that consumers can
+        /// Sets the message id. The id stays the same when the message is published again, so that consumers can
         /// recognise duplicates.
         message_id => MessageId,
-        /// The application's name for this type of message (the property `type`).
+        /// Sets the application's name for this type of message (the property `type`).
         kind => Kind,
-        /// The publishing user. RabbitMQ refuses any name but that of the connection's user.
+        /// Sets the name of the publishing user. RabbitMQ accepts only the user that the connection logged in as.
         user_id => UserId,
-        /// The publishing application.
+        /// Sets the name of the publishing application.
         app_id => AppId,
     }
 
@@ -233,14 +237,14 @@ impl Message {
         match self.properties.set_headers(&raw) {
             Ok(()) => {
                 let properties = std::mem::take(&mut self.properties);
-                self.take_properties(properties)
+                self.replace_properties(properties)
             }
-            Err(_) => self.refused(Property::Headers),
+            Err(_) => self.mark_invalid(Property::Headers),
         }
     }
 
-    /// Sets one header, and replaces earlier ones with the same name. [`RETURN_NUMBER`] is reserved for the client, and
-    /// ignored.
+    /// Sets a header, replacing any existing headers with the same name. Does nothing if the name is [`RETURN_NUMBER`],
+    /// which is reserved for this library.
     #[must_use]
     pub fn header<'v>(mut self, name: impl AsRef<[u8]>, value: impl Into<Value<'v>>) -> Self {
         let value = value.into();
@@ -250,7 +254,7 @@ impl Message {
                 self.properties.set_header(&name, &value);
                 self
             }
-            Ok(_) | Err(_) => self.refused(Property::Headers),
+            Ok(_) | Err(_) => self.mark_invalid(Property::Headers),
         }
     }
 
@@ -259,7 +263,7 @@ impl Message {
         &self.body
     }
 
-    /// The body, without the rest.
+    /// Consumes the message and returns its body.
     pub fn into_body(self) -> Bytes {
         self.body
     }
@@ -279,17 +283,18 @@ impl Message {
         &self.properties
     }
 
-    /// Whether the broker has to return the message if no queue takes it.
+    /// Whether the broker has to return the message if it cannot be routed to any queue.
     pub fn is_mandatory(&self) -> bool {
         self.mandatory
     }
 
-    /// The property that was set to an invalid value, if any. Such a message cannot be published.
+    /// Returns the property that was set to an invalid value, if any. A message with an invalid property cannot be
+    /// published.
     pub fn invalid_property(&self) -> Option<Property> {
         self.invalid
     }
 
-    /// The headers, or the error if they are malformed.
+    /// Decodes the headers. Fails if they are malformed.
     pub(crate) fn headers_checked(&self) -> Result<Option<Table<'_>>, DecodeError> {
         let headers = self.properties.headers();
         headers
@@ -313,10 +318,10 @@ fn is_expiration(millis: &[u8]) -> bool {
     digits && number.is_some_and(|millis| Duration::from_millis(millis) <= MAX_TTL)
 }
 
-/// Bodies in JSON.
+/// Support for JSON bodies.
 #[cfg(feature = "serde")]
 impl Message {
-    /// A message with this value as JSON in its body, and the content type `application/json`.
+    /// Creates a message whose body is `value` serialized as JSON. Sets the content type to `application/json`.
     ///
     /// # Errors
     /// The value cannot be written as JSON, for example because it is a map whose keys are not strings.
@@ -359,7 +364,8 @@ impl fmt::Debug for Message {
     }
 }
 
-/// A message and its address. Every outcome except `Acked` gives the publication back, so that you can retry.
+/// A message with its exchange and routing key. Every outcome except `Acked` gives the publication back, so that you
+/// can retry.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Publication {
     /// The exchange. The empty name is the default exchange, which routes to the queue that the routing key names.
@@ -371,10 +377,10 @@ pub struct Publication {
 }
 
 impl Publication {
-    /// A message with its address.
+    /// Creates a publication from an exchange, a routing key and a message.
     ///
     /// # Errors
-    /// The name of the exchange or the routing key has more than 255 bytes.
+    /// The exchange name or the routing key is longer than 255 bytes.
     pub fn new<'e, 'k, E, K>(exchange: E, routing_key: K, message: Message) -> Result<Self, TooLong>
     where
         E: TryInto<ShortStr<'e>>,
@@ -399,7 +405,7 @@ pub struct Unsent(Option<Publication>);
     reason = "the publication is taken once, when it is sent or refused"
 )]
 impl Unsent {
-    /// A publication to send.
+    /// Wraps a publication that is about to be sent.
     #[inline]
     pub fn new(publication: Publication) -> Self {
         Unsent(Some(publication))
@@ -408,16 +414,16 @@ impl Unsent {
     /// The publication.
     ///
     /// # Panics
-    /// If the publication was taken.
+    /// Panics if [`take`](Self::take) has already been called.
     #[inline]
     pub fn publication(&self) -> &Publication {
         self.0.as_ref().expect("the publication is not sent yet")
     }
 
-    /// Takes the publication, because it is sent or refused.
+    /// Moves the publication out of the wrapper. Call this method when the publication is sent or refused.
     ///
     /// # Panics
-    /// If the publication was taken.
+    /// Panics if the publication has already been taken.
     #[inline]
     pub fn take(&mut self) -> Publication {
         self.0.take().expect("the publication is not sent yet")

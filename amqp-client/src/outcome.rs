@@ -9,33 +9,33 @@ use crate::counts::Counts;
 use crate::error::{Closed, OneLine};
 use crate::message::Publication;
 
-/// The outcome of one publish on a channel in confirm mode. Every publish has exactly one.
+/// The outcome of a publish on a channel in confirm mode. Every publish has exactly one outcome.
 ///
-/// The message comes back with every outcome other than [`Acked`](Outcome::Acked), so that it can be
-/// retried, parked or reported without keeping a copy.
+/// Every outcome except [`Acked`](Outcome::Acked) contains the message, so you can retry, store or report the message
+/// without keeping a copy.
 #[derive(Debug, Clone, PartialEq)]
 #[must_use = "only the outcome says whether the broker has the message"]
 pub enum Outcome {
-    /// The broker took responsibility for the message. The broker also acks a message that is not mandatory and that no
-    /// queue took; that message is lost.
+    /// The broker took responsibility for the message. Note that the broker also acks an unroutable message if the
+    /// message is not mandatory. Such a message is lost.
     Acked,
-    /// The message was mandatory and no queue took it. Retrying helps only after the topology was changed.
+    /// The message was mandatory and could not be routed to any queue. A retry helps only after the topology changes.
     Returned(Box<Returned>),
-    /// The broker refused responsibility: a failure on its side, or a full queue that rejects publishes.
-    /// Retry after a delay. If the message was routed to several queues, some of those queues may have it.
+    /// The broker nacked the message, because of an internal failure or because a full queue rejects publishes. Retry
+    /// after a delay. If the message was routed to several queues, some of those queues may have it.
     Nacked(Box<Publication>),
-    /// It is unknown whether the broker has the message. Retry with the same message id; the message may then arrive
-    /// twice. After [`UnknownReason::Refused`], correct the publish first. If the channel or connection ended, retry on
-    /// a new one.
+    /// It is unknown whether the broker has the message. Retry with the same message id, because a retry can create a
+    /// duplicate. If the reason is [`UnknownReason::Refused`], correct the publish before you retry. If the channel or
+    /// connection ended, retry on a new channel or connection.
     Unknown {
-        /// The message and its address.
+        /// The message, with its exchange and routing key.
         publication: Box<Publication>,
-        /// Why nothing is known.
+        /// Why the outcome is unknown.
         reason: UnknownReason,
     },
 }
 
-/// The outcome, without the message.
+/// Describes the outcome. Does not show the message.
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -60,7 +60,7 @@ impl std::error::Error for Outcome {
 }
 
 impl Outcome {
-    /// How the channel or connection ended, if that is why the outcome is unknown.
+    /// Returns how the channel or connection ended, if its end made the outcome unknown.
     pub fn closed(&self) -> Option<&Closed> {
         match self {
             Outcome::Unknown { reason, .. } => reason.closed(),
@@ -73,7 +73,7 @@ impl Outcome {
         matches!(self, Outcome::Acked)
     }
 
-    /// The message and its address, for every outcome but [`Acked`](Outcome::Acked).
+    /// Returns the message with its exchange and routing key, or `None` for [`Acked`](Outcome::Acked).
     pub fn into_publication(self) -> Option<Publication> {
         match self {
             Outcome::Acked => None,
@@ -89,15 +89,19 @@ impl Outcome {
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub enum UnknownReason {
-    /// No confirm came within the channel's confirm timeout. A later confirm only counts as [`late`](Counts::late).
+    /// No confirm arrived within the channel's confirm timeout. A confirm that arrives later does not change the
+    /// outcome, but is counted in [`late`](Counts::late).
     TimedOut,
-    /// The broker closed the channel or connection because of this publish. The client infers this if the text of a 403
-    /// or 404 names the exchange of the publish, or if no other publish was in flight. The broker would refuse the same
-    /// publish again. The message may still be in a queue: if an exchange is deleted while publishes to it are in
-    /// flight, the broker may already have routed some of them.
+    /// The broker closed the channel or connection because of this publish, and would refuse the same publish again.
+    ///
+    /// AMQP does not say which publish caused a close. The client blames this publish if the reply text of a 403 or 404
+    /// names the publish's exchange, or if no other publish was in flight.
+    ///
+    /// The message may still be in a queue. For example, if an exchange is deleted while publishes to it are in flight,
+    /// the broker may already have routed some of those publishes.
     Refused(Arc<Closed>),
-    /// The channel ended before the confirm came. If the broker closed it because of an error, another request on the
-    /// channel probably caused that error.
+    /// The channel ended before the confirm arrived. If the broker closed the channel because of an error, another
+    /// request on the channel probably caused that error.
     ChannelClosed(Arc<Closed>),
     /// The connection ended before the confirm came.
     ConnectionClosed {
@@ -106,8 +110,8 @@ pub enum UnknownReason {
         /// Whether any byte of the publish was written to the socket. If not, the broker does not have the message.
         written: bool,
     },
-    /// The broker returned a message without the header [`RETURN_NUMBER`](crate::RETURN_NUMBER). It may be this
-    /// message, or another mandatory message that was in flight.
+    /// The broker returned a message without the header [`RETURN_NUMBER`](crate::RETURN_NUMBER). The client therefore
+    /// cannot tell whether the return belongs to this publish or to another mandatory publish that was in flight.
     UnknownReturn,
     /// This library has no record of the publish. That is a bug; please report it.
     Untracked,
@@ -133,7 +137,7 @@ impl fmt::Display for UnknownReason {
 }
 
 impl UnknownReason {
-    /// How the channel or connection ended, if that is the reason.
+    /// Returns how the channel or connection ended, or `None` if the outcome is unknown for another reason.
     pub fn closed(&self) -> Option<&Closed> {
         match self {
             UnknownReason::TimedOut | UnknownReason::UnknownReturn | UnknownReason::Untracked => {
@@ -151,25 +155,25 @@ impl UnknownReason {
     }
 }
 
-/// A message the broker returned because no queue took it.
+/// A message that the broker returned as unroutable.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Returned {
-    /// Why: [`ReplyCode::NO_ROUTE`] from RabbitMQ.
+    /// The reply code of basic.return. RabbitMQ sends [`ReplyCode::NO_ROUTE`].
     pub code: ReplyCode,
-    /// The reason in the broker's words; bytes that are usually UTF-8.
+    /// The reply text of basic.return. It is usually, but not always, valid UTF-8.
     pub text: ShortStr<'static>,
-    /// The message, its exchange and its routing key. In an [`Outcome`], these are the values passed to `publish`. A
-    /// return that matches no publish in flight has the values that the broker sent back.
+    /// The message, its exchange and its routing key. In an [`Outcome`], this field holds the values passed to
+    /// `publish`. If the return matches no publish in flight, the field holds the values that the broker sent back.
     pub publication: Publication,
-    /// The number of the publish on its channel ([`Confirm::sequence_number`](crate::Confirm)). `None` outside confirm
-    /// mode, or if the returned message does not contain it.
+    /// The sequence number of the publish on its channel ([`Confirm::sequence_number`](crate::Confirm)). `None` outside
+    /// confirm mode, or if the returned message does not contain the number.
     pub number: Option<u64>,
     /// Whether the broker also acked or nacked the publish.
     pub followed_by: FollowedBy,
 }
 
-/// The reason of the return, without the message.
+/// Shows why the message was returned. Does not show the message.
 impl fmt::Display for Returned {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (code, text) = (self.code.0, OneLine(&self.text));
@@ -180,11 +184,12 @@ impl fmt::Display for Returned {
 /// Whether the broker also acked or nacked a publish that it returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FollowedBy {
-    /// An ack. RabbitMQ always sends one.
+    /// The broker acked the publish. RabbitMQ always acks a returned publish.
     Ack,
-    /// A nack. Other brokers may send one.
+    /// The broker nacked the publish. Brokers other than RabbitMQ may do so.
     Nack,
-    /// Neither. The confirm timed out, the channel or connection ended first, or the channel is not in confirm mode.
+    /// No ack or nack arrived, because the confirm timed out, the channel or connection ended first, or the channel is
+    /// not in confirm mode.
     Nothing,
 }
 

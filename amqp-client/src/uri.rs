@@ -1,14 +1,15 @@
-//! `amqp://` and `amqps://` URIs, by RabbitMQ's URI specification and its query parameters.
+//! Parses `amqp://` and `amqps://` URIs and their query parameters, following RabbitMQ's URI specification.
 //!
 //! ```text
 //! amqp[s]://[user[:password]@][host][:port][/vhost][?parameter=value&...]
 //! ```
 //!
-//! An absent part differs from an empty one: `amqp://host` names no virtual host (a client uses `/`), `amqp://host/`
-//! names the virtual host "", and `amqp://host/%2f` the virtual host `/`.
+//! An absent part differs from an empty part. `amqp://host` names no virtual host, so the client uses `/`.
+//! `amqp://host/` names the virtual host "", and `amqp://host/%2f` names the virtual host `/`.
 //!
-//! The `url` crate parses URIs by the rules of the web. It does not distinguish an empty user name or password from an
-//! absent one, it needs a host, and it removes a virtual host called `.` or `..`. This module reads these parts itself.
+//! The `url` crate follows the rules of web browsers. It does not distinguish an empty user name or password from an
+//! absent one, it requires a host, and it removes a virtual host called `.` or `..`. This module therefore handles
+//! these cases itself.
 
 use std::fmt;
 use std::str::FromStr;
@@ -27,7 +28,7 @@ pub use parameters::Parameters;
 
 /// A parsed `amqp://` or `amqps://` URI. A part that the URI does not have is `None`.
 ///
-/// `Display` and `Debug` never show the password; [`Uri::with_password`] does.
+/// `Display` and `Debug` never show the password. Use [`Uri::with_password`] to get a string that includes it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Uri {
     scheme: Scheme,
@@ -39,7 +40,7 @@ pub struct Uri {
     parameters: Parameters,
 }
 
-/// The two schemes.
+/// The scheme of a URI, which selects plain TCP or TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scheme {
     /// `amqp`: plain TCP. Default port: 5672.
@@ -64,8 +65,8 @@ impl Uri {
         self.password.as_ref()
     }
 
-    /// The host, if the URI has one: a name (an internationalized one in its ASCII form) or an
-    /// address, IPv6 without brackets.
+    /// The host name or IP address, if the URI has one. An internationalized name is returned in its ASCII form, and an
+    /// IPv6 address is returned without brackets.
     pub fn host(&self) -> Option<&str> {
         self.host.as_deref()
     }
@@ -85,7 +86,7 @@ impl Uri {
         &self.parameters
     }
 
-    /// The whole URI as text, password included. Parsing it gives an equal `Uri`.
+    /// Returns the whole URI as a string, including the password. Parsing the string gives an equal `Uri`.
     pub fn with_password(&self) -> String {
         let password = self
             .password
@@ -94,8 +95,8 @@ impl Uri {
         self.text(password.as_deref())
     }
 
-    /// Whether the URIs differ only in host and port, if at all.
-    pub(crate) fn differs_in_address_alone(&self, other: &Uri) -> bool {
+    /// Whether the URIs are equal when their hosts and ports are ignored.
+    pub(crate) fn eq_ignoring_address(&self, other: &Uri) -> bool {
         let without_address = |uri: &Uri| Uri {
             host: None,
             port: None,
@@ -150,7 +151,7 @@ impl fmt::Debug for Uri {
 }
 
 impl Scheme {
-    /// `amqp` or `amqps`.
+    /// Returns the name of the scheme: `amqp` or `amqps`.
     pub fn name(self) -> &'static str {
         match self {
             Scheme::Amqp => "amqp",
@@ -158,7 +159,7 @@ impl Scheme {
         }
     }
 
-    /// 5672 or 5671.
+    /// Returns the default port: 5672 for `amqp` and 5671 for `amqps`.
     pub fn default_port(self) -> u16 {
         match self {
             Scheme::Amqp => 5672,
@@ -171,13 +172,14 @@ impl FromStr for Uri {
     type Err = UriError;
 
     fn from_str(text: &str) -> Result<Self, UriError> {
-        // `url` removes these characters without an error, which would change a user name or password.
+        // Rejects spaces and control characters. Otherwise the `url` crate would silently remove some of them, which
+        // could change a user name or password.
         if let Some(offset) = text.bytes().position(|byte| byte <= b' ' || byte == 0x7F) {
             return Err(UriError::Character { offset });
         }
         let (scheme, rest) = split_scheme(text)?;
         let components = Components::split(rest);
-        if components.looks_like_userinfo_cut_in_two() {
+        if components.looks_like_split_password() {
             return Err(UriError::UnescapedUserInfo);
         }
         components.parse(scheme).map_err(|error| {
@@ -233,14 +235,15 @@ impl<'a> Components<'a> {
         }
     }
 
-    /// Whether an unescaped `/`, `?` or `#` may have split a password. Errors must not quote any part of the URI then.
+    /// Whether an unescaped `/`, `?` or `#` may have split a password. If so, any component may hold a part of the
+    /// password, and errors must not quote the URI.
     fn may_hide_a_password(&self) -> bool {
         self.path.contains('@') || self.query_and_fragment.contains('@')
     }
 
     /// Whether the URI looks like `user:12/secret@host`. This could mean host `user`, port 12 and virtual host
     /// `secret@host`, but a password with an unescaped `/` is more likely. The same holds for `user:p@ss/word@host`.
-    fn looks_like_userinfo_cut_in_two(&self) -> bool {
+    fn looks_like_split_password(&self) -> bool {
         let after_address = self.host_and_port.rsplit(']').next();
         let has_port = after_address.is_some_and(|text| text.contains(':'));
         let has_password = self.userinfo.is_some_and(|text| text.contains(':'));
@@ -265,7 +268,7 @@ impl<'a> Components<'a> {
             (true, Some(host)) => Some(parse_host(host)?),
             _ => None,
         };
-        // `url` ends a port at a backslash, and takes the rest for a path.
+        // The `url` crate does not reject a backslash after the port, but treats it as the start of the path.
         if url.port() == Some(0) || self.host_and_port.contains('\\') {
             return Err(UriError::Port);
         }
@@ -284,8 +287,8 @@ impl<'a> Components<'a> {
         !self.host_and_port.is_empty() && !self.host_and_port.starts_with(':')
     }
 
-    /// Parses all but the path. `url` accepts user information and a port only with a host, so a missing host is
-    /// replaced by a placeholder.
+    /// Parses every component except the path. The `url` crate accepts user information and a port only together with a
+    /// host, so a missing host is replaced by a placeholder.
     fn url(&self, scheme: Scheme) -> Result<Url, UriError> {
         let userinfo = self.userinfo.unwrap_or_default();
         let placeholder = if self.has_host() { "" } else { "placeholder" };
@@ -316,7 +319,7 @@ impl<'a> Components<'a> {
     }
 }
 
-/// Decodes a host as `url` returns it: an address in brackets, or a percent-encoded name.
+/// Decodes a host from the `url` crate, which is either an IPv6 address in brackets or a percent-encoded name.
 fn parse_host(host: &str) -> Result<String, UriError> {
     if let Some(address) = host
         .strip_prefix('[')
@@ -332,8 +335,8 @@ fn parse_host(host: &str) -> Result<String, UriError> {
             .map_err(|_| UriError::Host)?
             .to_string()
     };
-    // RFC 3986, reg-name: letters, digits, unreserved characters and sub-delims. Other characters could later be read
-    // as a port or an address.
+    // Allows only the characters of `reg-name` in RFC 3986: unreserved characters and sub-delims. With other
+    // characters, such as `:`, a part of the name could later be mistaken for a port or an address.
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=".contains(&byte);
     if name.bytes().all(allowed) {
         Ok(name)
@@ -342,7 +345,7 @@ fn parse_host(host: &str) -> Result<String, UriError> {
     }
 }
 
-/// RFC 3986: the unreserved characters need no escape.
+/// The characters to percent-encode: all except the unreserved characters of RFC 3986.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
@@ -357,7 +360,7 @@ fn encode_bytes(bytes: &[u8]) -> String {
     percent_encoding::percent_encode(bytes, ESCAPED).to_string()
 }
 
-/// Percent-decodes. A `+` stays a `+`: only HTML forms use it for a space.
+/// Percent-decodes `text`. A `+` is left unchanged, because it stands for a space only in HTML forms.
 fn decode(text: &str, part: Part) -> Result<String, UriError> {
     let mut after_percent = text.split('%').skip(1).map(str::as_bytes);
     let is_hex = |digits: &[u8]| digits.iter().all(u8::is_ascii_hexdigit);

@@ -1,10 +1,10 @@
-//! `Arbitrary` for strings, and for the unused bits of flag octets. These cannot be derived.
+//! Generates arbitrary values where `Arbitrary` cannot be derived: for strings and for the unused bits of flag octets.
 
 use arbitrary::{Arbitrary, Result, Unstructured};
 
 use crate::{LongStr, ShortStr};
 
-/// Up to 255 bytes of any value.
+/// Generates up to 255 arbitrary bytes.
 impl<'a> Arbitrary<'a> for ShortStr<'a> {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
         let len = usize::from(u.arbitrary::<u8>()?).min(u.len());
@@ -16,7 +16,7 @@ impl<'a> Arbitrary<'a> for ShortStr<'a> {
     }
 }
 
-/// Any bytes.
+/// Generates arbitrary bytes.
 impl<'a> Arbitrary<'a> for LongStr<'a> {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
         u.arbitrary::<&[u8]>().map(Self::from)
@@ -27,7 +27,7 @@ impl<'a> Arbitrary<'a> for LongStr<'a> {
     }
 }
 
-/// An octet in which only the bits of the mask can be set.
+/// Generates an octet in which only the bits of `MASK` can be set.
 pub(crate) fn bits<const MASK: u8>(u: &mut Unstructured<'_>) -> Result<u8> {
     Ok(u.arbitrary::<u8>()? & MASK)
 }

@@ -4,18 +4,18 @@ use core::fmt;
 
 /// The class and method number at the start of a method frame's payload.
 ///
-/// The known methods have constants, such as `MethodId::BASIC_PUBLISH`. Other numbers are allowed. The default, 0.0,
-/// means "no method" in `connection.close`.
+/// The known methods have constants, such as `MethodId::BASIC_PUBLISH`. Other numbers are allowed. The default (class
+/// 0, method 0) means "no method" in `connection.close`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct MethodId {
-    /// The class number, 60 for `basic`.
+    /// The class number, such as 60 for `basic`.
     pub class: u16,
     /// The method number within its class.
     pub method: u16,
 }
 
-/// The name, such as `basic.publish`. An unknown method appears as its numbers, such as `60.99`.
+/// Shows the name, such as `basic.publish`. An unknown method appears as its numbers, such as `60.99`.
 impl fmt::Display for MethodId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.name() {
@@ -38,7 +38,7 @@ impl fmt::Debug for MethodId {
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct ReplyCode(pub u16);
 
-/// The number and the name, such as `312 NO_ROUTE`. An unknown code appears as its number.
+/// Shows the number and the name, such as `312 NO_ROUTE`. An unknown code appears as its number.
 impl fmt::Display for ReplyCode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.name() {

@@ -2,18 +2,18 @@ use thiserror::Error;
 
 use crate::{MethodId, ReplyCode};
 
-/// Bytes that are not AMQP 0-9-1, or more than the [`Limits`](crate::Limits) allow.
+/// The error for input that is not valid AMQP 0-9-1, or that exceeds the [`Limits`](crate::Limits).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("{kind} at offset {offset}")]
 pub struct DecodeError {
     /// What is wrong.
     pub kind: DecodeErrorKind,
-    /// The offset of the error in the input of the function that failed, in bytes.
+    /// The byte offset of the error, counted from the start of the input passed to the failed function.
     pub offset: u64,
 }
 
 impl DecodeError {
-    /// Adds `base` to the offset, for input that starts at `base` of a larger input.
+    /// Adds `base` to the offset. Use this function if the decoded bytes start at offset `base` within a larger input.
     #[must_use]
     pub fn shifted(self, base: u64) -> Self {
         Self {
@@ -32,10 +32,10 @@ impl DecodeError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum DecodeErrorKind {
-    /// A frame type other than method, header, body and heartbeat.
+    /// A frame has a type other than method, header, body or heartbeat.
     #[error("unknown frame type {0}")]
     UnknownFrameType(u8),
-    /// A frame that is larger than its limit. Detected from the frame header, without waiting for the payload.
+    /// A frame exceeds its size limit. The error is detected from the frame header, without waiting for the payload.
     #[error("frame of {size} bytes is above the limit of {max}")]
     FrameTooLarge {
         /// The size of the whole frame in bytes.
@@ -43,13 +43,13 @@ pub enum DecodeErrorKind {
         /// The limit for this type of frame, in bytes.
         max: u32,
     },
-    /// A frame that does not end with the frame-end octet.
+    /// A frame does not end with the frame-end octet.
     #[error("frame ends with {0:#04x} instead of 0xce")]
     BadFrameEnd(u8),
-    /// A heartbeat with a payload.
+    /// A heartbeat has a payload.
     #[error("heartbeat with a payload")]
     HeartbeatPayload,
-    /// A heartbeat on a channel other than 0.
+    /// A heartbeat is on a channel other than 0.
     #[error("heartbeat on channel {0}")]
     HeartbeatChannel(u16),
     /// The input ends within a field.
@@ -58,22 +58,22 @@ pub enum DecodeErrorKind {
     /// Bytes are left after the last field.
     #[error("data after the last field")]
     TrailingBytes,
-    /// A method that neither the specification nor RabbitMQ defines.
+    /// The method is defined by neither the specification nor RabbitMQ.
     #[error("unknown method {0}")]
     UnknownMethod(MethodId),
-    /// A content header with a weight other than 0.
+    /// A content header has a weight other than 0.
     #[error("content header with weight {0}")]
     Weight(u16),
-    /// Flags that belong to no property, such as the continuation bit.
+    /// The property flags contain a bit that belongs to no property, such as the continuation bit.
     #[error("undefined property flags {0:#06x}")]
     PropertyFlags(u16),
-    /// A field type that neither the specification nor RabbitMQ defines.
+    /// A field type is defined by neither the specification nor RabbitMQ.
     #[error("unknown field type {0:#04x}")]
     UnknownFieldType(u8),
-    /// Tables and arrays that are nested deeper than [`Limits::table_depth`](crate::Limits::table_depth).
+    /// Tables and arrays are nested deeper than [`Limits::table_depth`](crate::Limits::table_depth).
     #[error("table nested deeper than {0}")]
     TableTooDeep(u16),
-    /// A table with more entries than [`Limits::table_entries`](crate::Limits::table_entries).
+    /// A table has more entries than [`Limits::table_entries`](crate::Limits::table_entries).
     #[error("table with more than {0} entries")]
     TableTooLong(u32),
 }
@@ -92,24 +92,24 @@ impl DecodeErrorKind {
             | Self::PropertyFlags(_)
             | Self::UnknownFieldType(_) => ReplyCode::SYNTAX_ERROR,
             Self::UnknownMethod(_) => ReplyCode::COMMAND_INVALID,
-            // The specification names no code for this error. RabbitMQ uses this one.
+            // The specification names no reply code for this error, so the codec uses the same code as RabbitMQ.
             Self::Weight(_) => ReplyCode::UNEXPECTED_FRAME,
             Self::TableTooDeep(_) | Self::TableTooLong(_) => ReplyCode::RESOURCE_ERROR,
         }
     }
 }
 
-/// A value that cannot be encoded.
+/// The reason why a value cannot be encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum EncodeError {
-    /// A long string, table, array or frame whose length does not fit 32 bits.
+    /// A long string, table, array or frame is too long for its 32-bit length field.
     #[error("{len} bytes do not fit a 32-bit length")]
     TooLong {
         /// The length in bytes.
         len: u64,
     },
-    /// A method or header frame that is larger than `frame_max`. Only bodies can be split.
+    /// A method or header frame is larger than `frame_max`. Only a body can be split across frames.
     #[error("frame of {size} bytes is above the frame_max of {frame_max}")]
     FrameTooLarge {
         /// The size of the whole frame in bytes.
@@ -117,7 +117,7 @@ pub enum EncodeError {
         /// The limit in bytes.
         frame_max: u32,
     },
-    /// A buffer of fixed size that is too small. Nothing was written.
+    /// The output buffer has a fixed size and is too small. Nothing was written.
     #[error("{needed} bytes do not fit a buffer with room for {room}")]
     NoRoom {
         /// The number of bytes to write.

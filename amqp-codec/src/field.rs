@@ -1,8 +1,8 @@
 //! Field tables: the typed key-value lists in arguments, headers and capabilities.
 //!
-//! A table keeps its encoded form. Reading a value decodes only this value, and inserting encodes only the new entry. A
-//! relayed table therefore keeps its exact bytes: its order, duplicate keys, the type tag of 64-bit integers (`l` or
-//! `L`), booleans other than 0 and 1, and bytes that are not UTF-8.
+//! A table is stored in its encoded form. Reading a value decodes only that value, and inserting encodes only the new
+//! entry. A relayed table therefore keeps its exact bytes. This preserves the order of entries, duplicate keys, the
+//! type tag of 64-bit integers (`l` or `L`), booleans other than 0 and 1, and strings that are not UTF-8.
 //!
 //! ```
 //! use amqp_codec::{Limits, RawTable, Value, table};

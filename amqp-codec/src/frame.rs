@@ -1,7 +1,7 @@
 //! Frames carry everything on the wire except the protocol header.
 //!
-//! [`RawFrame::parse`] returns a frame when it is complete. It refuses a wrong type or size as soon as the first seven
-//! bytes have arrived.
+//! [`RawFrame::parse`] returns a frame once all of its bytes have arrived. An invalid frame type or size is refused
+//! earlier, as soon as the seven bytes of the frame header have arrived.
 
 use core::fmt;
 
@@ -21,16 +21,16 @@ pub const HEARTBEAT: u8 = 8;
 
 /// The octet after every payload.
 pub const FRAME_END: u8 = 0xCE;
-/// The number of bytes around a payload: type, channel and size before it, the frame-end octet after it. `frame_max`
-/// includes them.
+/// The number of bytes that a frame adds to its payload: the type, the channel, the size and the frame-end octet. These
+/// bytes count towards `frame_max`.
 pub const FRAME_OVERHEAD: usize = 8;
-/// The smallest `frame_max` that a peer may ask for, in bytes. It applies until another one has been negotiated.
+/// The smallest `frame_max` that a peer may ask for, in bytes. It is also the limit until `frame_max` is negotiated.
 pub const FRAME_MIN_SIZE: u32 = 4096;
 
-/// The number of bytes before a payload.
+/// The length in bytes of the frame header (type, channel and size), which precedes the payload.
 pub(crate) const PREFIX: usize = 7;
 
-/// A frame of any type, channel and payload, valid or not.
+/// A frame whose payload has not been decoded. It can hold any type, channel and payload, including invalid ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct RawFrame<'a> {
@@ -43,8 +43,9 @@ pub struct RawFrame<'a> {
 }
 
 impl<'a> RawFrame<'a> {
-    /// Returns the frame at the start of `input` and its length in bytes, or `None` if it is incomplete; see
-    /// [`needed`]. Checks type and size as soon as the first seven bytes have arrived.
+    /// Returns the frame at the start of `input` and its length in bytes. Returns `None` if the frame is incomplete, in
+    /// which case [`needed`] tells how many more bytes to read. Checks the type and size as soon as the first seven
+    /// bytes have arrived.
     ///
     /// # Errors
     /// The frame has an unknown type, is larger than its limit, is a heartbeat with a payload, or does not end with the
@@ -64,7 +65,8 @@ impl<'a> RawFrame<'a> {
         let [kind, channel @ .., s0, s1, s2, s3] = *prefix;
         let size = u32::from_be_bytes([s0, s1, s2, s3]);
         check_prefix(kind, size, limits)?;
-        // The size can exceed a 16-bit `usize`. Such a frame never becomes complete.
+        // On a 16-bit target, the size may not fit into a `usize`. No input can hold such a frame, so the frame is
+        // reported as incomplete.
         let Ok(size) = usize::try_from(size) else {
             return Ok(None);
         };
@@ -123,8 +125,8 @@ impl<'a> RawFrame<'a> {
         }
     }
 
-    /// The id of the method in a method frame. Works even if [`decode`](Self::decode) fails. Use the id to name the
-    /// invalid method in `connection.close`.
+    /// Returns the method id of a method frame, even if [`decode`](Self::decode) fails. Use the id to name the invalid
+    /// method in `connection.close`.
     pub fn method_id(&self) -> Option<MethodId> {
         let &[c0, c1, m0, m1] = self.payload.first_chunk()?;
         (self.kind == METHOD).then_some(MethodId {
@@ -155,7 +157,7 @@ impl<'a> RawFrame<'a> {
     }
 }
 
-/// A [`RawFrame`] that owns its payload, to be kept or sent to another task.
+/// A [`RawFrame`] that owns its payload, so that the frame can be stored or sent to another task.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct OwnedFrame {
     /// The frame type.
@@ -167,10 +169,10 @@ pub struct OwnedFrame {
 }
 
 impl OwnedFrame {
-    /// Takes the frame from the start of a buffer, without copying its payload. Returns `None` if it is incomplete.
+    /// Splits the first frame off `buffer`, without copying the payload. Returns `None` if the frame is incomplete.
     ///
     /// # Errors
-    /// Like [`RawFrame::parse`]. The buffer is unchanged.
+    /// Fails in the same cases as [`RawFrame::parse`], and leaves the buffer unchanged.
     pub fn split_from(buffer: &mut BytesMut, limits: &Limits) -> Result<Option<Self>, DecodeError> {
         let Some((raw, len)) = RawFrame::parse(buffer, limits)? else {
             return Ok(None);
@@ -189,12 +191,13 @@ impl OwnedFrame {
     /// Decodes the payload.
     ///
     /// # Errors
-    /// Like [`RawFrame::decode`].
+    /// Fails in the same cases as [`RawFrame::decode`].
     pub fn decode(&self, limits: &Limits) -> Result<Frame<'_>, DecodeError> {
         self.as_raw().decode(limits)
     }
 
-    /// A copy of the method, if the frame has one that can be decoded. Its tables may be of any size and depth.
+    /// Returns a copy of the decoded method, or `None` if the frame is not a valid method frame. The method's tables
+    /// are decoded with [`Limits::UNLIMITED`].
     pub fn method(&self) -> Option<Method<'static>> {
         match self.decode(&Limits::UNLIMITED) {
             Ok(Frame::Method { method, .. }) => Some(method.into_owned()),
@@ -202,7 +205,7 @@ impl OwnedFrame {
         }
     }
 
-    /// A view of the frame, to decode or encode it.
+    /// Borrows the frame as a [`RawFrame`], which can be decoded or encoded.
     pub fn as_raw(&self) -> RawFrame<'_> {
         RawFrame {
             kind: self.kind,
@@ -222,7 +225,8 @@ impl From<RawFrame<'_>> for OwnedFrame {
     }
 }
 
-/// A method struct that owns its data. `try_into` converts a [`Method`] into it, and fails for any other method.
+/// A method struct that owns its data. `try_into` converts a [`Method`] into the struct, and fails if the enum holds a
+/// different method.
 ///
 /// ```
 /// use amqp_codec::{Method, OwnedMethod, tx};
@@ -239,8 +243,8 @@ impl<M: MethodFields + TryFrom<Method<'static>> + 'static> OwnedMethod for M {}
 
 /// Returns how many more bytes [`RawFrame::parse`] needs to make progress; 0 if the frame is complete.
 ///
-/// The size in the frame's header is not checked here. Call `parse` first, and do not allocate memory based on this
-/// number: the peer may never send the bytes.
+/// This function does not check the size in the frame header, so call `parse` first. Do not allocate memory based on
+/// the result, because the peer may never send the bytes.
 pub fn needed(input: &[u8]) -> usize {
     let Some([_, _, _, size @ ..]) = input.first_chunk::<PREFIX>() else {
         return PREFIX.saturating_sub(input.len());
@@ -254,7 +258,7 @@ pub fn needed(input: &[u8]) -> usize {
 fn check_prefix(kind: u8, size: u32, limits: &Limits) -> Result<(), DecodeError> {
     let max = match kind {
         BODY => limits.frame_max,
-        // RabbitMQ sends content headers above the negotiated frame_max.
+        // RabbitMQ sends content headers that are larger than the negotiated frame_max.
         METHOD | HEADER => limits.frame_max.max(limits.method_frame_max),
         HEARTBEAT if size == 0 => return Ok(()),
         HEARTBEAT => {
@@ -302,7 +306,7 @@ pub enum Frame<'a> {
     Body {
         /// The channel.
         channel: u16,
-        /// The part.
+        /// The body bytes in this frame.
         payload: &'a [u8],
     },
     /// A heartbeat, on channel 0.
@@ -355,8 +359,8 @@ impl Frame<'_> {
     }
 }
 
-/// One line for a log: the channel, and the method's name or the size. It leaves out fields, properties and bodies,
-/// because they can contain passwords and messages.
+/// Formats the frame as one log line, with the channel and either the method name or the body size. Method fields,
+/// properties and bodies are omitted, because they can contain passwords and message data.
 impl fmt::Display for Frame<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -388,7 +392,7 @@ pub fn method_frame_len(method: &impl MethodFields) -> usize {
 /// Writes a method frame.
 ///
 /// # Errors
-/// As [`Frame::encode`].
+/// Fails in the same cases as [`Frame::encode`].
 #[inline]
 pub fn encode_method<M: MethodFields>(
     channel: u16,
@@ -400,7 +404,7 @@ pub fn encode_method<M: MethodFields>(
         reason = "an in-memory length plus four bytes cannot overflow"
     )]
     let len = 4 + method.fields_len();
-    // Only checks that the frame fits. `put_method` writes the frame header.
+    // This call only checks that the frame fits. The returned frame header is unused, because `put_method` writes it.
     prefix(METHOD, channel, len, buf)?;
     put_method(channel, method, len, buf)?;
     buf.put_u8(FRAME_END);
@@ -421,7 +425,7 @@ pub(crate) fn put_method<M: MethodFields>(
     )]
     let [kind, c0, c1, s0, s1, s2, s3] = prefix_bytes(METHOD, channel, len as u32);
     let [class, id] = [M::ID.class.to_be_bytes(), M::ID.method.to_be_bytes()];
-    // One write instead of several, because a `Vec` checks its capacity at each.
+    // The bytes are combined into one write, because each write to a `Vec` costs a capacity check.
     buf.put_slice(&[
         kind, c0, c1, s0, s1, s2, s3, class[0], class[1], id[0], id[1],
     ]);
@@ -431,7 +435,7 @@ pub(crate) fn put_method<M: MethodFields>(
 /// Writes a content header frame.
 ///
 /// # Errors
-/// As [`Frame::encode`].
+/// Fails in the same cases as [`Frame::encode`].
 pub fn encode_header(
     channel: u16,
     header: &ContentHeader<'_>,
@@ -447,7 +451,7 @@ pub fn encode_header(
 /// Writes a body frame.
 ///
 /// # Errors
-/// As [`Frame::encode`].
+/// Fails in the same cases as [`Frame::encode`].
 pub fn encode_body(channel: u16, payload: &[u8], buf: &mut impl BufMut) -> Result<(), EncodeError> {
     RawFrame {
         kind: BODY,
@@ -460,7 +464,7 @@ pub fn encode_body(channel: u16, payload: &[u8], buf: &mut impl BufMut) -> Resul
 /// Writes a heartbeat.
 ///
 /// # Errors
-/// `buf` has no room for its eight bytes. Nothing has been written.
+/// `buf` has no room for the eight bytes of the frame. Nothing has been written.
 pub fn encode_heartbeat(buf: &mut impl BufMut) -> Result<(), EncodeError> {
     RawFrame {
         kind: HEARTBEAT,
@@ -470,8 +474,8 @@ pub fn encode_heartbeat(buf: &mut impl BufMut) -> Result<(), EncodeError> {
     .encode(buf)
 }
 
-/// The seven bytes before the payload of a body frame, for a payload of `len` bytes. Write the payload and
-/// [`FRAME_END`] after them. This avoids a copy of a large body.
+/// Returns the frame header for a body frame with a payload of `len` bytes. Write the header, the payload and
+/// [`FRAME_END`], in this order. Writing these parts separately avoids copying a large body into a buffer.
 pub const fn body_frame_prefix(channel: u16, len: u32) -> [u8; 7] {
     prefix_bytes(BODY, channel, len)
 }
@@ -482,8 +486,8 @@ pub(crate) const fn prefix_bytes(kind: u8, channel: u16, len: u32) -> [u8; PREFI
     [kind, c0, c1, s0, s1, s2, s3]
 }
 
-/// The frame header for a payload of `len` bytes. Fails if the length does not fit 32 bits, or the whole frame does not
-/// fit `buf`.
+/// Returns the frame header for a payload of `len` bytes. Fails if the length does not fit into 32 bits, or if the
+/// whole frame does not fit into `buf`.
 pub(crate) fn prefix(
     kind: u8,
     channel: u16,
@@ -498,8 +502,8 @@ pub(crate) fn prefix(
     Ok(prefix_bytes(kind, channel, size))
 }
 
-/// The eight bytes that a client sends first. They name a protocol version. A server that does not support it answers
-/// with the header of a version that it supports.
+/// The eight bytes that a client sends first, to request a protocol version. A server that does not support the
+/// requested version answers with the header of a supported version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct ProtocolHeader {
@@ -522,7 +526,8 @@ impl ProtocolHeader {
         revision: 1,
     };
 
-    /// The header at the start of `input`. `None` if `input` does not start with `AMQP` or is shorter than eight bytes.
+    /// Parses the header at the start of `input`. Returns `None` if `input` does not start with `AMQP` or is shorter
+    /// than eight bytes.
     pub fn parse(input: &[u8]) -> Option<Self> {
         match *input.first_chunk::<8>()? {
             [b'A', b'M', b'Q', b'P', id, major, minor, revision] => Some(Self {
@@ -535,8 +540,8 @@ impl ProtocolHeader {
         }
     }
 
-    /// Whether `input` can become a protocol header: its first four bytes, or as many as have arrived, are those of
-    /// `AMQP`. No frame starts with these bytes. True for an empty input.
+    /// Whether `input` could be the start of a protocol header. Compares the first four bytes, or as many as have
+    /// arrived, with `AMQP`. No frame starts with these bytes. Returns true for an empty input.
     pub fn is_prefix(input: &[u8]) -> bool {
         input
             .iter()
@@ -558,7 +563,7 @@ impl ProtocolHeader {
         ]
     }
 
-    /// Writes the header. Panics if a buffer of fixed size is too small, like all writes to a [`BufMut`].
+    /// Writes the header. Like any write to a [`BufMut`], this panics if `buf` has a fixed size and is too small.
     pub fn encode(self, buf: &mut impl BufMut) {
         buf.put_slice(&self.to_bytes());
     }

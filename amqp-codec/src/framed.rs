@@ -1,4 +1,4 @@
-//! Frames for [`tokio_util::codec::Framed`].
+//! A frame codec for use with [`tokio_util::codec::Framed`].
 
 use std::io;
 
@@ -11,8 +11,8 @@ use crate::{DecodeError, EncodeError, Limits};
 
 /// Turns a stream of bytes into [`OwnedFrame`]s, and frames into bytes.
 ///
-/// The protocol header before the first frame is not a frame. Read or write its eight bytes before you wrap the
-/// transport in a `Framed`.
+/// The codec does not handle the protocol header that starts a connection. Read or write those eight bytes before you
+/// wrap the transport in a `Framed`.
 ///
 /// ```
 /// use amqp_codec::{Frame, Limits, framed::FrameCodec, tx};
@@ -33,7 +33,7 @@ pub struct FrameCodec {
 }
 
 impl FrameCodec {
-    /// A codec with these limits, such as [`Limits::server`].
+    /// Creates a codec with the given limits, such as [`Limits::server`].
     pub fn new(limits: Limits) -> Self {
         Self { limits }
     }

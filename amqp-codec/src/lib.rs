@@ -1,6 +1,6 @@
 //! A codec for AMQP 0-9-1, for clients, brokers and proxies. It decodes bytes to frames, methods, properties, field
-//! tables and messages, and encodes them to the same bytes again. No I/O and no clock; `no_std` with `alloc`. Decoding
-//! a frame allocates only for deeply nested tables.
+//! tables and messages, and encodes them to the same bytes again. The crate performs no I/O, reads no clock, and
+//! supports `no_std` with `alloc`. Decoding a frame allocates only for deeply nested tables.
 //!
 //! ```
 //! use amqp_codec::{Frame, Limits, RawFrame, basic, frame, short};
@@ -20,25 +20,26 @@
 //! assert_eq!(raw.decode(&limits), Ok(Frame::Method { channel: 1, method: publish.into() }));
 //! ```
 //!
-//! - [`frame`]: [`RawFrame`] is any frame, [`Frame`] a valid one.
+//! - [`frame`]: frames. A [`RawFrame`] has an undecoded payload, and a [`Frame`] is decoded and valid.
 //! - [`connection`], [`channel`], [`exchange`], [`queue`], [`basic`], [`tx`], [`confirm`], [`access`]: a struct
 //!   for each method. [`Method`] is an enum of all of them.
 //! - [`field`]: tables. They keep their encoded form, so that they can be relayed unchanged.
-//! - [`content`]: messages. Assembles them from frames and splits them into frames.
+//! - [`content`]: assembles messages from frames, and splits messages into frames.
 //! - [`Limits`]: the largest frames, tables and bodies to accept from a peer. [`DecodeError`] and [`ContentError`]
 //!   return the reply code to close the connection with.
-//! - [`link`]: input, output, heartbeat and tune, for both ends of a connection, without I/O.
+//! - [`link`]: input and output buffers, heartbeat timing and limit negotiation, for both clients and servers.
 //!
 //! `amqp_broker::protocol` is the server side of a connection, built on this crate. To handle the frames of a channel
 //! yourself, start with [`Assembler::receive`].
 //!
 //! The feature `tokio-util`, off by default, adds a codec for `tokio_util::codec::Framed`.
 //!
-//! The feature `arbitrary`, off by default, implements `arbitrary::Arbitrary` for all these types, for fuzzers. The
-//! values are limited in size and depth. All except raw tables and raw frames are valid. The feature needs `std`.
+//! The feature `arbitrary`, off by default, implements `arbitrary::Arbitrary` for frames, methods, properties and
+//! tables, for use in fuzzers. The generated values are limited in size and depth. They are valid, except for raw
+//! tables and raw frames. The feature needs `std`.
 #![no_std]
 #![forbid(unsafe_code)]
-// docs.rs shows which feature an item needs.
+// Makes docs.rs show which feature an item needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 // Bytes from a peer must not cause a panic or an overflow. Each exception to these lints has an `#[expect]` attribute
 // with a reason.
@@ -69,7 +70,7 @@ pub mod field;
 pub mod frame;
 #[cfg(feature = "tokio-util")]
 pub mod framed;
-// The generator formats this code, so that it does not depend on the version of rustfmt.
+// The generator formats this module itself, so that the generated code does not depend on the version of rustfmt.
 #[rustfmt::skip]
 #[expect(clippy::arithmetic_side_effects, reason = "only encoded lengths are added up")]
 mod generated;

@@ -1,4 +1,4 @@
-/// Declares the limits. Each has a field, a default and a setter.
+/// Declares the struct `Limits`, with a field, a default and a setter for each limit.
 macro_rules! limits {
     ($(#[$docs:meta])* pub struct Limits { $($(#[$doc:meta])* $name:ident: $type:ident = $default:expr,)* }) => {
         $(#[$docs])*
@@ -16,7 +16,7 @@ macro_rules! limits {
         }
 
         impl Limits {
-            /// No limits, for tools that read whatever is sent. A peer can then use all memory.
+            /// Disables all limits, for tools that must read any input. Without limits, a peer can exhaust the memory.
             pub const UNLIMITED: Self = Self { $($name: $type::MAX,)* };
 
             $(
@@ -32,20 +32,21 @@ macro_rules! limits {
 }
 
 limits! {
-    /// The limits for what is accepted from a peer. They are checked before memory is allocated.
+    /// Limits on the data that is accepted from a peer. They are checked before memory is allocated.
     ///
     /// ```
     /// let limits = amqp_codec::Limits::default().frame_max(4096);
     /// assert_eq!(limits.frame_max, 4096);
     /// ```
     pub struct Limits {
-        /// The largest body frame in bytes, including the eight bytes around the payload: the negotiated `frame_max`.
-        /// Zero refuses all body frames; it does not mean "unlimited". Default: 131,072.
+        /// The largest body frame in bytes, including the eight bytes around the payload. Set this field to the
+        /// negotiated `frame_max`. Zero does not mean "unlimited", but refuses all body frames. Default: 131,072.
         frame_max: u32 = 131_072,
         /// The largest method or header frame in bytes. The effective limit is the larger of this field and
-        /// `frame_max`. Brokers send headers that are larger than the negotiated `frame_max`. Default: 1 MiB.
+        /// `frame_max`. This separate limit exists because brokers send content headers that are larger than the
+        /// negotiated `frame_max`. Default: 1 MiB.
         method_frame_max: u32 = 1 << 20,
-        /// How deep tables and arrays may be nested. A table without a nested one has depth 1. Default: 64.
+        /// The maximum nesting depth of tables and arrays. A flat table has depth 1. Default: 64.
         table_depth: u16 = 64,
         /// The number of entries and array elements that one table may have, including nested ones. Default: 65,536.
         table_entries: u32 = 65_536,
@@ -55,8 +56,8 @@ limits! {
 }
 
 impl Limits {
-    /// The limits of a client: the defaults with this `frame_max`. They allow the large messages and headers that
-    /// brokers send.
+    /// Returns limits for a client: the defaults with the given `frame_max`. These limits allow the large messages and
+    /// headers that brokers send.
     #[must_use]
     pub fn client(frame_max: u32) -> Self {
         Self {
@@ -65,8 +66,8 @@ impl Limits {
         }
     }
 
-    /// The limits of a server. All frames must keep to `frame_max`, and a body has at most 16 MiB, as on RabbitMQ 4.
-    /// Tables may be nested deeper than by default, because RabbitMQ accepts any depth.
+    /// Returns limits for a server. No frame may exceed `frame_max`, and a body may have at most 16 MiB, as on RabbitMQ
+    /// 4. The nesting limit for tables is higher than the default, because RabbitMQ accepts any depth.
     #[must_use]
     pub fn server(frame_max: u32) -> Self {
         Self {

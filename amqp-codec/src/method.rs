@@ -6,11 +6,11 @@ use crate::{EncodeError, MethodId};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub enum Direction {
-    /// Clients send it.
+    /// Only clients send the method.
     ToServer,
-    /// Servers send it.
+    /// Only servers send the method.
     ToClient,
-    /// Either side may send it.
+    /// Either side may send the method.
     Both,
 }
 
@@ -25,6 +25,6 @@ pub trait MethodFields {
     /// Writes the fields without the id.
     ///
     /// # Errors
-    /// A long string or table has more than `u32::MAX` bytes. The fields before it have been written.
+    /// A long string or table has more than `u32::MAX` bytes. The preceding fields have already been written to `buf`.
     fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError>;
 }

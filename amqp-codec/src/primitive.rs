@@ -14,13 +14,14 @@ pub(crate) struct ParseError<'a> {
     pub(crate) kind: DecodeErrorKind,
 }
 
-/// Fails at the first byte of `rest`.
+/// Returns a parse error that points at the first byte of `rest`.
 #[inline]
 pub(crate) fn fail<'a, T>(rest: &'a [u8], kind: DecodeErrorKind) -> Parsed<'a, T> {
     Err(nom::Err::Error(ParseError { rest, kind }))
 }
 
-/// Returns the value if the whole `input` was parsed, or else the error with its offset.
+/// Returns the parsed value if the parser consumed all of `input`. Otherwise returns an error with the offset at which
+/// parsing stopped.
 #[inline]
 pub(crate) fn finish<'a, T>(input: &'a [u8], parsed: Parsed<'a, T>) -> Result<T, DecodeError> {
     let (rest, kind) = match parsed {
@@ -37,8 +38,8 @@ pub(crate) fn finish<'a, T>(input: &'a [u8], parsed: Parsed<'a, T>) -> Result<T,
     Err(DecodeError { kind, offset })
 }
 
-// These parsers replace nom's number parsers. The compiler does not inline nom's parsers, and calling them would
-// dominate the time to decode a frame.
+// The parsers below replace nom's number parsers, which the compiler does not inline. With nom's parsers, function
+// calls would take most of the time needed to decode a frame.
 
 #[inline]
 fn chunk<const N: usize>(input: &[u8]) -> Parsed<'_, [u8; N]> {
@@ -80,7 +81,7 @@ pub(crate) fn be_u64(input: &[u8]) -> Parsed<'_, u64> {
     Ok((rest, u64::from_be_bytes(bytes)))
 }
 
-/// Parses a 32-bit length, and returns as many bytes.
+/// Parses a 32-bit length followed by that many bytes, and returns the bytes.
 #[inline]
 pub(crate) fn long_bytes(input: &[u8]) -> Parsed<'_, &[u8]> {
     let (rest, len) = be_u32(input)?;
@@ -88,7 +89,7 @@ pub(crate) fn long_bytes(input: &[u8]) -> Parsed<'_, &[u8]> {
     take(rest, usize::try_from(len).unwrap_or(usize::MAX))
 }
 
-/// Writes a 32-bit length and the bytes.
+/// Writes the length of `bytes` as a 32-bit number, followed by the bytes.
 pub(crate) fn put_long(bytes: &[u8], buf: &mut impl BufMut) -> Result<(), EncodeError> {
     let len = u32::try_from(bytes.len()).map_err(|_| EncodeError::TooLong {
         len: bytes.len() as u64,

@@ -17,22 +17,23 @@ use crate::primitive::{Parsed, be_u8, long_bytes, put_long, take};
 
 /// A string of up to 255 bytes, usually UTF-8. Names, routing keys, table keys and most properties have this type.
 ///
-/// Decoded strings borrow from the input. Owned strings are cheap to clone: up to 22 bytes are stored inline, and
-/// clones share longer strings.
+/// Decoded strings borrow from the input. Owned strings are cheap to clone, because strings of up to 22 bytes are
+/// stored inline and longer strings are reference-counted.
 ///
-/// To look up a decoded name in a map with owned names, use its bytes: `queues.get(name.as_bytes())`.
+/// To look up a decoded name in a map whose keys are owned strings, pass the name's bytes:
+/// `queues.get(name.as_bytes())`.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShortStr<'a>(ByteStr<'a>);
 
-/// A string of up to `u32::MAX` bytes, which need not be text. A longer one can be created, but not encoded.
+/// A string of up to `u32::MAX` bytes, which need not be UTF-8. A longer string can be created, but encoding it fails.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LongStr<'a>(ByteStr<'a>);
 
-/// The error for a string that exceeds the 255 bytes of a [`ShortStr`].
+/// The error for a string that exceeds the 255-byte limit of a [`ShortStr`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("{len} bytes do not fit a short string of at most 255")]
 pub struct TooLong {
-    /// The length in bytes.
+    /// The length of the rejected string in bytes.
     pub len: usize,
 }
 
@@ -42,7 +43,7 @@ impl From<Infallible> for TooLong {
     }
 }
 
-/// Makes a [`ShortStr`] of a string constant. Checks the length at compile time.
+/// Creates a [`ShortStr`] from a string constant, and checks its length at compile time.
 ///
 /// ```
 /// let exchange = amqp_codec::short!("amq.topic");
@@ -56,10 +57,11 @@ macro_rules! short {
 }
 
 impl ShortStr<'static> {
-    /// A string that refers to a constant.
+    /// Creates a string from static text without copying it.
     ///
     /// # Panics
-    /// If the text has more than 255 bytes. In a constant, as in [`short!`](crate::short), this is a compile error.
+    /// Panics if the text has more than 255 bytes. In a const context, such as [`short!`](crate::short), the panic
+    /// becomes a compile error.
     #[must_use]
     pub const fn from_static(text: &'static str) -> Self {
         assert!(
@@ -81,7 +83,7 @@ impl<'a> ShortStr<'a> {
         Ok((rest, Self::from_wire(bytes)))
     }
 
-    /// Borrows `bytes` without checking the length. On the wire they had an 8-bit length prefix, so they always fit.
+    /// Borrows `bytes` without checking their length. The caller must pass at most 255 bytes.
     #[inline]
     pub(crate) fn from_wire(bytes: &'a [u8]) -> Self {
         Self(ByteStr::Borrowed(bytes))
@@ -121,7 +123,8 @@ impl<'a> ShortStr<'a> {
         1 + self.len()
     }
 
-    /// Writes the length and the bytes. Panics if a buffer of fixed size is too small, like all writes to a [`BufMut`].
+    /// Writes the length and the bytes. Like any write to a [`BufMut`], this panics if a fixed-size buffer is too
+    /// small.
     #[inline]
     pub fn encode(&self, buf: &mut impl BufMut) {
         let bytes = self.as_bytes();
@@ -136,7 +139,7 @@ impl<'a> ShortStr<'a> {
 }
 
 impl LongStr<'static> {
-    /// A string that refers to a constant.
+    /// Creates a string from static text without copying it.
     #[must_use]
     pub const fn from_static(text: &'static str) -> Self {
         Self(ByteStr::Static(text.as_bytes()))
@@ -164,7 +167,8 @@ impl<'a> LongStr<'a> {
         4 + self.len()
     }
 
-    /// Writes the length and the bytes. Panics if a buffer of fixed size is too small, like all writes to a [`BufMut`].
+    /// Writes the length and the bytes. Like any write to a [`BufMut`], this panics if a fixed-size buffer is too
+    /// small.
     ///
     /// # Errors
     /// The string has more than `u32::MAX` bytes. Nothing has been written.
@@ -179,13 +183,13 @@ macro_rules! byte_string {
             /// The empty string.
             pub const EMPTY: $name<'static> = $name(ByteStr::EMPTY);
 
-            /// The bytes.
+            /// Returns the bytes of the string.
             #[inline]
             pub fn as_bytes(&self) -> &[u8] {
                 self.0.as_bytes()
             }
 
-            /// The text.
+            /// Returns the string as a `&str`.
             ///
             /// # Errors
             /// The bytes are not UTF-8.
@@ -193,7 +197,7 @@ macro_rules! byte_string {
                 core::str::from_utf8(self.as_bytes())
             }
 
-            /// The text, with U+FFFD in place of bytes that are not UTF-8.
+            /// Returns the string as text, with U+FFFD in place of bytes that are not UTF-8.
             pub fn to_string_lossy(&self) -> Cow<'_, str> {
                 String::from_utf8_lossy(self.as_bytes())
             }
@@ -209,14 +213,14 @@ macro_rules! byte_string {
                 self.as_bytes().is_empty()
             }
 
-            /// A string that borrows from this one.
+            /// Returns a string that borrows its bytes from `self`.
             #[must_use]
             #[inline]
             pub fn as_borrowed(&self) -> $name<'_> {
                 $name(self.0.as_borrowed())
             }
 
-            /// A string that owns its bytes. Copies borrowed bytes.
+            /// Converts `self` into a string that owns its bytes. The bytes are copied if they are borrowed.
             #[must_use]
             #[inline]
             pub fn into_owned(self) -> $name<'static> {
@@ -250,14 +254,14 @@ macro_rules! byte_string {
             }
         }
 
-        /// Quoted and escaped. Bytes that are not UTF-8 appear as `\xNN`.
+        /// Writes the string quoted and escaped. Bytes that are not UTF-8 appear as `\xNN`.
         impl fmt::Debug for $name<'_> {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 self.0.fmt_quoted(f)
             }
         }
 
-        /// The text, with U+FFFD in place of bytes that are not UTF-8.
+        /// Writes the string as text, with U+FFFD in place of bytes that are not UTF-8.
         impl fmt::Display for $name<'_> {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 self.0.fmt_lossy(f)
@@ -329,27 +333,27 @@ impl<'a, const N: usize> From<&'a [u8; N]> for LongStr<'a> {
 #[derive(Clone)]
 pub(crate) enum ByteStr<'a> {
     Borrowed(&'a [u8]),
-    /// Bytes of a constant. Unlike borrowed bytes, they need no copy to be owned.
+    /// Static bytes. Unlike borrowed bytes, they are not copied by `into_owned`.
     Static(&'static [u8]),
-    /// A few bytes, stored inline.
-    Short(Short),
-    /// Many bytes, shared by all clones.
+    /// Up to [`INLINE_CAPACITY`] owned bytes, stored inline.
+    Inline(Inline),
+    /// More than [`INLINE_CAPACITY`] owned bytes, shared by all clones.
     Shared(Arc<[u8]>),
 }
 
-/// Up to [`SHORT`] bytes.
+/// Inline storage for up to [`INLINE_CAPACITY`] bytes.
 #[derive(Clone)]
-pub(crate) struct Short {
+pub(crate) struct Inline {
     len: u8,
-    bytes: [u8; SHORT],
+    bytes: [u8; INLINE_CAPACITY],
 }
 
-/// The number of bytes that are stored inline.
-const SHORT: usize = 22;
+/// The maximum number of bytes that are stored inline.
+const INLINE_CAPACITY: usize = 22;
 
 const _: () = assert!(size_of::<ByteStr<'_>>() == 24);
 
-impl Short {
+impl Inline {
     #[inline]
     fn as_bytes(&self) -> &[u8] {
         self.bytes.get(..usize::from(self.len)).unwrap_or_default()
@@ -364,23 +368,23 @@ impl<'a> ByteStr<'a> {
         match self {
             Self::Borrowed(bytes) => bytes,
             Self::Static(bytes) => bytes,
-            Self::Short(short) => short.as_bytes(),
+            Self::Inline(inline) => inline.as_bytes(),
             Self::Shared(bytes) => bytes,
         }
     }
 
-    /// Copies the bytes, without an allocation if they are few.
+    /// Copies the bytes. Does not allocate if they fit inline.
     fn copy_of(bytes: &[u8]) -> ByteStr<'static> {
-        let mut short = [0; SHORT];
-        match short.get_mut(..bytes.len()) {
+        let mut inline = [0; INLINE_CAPACITY];
+        match inline.get_mut(..bytes.len()) {
             Some(place) => {
                 place.copy_from_slice(bytes);
                 #[expect(
                     clippy::cast_possible_truncation,
-                    reason = "the length is at most SHORT"
+                    reason = "the length is at most INLINE_CAPACITY"
                 )]
                 let len = bytes.len() as u8;
-                ByteStr::Short(Short { len, bytes: short })
+                ByteStr::Inline(Inline { len, bytes: inline })
             }
             None => ByteStr::Shared(bytes.into()),
         }
@@ -391,12 +395,12 @@ impl<'a> ByteStr<'a> {
         ByteStr::Borrowed(self.as_bytes())
     }
 
-    /// Returns the borrowed slice with its original lifetime `'a`. `None` if the bytes are owned.
+    /// Returns the borrowed slice with its original lifetime `'a`, or `None` if the bytes are owned.
     pub(crate) fn into_borrowed(self) -> Option<&'a [u8]> {
         match self {
             Self::Borrowed(bytes) => Some(bytes),
             Self::Static(bytes) => Some(bytes),
-            Self::Short(..) | Self::Shared(_) => None,
+            Self::Inline(..) | Self::Shared(_) => None,
         }
     }
 
@@ -406,7 +410,7 @@ impl<'a> ByteStr<'a> {
             Self::Borrowed([]) => ByteStr::EMPTY,
             Self::Borrowed(bytes) => Self::copy_of(bytes),
             Self::Static(bytes) => ByteStr::Static(bytes),
-            Self::Short(short) => ByteStr::Short(short),
+            Self::Inline(inline) => ByteStr::Inline(inline),
             Self::Shared(bytes) => ByteStr::Shared(bytes),
         }
     }

@@ -1,5 +1,5 @@
-//! The allocations of decoding and encoding. They are counted for the whole process, so this test must run without a
-//! test harness or other threads.
+//! Checks how much decoding and encoding allocate. Allocations are counted for the whole process, so this test must run
+//! without a test harness or other threads.
 #![allow(clippy::unwrap_used)]
 
 use std::alloc::System;
@@ -15,7 +15,8 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// The number of allocations and reallocations in `work`, and of allocated bytes. Freed bytes are not subtracted.
+/// Runs `work` and returns `((allocations, bytes allocated), result)`. Reallocations count as allocations, and freed
+/// bytes are not subtracted.
 fn allocations<T>(work: impl FnOnce() -> T) -> ((usize, usize), T) {
     let region = Region::new(ALLOCATOR);
     let result = work();
@@ -32,8 +33,8 @@ fn allocations<T>(work: impl FnOnce() -> T) -> ((usize, usize), T) {
 fn main() {
     decoding_allocates_nothing();
     encoding_into_a_buffer_with_room_allocates_nothing();
-    a_small_content_is_one_allocation();
-    a_whole_content_is_one_allocation();
+    assembling_a_small_content_allocates_once();
+    content_from_small_allocates_once();
     a_large_body_is_copied_only_if_it_comes_in_pieces();
     scratch_space_is_kept_up_to_16_kib();
     announced_sizes_reserve_nothing();
@@ -81,7 +82,7 @@ fn decoding_allocates_nothing() {
     .encode(&mut wire)
     .unwrap();
 
-    let (counted, frames) = allocations(|| {
+    let (counts, frames) = allocations(|| {
         let (mut rest, mut frames) = (&wire[..], 0);
         while let Some((raw, len)) = RawFrame::parse(rest, &limits).unwrap() {
             rest = &rest[len..];
@@ -103,7 +104,7 @@ fn decoding_allocates_nothing() {
         }
         frames
     });
-    assert_eq!((counted, frames), ((0, 0), 5));
+    assert_eq!((counts, frames), ((0, 0), 5));
 }
 
 fn encoding_into_a_buffer_with_room_allocates_nothing() {
@@ -112,23 +113,23 @@ fn encoding_into_a_buffer_with_room_allocates_nothing() {
         ..Default::default()
     };
     let owned = ShortStr::try_from(String::from("id")).unwrap();
-    let (counted, ()) = allocations(|| {
+    let (counts, ()) = allocations(|| {
         let copy = owned.clone();
         assert_eq!(copy, owned);
     });
-    assert_eq!(counted, (0, 0));
+    assert_eq!(counts, (0, 0));
     let properties = Properties {
         message_id: Some(owned),
         ..Properties::EMPTY
     };
     let mut wire = Vec::with_capacity(1000);
-    let (counted, ()) = allocations(|| {
+    let (counts, ()) = allocations(|| {
         content::encode(1, &publish, &properties, b"hello", 4096, &mut wire).unwrap();
     });
-    assert_eq!(counted, (0, 0));
+    assert_eq!(counts, (0, 0));
 }
 
-/// Assembles a content from body frames of `piece` bytes. Returns the allocations and the content.
+/// Assembles a message from body frames of up to `piece` bytes. Returns the allocation counts and the message.
 fn assemble(
     assembler: &mut Assembler<u64>,
     body: &Bytes,
@@ -158,33 +159,34 @@ fn assemble(
     })
 }
 
-/// The bytes that `assemble` stores besides the body: three strings (3 + 8 + 3), flags (2) and message id (1 + 10).
-const HEAD: usize = 14 + 13;
+/// The size of the head, which is what `assemble` stores besides the body: three strings (3 + 8 + 3 bytes), the
+/// property flags (2) and the message id (1 + 10).
+const HEAD_LEN: usize = 14 + 13;
 
-fn a_small_content_is_one_allocation() {
+fn assembling_a_small_content_allocates_once() {
     let mut assembler = Assembler::new();
     for len in [1000, 0, 1, 16, 1000] {
         let body = Bytes::from(vec![b'x'; len]);
         for piece in [4096, 300] {
-            // The first content fills the scratch space that the others reuse.
+            // The first call grows the assembler's scratch buffer, so that the measured call can reuse it.
             assemble(&mut assembler, &body, piece);
-            let (counted, content) = assemble(&mut assembler, &body, piece);
-            assert_eq!(counted, (1, HEAD + len), "{len} in pieces of {piece}");
+            let (counts, content) = assemble(&mut assembler, &body, piece);
+            assert_eq!(counts, (1, HEAD_LEN + len), "{len} in pieces of {piece}");
             assert_eq!(content.body(), body);
-            let (counted, body) = allocations(|| content.into_body());
-            assert_eq!((counted, body.len()), ((0, 0), len));
+            let (counts, body) = allocations(|| content.into_body());
+            assert_eq!((counts, body.len()), ((0, 0), len));
         }
     }
 }
 
-fn a_whole_content_is_one_allocation() {
-    // Class, weight, size and no properties.
+fn content_from_small_allocates_once() {
+    // The header has class 60, weight 0, a body size of 16 and no properties.
     let header = [&[0, 60, 0, 0, 0, 0, 0, 0, 0, 0, 0, 16, 0, 0][..]].concat();
-    let (counted, content) = allocations(|| {
+    let (counts, content) = allocations(|| {
         let whole = content::SmallContent::new(&header, &[b'x'; 16], &Limits::default()).unwrap();
         Content::from_small(7, &[b"tag", b"exchange", b"key"], &whole)
     });
-    assert_eq!(counted, (1, 14 + 2 + 16));
+    assert_eq!(counts, (1, 14 + 2 + 16));
     assert_eq!(content.body(), [b'x'; 16]);
 }
 
@@ -192,21 +194,22 @@ fn a_large_body_is_copied_only_if_it_comes_in_pieces() {
     let mut assembler = Assembler::new();
     let body = Bytes::from(vec![b'x'; 100_000]);
     assemble(&mut assembler, &body, usize::MAX);
-    let (counted, content) = assemble(&mut assembler, &body, usize::MAX);
-    // Two allocations: the head, and the `Bytes` that refers to the body.
-    let size = HEAD + size_of::<Bytes>();
-    assert_eq!(counted, (2, size), "a slice of the buffer, not a copy");
+    let (counts, content) = assemble(&mut assembler, &body, usize::MAX);
+    // One allocation holds the head, and the other holds the `Bytes` that refers to the body.
+    let size = HEAD_LEN + size_of::<Bytes>();
+    assert_eq!(counts, (2, size), "a slice of the buffer, not a copy");
     assert_eq!(content.body(), body);
-    // A body in pieces is copied. Its buffer is allocated three times: with 20,000, 60,000 and 100,000 bytes. The other
-    // two allocations are the head and the `Bytes` that refers to the body.
-    let (counted, content) = assemble(&mut assembler, &body, 10_000);
+    // A body that arrives in several frames is copied. Its buffer is allocated three times: with 20,000, 60,000 and
+    // 100,000 bytes. The other two allocations hold the head and the `Bytes` that refers to the body.
+    let (counts, content) = assemble(&mut assembler, &body, 10_000);
     assert_eq!(content.into_body().len(), 100_000);
-    assert_eq!(counted.0, 3 + 1 + 1);
-    assert!(counted.1 < HEAD + 300_000, "{counted:?}");
+    assert_eq!(counts.0, 3 + 1 + 1);
+    assert!(counts.1 < HEAD_LEN + 300_000, "{counts:?}");
 }
 
 fn scratch_space_is_kept_up_to_16_kib() {
-    // The size without `text`: `b"key"` 3, flags 2, table length 4, table key 2, value type 1, value length 4.
+    // The size of the content without `text`: `b"key"` (3 bytes), flags (2), table length (4), table key (2), value
+    // type (1) and value length (4).
     const OVERHEAD: usize = 3 + 2 + (4 + 2 + 1 + 4);
     for (len, kept) in [(100, true), (16_384, true), (16_385, false)] {
         let mut assembler = Assembler::new();
@@ -223,12 +226,12 @@ fn scratch_space_is_kept_up_to_16_kib() {
         let mut payload = Vec::new();
         header.encode(&mut payload).unwrap();
         let mut cost = || {
-            let (counted, content) = allocations(|| {
+            let (counts, content) = allocations(|| {
                 assembler.start((), &[b"key"]).unwrap();
                 assembler.header(&header, &payload, &Limits::default())
             });
             assert_eq!(content.unwrap().unwrap().size(), len);
-            counted.0
+            counts.0
         };
         cost();
         assert_eq!(cost() == 1, kept, "{len}");
@@ -240,8 +243,8 @@ fn announced_sizes_reserve_nothing() {
         .frame_max(u32::MAX)
         .method_frame_max(u32::MAX)
         .body_max(u64::MAX);
-    let (counted, ()) = allocations(|| {
-        // A frame, a long string, a table, a nested table and headers that announce 4 GiB each.
+    let (counts, ()) = allocations(|| {
+        // Each input announces a length of 4 GiB: a frame, a long string, a table, a nested table and a headers table.
         let huge = b"\x01\x00\x01\xff\xff\xff\xf7\x00\x0a";
         assert_eq!(RawFrame::parse(huge, &limits), Ok(None));
         assert!(Method::decode(b"\x00\x0a\x00\x14\xff\xff\xff\xff", &limits).is_err());
@@ -249,7 +252,7 @@ fn announced_sizes_reserve_nothing() {
         assert!(Table::decode(b"\x01kF\xff\xff\xff\xff", &limits).is_err());
         assert!(Properties::decode(b"\x20\x00\xff\xff\xff\xff").is_err());
     });
-    assert_eq!(counted, (0, 0));
+    assert_eq!(counts, (0, 0));
 
     // The header announces 8 EiB. Memory is only allocated for received bytes.
     let header = ContentHeader {
@@ -260,7 +263,7 @@ fn announced_sizes_reserve_nothing() {
     let mut payload = Vec::new();
     header.encode(&mut payload).unwrap();
     let mut assembler = Assembler::new();
-    let (counted, ()) = allocations(|| {
+    let (counts, ()) = allocations(|| {
         assembler.start((), &[]).unwrap();
         assert!(
             assembler
@@ -270,18 +273,18 @@ fn announced_sizes_reserve_nothing() {
         );
         assert!(assembler.body(&[b'x'; 1000], None).unwrap().is_none());
     });
-    assert!(counted.1 <= 4000, "{counted:?}");
+    assert!(counts.1 <= 4000, "{counts:?}");
 
-    // Checking a deeply nested table allocates less than 16 times its size.
+    // Validating a deeply nested table allocates less than 16 times the table's size.
     let mut deep = Value::Void;
     for _ in 0..200 {
         deep = Value::Array([deep].into_iter().collect());
     }
     let deep = Table::from([(short!("k"), deep)]);
     let limits = limits.table_depth(1000);
-    let (counted, result) = allocations(|| Table::decode(deep.as_bytes(), &limits).is_ok());
+    let (counts, result) = allocations(|| Table::decode(deep.as_bytes(), &limits).is_ok());
     assert!(
-        result && counted.1 < 16 * deep.as_bytes().len(),
-        "{counted:?}"
+        result && counts.1 < 16 * deep.as_bytes().len(),
+        "{counts:?}"
     );
 }

@@ -1,4 +1,5 @@
-//! The implementations of `Arbitrary` make values of every type. All are valid, except raw tables and raw frames.
+//! Checks that the `Arbitrary` implementations generate values of every type. All generated values are valid, except
+//! that raw tables and raw frames may be invalid.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::HashSet;
@@ -9,8 +10,8 @@ use arbitrary::{Arbitrary as _, Unstructured};
 use rand::rngs::StdRng;
 use rand::{RngCore as _, SeedableRng as _};
 
-/// Calls `make` with 1,000 inputs of 0 to 2 KiB. They are random, but the same in each run.
-fn each(mut make: impl FnMut(&mut Unstructured<'_>)) {
+/// Calls `make` with 1,000 pseudo-random inputs of 0 to 2 KiB. The inputs are the same in each run.
+fn for_each_input(mut make: impl FnMut(&mut Unstructured<'_>)) {
     let mut random = StdRng::seed_from_u64(17);
     let mut bytes = [0; 2048];
     for round in 0..1000 {
@@ -20,10 +21,10 @@ fn each(mut make: impl FnMut(&mut Unstructured<'_>)) {
 }
 
 #[test]
-fn frames_are_valid_and_of_every_method() {
+fn frames_are_valid_and_cover_every_method() {
     let limits = Limits::default();
     let mut methods = HashSet::new();
-    each(|u| {
+    for_each_input(|u| {
         let Ok(frame) = Frame::arbitrary(u) else {
             return;
         };
@@ -45,7 +46,7 @@ fn frames_are_valid_and_of_every_method() {
 fn tables_are_valid_and_hold_every_type() {
     let mut types = HashSet::new();
     let mut longest = 0;
-    each(|u| {
+    for_each_input(|u| {
         let Ok(table) = Table::arbitrary(u) else {
             return;
         };
@@ -64,7 +65,7 @@ fn tables_are_valid_and_hold_every_type() {
 
 #[test]
 fn values_and_arrays_are_valid() {
-    each(|u| {
+    for_each_input(|u| {
         let (Ok(value), Ok(array)) = (Value::arbitrary(u), Array::arbitrary(u)) else {
             return;
         };
@@ -79,11 +80,11 @@ fn values_and_arrays_are_valid() {
     });
 }
 
-/// Valid and invalid raw tables are both frequent.
+/// `RawTable::arbitrary` often generates valid tables, and often invalid tables.
 #[test]
-fn raw_tables_are_valid_or_not() {
+fn both_valid_and_invalid_raw_tables_are_generated() {
     let (mut valid, mut invalid) = (0, 0);
-    each(|u| {
+    for_each_input(|u| {
         let Ok(raw) = RawTable::arbitrary(u) else {
             return;
         };

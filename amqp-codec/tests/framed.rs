@@ -1,4 +1,4 @@
-//! The codec for `tokio_util::codec::Framed`.
+//! Tests of `FrameCodec`, the codec for `tokio_util::codec::Framed`.
 
 use amqp_codec::framed::{FrameCodec, FramedError};
 use amqp_codec::{Frame, Limits};
@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use tokio_util::codec::{Decoder, Encoder};
 
 #[test]
-fn frames_come_out_when_their_last_byte_is_there() {
+fn a_frame_is_decoded_when_its_last_byte_arrives() {
     let mut codec = FrameCodec::new(Limits::server(4096));
     let (channel, payload) = (1, &b"body"[..]);
     let body = Frame::Body { channel, payload };
@@ -26,10 +26,14 @@ fn frames_come_out_when_their_last_byte_is_there() {
         panic!("{frames:?}");
     };
     assert_eq!(first.as_raw().decode(&codec.limits), Ok(body));
-    let mut again = BytesMut::new();
-    codec.encode(first.clone(), &mut again).expect("it fits");
-    codec.encode(second.clone(), &mut again).expect("it fits");
-    assert_eq!(again, wire);
+    let mut reencoded = BytesMut::new();
+    codec
+        .encode(first.clone(), &mut reencoded)
+        .expect("it fits");
+    codec
+        .encode(second.clone(), &mut reencoded)
+        .expect("it fits");
+    assert_eq!(reencoded, wire);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The codec without std, and what it depends on.
+//! Checks that the codec builds without std, and that it has only the expected dependencies.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
@@ -14,8 +14,9 @@ fn cargo(arguments: &[&str]) -> Output {
         .unwrap()
 }
 
-/// Runs `cargo check`, which is faster than a build. A check is enough to detect a dependency on std.
-fn build_check(more: &[&str]) -> Output {
+/// Runs `cargo check` on the crate in `no-std-check`. A check is faster than a build, and is enough to detect a
+/// dependency on std.
+fn build_check(extra_arguments: &[&str]) -> Output {
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("no-std-check");
     let target = target.to_str().unwrap();
     let mut arguments = vec![
@@ -25,7 +26,7 @@ fn build_check(more: &[&str]) -> Output {
         "no-std-check/Cargo.toml",
     ];
     arguments.extend(["--target-dir", target]);
-    arguments.extend(more);
+    arguments.extend(extra_arguments);
     cargo(&arguments)
 }
 
@@ -37,7 +38,8 @@ fn builds_without_std() {
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    // Shows that the check works: it fails with std, because the panic handler is then defined twice.
+    // To prove that the check detects std, enable std. The check must now fail, because std defines a second panic
+    // handler.
     let output = build_check(&["--features", "std"]);
     let messages = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success(), "{messages}");
@@ -45,7 +47,7 @@ fn builds_without_std() {
 }
 
 #[test]
-fn depends_on_little() {
+fn has_only_the_allowed_dependencies() {
     let allowed = BTreeSet::from([
         "amqp-codec",
         "bytes",

@@ -1,11 +1,11 @@
 //! Functions that several examples use.
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
 
-/// Marks a step at which a test can kill the program. If the environment variable `STOP_AT` names this step, the program
-/// prints the name and stops here.
+/// Marks a step at which a test can kill the program. If the environment variable `STOP_AT` names this step, the
+/// program prints the name and blocks until it is killed.
 pub fn step(name: &str) {
     if std::env::var("STOP_AT").is_ok_and(|stop_at| stop_at == name) {
-        // Gives the client time to send what the program has passed to it.
+        // Gives the client time to send its buffered publishes and acks.
         std::thread::sleep(std::time::Duration::from_millis(200));
         println!("{name}");
         loop {

@@ -1,4 +1,5 @@
-//! Kills `outbox` and `idempotent` (SIGKILL) at each of their steps. Each order still takes effect exactly once.
+//! Kills `outbox` and `idempotent` (SIGKILL) at each of their steps, and checks that each order still takes effect
+//! exactly once.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::io::{BufRead, BufReader};
@@ -9,7 +10,7 @@ use std::time::{Duration, Instant};
 use amqp_broker::Broker;
 use rusqlite::Connection;
 
-const RELAY: [&str; 6] = [
+const OUTBOX_STEPS: [&str; 6] = [
     "order written",
     "message written",
     "order taken",
@@ -17,7 +18,7 @@ const RELAY: [&str; 6] = [
     "message confirmed",
     "entry deleted",
 ];
-const CONSUMER: [&str; 5] = [
+const CONSUMER_STEPS: [&str; 5] = [
     "message received",
     "id written",
     "effect written",
@@ -25,7 +26,8 @@ const CONSUMER: [&str; 5] = [
     "ack sent",
 ];
 
-/// A running example, with its databases in a folder of the test. Killed when the test ends, also when it fails.
+/// A running example that keeps its databases in the test's folder. The process is killed on drop, even if the test
+/// fails.
 struct Program(Child);
 
 impl Program {
@@ -71,7 +73,7 @@ impl Drop for Program {
     }
 }
 
-fn texts(folder: &Path, database: &str, query: &str) -> Vec<String> {
+fn query_strings(folder: &Path, database: &str, query: &str) -> Vec<String> {
     let database = Connection::open(folder.join(database)).unwrap();
     let mut query = database.prepare(query).unwrap();
     let rows = query.query_map([], |row| row.get(0)).unwrap();
@@ -84,10 +86,10 @@ async fn each_order_takes_effect_exactly_once() {
     broker.queue("orders").declare();
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
-    for step in RELAY {
+    for step in OUTBOX_STEPS {
         Program::start("outbox", folder, &broker, &[step], step).kill_at(step);
     }
-    // Publishes all messages that the killed programs have left in the outbox. Orders that were not committed are lost.
+    // This run publishes the messages that the killed programs left in the outbox. Uncommitted orders are lost.
     assert!(
         Program::start("outbox", folder, &broker, &["last"], "")
             .0
@@ -95,7 +97,7 @@ async fn each_order_takes_effect_exactly_once() {
             .unwrap()
             .success()
     );
-    let orders = texts(folder, "shop.db", "SELECT item FROM orders ORDER BY item");
+    let orders = query_strings(folder, "shop.db", "SELECT item FROM orders ORDER BY item");
     assert_eq!(
         orders,
         [
@@ -106,10 +108,11 @@ async fn each_order_takes_effect_exactly_once() {
             "order taken"
         ]
     );
-    // The program killed at "message confirmed" had published its message, but not deleted it: that one was published again.
+    // The queue holds one duplicate. The program killed at "message confirmed" had published a message without deleting
+    // it from the outbox, so the next run published that message again.
     assert_eq!(broker.queue("orders").ready(), orders.len() + 1);
 
-    for step in CONSUMER {
+    for step in CONSUMER_STEPS {
         Program::start("idempotent", folder, &broker, &[], step).kill_at(step);
     }
     let consumer = Program::start("idempotent", folder, &broker, &[], "");
@@ -125,7 +128,7 @@ async fn each_order_takes_effect_exactly_once() {
     }
     drop(consumer);
     assert_eq!(
-        texts(folder, "billing.db", "SELECT item FROM bills ORDER BY item"),
+        query_strings(folder, "billing.db", "SELECT item FROM bills ORDER BY item"),
         orders
     );
 }
@@ -139,7 +142,7 @@ async fn a_message_that_no_queue_takes_is_parked() {
         .0
         .wait();
     assert!(relay.unwrap().success());
-    let parked = texts(folder.path(), "shop.db", "SELECT parked FROM outbox");
+    let parked = query_strings(folder.path(), "shop.db", "SELECT parked FROM outbox");
     assert_eq!(parked.len(), 2);
     assert!(
         parked.iter().all(|why| why.contains("NO_ROUTE")),

@@ -1,4 +1,4 @@
-//! Runs the examples and labs, and compares their output.
+//! Runs the examples and labs, and checks their output.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::io::{BufRead, BufReader, Lines, Read, Write};
@@ -7,7 +7,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 
 use amqp_broker::Broker;
 
-/// Runs a program to its end, and returns its lines.
+/// Runs a program to completion, and returns the lines that it printed.
 fn run(program: &str, arguments: &[&str]) -> Vec<String> {
     let output = Command::new(program).args(arguments).output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -64,12 +64,15 @@ fn lab_timeout() {
 fn lab_slow_broker() {
     let lines = run(env!("CARGO_BIN_EXE_lab_slow_broker"), &["20000"]);
     assert!(lines[0].starts_with("20000 confirmed in "), "{lines:?}");
-    let most = lines[1]
+    let max_in_flight = lines[1]
         .strip_prefix("never more than ")
         .unwrap()
         .strip_suffix(" in flight")
         .unwrap();
-    assert!((1..=1000).contains(&most.parse::<u64>().unwrap()), "{most}");
+    assert!(
+        (1..=1000).contains(&max_in_flight.parse::<u64>().unwrap()),
+        "{max_in_flight}"
+    );
 }
 
 #[test]
@@ -94,19 +97,19 @@ fn http(address: &str, request: &str, body: &str) -> String {
     answer
 }
 
-/// A running example and its lines. Killed when the test ends, also when it fails.
-struct Running {
+/// A running example and its output. The process is killed on drop, even if the test fails.
+struct RunningExample {
     process: Child,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
-impl Running {
-    fn start(program: &str, broker: &Broker) -> Running {
+impl RunningExample {
+    fn start(program: &str, broker: &Broker) -> RunningExample {
         let mut command = Command::new(program);
         command.env("AMQP_URL", broker.url()).stdout(Stdio::piped());
         let mut process = command.spawn().unwrap();
         let lines = BufReader::new(process.stdout.take().unwrap()).lines();
-        Running { process, lines }
+        RunningExample { process, lines }
     }
 
     fn line(&mut self) -> String {
@@ -114,7 +117,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningExample {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
@@ -124,7 +127,7 @@ impl Drop for Running {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn publisher() {
     let broker = Broker::start().await.unwrap();
-    let mut publisher = Running::start(env!("CARGO_BIN_EXE_publisher"), &broker);
+    let mut publisher = RunningExample::start(env!("CARGO_BIN_EXE_publisher"), &broker);
     let confirmed = publisher.line();
     assert!(confirmed.contains(" after "), "{confirmed}");
     broker.clients()[0].cut();
@@ -137,7 +140,7 @@ async fn publisher() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn worker() {
     let broker = Broker::start().await.unwrap();
-    let mut worker = Running::start(env!("CARGO_BIN_EXE_worker"), &broker);
+    let mut worker = RunningExample::start(env!("CARGO_BIN_EXE_worker"), &broker);
     let mut begun = [worker.line(), worker.line(), worker.line()];
     begun.sort();
     assert_eq!(begun, ["begin milk", "begin sugar", "begin tea"]);
@@ -155,7 +158,7 @@ async fn worker() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn service() {
     let broker = Broker::start().await.unwrap();
-    let mut service = Running::start(env!("CARGO_BIN_EXE_service"), &broker);
+    let mut service = RunningExample::start(env!("CARGO_BIN_EXE_service"), &broker);
     let address = service.line();
     let address = address.strip_prefix("http://").unwrap();
 

@@ -25,13 +25,13 @@ use crate::proto::PublishSeq;
 /// All other calls are the same in every mode.
 ///
 /// # Calls to the broker
-/// The channel sends its synchronous methods one at a time. Each call ends within the RPC deadline, by default 30
-/// seconds. If the broker refuses a method, it closes the channel, and the error has its code and text
-/// ([`Error::closed`]).
+/// The channel sends its synchronous methods one at a time. Each call completes or fails within the RPC deadline, by
+/// default 30 seconds. If the broker refuses a method, it closes the channel. The error contains the broker's reply
+/// code and text (see [`Error::closed`]).
 ///
-/// The client itself refuses what every broker would refuse, with a [`UsageError`](crate::error::UsageError): names of
-/// more than 255 bytes, reserved names, methods that do not fit a frame, and changes to the default exchange.
-/// The lower layers, [`proto`](crate::proto) and the codec, do not have these checks.
+/// The client returns a [`UsageError`](crate::error::UsageError) for requests that every broker would refuse: names
+/// longer than 255 bytes, reserved names, methods that do not fit in a frame, and changes to the default exchange. The
+/// lower layers, [`proto`](crate::proto) and the codec, do not have these checks.
 ///
 /// This API omits the features that make RabbitMQ close the connection (540): `immediate` of basic.publish,
 /// `prefetch_size` of basic.qos, basic.recover without requeue, and channel.flow from the client. The client obeys a
@@ -42,17 +42,17 @@ use crate::proto::PublishSeq;
 /// # Cancel safety
 /// Dropping the future of any call leaves the channel usable. The reply is ignored. If the call started a consumer, the
 /// client cancels the consumer. If the call fetched a message, the client requeues the message. A declare, bind or
-/// delete that was sent takes effect.
+/// delete that was already sent still takes effect.
 ///
 /// # Closing
-/// Dropping the last handle closes the channel in the background, after its publishes are settled. Consumers,
-/// deliveries and confirms count as handles.
+/// Dropping the last handle closes the channel in the background, once every publish in confirm mode has an outcome.
+/// Consumers, deliveries and [`Confirm`] futures count as handles.
 pub struct Channel<M = Plain> {
     pub(super) core: Arc<ChannelCore>,
     pub(super) mode: M,
 }
 
-/// A channel on which every publish has an [`Outcome`](crate::Outcome). Clones are handles of the same channel, for use
+/// A channel on which every publish has an [`Outcome`](crate::Outcome). Clones are handles to the same channel, for use
 /// by several tasks.
 pub type ConfirmChannel = Channel<Confirms>;
 
@@ -68,7 +68,7 @@ pub struct Plain(());
 pub struct Confirms {
     /// The longest time that a publish waits to be sent.
     wait: Duration,
-    /// The counts that [`wait_for_confirms`](Channel::wait_for_confirms) has already returned.
+    /// The outcome counts that [`wait_for_confirms`](Channel::wait_for_confirms) has already returned.
     pub(super) reported: Mutex<Counts>,
 }
 
@@ -88,7 +88,7 @@ pub struct Tx(());
 
 /// The mode of a channel: [`Plain`], [`Confirms`] or [`Tx`].
 pub trait Mode: sealed::Mode {
-    /// The result of a publish, once the message is in the outgoing buffer.
+    /// The value that a publish returns once the message is in the outgoing buffer.
     type Sent;
 }
 
@@ -159,11 +159,12 @@ impl Channel {
         }
     }
 
-    /// Puts the channel in confirm mode (confirm.select): every publish has an outcome. The confirm timeout is the
-    /// connection's confirm deadline. The other options are the defaults of [`ConfirmOptions`].
+    /// Puts the channel in confirm mode (confirm.select), so that every publish has an outcome. The confirm timeout is
+    /// the connection's confirm deadline. The other options are the defaults of [`ConfirmOptions`].
     ///
     /// # Errors
-    /// The channel or connection ended, or there was no reply within the RPC deadline. The channel is then closed.
+    /// The channel or connection ended, or there was no reply within the RPC deadline. The channel is closed after any
+    /// of these errors.
     ///
     /// # Cancel safety
     /// Dropping the future closes the channel.
@@ -173,7 +174,7 @@ impl Channel {
             .await
     }
 
-    /// Like [`confirm_select`](Self::confirm_select), with other options.
+    /// Like [`confirm_select`](Self::confirm_select), but with the given options.
     ///
     /// # Errors
     /// Like [`confirm_select`](Self::confirm_select).

@@ -12,12 +12,12 @@ pub(super) fn exchange_declare(
     declare: &ExchangeDeclare,
 ) -> Result<exchange::Declare<'_>, UsageError> {
     let method = declare.method()?;
-    not_default(&method.exchange)?;
+    check_not_default(&method.exchange)?;
     // Repeating the declaration of a predefined exchange is valid. The broker checks that the options match.
     if !method.passive && !is_predefined(&method.exchange) {
-        not_reserved(&method.exchange)?;
+        check_not_reserved(&method.exchange)?;
     }
-    finite(&method.arguments)?;
+    check_finite(&method.arguments)?;
     Ok(method.clone())
 }
 
@@ -25,8 +25,8 @@ pub(super) fn exchange_delete(
     delete: &ExchangeDelete,
 ) -> Result<&exchange::Delete<'static>, UsageError> {
     let method = delete.method()?;
-    not_default(&method.exchange)?;
-    not_reserved(&method.exchange)?;
+    check_not_default(&method.exchange)?;
+    check_not_reserved(&method.exchange)?;
     Ok(method)
 }
 
@@ -36,10 +36,10 @@ pub(super) fn binding(
 ) -> Result<(Destination, exchange::Bind<'static>), UsageError> {
     let (destination, method) = binding.method()?;
     if let Destination::Exchange = destination {
-        not_default(&method.destination)?;
+        check_not_default(&method.destination)?;
     }
-    not_default(&method.source)?;
-    finite(&method.arguments)?;
+    check_not_default(&method.source)?;
+    check_finite(&method.arguments)?;
     Ok((destination, method))
 }
 
@@ -76,9 +76,9 @@ pub(super) fn exchange_unbind(binding: exchange::Bind<'static>) -> exchange::Unb
 pub(super) fn queue_declare(declare: &QueueDeclare) -> Result<queue::Declare<'_>, UsageError> {
     let method = declare.method()?;
     if !method.passive {
-        not_reserved(&method.queue)?;
+        check_not_reserved(&method.queue)?;
     }
-    finite(&method.arguments)?;
+    check_finite(&method.arguments)?;
     Ok(method.clone())
 }
 
@@ -100,15 +100,16 @@ pub(super) fn get<'a>(
     })
 }
 
-fn not_default(exchange: &ShortStr<'_>) -> Result<(), UsageError> {
+fn check_not_default(exchange: &ShortStr<'_>) -> Result<(), UsageError> {
     match exchange.is_empty() {
         true => Err(UsageError::DefaultExchange),
         false => Ok(()),
     }
 }
 
-/// Specification: names that begin with "amq." are for predeclared and standardised exchanges and queues.
-fn not_reserved(name: &ShortStr<'_>) -> Result<(), UsageError> {
+/// Refuses names that begin with "amq.". The specification reserves them for predeclared and standardised exchanges and
+/// queues.
+fn check_not_reserved(name: &ShortStr<'_>) -> Result<(), UsageError> {
     match name.as_bytes().starts_with(b"amq.") {
         true => Err(UsageError::ReservedName(name.clone().into_owned())),
         false => Ok(()),
@@ -127,14 +128,14 @@ fn is_predefined(exchange: &ShortStr<'_>) -> bool {
     PREDEFINED.contains(exchange)
 }
 
-/// Refuses infinite floats and NaN, for which RabbitMQ ends the connection.
-pub(super) fn finite(arguments: &Table<'_>) -> Result<(), UsageError> {
+/// Refuses infinite floats and NaN, because RabbitMQ ends the connection when it receives them.
+pub(super) fn check_finite(arguments: &Table<'_>) -> Result<(), UsageError> {
     if !arguments.has_non_finite() {
         return Ok(());
     }
     let entry = arguments.iter().find(|(name, value)| {
-        let alone = Table::from([(name.clone(), value.clone())]);
-        alone.has_non_finite()
+        let single_entry = Table::from([(name.clone(), value.clone())]);
+        single_entry.has_non_finite()
     });
     let name = entry.map(|(name, _)| name.into_owned());
     Err(UsageError::InvalidArgument(name.unwrap_or_default()))

@@ -1,4 +1,4 @@
-//! The future of a publish's outcome.
+//! The future that resolves to the outcome of a publish.
 
 use std::fmt;
 use std::pin::Pin;
@@ -9,17 +9,19 @@ use crate::driver::{ChannelCore, PublishSpan};
 use crate::outcome::Outcome;
 use crate::proto::PublishSeq;
 
-/// A future of the [`Outcome`] of a publish. It always completes, at the latest when the confirm timeout expires or the
-/// connection ends.
+/// A future that resolves to the [`Outcome`] of a publish. It always completes, at the latest when the confirm timeout
+/// expires or the connection ends.
 ///
-/// Dropping it does not affect the publish, which counts toward the in-flight limits until it is settled. If the broker
-/// returns the message of a dropped `Confirm`, read the message from [`returns`](super::Channel::returns).
+/// Dropping a `Confirm` does not affect the publish, which still counts toward the in-flight limits until the broker
+/// acks or nacks it. If the broker returns the message of a dropped `Confirm`, read the message from
+/// [`returns`](super::Channel::returns).
 ///
 /// # Cancel safety
-/// If you await `&mut confirm` and cancel the wait, you can await it again. Dropping the `Confirm` loses the outcome.
+/// If you await `&mut confirm` and cancel the wait, you can await `confirm` again. Dropping the `Confirm` loses the
+/// outcome.
 #[must_use = "only the outcome says whether the broker has the message"]
 pub struct Confirm {
-    /// `None` after the outcome was taken.
+    /// The state needed to wait for the outcome. `None` once the future has completed.
     waiting: Option<Waiting>,
     seq: PublishSeq,
 }
@@ -40,7 +42,7 @@ impl Confirm {
         }
     }
 
-    /// The number of the publish on its channel: 1 for the first after confirm.select.
+    /// Returns the sequence number of the publish on its channel. The first publish after confirm.select has number 1.
     pub fn sequence_number(&self) -> u64 {
         self.seq.0
     }
@@ -54,7 +56,7 @@ impl Confirm {
 }
 
 impl Waiting {
-    /// The program has dropped the confirm.
+    /// Tells the channel to discard the outcome, because the [`Confirm`] was dropped.
     #[cold]
     fn forget(self, seq: PublishSeq) {
         self.core.forget_publish(seq);
@@ -65,15 +67,15 @@ impl Future for Confirm {
     type Output = Outcome;
 
     /// # Panics
-    /// If polled again after it has completed.
-    // Without `always` the compiler does not inline this, which costs 20 instructions for each publish.
+    /// Panics if the future is polled again after it has completed.
+    // Without `always`, the compiler would not inline this function, and each publish would cost 20 more instructions.
     #[inline(always)]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Outcome> {
         let Waiting { core, .. } = self
             .waiting
             .as_ref()
             .expect("a confirm is not polled after it has completed");
-        // Nearly every publish is acked.
+        // This is the fast path, because nearly every publish is acked.
         if core.take_acked(self.seq) {
             self.complete(&Outcome::Acked);
             return Poll::Ready(Outcome::Acked);
@@ -89,7 +91,7 @@ impl Future for Confirm {
 impl Drop for Confirm {
     #[inline]
     fn drop(&mut self) {
-        // Nearly every confirm has completed.
+        // This branch is rare, because nearly every `Confirm` completes before it is dropped.
         if let Some(waiting) = self.waiting.take() {
             waiting.forget(self.seq);
         }

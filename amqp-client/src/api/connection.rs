@@ -1,4 +1,4 @@
-//! The handle of a connection.
+//! The handle to a connection.
 
 use std::sync::Arc;
 
@@ -16,29 +16,30 @@ use crate::proto::ServerInfo;
 
 /// An open connection to a broker.
 ///
-/// Clones are handles of the same connection. Its channels, consumers, deliveries and confirms also count as handles.
+/// Clones are handles to the same connection. Its channels, consumers, deliveries and confirms also count as handles.
 /// Dropping the last handle closes the connection in the background: the client waits for outstanding confirms, for at
 /// most half of the close deadline. Then it sends connection.close.
 ///
-/// This happens in a task on the runtime. A program that ends too early ends the task too, and loses messages that are
-/// not written yet. Await the outcomes and [`close`](Self::close) before `main` returns.
+/// The background close runs in a task on the runtime. If the program exits before that task has finished, messages
+/// that are not yet written to the socket are lost. Before `main` returns, await the outcomes of your publishes, and
+/// then await [`close`](Self::close).
 #[derive(Clone)]
 pub struct Connection {
     core: Arc<ConnectionCore>,
 }
 
 impl Connection {
-    /// Connects to the broker of an `amqp://` URI or [`ConnectOptions`].
+    /// Connects to the broker specified by an `amqp://` URI or [`ConnectOptions`].
     ///
-    /// Needs a tokio runtime with I/O and time enabled, on which it spawns the connection's task.
+    /// Requires a tokio runtime with I/O and time enabled. The connection's task is spawned on that runtime.
     ///
     /// # Errors
     /// Fails within the connect deadline, by default 30 seconds. The [`ErrorKind`](crate::error::ErrorKind) is
-    /// `Config`, `Connect`, `Tls`, `Handshake` or `Timeout`. [`Error::attempts`] has each address that was tried, with
-    /// its error. [`ConnectOptions::address`] lists the errors that make the client try the next address.
+    /// `Config`, `Connect`, `Tls`, `Handshake` or `Timeout`. [`Error::attempts`] lists each address that was tried,
+    /// with its error. [`ConnectOptions::address`] lists the errors that make the client try the next address.
     ///
     /// # Cancel safety
-    /// Dropping the future ends the attempt.
+    /// Dropping the future aborts the connection attempt.
     pub async fn open<O>(options: O) -> Result<Connection, Error>
     where
         O: TryInto<ConnectOptions>,
@@ -51,8 +52,8 @@ impl Connection {
     }
 
     /// Opens a connection over a stream that is already connected: a Unix socket, a tunnel, or one end of a
-    /// [`tokio::io::duplex`]. If the options have TLS, it is used over the stream. The server's certificate must then
-    /// be for the host of the first address. The addresses have no other use here.
+    /// [`tokio::io::duplex`]. If the options enable TLS, the client runs TLS over the stream, and verifies the server's
+    /// certificate against the host of the first address in the options. Apart from that, the addresses are ignored.
     ///
     /// ```no_run
     /// use amqp_client::{ConnectOptions, Connection};
@@ -71,7 +72,7 @@ impl Connection {
     /// separately to three steps: reading the PEM files, the TLS handshake, and the AMQP handshake.
     ///
     /// # Cancel safety
-    /// Dropping the future ends the attempt and drops the stream.
+    /// Dropping the future aborts the connection attempt and drops the stream.
     pub async fn open_over<T>(transport: T, options: ConnectOptions) -> Result<Connection, Error>
     where
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -95,14 +96,14 @@ impl Connection {
         Ok(Channel::new(channel))
     }
 
-    /// Replaces the secret of the connection, usually an OAuth token before it expires (RabbitMQ's
-    /// connection.update-secret). `reason` is for the server's log.
+    /// Replaces the secret of the connection (RabbitMQ's connection.update-secret). This is typically used to renew an
+    /// OAuth token before it expires. `reason` is for the server's log.
     ///
-    /// After a login with a password this has no effect: RabbitMQ accepts the new secret and ignores it.
+    /// If the client logged in with a password, RabbitMQ accepts the new secret but ignores it.
     ///
     /// # Errors
-    /// The secret does not fit a frame, the reason has more than 255 bytes, the connection ended, or there was no reply
-    /// within the RPC deadline. RabbitMQ closes the connection with 530 (`NOT_ALLOWED`) if it does not accept the
+    /// The secret does not fit in a frame, the reason has more than 255 bytes, the connection ended, or there was no
+    /// reply within the RPC deadline. RabbitMQ closes the connection with 530 (`NOT_ALLOWED`) if it does not accept the
     /// secret.
     ///
     /// # Cancel safety
@@ -121,11 +122,12 @@ impl Connection {
 
     /// Closes the connection (connection.close with reply code 200), and waits until it has ended.
     ///
-    /// First waits for outstanding confirms, for at most half of the close deadline. Then waits for the server's
-    /// close-ok until the deadline. All other calls on the connection fail.
+    /// The client first waits for outstanding confirms, for at most half of the close deadline. Then it waits for the
+    /// server's close-ok until the deadline. Once closing has begun, new requests on the connection fail.
     ///
-    /// A clean end of the stream counts as close-ok, and a reset does not. A proxy can end the stream too, so only a
-    /// confirm proves that a message has arrived.
+    /// The client treats a clean end of the stream (EOF) like close-ok, but a connection reset is an error. An EOF may
+    /// come from a proxy rather than the broker, so a successful close does not prove that your messages have arrived.
+    /// Only a confirm proves that.
     ///
     /// # Errors
     /// The connection ended in another way: the server closed it first, the transport failed, or the server did not
@@ -138,10 +140,10 @@ impl Connection {
             .await
     }
 
-    /// [`close`](Self::close) with a reply code and a text for the server's log.
+    /// Like [`close`](Self::close), but with a reply code and a text for the server's log.
     ///
     /// # Errors
-    /// Like [`close`](Self::close), or the text has more than 255 bytes.
+    /// Fails in the same cases as [`close`](Self::close), and if the text is longer than 255 bytes.
     ///
     /// # Cancel safety
     /// Like [`close`](Self::close).
@@ -159,16 +161,17 @@ impl Connection {
         close_result(self.closed().await)
     }
 
-    /// Waits until the connection has ended, and returns how.
+    /// Waits until the connection has ended, and returns the reason.
     ///
     /// # Cancel safety
-    /// Safe: a later call returns the same.
+    /// This method is cancel safe. A later call returns the same reason.
     pub async fn closed(&self) -> Arc<Closed> {
         self.core.ended().await
     }
 
-    /// Subscribes to the events of the connection from now on. After the end of the connection there are none. A
-    /// subscriber that reads too slowly gets the number of events that it lost.
+    /// Subscribes to future events of the connection. If the connection has already ended, the subscription yields no
+    /// events. A subscriber that reads too slowly misses events, and receives a `Lagged` event with the number that it
+    /// missed.
     pub fn events(&self) -> Events {
         Events::new(self.core.watch())
     }
@@ -178,19 +181,19 @@ impl Connection {
         self.core.is_open()
     }
 
-    /// The broker's reason for blocking the connection (connection.blocked), while it is blocked. RabbitMQ sends this
-    /// after the first publish during an alarm.
+    /// Returns the broker's reason for blocking the connection, or `None` if the connection is not blocked. During a
+    /// resource alarm, RabbitMQ sends connection.blocked only after the connection has published a message.
     pub fn blocked(&self) -> Option<ShortStr<'static>> {
         self.core.blocked()
     }
 
-    /// Whether this consumer still gets deliveries.
+    /// Whether the given consumer still receives deliveries.
     #[cfg(feature = "client")]
     pub(crate) fn delivers_to(&self, consumer: crate::proto::ConsumerId) -> bool {
         self.core.delivers_to(consumer)
     }
 
-    /// The server's description of itself.
+    /// Returns the information that the server sent about itself during the handshake.
     pub fn server(&self) -> ServerInfo {
         self.core.server()
     }

@@ -8,7 +8,7 @@ use amqp_codec::{ShortStr, TooLong, basic, short};
 use futures_core::Stream;
 
 use super::Delivery;
-use super::checked::finite;
+use super::checked::check_finite;
 use super::declare::{FirstError, StreamOffset, argument_setters};
 use super::delivery::OnDrop;
 use crate::driver::{Bounds, Call, ChannelCore, ConsumerEnd, Overflow, Taken, View, process_span};
@@ -17,13 +17,13 @@ use crate::proto::{ConsumerId, STREAM_OFFSET};
 
 /// The name of RabbitMQ's pseudo-queue for direct reply-to. Replies go straight to the channel that sent the request.
 ///
-/// Consume from it with [`Consume::direct_reply_to`]. Then publish requests on the same channel, with this name as
-/// [`Message::reply_to`](crate::Message::reply_to). RabbitMQ replaces that property with a generated routing key. The
-/// receiver publishes its reply to the default exchange with that key. `tests/examples/direct_reply_to.rs`
-/// shows both sides.
+/// Consume from the pseudo-queue with [`Consume::direct_reply_to`]. Then publish requests on the same channel, with
+/// this name as [`Message::reply_to`](crate::Message::reply_to). RabbitMQ replaces that property with a generated
+/// routing key. The receiver publishes its reply to the default exchange with that key.
+/// `tests/examples/direct_reply_to.rs` shows both sides.
 pub const DIRECT_REPLY_TO: ShortStr<'static> = short!("amq.rabbitmq.reply-to");
 
-/// The default limit of unsettled deliveries of a consumer.
+/// The default prefetch limit of a consumer.
 const DEFAULT_PREFETCH: u16 = 100;
 
 /// The options of a consumer (basic.consume, and basic.qos for the prefetch).
@@ -33,35 +33,35 @@ const DEFAULT_PREFETCH: u16 = 100;
 /// ```
 /// use amqp_client::{Consume, Overflow};
 ///
-/// // Gets messages before other consumers of the queue, as long as it settles them fast enough.
+/// // This consumer gets messages before the queue's other consumers, as long as it settles them fast enough.
 /// let first = Consume::new("orders").priority(10);
-/// // A consumer without acks has no prefetch limit. Only the budget limits its buffered deliveries.
+/// // A consumer without acks has no prefetch limit. Only its memory budget limits its buffered deliveries.
 /// let ticks = Consume::new("ticks").no_ack().budget(1 << 20, Overflow::CloseChannel);
 /// ```
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Consume {
     pub(crate) method: basic::Consume<'static>,
-    refused: FirstError,
+    first_error: FirstError,
     prefetch: u16,
-    /// The budget in bytes. `None` uses the connection's `Limits::undelivered_bytes`.
+    /// The memory limit for unread deliveries, in bytes. `None` uses the connection's `Limits::undelivered_bytes`.
     budget: Option<usize>,
     overflow: Overflow,
     requeue_dropped: bool,
 }
 
 impl Consume {
-    /// Consumes from this queue, with acks, not exclusively. The empty name is the queue that was last declared on the
-    /// channel.
+    /// Creates the options for consuming from `queue`. By default the consumer uses acks and is not exclusive. An empty
+    /// name refers to the queue that was last declared on the channel.
     pub fn new<'a>(queue: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>) -> Self {
-        let mut refused = FirstError::default();
+        let mut first_error = FirstError::default();
         let method = basic::Consume {
-            queue: refused.name("queue", queue),
+            queue: first_error.name("queue", queue),
             ..Default::default()
         };
         Consume {
             method,
-            refused,
+            first_error,
             prefetch: DEFAULT_PREFETCH,
             budget: None,
             overflow: Overflow::default(),
@@ -69,56 +69,58 @@ impl Consume {
         }
     }
 
-    /// Consumes the replies to requests that are published on the same channel: see [`DIRECT_REPLY_TO`]. It has no
-    /// acks, as RabbitMQ demands.
+    /// Consumes the replies to requests that are published on the same channel (see [`DIRECT_REPLY_TO`]). Acks are
+    /// turned off, as RabbitMQ requires.
     pub fn direct_reply_to() -> Self {
         Consume::new(DIRECT_REPLY_TO).no_ack()
     }
 
-    /// The consumer tag. It must be unique on the channel. By default the server chooses it.
+    /// Sets the consumer tag, which must be unique on the channel. By default the server chooses the tag.
     pub fn tag<'a>(mut self, tag: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>) -> Self {
-        self.method.consumer_tag = self.refused.name("consumer tag", tag);
+        self.method.consumer_tag = self.first_error.name("consumer tag", tag);
         self
     }
 
-    /// Turns acks off: the server removes a message when it has sent it. Messages can be lost with the connection.
+    /// Turns acks off, so the server removes each message as soon as it is sent. Messages can be lost if the connection
+    /// fails.
     pub fn no_ack(mut self) -> Self {
         self.method.no_ack = true;
         self
     }
 
     /// Limits the unsettled deliveries of this consumer (basic.qos). The broker sends more when some of them are acked,
-    /// requeued or rejected. Default: 100. 0 is no limit. Consumers without acks have no limit.
+    /// requeued or rejected. Default: 100. A value of 0 means no limit. Consumers without acks have no limit.
     ///
-    /// This many deliveries may wait in memory, whatever their size. Choose a small limit for a slow consumer of large
-    /// messages.
+    /// The client buffers deliveries up to this limit, regardless of their size. Choose a small limit for a slow
+    /// consumer of large messages.
     pub fn prefetch(mut self, deliveries: u16) -> Self {
         self.prefetch = deliveries;
         self
     }
 
-    /// Fails if the queue has another consumer, and excludes others.
+    /// Requests exclusive access to the queue. Starting the consumer fails if the queue already has a consumer. While
+    /// this consumer exists, the broker refuses other consumers.
     pub fn exclusive(mut self) -> Self {
         self.method.exclusive = true;
         self
     }
 
-    /// Excludes messages that were published on the same connection. RabbitMQ ignores this.
+    /// Excludes messages that were published on the same connection. RabbitMQ ignores this flag.
     pub fn no_local(mut self) -> Self {
         self.method.no_local = true;
         self
     }
 
-    /// The priority of the consumer (RabbitMQ: `x-priority`). Consumers of a lower priority get messages only while
-    /// those of a higher priority are at their prefetch limit. Default: 0. May be negative.
+    /// Sets the priority of the consumer (RabbitMQ: `x-priority`). Lower-priority consumers get messages only while all
+    /// higher-priority consumers are at their prefetch limit. The priority may be negative. Default: 0.
     pub fn priority(self, priority: i32) -> Self {
         self.argument(short!("x-priority"), priority)
     }
 
-    /// Where to begin in a stream (RabbitMQ: `x-stream-offset`). A consumer of a stream needs acks and a prefetch
-    /// limit.
+    /// Sets where the consumer starts reading a stream queue (RabbitMQ: `x-stream-offset`). A consumer of a stream
+    /// needs acks and a prefetch limit.
     pub fn stream_offset(mut self, offset: StreamOffset) -> Self {
-        self.refused.set_checked(
+        self.first_error.set_checked(
             &mut self.method.arguments,
             short!(STREAM_OFFSET),
             offset.value(),
@@ -128,13 +130,13 @@ impl Consume {
 
     argument_setters!();
 
-    /// Limits the memory for this consumer's unread deliveries. `overflow` sets what happens beyond the limit. Up to
-    /// twice as many bytes may be in use for a moment. The defaults are
+    /// Sets the budget, which is the memory limit for this consumer's unread deliveries. `overflow` sets what happens
+    /// when the budget is exceeded. Memory use may briefly reach twice the budget. The defaults are
     /// [`Limits::undelivered_bytes`](crate::Limits::undelivered_bytes) and [`Overflow::CloseChannel`].
     ///
     /// Deliveries within the [prefetch limit](Self::prefetch) are always buffered, even beyond the budget. The budget
     /// therefore only matters for consumers without acks or without a prefetch limit, and for a broker that ignores the
-    /// limit.
+    /// prefetch limit.
     pub fn budget(mut self, bytes: usize, overflow: Overflow) -> Self {
         self.budget = Some(bytes);
         self.overflow = overflow;
@@ -142,16 +144,16 @@ impl Consume {
     }
 
     /// Requeues a [`Delivery`] that is dropped without being settled, for example when its task panics. By default such
-    /// a delivery stays unsettled until the channel closes, and the first one is logged.
+    /// a delivery stays unsettled until the channel closes, and the first such drop on each channel is logged.
     ///
-    /// Avoid this option if you use [`Delivery::ack_multiple`]: a delivery that is dropped before that call is
+    /// Avoid this option if you use [`Delivery::ack_multiple`], because a delivery that is dropped before that call is
     /// requeued.
     pub fn requeue_dropped(mut self) -> Self {
         self.requeue_dropped = true;
         self
     }
 
-    /// What happens to a delivery that is dropped.
+    /// Returns the action to take when an unsettled delivery is dropped.
     fn on_drop(&self) -> OnDrop {
         match (self.method.no_ack, self.requeue_dropped) {
             (true, _) => OnDrop::Nothing,
@@ -169,23 +171,24 @@ impl Consume {
         }
     }
 
-    /// The method, or the error for an invalid value.
+    /// Returns the basic.consume method, or an error if the options are invalid.
     pub(super) fn method(&self) -> Result<&basic::Consume<'static>, UsageError> {
-        self.refused.check()?;
+        self.first_error.check()?;
         if self.method.queue == DIRECT_REPLY_TO && !self.method.no_ack {
             return Err(UsageError::ReplyToWithAcks);
         }
-        finite(&self.method.arguments)?;
+        check_finite(&self.method.arguments)?;
         Ok(&self.method)
     }
 }
 
 /// A stream of the deliveries of one consumer. The stream ends after [`cancel`](Self::cancel), or when the server
-/// cancels the consumer. If the channel closes, the stream ends with an error. Buffered deliveries are returned first.
+/// cancels the consumer. If the channel closes, the stream ends with an error. Buffered deliveries are returned before
+/// the stream ends.
 ///
 /// Dropping a `Consumer` cancels it in the background, and requeues its unread deliveries. Without acks, the unread
 /// deliveries are lost. Deliveries that the program has already read can still be settled. Deliveries from a stream
-/// queue can only be acked: RabbitMQ before 4.0 ends the connection if one is requeued or rejected.
+/// queue can only be acked, because RabbitMQ before 4.0 ends the connection if such a delivery is requeued or rejected.
 pub struct Consumer {
     core: Arc<ChannelCore>,
     id: ConsumerId,
@@ -251,19 +254,19 @@ impl Consumer {
         &self.tag
     }
 
-    /// The next delivery, or `None` after the last one. `Consumer` also implements [`Stream`].
+    /// Waits for the next delivery. Returns `None` once the stream has ended. `Consumer` also implements [`Stream`].
     ///
     /// # Errors
-    /// The channel has closed. This is the last item.
+    /// The channel has closed. The error is the last item of the stream.
     ///
     /// # Cancel safety
-    /// Safe: no delivery is lost.
+    /// This method is cancel safe. Dropping the future does not lose a delivery.
     #[expect(clippy::should_implement_trait, reason = "the next item of a stream")]
     pub fn next(&mut self) -> impl Future<Output = Option<Result<Delivery, Error>>> + Send + Unpin {
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx))
     }
 
-    /// Creates a span for processing a delivery, with the names of OpenTelemetry's messaging conventions.
+    /// Creates a span for processing a delivery. The span follows OpenTelemetry's messaging conventions.
     pub fn process_span(&self, delivery: &Delivery) -> tracing::Span {
         process_span(delivery, &self.queue)
     }
@@ -292,7 +295,7 @@ impl Consumer {
 
     /// Like [`cancel`](Self::cancel), without waiting for the reply. The stream ends when the reply has arrived.
     ///
-    /// The method is sent after the earlier synchronous calls of the channel. It does not use the protocol's no-wait,
+    /// basic.cancel is sent after the channel's earlier synchronous calls. The client does not set the no-wait flag,
     /// because without a reply the client would not know which delivery is the last.
     ///
     /// # Errors
@@ -302,7 +305,7 @@ impl Consumer {
         self.start_cancel().map(drop)
     }
 
-    /// `None` if the consumer was already cancelled.
+    /// Starts the basic.cancel call. Returns `None` if the consumer was already cancelled.
     fn start_cancel(&mut self) -> Result<Option<Call>, UsageError> {
         self.core.cancel_consumer(self.id, self.tag.clone())
     }

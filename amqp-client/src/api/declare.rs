@@ -22,16 +22,17 @@ use super::names::{owned, short};
 use crate::error::UsageError;
 use crate::message::MAX_TTL;
 
-/// Defines the argument setters of a builder. The builder must have the fields `method` and `refused`.
+/// Defines the argument setters of a builder. The builder must have the fields `method` and `first_error`.
 macro_rules! argument_setters {
     () => {
-        /// Sets an argument. Replaces an earlier one with the same name.
+        /// Sets an argument. Replaces an earlier argument with the same name.
         pub fn argument<'a, 'v>(
             mut self,
             name: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>,
             value: impl Into<amqp_codec::Value<'v>>,
         ) -> Self {
-            self.refused.set(&mut self.method.arguments, name, value);
+            self.first_error
+                .set(&mut self.method.arguments, name, value);
             self
         }
 
@@ -44,12 +45,12 @@ macro_rules! argument_setters {
 }
 pub(super) use argument_setters;
 
-/// The first invalid value that a builder was given. The call that uses the builder fails with it.
+/// The error for the first invalid value that a builder was given. The call that uses the builder returns this error.
 #[derive(Debug, Clone, Default)]
 pub(super) struct FirstError(Option<Box<UsageError>>);
 
 impl FirstError {
-    /// Converts a name. If it is too long, returns an empty name.
+    /// Converts a name to a `ShortStr`. If the name is too long, records an error and returns an empty name.
     pub(super) fn name<'a>(
         &mut self,
         field: &'static str,
@@ -58,7 +59,7 @@ impl FirstError {
         owned(field, name, &mut self.0)
     }
 
-    /// Sets an argument, or replaces one of the same name.
+    /// Sets an argument, replacing any argument with the same name. Records an error if the argument is invalid.
     pub(super) fn set<'a, 'v>(
         &mut self,
         arguments: &mut Table<'static>,
@@ -72,7 +73,8 @@ impl FirstError {
         }
     }
 
-    /// Sets an argument. `None` stands for a value that brokers would refuse, and records an error instead.
+    /// Sets an argument, or records an error if `value` is `None`. Callers pass `None` for a value that brokers would
+    /// refuse.
     pub(super) fn set_checked<'v>(
         &mut self,
         arguments: &mut Table<'static>,
@@ -98,13 +100,13 @@ impl FirstError {
     }
 }
 
-/// The duration in whole milliseconds, if brokers accept it.
+/// Returns the duration in whole milliseconds, or `None` if it is longer than brokers accept.
 fn millis(duration: Duration) -> Option<i64> {
     let millis = duration.as_millis();
     (duration <= MAX_TTL).then_some(millis as i64)
 }
 
-/// Converts a count or size, which are signed on the wire.
+/// Converts a count, size or offset to the signed integer used on the wire. Returns `None` if the value is too large.
 fn length(length: u64) -> Option<i64> {
     i64::try_from(length).ok()
 }

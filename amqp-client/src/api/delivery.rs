@@ -1,4 +1,4 @@
-//! Deliveries, and how they are settled.
+//! Deliveries, and how they are settled (acked, requeued or rejected).
 
 use std::fmt;
 use std::ops::Deref;
@@ -12,11 +12,12 @@ use crate::error::UsageError;
 use crate::message::Message;
 use crate::proto::{self, DeliveryTag, Settle};
 
-/// A message from a queue. It derefs to [`proto::Delivery`], which has its body, properties, exchange and routing key.
+/// A message from a queue. It derefs to [`proto::Delivery`], which provides the body, properties, exchange and routing
+/// key.
 ///
 /// A delivery must be [acked](Self::ack), [requeued](Self::requeue) or [rejected](Self::reject), unless it was consumed
 /// without acks. Dropping a delivery does not settle it: the broker keeps the message, and delivers it again after the
-/// channel has closed. The first drop of an unsettled delivery on a channel is logged as a warning.
+/// channel has closed. The client logs a warning the first time that an unsettled delivery is dropped on each channel.
 /// [`Consume::requeue_dropped`] requeues dropped deliveries instead.
 ///
 /// [`Consume::requeue_dropped`]: crate::Consume::requeue_dropped
@@ -29,25 +30,26 @@ pub struct Delivery {
     settled: AtomicBool,
 }
 
-// Small enough that moves are inlined.
+// `Delivery` is kept at 128 bytes or less, so that moves are inlined.
 const _: () = assert!(size_of::<Delivery>() <= 128);
 
 /// What happens to a delivery that is dropped without being settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OnDrop {
-    /// The delivery needs no ack.
+    /// Nothing happens, because the delivery needs no ack.
     Nothing,
     Log,
     Requeue,
 }
 
-/// The methods that settle a delivery, for [`Delivery`] and [`Acker`].
-macro_rules! settling {
+/// Defines the methods that settle a delivery, for [`Delivery`] and [`Acker`].
+macro_rules! settle_methods {
     () => {
-        /// Acknowledges the message: it was processed (basic.ack).
+        /// Acknowledges that the message was processed (basic.ack).
         ///
         /// # Errors
-        /// The delivery was already settled or needs no ack, or the channel is not open. Nothing is sent.
+        /// The delivery was already settled or needs no ack, or the channel is not open. In these cases nothing is
+        /// sent.
         pub fn ack(&self) -> Result<(), UsageError> {
             self.settle(|view, tag| view.settle(tag, Settle::Ack))
         }
@@ -61,8 +63,8 @@ macro_rules! settling {
             self.settle(|view, tag| view.settle(tag, Settle::Nack { requeue: true }))
         }
 
-        /// Removes the message from its queue (basic.reject without requeue). It is dead-lettered if the queue has a
-        /// dead-letter exchange.
+        /// Removes the message from its queue (basic.reject without requeue). The message is dead-lettered if the queue
+        /// has a dead-letter exchange.
         ///
         /// # Errors
         /// Like [`ack`](Self::ack).
@@ -71,7 +73,7 @@ macro_rules! settling {
             self.settle(|view, tag| view.settle(tag, Settle::Reject { requeue: false }))
         }
 
-        /// Acks this message and all unsettled ones before it on the channel.
+        /// Acks this message and all earlier unsettled deliveries on the channel.
         ///
         /// # Errors
         /// Like [`ack`](Self::ack).
@@ -79,7 +81,7 @@ macro_rules! settling {
             self.settle_multiple(Settle::Ack)
         }
 
-        /// Requeues this message and all unsettled ones before it on the channel.
+        /// Requeues this message and all earlier unsettled deliveries on the channel.
         ///
         /// # Errors
         /// Like [`ack`](Self::ack).
@@ -87,7 +89,7 @@ macro_rules! settling {
             self.settle_multiple(Settle::Nack { requeue: true })
         }
 
-        /// Rejects this message and all unsettled ones before it on the channel (basic.nack without requeue).
+        /// Rejects this message and all earlier unsettled deliveries on the channel (basic.nack without requeue).
         ///
         /// # Errors
         /// Like [`ack`](Self::ack).
@@ -116,21 +118,22 @@ impl Delivery {
         }
     }
 
-    settling!();
+    settle_methods!();
 
-    /// Whether the channel of the delivery is open, so that it can be settled.
+    /// Whether the channel of the delivery is open, so that the delivery can be settled.
     #[cfg(feature = "client")]
     pub(crate) fn has_channel(&self) -> bool {
         self.core.closed().is_none()
     }
 
-    /// Returns a handle that settles the delivery without keeping the message. The delivery can then be dropped.
+    /// Returns a handle that can settle the delivery but does not hold the message. After this call, dropping the
+    /// `Delivery` neither logs a warning nor requeues the message.
     pub fn acker(&self) -> Acker {
         self.settled.store(true, Ordering::Relaxed);
         Acker::new(self.core.clone(), self.tag())
     }
 
-    /// Returns the body, and a handle that settles the delivery.
+    /// Returns the body, and a handle that can settle the delivery.
     pub fn into_parts(mut self) -> (Bytes, Acker) {
         (self.message.take_body(), self.acker())
     }
@@ -170,17 +173,17 @@ impl fmt::Debug for Delivery {
     }
 }
 
-/// Makes a message for forwarding, as described at [`proto::Delivery`].
+/// Converts a delivery into a message that can be published again. See [`proto::Delivery`] for details.
 impl From<&Delivery> for Message {
     fn from(delivery: &Delivery) -> Self {
         Message::from(&delivery.message)
     }
 }
 
-/// Settles one delivery, from any task. Its methods do not wait.
+/// A handle for settling one delivery from any task. Its methods do not wait.
 ///
-/// It works only while the channel of the delivery is open, and only once. Otherwise the call is refused, and nothing
-/// is sent.
+/// A delivery can be settled only once, and only while its channel is open. Any other attempt returns an error and
+/// sends nothing.
 #[derive(Clone)]
 #[must_use = "a delivery stays with this channel until it is acked, requeued or rejected"]
 pub struct Acker {
@@ -193,7 +196,7 @@ impl Acker {
         Acker { core, tag }
     }
 
-    settling!();
+    settle_methods!();
 
     /// The delivery's tag.
     pub fn tag(&self) -> DeliveryTag {

@@ -4,9 +4,9 @@ use std::future::poll_fn;
 
 use crate::driver::{Event, Watcher};
 
-/// A subscription to the events of a connection. It begins when it is created.
+/// A subscription to the events of a connection. It yields only the events that occur after it was created.
 pub struct Events {
-    /// `None` after the last event.
+    /// The source of the events. `None` once no more events can arrive.
     watcher: Option<Watcher>,
 }
 
@@ -15,10 +15,10 @@ impl Events {
         Events { watcher }
     }
 
-    /// The next event; `None` after the last one.
+    /// Waits for the next event. Returns `None` once the connection has ended and all events have been read.
     ///
     /// # Cancel safety
-    /// Safe: no event is lost.
+    /// This method is cancel safe. Dropping the future does not lose an event.
     pub async fn next(&mut self) -> Option<Event> {
         let watcher = self.watcher.as_ref()?;
         let event = poll_fn(|cx| watcher.poll(cx)).await;

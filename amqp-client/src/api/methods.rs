@@ -17,15 +17,15 @@ use crate::error::{Closed, Error};
 use crate::proto::{ChannelId, DeliveryTag, Reply};
 
 impl<M> Channel<M> {
-    /// Identifies the channel. A later channel with the same number has another id.
+    /// Returns the channel's id. A later channel that reuses the channel number has a different id.
     pub fn id(&self) -> ChannelId {
         self.core.id()
     }
 
-    /// Waits until the channel has ended, and returns how.
+    /// Waits until the channel has ended, and returns the reason.
     ///
     /// # Cancel safety
-    /// Safe: a later call returns the same.
+    /// This method is cancel safe. A later call returns the same reason.
     ///
     /// ```no_run
     /// use amqp_client::ConfirmChannel;
@@ -38,16 +38,17 @@ impl<M> Channel<M> {
         self.core.ended().await
     }
 
-    /// How the channel ended; `None` while it is open.
+    /// Returns the reason why the channel ended, or `None` while the channel is open.
     pub fn close_reason(&self) -> Option<Arc<Closed>> {
         self.core.closed()
     }
 
-    /// Closes the channel (channel.close), after its publishes are settled.
+    /// Closes the channel (channel.close). In confirm mode, first waits for the outcomes of the channel's publishes.
     ///
-    /// Outside confirm mode it does not wait for publishes. Messages that the broker returns after this call are lost.
-    /// To receive them, await a synchronous method before closing, such as a passive
-    /// [`queue_declare`](Self::queue_declare). The broker returns earlier messages before it replies.
+    /// In the other modes, `close` does not wait for publishes, so messages that the broker returns after this call are
+    /// lost. To receive those messages, await a synchronous method such as a passive
+    /// [`queue_declare`](Self::queue_declare) before closing. The broker sends the returns for earlier publishes before
+    /// it replies to that method.
     ///
     /// # Errors
     /// The channel or connection had already ended for another reason, or no reply came within the close deadline.
@@ -59,10 +60,10 @@ impl<M> Channel<M> {
     }
 
     /// Closes the channel at once, with a reply code and a text for the server's log. Publishes that are not
-    /// confirmed by then have an unknown outcome.
+    /// yet confirmed have an unknown outcome.
     ///
     /// # Errors
-    /// Like [`close`](Self::close), or the text has more than 255 bytes.
+    /// Fails in the same cases as [`close`](Self::close), and if the text is longer than 255 bytes.
     ///
     /// # Cancel safety
     /// After the first poll the channel closes even if the future is dropped.
@@ -87,9 +88,9 @@ impl<M> Channel<M> {
     ///
     /// # Errors
     /// The client refuses to declare the default exchange. It also refuses a name that begins with `amq.`, unless the
-    /// declaration is passive or the exchange is predefined. The server reports 406 if the exchange exists with other
-    /// options, 404 if a passive declaration finds none, 406 for an unknown type (RabbitMQ before 4.0 ends the
-    /// connection with 503).
+    /// declaration is passive or the exchange is predefined. The server reports 404 if a passive declaration finds no
+    /// exchange, and 406 if the exchange exists with different options or the type is unknown. For an unknown type,
+    /// RabbitMQ before 4.0 closes the connection with 503 instead.
     ///
     /// # Cancel safety
     /// If the future is dropped, a method that was already sent still takes effect.
@@ -114,7 +115,8 @@ impl<M> Channel<M> {
         Ok(())
     }
 
-    /// Deletes an exchange (exchange.delete), with all bindings from and to it. Succeeds if it does not exist.
+    /// Deletes an exchange (exchange.delete), with all bindings from and to it. Succeeds if the exchange does not
+    /// exist.
     ///
     /// # Errors
     /// The client refuses the default exchange, and a name that begins with `amq.`. The server reports 406 if something
@@ -129,13 +131,13 @@ impl<M> Channel<M> {
 
     // ----- queues -----
 
-    /// Declares a queue (queue.declare). A queue that already exists is not changed. Returns the queue's name and the
-    /// numbers of its messages and consumers.
+    /// Declares a queue (queue.declare). A queue that already exists is not changed. Returns the queue's name, along
+    /// with the queue's message and consumer counts.
     ///
     /// # Errors
     /// The client refuses an invalid argument. It also refuses a name that begins with `amq.`, unless the declaration
     /// is passive. The server reports 405 if the queue belongs to another connection, 406 if the queue exists with
-    /// other options, and 404 if a passive declaration finds no queue.
+    /// different options, and 404 if a passive declaration finds no queue.
     ///
     /// # Cancel safety
     /// If the future is dropped, a method that was already sent still takes effect.
@@ -159,10 +161,11 @@ impl<M> Channel<M> {
         })
     }
 
-    /// Removes all ready messages from a queue (queue.purge), and returns their number. Unacked messages stay.
+    /// Removes all ready messages from a queue (queue.purge), and returns how many were removed. Unacked messages are
+    /// not affected.
     ///
     /// # Errors
-    /// 404 if the queue does not exist, 405 if it belongs to another connection.
+    /// The server reports 404 if the queue does not exist, and 405 if the queue belongs to another connection.
     ///
     /// # Cancel safety
     /// If the future is dropped, a method that was already sent still takes effect.
@@ -174,11 +177,12 @@ impl<M> Channel<M> {
         Ok(ok.message_count)
     }
 
-    /// Deletes a queue (queue.delete), and returns the number of its ready messages. Succeeds if it does not exist.
+    /// Deletes a queue (queue.delete), and returns the number of its ready messages. Succeeds if the queue does not
+    /// exist.
     ///
     /// # Errors
-    /// 405 if the queue belongs to another connection. 406 if the queue has consumers and [`QueueDelete::if_unused`] is
-    /// set, or has ready messages and [`QueueDelete::if_empty`] is set.
+    /// The server reports 405 if the queue belongs to another connection. It reports 406 if the queue has consumers and
+    /// [`QueueDelete::if_unused`] is set, or has ready messages and [`QueueDelete::if_empty`] is set.
     ///
     /// # Cancel safety
     /// If the future is dropped, a method that was already sent still takes effect.
@@ -188,8 +192,8 @@ impl<M> Channel<M> {
 
     // ----- bindings -----
 
-    /// Binds a queue to an exchange (queue.bind), or an exchange to another (RabbitMQ: exchange.bind). Repeating a
-    /// binding has no effect.
+    /// Binds a queue to an exchange (queue.bind), or an exchange to another exchange (RabbitMQ: exchange.bind).
+    /// Repeating a binding has no effect.
     ///
     /// # Errors
     /// The client refuses a binding to the default exchange, because every queue is already bound to that exchange. The
@@ -218,8 +222,8 @@ impl<M> Channel<M> {
         Ok(())
     }
 
-    /// Removes a binding (queue.unbind, or RabbitMQ's exchange.unbind) with the same key and arguments. Succeeds if it
-    /// does not exist.
+    /// Removes a binding (queue.unbind, or RabbitMQ's exchange.unbind). The key and arguments must match the existing
+    /// binding. Succeeds if the binding does not exist.
     ///
     /// # Errors
     /// The client refuses a binding that names the default exchange. The server reports 405 if the queue belongs to
@@ -241,15 +245,17 @@ impl<M> Channel<M> {
 
     // ----- consuming -----
 
-    /// Limits the unsettled deliveries of all consumers of the channel together (basic.qos with `global`); 0 is no
-    /// limit. [`Consume::prefetch`] limits each consumer separately. Neither applies to consumers without acks.
+    /// Limits the total number of unsettled deliveries across all consumers of the channel (basic.qos with `global`). A
+    /// value of 0 means no limit. [`Consume::prefetch`] limits each consumer separately. Neither limit applies to
+    /// consumers without acks.
     ///
-    /// RabbitMQ 4.3 applies this limit to each consumer instead. With earlier versions, give all consumers of the
-    /// channel the same prefetch: when the per-consumer prefetch changes, RabbitMQ lifts the shared limit for a moment.
+    /// RabbitMQ 4.3 applies the shared limit to each consumer separately. With earlier versions, give all consumers of
+    /// the channel the same prefetch, because RabbitMQ briefly removes the shared limit whenever the per-consumer
+    /// prefetch changes.
     ///
     /// # Errors
-    /// The channel or connection ended. RabbitMQ 3.10 and 4.0 end the connection (540) if a quorum queue is consumed
-    /// under such a limit.
+    /// The channel or connection ended. RabbitMQ 3.10 and 4.0 close the connection (540) if a channel with a shared
+    /// limit consumes from a quorum queue.
     ///
     /// # Cancel safety
     /// If the future is dropped, a method that was already sent still takes effect.
@@ -260,12 +266,12 @@ impl<M> Channel<M> {
         Ok(())
     }
 
-    /// Starts a consumer (basic.consume), which is a stream of deliveries. By default 100 of them may be unsettled: see
-    /// [`Consume::prefetch`].
+    /// Starts a consumer (basic.consume), which is a stream of deliveries. By default up to 100 deliveries may be
+    /// unsettled at a time. See [`Consume::prefetch`].
     ///
     /// # Errors
     /// The client refuses an invalid argument, and a consumer tag that is already in use on the channel. The server
-    /// reports 404 if the queue does not exist, 403 if it has an exclusive consumer, 405 if it belongs to another
+    /// reports 404 if the queue does not exist, 403 if it has an exclusive consumer, and 405 if it belongs to another
     /// connection.
     ///
     /// # Cancel safety
@@ -292,7 +298,7 @@ impl<M> Channel<M> {
     /// Gets one message from a queue (basic.get), or `None` if the queue is empty.
     ///
     /// # Errors
-    /// 404 if the queue does not exist.
+    /// The server reports 404 if the queue does not exist.
     ///
     /// # Cancel safety
     /// If the future is dropped, the message is requeued.
@@ -303,7 +309,7 @@ impl<M> Channel<M> {
         self.send_get(checked::get(queue)?, OnDrop::Log).await
     }
 
-    /// Like [`get`](Self::get), without an ack: the server removes the message when it has sent it.
+    /// Like [`get`](Self::get), but the message needs no ack. The server removes the message as soon as it is sent.
     ///
     /// # Errors
     /// Like [`get`](Self::get).
@@ -333,10 +339,11 @@ impl<M> Channel<M> {
         }
     }
 
-    /// Requeues all unsettled deliveries of the channel (basic.recover with requeue). Any consumer can get them then.
-    /// Their old tags can no longer be settled. Deliveries that wait in a [`Consumer`] are dropped.
+    /// Requeues all unsettled deliveries of the channel (basic.recover with requeue). The broker may redeliver the
+    /// messages to any consumer. The old delivery tags can no longer be settled. Deliveries that are still buffered in
+    /// a [`Consumer`] are dropped.
     ///
-    /// basic.recover-async, which has no reply, is deprecated by the specification and not offered.
+    /// This API omits basic.recover-async, the variant without a reply, because the specification deprecates it.
     ///
     /// # Errors
     /// The channel or connection ended.
@@ -360,7 +367,8 @@ impl<M> Channel<M> {
 
     // ----- returns -----
 
-    /// A stream of this channel's returned messages, except those that a [`Confirm`](super::Confirm) reports.
+    /// Creates a stream of the messages that the broker returns on this channel. The stream omits returns that a
+    /// [`Confirm`](super::Confirm) reports.
     pub fn returns(&self) -> Returns {
         Returns::new(self.core.clone())
     }

@@ -4,7 +4,7 @@ use amqp_codec::{ShortStr, TooLong};
 
 use crate::error::UsageError;
 
-/// Converts a name for sending. `field` says in an error what was too long, for example "queue".
+/// Converts a name to a short string. If the name is too long, the error mentions `field`, for example "queue".
 #[inline]
 pub(super) fn short<'a>(
     field: &'static str,
@@ -19,17 +19,17 @@ fn too_long(field: &'static str, TooLong { len }: TooLong) -> UsageError {
 }
 
 /// Like [`short`], but returns an owned name. If the name is too long, returns an empty name and stores the error in
-/// `refused`. An earlier error in `refused` is not replaced.
+/// `first_error`, unless `first_error` already holds an error.
 #[inline]
 pub(crate) fn owned<'a>(
     field: &'static str,
     name: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>,
-    refused: &mut Option<Box<UsageError>>,
+    first_error: &mut Option<Box<UsageError>>,
 ) -> ShortStr<'static> {
     match name.try_into() {
         Ok(name) => name.into_owned(),
         Err(error) => {
-            refused.get_or_insert_with(|| Box::new(too_long(field, error.into())));
+            first_error.get_or_insert_with(|| Box::new(too_long(field, error.into())));
             ShortStr::EMPTY
         }
     }

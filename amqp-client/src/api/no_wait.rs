@@ -14,15 +14,15 @@ use crate::error::UsageError;
 /// Sends methods with the no-wait flag, so the server does not reply. [`Channel::no_wait`](super::Channel::no_wait)
 /// returns this type.
 ///
-/// The calls are not futures. After `Ok` the method is in the outgoing buffer:
+/// The calls are not async. When a call returns `Ok`, the method is in the outgoing buffer:
 ///
-/// - The server processes it after everything that was sent on the channel before, including publishes and acks, and
-///   before everything that is sent later. A no-wait method overtakes synchronous calls that are still queued behind an
-///   unanswered call.
-/// - The method has taken effect when a later synchronous call of the same channel succeeds.
+/// - The server processes the method after everything that was sent earlier on the channel, including publishes and
+///   acks, and before everything that is sent later. A no-wait method overtakes synchronous calls that are still queued
+///   behind an unanswered call.
+/// - If a later synchronous call on the same channel succeeds, the method has taken effect.
 /// - If the server refuses the method, it closes the channel. [`Channel::close_reason`](super::Channel::close_reason)
-///   and the errors of later calls then name the method. Publishes that are not confirmed by then have an unknown
-///   outcome.
+///   and the errors of later calls name the refused method. Publishes that are still unconfirmed when the channel
+///   closes have an unknown outcome.
 ///
 /// queue.unbind and basic.qos do not have a no-wait flag.
 ///
@@ -31,7 +31,7 @@ use crate::error::UsageError;
 ///
 /// # async fn example(connection: Connection) -> Result<(), amqp_client::Error> {
 /// let channel = connection.open_channel().await?;
-/// // A thousand bindings in one round trip.
+/// // Creates a thousand bindings in one round trip.
 /// channel.queue_declare(QueueDeclare::new("orders")).await?;
 /// for customer in 0..1000 {
 ///     let binding = Binding::queue("orders").to("amq.topic");
@@ -64,8 +64,8 @@ impl<'c> NoWait<'c> {
     /// no exchange, the server closes the channel.
     ///
     /// # Errors
-    /// The name is reserved, too long, or that of the default exchange; an argument is invalid; the channel is not
-    /// open.
+    /// Fails if the name is reserved or too long, if the exchange is the default exchange, if an argument is invalid,
+    /// or if the channel is not open.
     pub fn exchange_declare(self, declare: ExchangeDeclare) -> Result<(), UsageError> {
         self.send(&exchange::Declare {
             no_wait: true,
@@ -76,7 +76,8 @@ impl<'c> NoWait<'c> {
     /// [`Channel::exchange_delete`](super::Channel::exchange_delete) without a reply.
     ///
     /// # Errors
-    /// The name is reserved, too long, or that of the default exchange; the channel is not open.
+    /// Fails if the name is reserved or too long, if the exchange is the default exchange, or if the channel is not
+    /// open.
     pub fn exchange_delete(self, delete: ExchangeDelete) -> Result<(), UsageError> {
         self.send(&exchange::Delete {
             no_wait: true,
@@ -89,7 +90,7 @@ impl<'c> NoWait<'c> {
     /// another queue is declared on the channel.
     ///
     /// # Errors
-    /// The name is reserved or too long; an argument is invalid; the channel is not open.
+    /// Fails if the name is reserved or too long, if an argument is invalid, or if the channel is not open.
     pub fn queue_declare(self, declare: QueueDeclare) -> Result<(), UsageError> {
         self.send(&queue::Declare {
             no_wait: true,
@@ -100,8 +101,8 @@ impl<'c> NoWait<'c> {
     /// [`Channel::bind`](super::Channel::bind) without a reply.
     ///
     /// # Errors
-    /// A name or key is too long; the exchange is the default exchange; an argument is invalid; the channel is not
-    /// open.
+    /// Fails if a name or key is too long, if the exchange is the default exchange, if an argument is invalid, or if
+    /// the channel is not open.
     pub fn bind(self, binding: Binding) -> Result<(), UsageError> {
         match checked::binding(binding)? {
             (Destination::Queue, bind) => self.send(&queue::Bind {
@@ -115,7 +116,7 @@ impl<'c> NoWait<'c> {
         }
     }
 
-    /// [`Channel::unbind`](super::Channel::unbind) without a reply, for bindings of exchanges.
+    /// [`Channel::unbind`](super::Channel::unbind) without a reply. Supports only exchange-to-exchange bindings.
     ///
     /// # Errors
     /// Like [`bind`](Self::bind). A queue binding fails with [`UsageError::NeedsAnswer`], because queue.unbind always
@@ -133,7 +134,7 @@ impl<'c> NoWait<'c> {
     /// [`Channel::queue_purge`](super::Channel::queue_purge) without a reply.
     ///
     /// # Errors
-    /// The name is too long; the channel is not open.
+    /// Fails if the name is too long or the channel is not open.
     pub fn queue_purge<'a>(
         self,
         queue: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>,
@@ -147,7 +148,7 @@ impl<'c> NoWait<'c> {
     /// [`Channel::queue_delete`](super::Channel::queue_delete) without a reply.
     ///
     /// # Errors
-    /// The name is too long; the channel is not open.
+    /// Fails if the name is too long or the channel is not open.
     pub fn queue_delete(self, delete: QueueDelete) -> Result<(), UsageError> {
         self.send(&queue::Delete {
             no_wait: true,
@@ -155,14 +156,14 @@ impl<'c> NoWait<'c> {
         })
     }
 
-    /// [`Channel::consume`](super::Channel::consume) without a reply. It needs a [tag](Consume::tag). If the server
-    /// refuses the consumer, it closes the channel, and the stream of the consumer ends with that error.
+    /// [`Channel::consume`](super::Channel::consume) without a reply. The consumer must have a [tag](Consume::tag). If
+    /// the server refuses the consumer, it closes the channel, and the consumer's stream ends with the server's error.
     ///
     /// [`Consumer::cancel_no_wait`] cancels a consumer without waiting.
     ///
     /// # Errors
-    /// There is no tag; the tag belongs to a consumer of the channel that is starting, running or being cancelled; a
-    /// name is too long; an argument is invalid; the channel is not open.
+    /// Fails if the tag is missing or in use, if a name is too long, if an argument is invalid, or if the channel is
+    /// not open. A tag is in use while a consumer with that tag is starting, running or being cancelled on the channel.
     pub fn consume(self, consume: Consume) -> Result<Consumer, UsageError> {
         Consumer::start_no_wait(self.core, consume)
     }

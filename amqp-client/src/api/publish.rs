@@ -1,4 +1,4 @@
-//! Publishing, in every mode.
+//! Publishing on a channel in any mode: plain, confirm or transactional.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -13,20 +13,21 @@ use crate::message::{Message, Publication, Unsent};
 use crate::proto::PublishSeq;
 
 impl<M: Mode> Channel<M> {
-    /// Publishes a message to an exchange (basic.publish). The default exchange, `""`, routes to the queue that the routing
-    /// key names.
+    /// Publishes a message to an exchange (basic.publish). The default exchange, `""`, routes the message to the queue
+    /// whose name is the routing key.
     ///
-    /// Waits while too many publishes have no confirm yet, while the outgoing buffer is full, and while the broker has
-    /// blocked the connection. It waits at most 30 seconds, or as long as
-    /// [`ConfirmOptions::wait`](crate::ConfirmOptions::wait) says. Waiting tasks are woken in the order of
-    /// their calls, but a new publish may overtake them.
+    /// Waits while too many publishes are unconfirmed, while the outgoing buffer is full, or while the broker has
+    /// blocked the connection. The wait is limited to 30 seconds, unless
+    /// [`ConfirmOptions::wait`](crate::ConfirmOptions::wait) sets another limit. Waiting tasks are woken in the order
+    /// of their calls, but a new publish may overtake them.
     ///
-    /// When this returns, the message is in the outgoing buffer. A program that ends before
-    /// [`Connection::close`](super::Connection::close) has returned may lose it.
+    /// When the call succeeds, the message is in the outgoing buffer. The message may be lost if the program exits
+    /// before [`Connection::close`](super::Connection::close) has returned.
     ///
-    /// In confirm mode the result is a [`Confirm`](super::Confirm), a future of the outcome. It can be awaited at once
-    /// or later, and a program can keep many of them. In other modes there is no outcome. The stream from
-    /// [`returns`](Self::returns) then yields the mandatory messages that no queue took.
+    /// In confirm mode the result is a [`Confirm`](super::Confirm), a future that resolves to the outcome of the
+    /// publish. You can await each `Confirm` immediately, or collect many and await them later. In other modes a
+    /// publish has no outcome, and the stream from [`returns`](Self::returns) yields the mandatory messages that were
+    /// unroutable.
     ///
     /// ```no_run
     /// use amqp_client::{ConfirmChannel, Message, Outcome};
@@ -40,8 +41,8 @@ impl<M: Mode> Channel<M> {
     /// ```
     ///
     /// # Errors
-    /// The channel or connection is closed, the message cannot be sent, or there was no room in time. Nothing was sent,
-    /// and the error has the message.
+    /// Fails if the channel or connection is closed, if the message is invalid, or if the wait described above times
+    /// out. Nothing was sent, and the error contains the message.
     ///
     /// # Cancel safety
     /// Dropping the future before it has completed sends nothing.
@@ -57,21 +58,21 @@ impl<M: Mode> Channel<M> {
         K: TryInto<ShortStr<'k>>,
         TooLong: From<E::Error> + From<K::Error>,
     {
-        let mut refused = None;
+        let mut name_error = None;
         let publication = Publication {
-            exchange: owned("exchange", exchange, &mut refused),
-            routing_key: owned("routing key", routing_key, &mut refused),
+            exchange: owned("exchange", exchange, &mut name_error),
+            routing_key: owned("routing key", routing_key, &mut name_error),
             message,
         };
         Publish {
             channel: self,
             unsent: Unsent::new(publication),
-            slow: refused.map(|error| Box::new(Slow::Refused((*error).into()))),
+            slow_path: name_error.map(|error| Box::new(SlowPath::Refused((*error).into()))),
         }
     }
 
-    /// Publishes a message again, to the same exchange and routing key. For messages that were returned, nacked or not
-    /// sent.
+    /// Publishes a message again, with the same exchange and routing key. Use this method for messages that were
+    /// returned, nacked or not sent.
     ///
     /// # Errors
     /// Like [`publish`](Self::publish).
@@ -83,15 +84,16 @@ impl<M: Mode> Channel<M> {
         Publish {
             channel: self,
             unsent: Unsent::new(publication),
-            slow: None,
+            slow_path: None,
         }
     }
 
-    /// Publishes a message if it can be sent at once.
+    /// Publishes a message if it can be sent without waiting.
     ///
     /// # Errors
-    /// Like [`publish`](Self::publish). It does not wait, but fails with
-    /// [`NotSent::Full`](crate::error::NotSent::Full) or [`NotSent::Blocked`](crate::error::NotSent::Blocked).
+    /// Fails in the same cases as [`publish`](Self::publish). Where `publish` would wait, this method fails with a
+    /// reason such as [`NotSent::Full`](crate::error::NotSent::Full) or
+    /// [`NotSent::Blocked`](crate::error::NotSent::Blocked).
     pub fn try_publish<'e, 'k, E, K>(
         &self,
         exchange: E,
@@ -104,16 +106,18 @@ impl<M: Mode> Channel<M> {
         TooLong: From<E::Error> + From<K::Error>,
     {
         let Publish {
-            mut unsent, slow, ..
+            mut unsent,
+            slow_path,
+            ..
         } = self.publish(exchange, routing_key, message);
-        if let Some(Slow::Refused(reason)) = slow.map(|slow| *slow) {
+        if let Some(SlowPath::Refused(reason)) = slow_path.map(|slow_path| *slow_path) {
             return Err(PublishError::new(reason, unsent.take()));
         }
         self.send(&mut unsent)
             .map_err(|reason| PublishError::new(reason, unsent.take()))
     }
 
-    /// Publishes a message if it can be sent at once. Otherwise the message stays in `unsent`.
+    /// Publishes a message if it can be sent without waiting. Otherwise the message stays in `unsent`.
     #[inline]
     pub(crate) fn send(&self, unsent: &mut Unsent) -> Result<M::Sent, NotSent> {
         let span = PublishSpan::begin(self.core.id().number, unsent);
@@ -127,16 +131,16 @@ impl<M: Mode> Channel<M> {
     }
 }
 
-/// The future of [`Channel::publish`].
+/// The future returned by [`Channel::publish`].
 #[must_use = "nothing is sent before it is awaited"]
 pub struct Publish<'c, M> {
     channel: &'c Channel<M>,
     unsent: Unsent,
-    /// Set if the message could not be sent at once.
-    slow: Option<Box<Slow>>,
+    /// The state of a publish that could not be sent immediately. `None` on the fast path.
+    slow_path: Option<Box<SlowPath>>,
 }
 
-enum Slow {
+enum SlowPath {
     Refused(NotSent),
     Waiting(Pin<Box<Waiting>>, PublishSpan),
 }
@@ -151,58 +155,64 @@ impl<M: Mode> Future for Publish<'_, M> {
     #[inline]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
-        if this.slow.is_some() {
-            return this.poll_slowly(cx);
+        if this.slow_path.is_some() {
+            return this.poll_slow_path(cx);
         }
         let core = &this.channel.core;
         let span = PublishSpan::begin(core.id().number, &mut this.unsent);
         match core.publish(&mut this.unsent) {
             Ok(published) => Poll::Ready(Ok(M::sent(core, published, span))),
             Err(reason) => {
-                this.refused(reason, span);
-                this.poll_slowly(cx)
+                this.enter_slow_path(reason, span);
+                this.poll_slow_path(cx)
             }
         }
     }
 }
 
 impl<M: Mode> Publish<'_, M> {
-    /// Sets `slow` after the first attempt to send has failed. If the reason is temporary, stores a future that waits
-    /// for room. Otherwise stores the reason.
+    /// Sets `slow_path` after the first attempt to send has failed. If the reason is temporary, stores a future that
+    /// waits until the message can be sent. Otherwise stores the reason.
     #[cold]
-    fn refused(&mut self, reason: NotSent, span: PublishSpan) {
+    fn enter_slow_path(&mut self, reason: NotSent, span: PublishSpan) {
         let Channel { core, mode } = self.channel;
-        let slow = match reason.is_temporary() {
+        let slow_path = match reason.is_temporary() {
             true => {
                 let unsent = Unsent::new(self.unsent.take());
                 let published = core.clone().publish_within(unsent, reason, mode.wait());
-                Slow::Waiting(Box::pin(published), span)
+                SlowPath::Waiting(Box::pin(published), span)
             }
             false => {
                 span.refused();
-                Slow::Refused(reason)
+                SlowPath::Refused(reason)
             }
         };
-        self.slow = Some(Box::new(slow));
+        self.slow_path = Some(Box::new(slow_path));
     }
 
     #[cold]
-    fn poll_slowly(&mut self, cx: &mut Context<'_>) -> Poll<Result<M::Sent, PublishError>> {
-        let published = match self.slow.as_deref_mut() {
-            Some(Slow::Waiting(waiting, _)) => Some(std::task::ready!(waiting.as_mut().poll(cx))),
-            Some(Slow::Refused(_)) | None => None,
+    fn poll_slow_path(&mut self, cx: &mut Context<'_>) -> Poll<Result<M::Sent, PublishError>> {
+        let published = match self.slow_path.as_deref_mut() {
+            Some(SlowPath::Waiting(waiting, _)) => {
+                Some(std::task::ready!(waiting.as_mut().poll(cx)))
+            }
+            Some(SlowPath::Refused(_)) | None => None,
         };
-        // After this, `unsent` is empty and another poll panics.
-        Poll::Ready(match (self.slow.take().map(|slow| *slow), published) {
-            (Some(Slow::Waiting(_, span)), Some(Ok(published))) => {
-                Ok(M::sent(&self.channel.core, published, span))
-            }
-            (Some(Slow::Waiting(_, span)), Some(Err(error))) => {
-                span.refused();
-                Err(error)
-            }
-            (Some(Slow::Refused(reason)), _) => Err(PublishError::new(reason, self.unsent.take())),
-            (Some(Slow::Waiting(..)) | None, _) => return Poll::Pending,
-        })
+        // Once the result is returned, `unsent` is empty, so another poll panics.
+        Poll::Ready(
+            match (self.slow_path.take().map(|slow_path| *slow_path), published) {
+                (Some(SlowPath::Waiting(_, span)), Some(Ok(published))) => {
+                    Ok(M::sent(&self.channel.core, published, span))
+                }
+                (Some(SlowPath::Waiting(_, span)), Some(Err(error))) => {
+                    span.refused();
+                    Err(error)
+                }
+                (Some(SlowPath::Refused(reason)), _) => {
+                    Err(PublishError::new(reason, self.unsent.take()))
+                }
+                (Some(SlowPath::Waiting(..)) | None, _) => return Poll::Pending,
+            },
+        )
     }
 }

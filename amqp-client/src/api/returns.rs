@@ -14,8 +14,9 @@ use crate::outcome::Returned;
 #[error("{0} returned messages were dropped because they were not read in time")]
 pub struct Missed(pub u64);
 
-/// The returned messages of a channel for which no [`Confirm`](super::Confirm) waits: they were published outside
-/// confirm mode, or their `Confirm` was dropped or has timed out. The stream ends with the channel.
+/// A stream of the messages that the broker returned on a channel and that no [`Confirm`](super::Confirm) reports. Such
+/// a message was published outside confirm mode, or its `Confirm` was dropped or has timed out. The stream ends when
+/// the channel closes.
 ///
 /// [`Limits::returned_messages`](crate::Limits::returned_messages) and
 /// [`Limits::returned_bytes`](crate::Limits::returned_bytes) limit the unread messages. If a limit is exceeded, the

@@ -14,12 +14,12 @@ impl ConfirmChannel {
     /// Each [`Confirm`](super::Confirm) still yields its own outcome after this call.
     ///
     /// # Errors
-    /// [`ErrorKind::NotAcked`](crate::error::ErrorKind::NotAcked) if some publishes were not acked;
-    /// [`Error::not_acked`] has the counts. Fails with a timeout if the deadline passes first. After a timeout, the
-    /// next call reports the outcomes instead.
+    /// Fails with [`ErrorKind::NotAcked`](crate::error::ErrorKind::NotAcked) if some publishes were not acked.
+    /// [`Error::not_acked`] returns the count of each outcome. Fails with a timeout if the deadline passes first. After
+    /// a timeout, the next call reports the outcomes instead.
     ///
     /// # Cancel safety
-    /// Safe: the next call reports the outcomes instead.
+    /// This method is cancel safe. If the future is dropped, the next call reports the outcomes instead.
     pub async fn wait_for_confirms(&self, deadline: Duration) -> Result<u64, Error> {
         let last = PublishSeq(self.status().last);
         if tokio::time::timeout(deadline, self.core.settled(last))
@@ -29,7 +29,8 @@ impl ConfirmChannel {
             return Err(Error::timeout(Operation::Confirms, deadline));
         }
         let mut reported = self.mode.reported.lock();
-        // Read under this lock, because another task may have reported some of the counts.
+        // The counts are read under the lock. Otherwise a concurrent call could store newer counts in `reported` first,
+        // and this call would overwrite them with older counts.
         let counts = self.status().counts;
         let new = counts.since(&reported);
         *reported = counts;
@@ -39,7 +40,8 @@ impl ConfirmChannel {
         }
     }
 
-    /// The publishes in flight, and the counts of all outcomes. After the channel has ended, only the counts remain.
+    /// Returns the number and size of the publishes in flight, and the count of each outcome. After the channel has
+    /// ended, all fields except the outcome counts are zero.
     pub fn status(&self) -> ConfirmStatus {
         self.core.confirm_status()
     }

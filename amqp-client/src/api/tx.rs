@@ -13,20 +13,21 @@ use crate::proto::Reply;
 #[non_exhaustive]
 #[must_use = "the broker may have returned some of the messages"]
 pub struct Committed {
-    /// The mandatory messages of the transaction that no queue took.
+    /// The mandatory messages of the transaction that the broker returned as unroutable.
     pub returned: Vec<Returned>,
 }
 
 /// Commit and rollback take `&mut self`, because nothing can be sent on the channel while one of them waits for its
-/// reply. Acks of an [`Acker`](super::Acker) are held back during that wait. If the channel closes, everything since
-/// the last commit is rolled back.
+/// reply. Acks from an [`Acker`](super::Acker) are held back during that wait. If the channel closes, all publishes and
+/// acks since the last commit are rolled back.
 ///
-/// RabbitMQ does not promise that a transaction is atomic if it concerns several queues, or if a node fails.
+/// RabbitMQ does not guarantee that a transaction is atomic if it involves several queues, or if a node fails.
 impl TxChannel {
     /// Commits all publishes and acks since the last commit or rollback (tx.commit).
     ///
     /// # Errors
-    /// [`CommitError`]: not committed, refused, or unknown. The channel is then closed.
+    /// The [`CommitError`] says whether the transaction was not committed, was refused, or has an unknown outcome. The
+    /// channel is closed after any error.
     ///
     /// # Cancel safety
     /// Dropping the future closes the channel. It is then unknown whether the transaction was committed.
@@ -49,8 +50,8 @@ impl TxChannel {
     /// returned.
     ///
     /// # Errors
-    /// The channel or connection ended, or there was no reply within the RPC deadline. The transaction is rolled back
-    /// even so.
+    /// Fails if the channel or connection has ended, or if no reply arrives within the RPC deadline. The transaction is
+    /// still rolled back.
     ///
     /// # Cancel safety
     /// Dropping the future closes the channel, which also rolls back the transaction.

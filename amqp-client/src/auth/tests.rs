@@ -60,7 +60,7 @@ fn external_and_anonymous_send_an_empty_response() {
 }
 
 #[test]
-fn a_second_round_is_refused() {
+fn built_in_mechanisms_refuse_a_challenge() {
     for mechanism in Sasl::ALL {
         let mut login = mechanism.login(&Credentials::default()).expect("a login");
         login.initial_response().expect("a response");
@@ -77,7 +77,7 @@ fn the_first_wanted_mechanism_that_is_offered_is_chosen() {
         chosen(b"ANONYMOUS PLAIN EXTERNAL").as_deref(),
         Ok("EXTERNAL")
     );
-    // A part of another name does not match.
+    // `PLAIN` does not match a longer name that contains it.
     let none = |offered: &str| {
         Err(AuthError::NoCommonMechanism {
             wanted: vec!["EXTERNAL".to_owned(), "PLAIN".to_owned()],

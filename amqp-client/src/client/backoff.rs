@@ -26,14 +26,14 @@ impl Backoff {
         }
     }
 
-    /// The next delay.
+    /// Returns the next delay, and doubles the span up to the maximum.
     pub(super) fn next(&mut self) -> Duration {
         let span = self.span;
         self.span = span.saturating_mul(2).min(self.longest);
         span.mul_f64(random() as f64 / u64::MAX as f64)
     }
 
-    /// Starts again with the first span.
+    /// Resets the span to its initial value.
     pub(super) fn reset(&mut self) {
         self.span = self.first.min(self.longest);
     }
@@ -43,7 +43,7 @@ impl Backoff {
     }
 }
 
-/// Waits for this delay, but not beyond `until`. Returns whether there is time left.
+/// Sleeps for `delay`, but not beyond `until`. Returns whether `until` is still in the future.
 pub(super) async fn pause(delay: Duration, until: Instant) -> bool {
     tokio::time::sleep_until((Instant::now() + delay).min(until)).await;
     Instant::now() < until
@@ -65,7 +65,7 @@ mod tests {
                 *delay = next.max(*delay);
             }
         }
-        // Delays are spread over the whole span: among 2,000 of them one is in the last tenth.
+        // Delays are spread over the whole span, so the longest of 2,000 delays exceeds 90% of the span.
         for (delay, span) in longest.into_iter().zip([100, 200, 400, 800, 1000]) {
             assert!(delay > ms(span * 9 / 10), "{delay:?} of {span} ms");
         }

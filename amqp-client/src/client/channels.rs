@@ -1,4 +1,4 @@
-//! The channels of the publishers of a client. Publishers with the same options share one channel per exchange. The
+//! The channels that a client's publishers use. Publishers with the same options share one channel per exchange. The
 //! first publish to an exchange opens that channel.
 
 use std::sync::Arc;
@@ -14,20 +14,21 @@ use crate::api::{ConfirmChannel, Connection};
 use crate::config::ConfirmOptions;
 use crate::error::Error;
 
-/// The open channels by exchange and options. A refused publish closes its channel, but does not affect publishes to
-/// other exchanges.
+/// The shared channels, one for each combination of exchange and options. When the broker closes a channel because of a
+/// publish, publishes to other exchanges are therefore not affected.
 pub(super) struct Channels {
-    open: Mutex<Vec<Open>>,
-    /// Held while a channel is opened, so that only one is opened for an exchange.
+    open: Mutex<Vec<SharedChannel>>,
+    /// A lock that is held while a shared channel is being opened. Without the lock, concurrent publishes could open
+    /// several channels for the same exchange.
     opening: Arc<tokio::sync::Mutex<()>>,
     /// Limits the concurrent retries on dedicated channels. If the broker closes a shared channel and it is unknown
     /// which publish was the cause, each unconfirmed publish is retried on a dedicated channel.
     pub(super) dedicated: Semaphore,
     /// The time and the error of the last attempt to open a channel, if it failed.
-    refused: Mutex<Option<(Instant, Arc<Error>)>>,
+    open_error: Mutex<Option<(Instant, Arc<Error>)>>,
 }
 
-struct Open {
+struct SharedChannel {
     exchange: ShortStr<'static>,
     options: ConfirmOptions,
     channel: Arc<ConfirmChannel>,
@@ -35,14 +36,14 @@ struct Open {
 
 /// The maximum number of shared channels. Opening one more evicts the oldest channel, which closes after its publishes
 /// are settled.
-const MAX: usize = 64;
+const MAX_SHARED: usize = 64;
 
-/// The largest number of publishes that have a channel of their own at the same time.
+/// The maximum number of publishes that use a dedicated channel at the same time.
 const MAX_DEDICATED: usize = 16;
 
-/// How long `Health` reports a failure to open a channel. Longer than the delay between the attempts of a publish, so
-/// that the client does not appear ready between two failures.
-const RECENT: Duration = Duration::from_secs(10);
+/// How long `Health` reports a failure to open a channel. This time is longer than the delay between the attempts of a
+/// publish, so that the client does not appear ready between two failures.
+const ERROR_REPORT_TIME: Duration = Duration::from_secs(10);
 
 impl Channels {
     pub(super) fn new() -> Self {
@@ -50,11 +51,11 @@ impl Channels {
             open: Mutex::default(),
             opening: Arc::default(),
             dedicated: Semaphore::new(MAX_DEDICATED),
-            refused: Mutex::default(),
+            open_error: Mutex::default(),
         }
     }
 
-    /// The channel for this exchange. It may have ended meanwhile.
+    /// Returns the shared channel for this exchange, without checking whether the channel is still open.
     #[inline]
     pub(super) fn get(
         &self,
@@ -62,11 +63,12 @@ impl Channels {
         options: &ConfirmOptions,
     ) -> Option<Arc<ConfirmChannel>> {
         let open = self.open.lock();
-        let is_it = |open: &&Open| open.exchange == *exchange && open.options == *options;
-        open.iter().find(is_it).map(|open| open.channel.clone())
+        let is_match =
+            |open: &&SharedChannel| open.exchange == *exchange && open.options == *options;
+        open.iter().find(is_match).map(|open| open.channel.clone())
     }
 
-    /// The channel for this exchange. Opens it on this connection if necessary.
+    /// Returns the shared channel for this exchange. Opens the channel on `connection` if necessary.
     pub(super) async fn get_or_open(
         self: &Arc<Self>,
         connection: &Connection,
@@ -90,7 +92,7 @@ impl Channels {
             channels.add(exchange, options, channel.clone());
             Ok(channel)
         });
-        // The task fails only if the runtime ends.
+        // Joining the task fails only if the runtime shuts down.
         opened.await.unwrap_or(Err(NotSentReason::Disconnected))
     }
 
@@ -102,17 +104,17 @@ impl Channels {
     ) {
         let oldest = {
             let mut open = self.open.lock();
-            open.push(Open {
+            open.push(SharedChannel {
                 exchange,
                 options,
                 channel,
             });
-            (open.len() > MAX).then(|| open.remove(0))
+            (open.len() > MAX_SHARED).then(|| open.remove(0))
         };
         drop(oldest);
     }
 
-    /// The channel for this exchange. If the channel has ended, removes it and returns `None`.
+    /// Returns the shared channel for this exchange. If the channel has ended, removes it and returns `None`.
     fn get_open(
         &self,
         exchange: &ShortStr<'_>,
@@ -121,21 +123,21 @@ impl Channels {
         let channel = self.get(exchange, options)?;
         let is_open = channel.close_reason().is_none();
         if !is_open {
-            self.give_up(&channel);
+            self.remove(&channel);
         }
         is_open.then_some(channel)
     }
 
-    /// Removes a channel, so that it is not used any more.
-    pub(super) fn give_up(&self, channel: &Arc<ConfirmChannel>) {
-        let given_up = {
+    /// Removes a shared channel, so that later publishes do not use it.
+    pub(super) fn remove(&self, channel: &Arc<ConfirmChannel>) {
+        let removed = {
             let mut open = self.open.lock();
-            let place = open
+            let index = open
                 .iter()
                 .position(|open| Arc::ptr_eq(&open.channel, channel));
-            place.map(|place| open.remove(place))
+            index.map(|index| open.remove(index))
         };
-        drop(given_up);
+        drop(removed);
     }
 
     /// Opens a channel in confirm mode. Does not add it to the shared channels.
@@ -150,18 +152,18 @@ impl Channels {
         };
         let opened = opened.await;
         let opened = opened.map_err(|error| NotSentReason::no_channel(connection, error));
-        let refused = match &opened {
+        let open_error = match &opened {
             Err(NotSentReason::NoChannel(error)) => Some((Instant::now(), error.clone())),
             Ok(_) | Err(_) => None,
         };
-        let before = std::mem::replace(&mut *self.refused.lock(), refused);
-        drop(before);
+        let previous_error = std::mem::replace(&mut *self.open_error.lock(), open_error);
+        drop(previous_error);
         opened
     }
 
-    /// The error of the last attempt to open a channel, if it failed a short time ago.
-    pub(super) fn refused(&self) -> Option<Arc<Error>> {
-        let refused = self.refused.lock().clone();
-        refused.and_then(|(at, error)| (at.elapsed() < RECENT).then_some(error))
+    /// Returns the error of the last attempt to open a channel, if that attempt failed within `ERROR_REPORT_TIME`.
+    pub(super) fn recent_open_error(&self) -> Option<Arc<Error>> {
+        let open_error = self.open_error.lock().clone();
+        open_error.and_then(|(at, error)| (at.elapsed() < ERROR_REPORT_TIME).then_some(error))
     }
 }

@@ -1,4 +1,10 @@
-//! Declares a topology, and keeps it for the next connection.
+//! Declares a topology, and records it for the next connection.
+//!
+//! An *item* is an exchange, a queue or a binding. After a reconnect, the client *restores* the topology by declaring
+//! each recorded item again. It then *repairs* the items that failed, by retrying them in the background.
+//!
+//! The *local name* of a queue is the name that the application uses. A server-named queue has a different name at the
+//! broker, and that name can change after a reconnect.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -20,13 +26,13 @@ use crate::api::{Binding, Channel, Connection, ExchangeDelete, QueueDeclare, Que
 use crate::error::{Closed, Error, ErrorKind, Initiator, Operation, UsageError};
 use crate::message::{Message, Publication};
 
-/// The topology to declare on each new connection, and the names that the server chose.
+/// The topology to declare on each new connection, and the queue names that the server chose.
 #[derive(Default)]
 pub(super) struct Declared {
     inner: Mutex<Inner>,
-    /// Whether the topology has queues that the server names.
+    /// Whether a server-named queue has ever been declared.
     any_server_named: AtomicBool,
-    /// The declarations and deletions in progress, by the application or by [`Self::repair`].
+    /// The declarations and deletions that the application or [`Self::repair`] is currently running.
     changes: watch::Sender<Vec<Change>>,
     /// Wakes [`Self::repair`] when there is a new item to repair.
     wake_repair: Notify,
@@ -38,7 +44,7 @@ struct Inner {
     /// Maps the local name of each server-named queue to its name at the broker. The value is `None` while the queue is
     /// not restored.
     names: HashMap<ShortStr<'static>, Option<ShortStr<'static>>>,
-    /// The items that could not be restored on the present connection.
+    /// The items that could not be restored on the current connection.
     not_restored: Vec<Item>,
     /// The items of `not_restored` whose declaration made the broker close the connection. They are not tried again.
     refused: Vec<Item>,
@@ -51,13 +57,14 @@ struct Inner {
 const LOCKED_RETRY_TIME: Duration = Duration::from_secs(5);
 
 impl Declared {
-    /// The name of a queue at the broker. It differs from the local name if the server names the queue.
+    /// Returns the name of a queue at the broker. Only for a server-named queue does it differ from the local name.
     ///
     /// # Errors
-    /// The queue is server-named and not restored. At the broker, its local name may belong to an unrelated queue.
+    /// Fails if the queue is server-named and not restored. The local name is not a safe fallback, because an unrelated
+    /// queue at the broker may have that name.
     pub(super) fn name(&self, local: &ShortStr<'_>) -> Result<ShortStr<'static>, Error> {
         match self.inner.lock().names.get(local) {
-            Some(name) => name.clone().ok_or_else(unnamed),
+            Some(name) => name.clone().ok_or_else(unnamed_queue_error),
             None => Ok(local.clone().into_owned()),
         }
     }
@@ -72,12 +79,12 @@ impl Declared {
         }
     }
 
-    /// The name of a queue at the broker, if the server names it.
+    /// Returns the name that the server chose for a queue, if any.
     pub(super) fn server_name(&self, local: &ShortStr<'_>) -> Option<ShortStr<'static>> {
         self.inner.lock().names.get(local).cloned().flatten()
     }
 
-    /// Whether the server names this queue.
+    /// Whether `local` is the local name of a server-named queue.
     pub(super) fn is_server_named(&self, local: &str) -> bool {
         let local = ShortStr::try_from(local);
         local.is_ok_and(|local| self.inner.lock().names.contains_key(&local))
@@ -91,7 +98,8 @@ impl Declared {
             && message.encoded_properties().has(Property::ReplyTo)
     }
 
-    /// Replaces the local name of a queue in `reply_to` by its name at the broker. `None` if the queue is not restored.
+    /// If `reply_to` is the local name of a server-named queue, replaces it with the queue's name at the broker.
+    /// Returns `None` if that queue is not restored.
     pub(super) fn rename(&self, publication: Publication) -> Option<Publication> {
         let reply_to = publication.message.properties().reply_to;
         let reply_to = reply_to.map(ShortStr::into_owned);
@@ -118,18 +126,18 @@ impl Declared {
         items: &Arc<[Item]>,
         options: &ClientOptions,
     ) -> Result<Vec<NotDeclared>, Error> {
-        let _changing = self.change(items).await;
-        let mut declaring = Declaring::new(self, connection, options, options.call_deadline());
+        let _guard = self.begin_change(items).await;
+        let mut declarer = Declarer::new(self, connection, options, options.call_deadline());
         let mut failures = Vec::new();
         for item in &**items {
             if let Item::Binding(binding) = item
                 && binding.binds_queue()
                 && self.is_unnamed(&binding.method.destination, items)
             {
-                failures.push(NotDeclared::new(item, unnamed()));
+                failures.push(NotDeclared::new(item, unnamed_queue_error()));
                 continue;
             }
-            match declaring.declare_when_unlocked(item).await? {
+            match declarer.declare_when_unlocked(item).await? {
                 Ok(()) => self.remember(item),
                 Err(error) => failures.push(NotDeclared::new(item, error)),
             }
@@ -137,7 +145,8 @@ impl Declared {
         Ok(failures)
     }
 
-    /// Records an item that the application has declared. If it was not restored, leaves its bindings to the repair.
+    /// Records an item that the application has declared. If the client had failed to restore the item,
+    /// [`repair`](Self::repair) will declare the item's bindings again.
     fn remember(&self, item: &Item) {
         let mut inner = self.inner.lock();
         inner.remember(item);
@@ -146,7 +155,7 @@ impl Declared {
         }
     }
 
-    /// Declares everything again on a new connection. Reports the items that fail, and leaves them to
+    /// Declares all recorded items again on a new connection. Reports the items that fail, and schedules them for
     /// [`repair`](Self::repair). The total wait for unanswered declarations is at most one RPC deadline.
     ///
     /// # Errors
@@ -156,29 +165,30 @@ impl Declared {
         connection: &Connection,
         options: &ClientOptions,
     ) -> Result<(), Error> {
-        let mut items = self.inner.lock().disconnected();
+        let mut items = self.inner.lock().reset_for_new_connection();
         sort(&mut items);
         let item_timeout = options.call_deadline() / 2;
-        let mut declaring = Declaring::new(self, connection, options, item_timeout);
+        let mut declarer = Declarer::new(self, connection, options, item_timeout);
         for item in items {
-            // The application may have dropped the last subscription to the queue.
+            // The item may have been removed meanwhile, for example because the application dropped the last
+            // subscription to an auto-delete queue.
             if !self.inner.lock().remembers(&item) {
                 continue;
             }
             self.inner.lock().restoring = Some(item.clone());
-            if let Err(error) = declaring.declare_when_unlocked(&item).await? {
+            if let Err(error) = declarer.declare_when_unlocked(&item).await? {
                 let error = Arc::new(NotDeclared::new(&item, error));
                 options.report(ClientEvent::NotRestored(error));
-                self.inner.lock().failed(item);
+                self.inner.lock().mark_not_restored(item);
             }
         }
         self.inner.lock().restoring = None;
         Ok(())
     }
 
-    /// Called when the connection has ended. Returns an error if the broker closed the connection because of the item
-    /// that was being restored. The item is not declared again, because the broker would close every new connection
-    /// too.
+    /// Checks whether the broker closed the connection because of the item that was being restored. If so, marks the
+    /// item as refused and returns the error to report. A refused item is not declared again, because the broker would
+    /// close every new connection for the same reason.
     pub(super) fn record_refusal(&self, closed: &Arc<Closed>) -> Option<NotDeclared> {
         let mut inner = self.inner.lock();
         let item = inner.restoring.take()?;
@@ -193,22 +203,25 @@ impl Declared {
         Some(error)
     }
 
-    /// The items that could not be restored on the present connection.
+    /// Returns a description of each item that could not be restored on the current connection.
     pub(super) fn not_restored(&self) -> Vec<String> {
         let items = self.inner.lock().not_restored.clone();
         items.iter().map(Item::to_string).collect()
     }
 
-    /// Called when a subscription fails to restart. If its queue is in the topology but does not exist, schedules the
-    /// queue for repair. A restored auto-delete queue can be missing: if the broker notices the lost connection late,
-    /// it deletes the queue after the client has declared it again.
+    /// Schedules a recorded queue for repair if the queue does not exist at the broker. `error` is the reason why a
+    /// subscription to the queue failed to restart.
+    ///
+    /// An auto-delete queue can be missing even though it was restored. If the broker notices the lost connection late,
+    /// it deletes the queue after the client has declared the queue again.
     pub(super) fn repair_if_missing(&self, queue: &ShortStr<'_>, error: &Error) {
         if !is_missing(error) && self.name(queue).is_ok() {
             return;
         }
         let mut inner = self.inner.lock();
-        let is_it = |item: &&Item| matches!(item, Item::Queue { local, .. } if local == queue);
-        if let Some(item) = inner.items.iter().find(is_it).cloned()
+        let is_this_queue =
+            |item: &&Item| matches!(item, Item::Queue { local, .. } if local == queue);
+        if let Some(item) = inner.items.iter().find(is_this_queue).cloned()
             && !inner.is_not_restored(&item)
         {
             inner.not_restored.push(item);
@@ -216,8 +229,8 @@ impl Declared {
         }
     }
 
-    /// Declares the items that are missing or could not be restored. Retries with backoff. The caller drops the future
-    /// when the connection ends.
+    /// Declares the items that are missing or could not be restored, and retries with backoff. The future never
+    /// completes. The caller drops it when the connection ends.
     pub(super) async fn repair(&self, connection: &Connection, options: &ClientOptions) {
         let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
         loop {
@@ -226,21 +239,21 @@ impl Declared {
                 backoff.reset();
             }
             tokio::time::sleep(backoff.next()).await;
-            let mut declaring = Declaring::new(self, connection, options, options.call_deadline());
+            let mut declarer = Declarer::new(self, connection, options, options.call_deadline());
             let mut items = self.inner.lock().to_repair();
             while let Some(item) = items.pop_front() {
-                let Some(_changing) = self.begin_repair(&item) else {
+                let Some(_guard) = self.begin_repair(&item) else {
                     continue;
                 };
-                // The application may have deleted the item, or declared another one with its name.
+                // The application may have deleted or redeclared the item meanwhile.
                 if !self.inner.lock().is_not_restored(&item) {
                     continue;
                 }
                 // Each timeout halves `item_timeout`. Without this reset, the last items would get too little time in
                 // every round.
-                declaring.item_timeout = options.call_deadline();
-                match declaring.declare(&item).await {
-                    Ok(Ok(())) => items.extend(self.inner.lock().repaired(&item)),
+                declarer.item_timeout = options.call_deadline();
+                match declarer.declare(&item).await {
+                    Ok(Ok(())) => items.extend(self.inner.lock().mark_repaired(&item)),
                     Ok(Err(error)) => {
                         tracing::debug!(%item, error = %format_args!("{error:#}"), "still not restored")
                     }
@@ -253,32 +266,32 @@ impl Declared {
         }
     }
 
-    /// Prevents the [repair](Self::repair) of these items until the result is dropped. If one of the items is being
-    /// repaired, waits for that repair to finish.
-    async fn change(&self, items: &Arc<[Item]>) -> Changing<'_> {
+    /// Prevents the [repair](Self::repair) of these items until the returned guard is dropped. If one of the items is
+    /// being repaired, waits for that repair to finish.
+    async fn begin_change(&self, items: &Arc<[Item]>) -> ChangeGuard<'_> {
         let change = Change {
             items: items.clone(),
             is_repair: false,
         };
         self.changes.send_modify(|changes| changes.push(change));
-        let changing = Changing {
+        let guard = ChangeGuard {
             declared: self,
             items: items.clone(),
         };
         let mut changes = self.changes.subscribe();
-        let is_repairing = |change: &Change| change.is_repair && change.concerns(items);
-        // The sender lives as long as `self`.
+        let is_repairing = |change: &Change| change.is_repair && change.overlaps(items);
+        // The wait cannot fail, because the sender lives as long as `self`.
         let _ = changes
             .wait_for(|changes| !changes.iter().any(is_repairing))
             .await;
-        changing
+        guard
     }
 
     /// Marks an item as being repaired. Returns `None` if the application is declaring or deleting the item.
-    fn begin_repair(&self, item: &Item) -> Option<Changing<'_>> {
+    fn begin_repair(&self, item: &Item) -> Option<ChangeGuard<'_>> {
         let items: Arc<[Item]> = Arc::from([item.clone()]);
         let begins = self.changes.send_if_modified(|changes| {
-            let is_free = !changes.iter().any(|change| change.concerns(&items));
+            let is_free = !changes.iter().any(|change| change.overlaps(&items));
             if is_free {
                 changes.push(Change {
                     items: items.clone(),
@@ -287,7 +300,7 @@ impl Declared {
             }
             is_free
         });
-        begins.then(|| Changing {
+        begins.then(|| ChangeGuard {
             declared: self,
             items,
         })
@@ -304,8 +317,8 @@ impl Declared {
             Item::Queue { local, declare } if declare.method.queue.is_empty() => {
                 let old = self.server_name(local);
                 let declare = match &old {
-                    // The queue may still exist, with messages. Its name is reserved (`amq.`), so only a passive
-                    // declaration is allowed.
+                    // The queue may still exist and hold messages. Its name has the reserved prefix `amq.`, so only a
+                    // passive declaration is allowed.
                     Some(name) => QueueDeclare::new(name.clone()).passive(),
                     None => declare.clone(),
                 };
@@ -322,7 +335,7 @@ impl Declared {
                 channel.queue_declare(declare.clone()).await?;
                 Ok(())
             }
-            Item::Binding(binding) => channel.bind(self.named(binding)?).await,
+            Item::Binding(binding) => channel.bind(self.with_broker_name(binding)?).await,
         }
     }
 
@@ -336,8 +349,8 @@ impl Declared {
         name.and_then(Option::take).is_some()
     }
 
-    /// The binding with the present name of its queue.
-    fn named(&self, binding: &Binding) -> Result<Binding, Error> {
+    /// Returns a copy of the binding that uses the queue's current name at the broker.
+    fn with_broker_name(&self, binding: &Binding) -> Result<Binding, Error> {
         let mut binding = binding.clone();
         if binding.binds_queue() {
             binding.method.destination = self.name(&binding.method.destination)?;
@@ -347,7 +360,7 @@ impl Declared {
 
     /// Deletes these items at the broker, bindings first, and removes them from the topology.
     pub(super) async fn delete(&self, channel: &Channel, items: &Arc<[Item]>) -> Result<(), Error> {
-        let _changing = self.change(items).await;
+        let _guard = self.begin_change(items).await;
         let is_unnamed = |queue: &ShortStr<'_>| self.is_unnamed(queue, items);
         for item in items.iter().rev() {
             match item {
@@ -355,7 +368,7 @@ impl Declared {
                 Item::Queue { local, .. } if is_unnamed(local) => {}
                 Item::Binding(binding)
                     if binding.binds_queue() && is_unnamed(&binding.method.destination) => {}
-                Item::Binding(binding) => channel.unbind(self.named(binding)?).await?,
+                Item::Binding(binding) => channel.unbind(self.with_broker_name(binding)?).await?,
                 Item::Queue { local, .. } => {
                     let delete = QueueDelete::new(self.name(local)?);
                     channel.queue_delete(delete).await?;
@@ -370,15 +383,15 @@ impl Declared {
         Ok(())
     }
 
-    /// The application has cancelled its last consumer of this queue. The broker deletes an auto-delete
-    /// queue then, and it must not be declared again.
+    /// Removes `queue` from the topology if it is an auto-delete queue. Called when the application has cancelled its
+    /// last consumer of the queue. The broker deletes the queue at that point, so the client must not restore it.
     pub(super) fn last_consumer_gone(&self, queue: &ShortStr<'_>) {
         let mut inner = self.inner.lock();
-        let deleted = |item: &&Item| match item {
+        let is_auto_deleted = |item: &&Item| match item {
             Item::Queue { local, declare } => local == queue && declare.method.auto_delete,
             Item::Exchange(_) | Item::Binding(_) => false,
         };
-        if let Some(item) = inner.items.iter().find(deleted).cloned() {
+        if let Some(item) = inner.items.iter().find(is_auto_deleted).cloned() {
             inner.forget(&item);
         }
     }
@@ -391,18 +404,18 @@ struct Change {
 }
 
 impl Change {
-    fn concerns(&self, items: &[Item]) -> bool {
+    fn overlaps(&self, items: &[Item]) -> bool {
         (self.items.iter()).any(|one| items.iter().any(|other| one.is_same(other)))
     }
 }
 
-/// Ends a change when it is dropped.
-struct Changing<'d> {
+/// A guard that removes its [`Change`] from `Declared::changes` when dropped.
+struct ChangeGuard<'d> {
     declared: &'d Declared,
     items: Arc<[Item]>,
 }
 
-impl Drop for Changing<'_> {
+impl Drop for ChangeGuard<'_> {
     fn drop(&mut self) {
         let is_other = |change: &Change| !Arc::ptr_eq(&change.items, &self.items);
         (self.declared.changes).send_modify(|changes| changes.retain(is_other));
@@ -410,11 +423,12 @@ impl Drop for Changing<'_> {
 }
 
 impl Inner {
-    /// The connection has ended. Returns the items to declare again.
-    fn disconnected(&mut self) -> Vec<Item> {
+    /// Resets the state that belonged to the previous connection. Returns the items to declare again.
+    fn reset_for_new_connection(&mut self) -> Vec<Item> {
         self.not_restored = self.refused.clone();
         for item in &self.items {
-            // The broker has deleted exclusive queues. Others may still exist.
+            // The broker deletes exclusive queues with their connection, so their server-generated names are obsolete.
+            // Other queues may still exist.
             if let Item::Queue { local, declare } = item
                 && declare.method.exclusive
                 && let Some(name) = self.names.get_mut(local)
@@ -427,13 +441,13 @@ impl Inner {
         items
     }
 
-    /// Records a declared item, and replaces the item of the same name. A passive declaration only replaces another
-    /// passive declaration.
+    /// Records a declared item, replacing any earlier declaration of the same item. A passive declaration only replaces
+    /// another passive declaration.
     fn remember(&mut self, item: &Item) {
-        // Keeps the position, because later items may depend on this one.
+        // A replaced item keeps its position in the list, because later items may depend on it.
         match self.items.iter_mut().find(|other| other.is_same(item)) {
-            Some(place) if item.is_passive() && !place.is_passive() => return,
-            Some(place) => *place = item.clone(),
+            Some(recorded) if item.is_passive() && !recorded.is_passive() => return,
+            Some(recorded) => *recorded = item.clone(),
             None => self.items.push(item.clone()),
         }
         if let Item::Queue { local, declare } = item
@@ -442,9 +456,9 @@ impl Inner {
             self.names.remove(local);
         }
         if self.is_not_restored(item) {
-            self.repaired(item);
+            self.mark_repaired(item);
         } else {
-            self.restored(item);
+            self.clear_failure(item);
         }
     }
 
@@ -452,8 +466,8 @@ impl Inner {
         self.items.iter().any(|other| other.is_same(item))
     }
 
-    /// An item could not be restored. The application may have deleted it meanwhile.
-    fn failed(&mut self, item: Item) {
+    /// Marks an item as not restored, unless the application has deleted the item meanwhile.
+    fn mark_not_restored(&mut self, item: Item) {
         if self.remembers(&item) {
             self.not_restored.push(item);
         }
@@ -463,22 +477,23 @@ impl Inner {
         self.not_restored.iter().any(|other| other.is_same(item))
     }
 
-    fn restored(&mut self, item: &Item) {
+    fn clear_failure(&mut self, item: &Item) {
         self.not_restored.retain(|other| !other.is_same(item));
         self.refused.retain(|other| !other.is_same(item));
     }
 
-    /// The items that the repair declares.
+    /// Returns the items that [`Declared::repair`] should declare.
     fn to_repair(&self) -> VecDeque<Item> {
         let is_refused = |item: &Item| self.refused.iter().any(|other| other.is_same(item));
         let items = self.not_restored.iter().filter(|item| !is_refused(item));
         items.cloned().collect()
     }
 
-    /// Marks an item as repaired, and returns its bindings, which must be declared again. The bindings may be gone: an
-    /// operator may have deleted the exchange or queue to resolve a conflict, and that also deletes its bindings.
-    fn repaired(&mut self, item: &Item) -> Vec<Item> {
-        self.restored(item);
+    /// Marks an item as repaired. Schedules its bindings for repair and returns them. The bindings must be declared
+    /// again, because an operator may have resolved a conflict by deleting the exchange or queue, which also deletes
+    /// its bindings.
+    fn mark_repaired(&mut self, item: &Item) -> Vec<Item> {
+        self.clear_failure(item);
         let bindings = self.items.iter().filter(|other| other.is_binding_of(item));
         let bindings = bindings.filter(|binding| !self.is_not_restored(binding));
         let bindings: Vec<_> = bindings.cloned().collect();
@@ -487,66 +502,67 @@ impl Inner {
     }
 
     /// Removes an item, and everything that the broker deletes with it: the bindings of an exchange or queue, and
-    /// exchanges that are deleted with their last binding.
+    /// auto-delete exchanges that lose their last binding.
     fn forget(&mut self, gone: &Item) {
         self.items.retain(|item| !item.is_same(gone));
-        self.restored(gone);
+        self.clear_failure(gone);
         match gone {
             Item::Queue { local, .. } => _ = self.names.remove(local),
             Item::Exchange(_) => {}
-            Item::Binding(binding) => self.unbound(&binding.method.source),
+            Item::Binding(binding) => self.forget_exchange_if_unused(&binding.method.source),
         }
         let is_gone = |item: &mut Item| item.is_binding_of(gone);
         let bindings: Vec<_> = self.items.extract_if(.., is_gone).collect();
         for item in bindings {
-            self.restored(&item);
+            self.clear_failure(&item);
             if let Item::Binding(binding) = item {
-                self.unbound(&binding.method.source);
+                self.forget_exchange_if_unused(&binding.method.source);
             }
         }
     }
 
     /// Removes the exchange `source` from the topology if it is auto-delete and has no bindings left.
-    fn unbound(&mut self, source: &ShortStr<'_>) {
+    fn forget_exchange_if_unused(&mut self, source: &ShortStr<'_>) {
         let is_bound = |item: &Item| matches!(item, Item::Binding(binding) if binding.method.source == *source);
         if self.items.iter().any(is_bound) {
             return;
         }
-        let deleted = |item: &&Item| match item {
+        let is_auto_deleted = |item: &&Item| match item {
             Item::Exchange(declare) => {
                 declare.method.auto_delete && declare.method.exchange == *source
             }
             Item::Queue { .. } | Item::Binding(_) => false,
         };
-        if let Some(item) = self.items.iter().find(deleted).cloned() {
+        if let Some(item) = self.items.iter().find(is_auto_deleted).cloned() {
             self.forget(&item);
         }
     }
 }
 
 /// Declares items on a connection, one after the other.
-struct Declaring<'d> {
+struct Declarer<'d> {
     declared: &'d Declared,
     connection: &'d Connection,
     options: &'d ClientOptions,
-    /// `None` after a failure. A refusal closes the channel. After a timeout, further calls on the channel would wait
-    /// for the unanswered one.
+    /// The channel for the next declaration, or `None` if a new channel must be opened. A channel is not reused after a
+    /// failure. If the broker refused the declaration, the channel is closed. If the declaration timed out, further
+    /// calls on the channel would wait for the missing reply.
     channel: Option<Channel>,
     /// The deadline for retrying a declaration that fails with `RESOURCE_LOCKED`.
     locked_until: Instant,
-    /// How long the next item may take. Halved by each timeout, so that all timeouts add up to less than twice the
-    /// initial value.
+    /// How long the next declaration may take. Each timeout halves this value, so that all timeouts add up to less than
+    /// twice the initial value.
     item_timeout: Duration,
 }
 
-impl<'d> Declaring<'d> {
+impl<'d> Declarer<'d> {
     fn new(
         declared: &'d Declared,
         connection: &'d Connection,
         options: &'d ClientOptions,
         item_timeout: Duration,
     ) -> Self {
-        Declaring {
+        Declarer {
             declared,
             connection,
             options,
@@ -569,7 +585,7 @@ impl<'d> Declaring<'d> {
         }
     }
 
-    /// Declares an item. The inner error concerns only this item.
+    /// Declares an item. Returns `Ok(Err(_))` if this item failed but other items can still be declared.
     ///
     /// # Errors
     /// The connection ended, or no channel can be opened.
@@ -581,13 +597,13 @@ impl<'d> Declaring<'d> {
             };
             let declare = self.declared.declare_one(&channel, item, self.options);
             let declared = timeout(self.item_timeout, declare).await;
-            let overdue = |_| {
+            let timeout_error = |_| {
                 Err(Error::timeout(
                     Operation::Reply(item.method()),
                     self.item_timeout,
                 ))
             };
-            let error = match declared.unwrap_or_else(overdue) {
+            let error = match declared.unwrap_or_else(timeout_error) {
                 Ok(()) => {
                     self.channel = Some(channel);
                     return Ok(Ok(()));
@@ -605,7 +621,7 @@ impl<'d> Declaring<'d> {
     }
 }
 
-fn unnamed() -> Error {
+fn unnamed_queue_error() -> Error {
     Error::other("the server-named queue is not declared")
 }
 
@@ -613,7 +629,8 @@ fn is_missing(error: &Error) -> bool {
     (error.closed()).is_some_and(|closed| closed.code == ReplyCode::NOT_FOUND)
 }
 
-/// Whether the broker still holds an exclusive queue for another connection, perhaps the one that was just lost.
+/// Whether the error says that the queue is exclusive to another connection, which may be the connection that the
+/// client has just lost.
 fn is_locked(error: &Error) -> bool {
     error.kind() == ErrorKind::ChannelClosed
         && (error.closed()).is_some_and(|closed| closed.code == ReplyCode::RESOURCE_LOCKED)

@@ -16,16 +16,16 @@ pub enum State {
     /// The first connection is being opened.
     Connecting,
     /// The client is connected, and its topology and its consumers are restored. The connection can be used for calls
-    /// that the client does not offer. Channels opened on it are not restored.
+    /// that the client does not offer. Channels that you open on it are not restored after a reconnect.
     Ready(Connection),
-    /// The connection ended for this reason, and the client opens another one.
+    /// The connection ended for the given reason, and the client is reconnecting.
     Recovering(Arc<Closed>),
     /// The client was closed, or its last handle was dropped.
     Closed,
 }
 
 impl State {
-    /// Whether the client is connected and restored.
+    /// Whether the client is connected and has restored its topology and consumers.
     pub fn is_ready(&self) -> bool {
         matches!(self, State::Ready(_))
     }
@@ -40,26 +40,26 @@ impl State {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum ClientEvent {
-    /// An attempt to connect failed. The next one starts after a delay.
+    /// An attempt to connect failed. The next attempt starts after a delay.
     AttemptFailed {
-        /// The error, with each address that was tried.
+        /// The error, which lists each address that was tried.
         error: Arc<Error>,
         /// The delay before the next attempt.
         retry_in: Duration,
     },
-    /// A connection is open. Its topology is not restored yet.
+    /// A connection is open, but the topology is not restored yet.
     Connected,
-    /// The server has named a queue.
+    /// The server has chosen a name for a server-named queue.
     QueueNamed {
         /// The name of the queue in the topology.
         local: ShortStr<'static>,
         /// The name of the queue at the broker.
         name: ShortStr<'static>,
     },
-    /// A part of the topology could not be restored. The client tries again, unless the broker has closed the connection
+    /// A part of the topology could not be restored. The client tries again, unless the broker closed the connection
     /// because of this part. In that case, call [`Client::declare`](super::Client::declare) to declare the part again.
     NotRestored(Arc<NotDeclared>),
-    /// A consumer could not be started again. The client tries again.
+    /// A consumer could not be restarted. The client keeps trying.
     NotConsuming {
         /// The queue of the consumer.
         queue: ShortStr<'static>,

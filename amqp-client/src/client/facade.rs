@@ -1,4 +1,4 @@
-//! Reports the metrics of a client to the crate `metrics`, with OpenTelemetry's names where they exist.
+//! Reports the metrics of a client to the `metrics` crate. Uses OpenTelemetry's metric names where they exist.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use parking_lot::Mutex;
 
 use super::metrics::{Ending, Metrics, Outcomes};
 
-/// Reports counters and gauges as increments, so that the recorder holds the sum over all clients.
+/// The handles of the metrics that a client exports. Counters and gauges are reported as increments, so that the
+/// installed recorder holds the sum over all clients.
 pub(super) struct Facade {
     reported: Mutex<Metrics>,
     counters: Vec<(Counter, Read<u64>)>,
@@ -17,7 +18,7 @@ pub(super) struct Facade {
     processing: Histogram,
 }
 
-/// The metrics of failed publishes with one `error.type`.
+/// The metrics of the failed publishes that share an `error.type` label.
 struct Failure {
     ending: Ending,
     count: Counter,
@@ -29,9 +30,9 @@ const LATENCY: &str = "messaging.client.operation.duration";
 const PROCESSING: &str = "messaging.process.duration";
 
 type Read<T> = fn(&Metrics) -> T;
-type Described<T> = (&'static str, Unit, &'static str, Read<T>);
+type MetricDefinition<T> = (&'static str, Unit, &'static str, Read<T>);
 
-const COUNTERS: [Described<u64>; 6] = [
+const COUNTERS: [MetricDefinition<u64>; 6] = [
     (
         "messaging.client.consumed.messages",
         Unit::Count,
@@ -70,7 +71,7 @@ const COUNTERS: [Described<u64>; 6] = [
     ),
 ];
 
-const GAUGES: [Described<f64>; 4] = [
+const GAUGES: [MetricDefinition<f64>; 4] = [
     (
         "amqp_client.in_flight",
         Unit::Count,
@@ -98,7 +99,7 @@ const GAUGES: [Described<f64>; 4] = [
     ),
 ];
 
-/// Failed publishes, with their `error.type`.
+/// The ways in which a publish can fail, each with its `error.type` label.
 const FAILURES: [(Ending, &str); 6] = [
     (Ending::Unroutable, "unroutable"),
     (Ending::Rejected, "rejected"),
@@ -161,7 +162,7 @@ impl Facade {
 
     /// Reports how the counters and gauges have changed since the last call. Returns the metrics that `read` returns.
     pub(super) fn update(&self, read: impl FnOnce() -> Metrics) -> Metrics {
-        // Reads under the lock, so that concurrent calls cannot replace newer metrics with older ones.
+        // `read` runs under the lock, so that concurrent calls cannot replace newer metrics with older metrics.
         let (reported, metrics) = {
             let mut reported = self.reported.lock();
             let metrics = read();
@@ -171,8 +172,10 @@ impl Facade {
             counter.increment(count(&metrics).saturating_sub(count(&reported)));
         }
         for Failure { ending, count, .. } in &self.failures {
-            let of = |mut published: Outcomes| *published.of(*ending);
-            count.increment(of(metrics.published).saturating_sub(of(reported.published)));
+            let count_in = |mut published: Outcomes| *published.of(*ending);
+            count.increment(
+                count_in(metrics.published).saturating_sub(count_in(reported.published)),
+            );
         }
         for (gauge, state) in &self.gauges {
             gauge.increment(state(&metrics) - state(&reported));
@@ -181,7 +184,7 @@ impl Facade {
     }
 
     /// Reports the time until a publish was confirmed or failed. Publishes in a mode without confirms are not timed.
-    pub(super) fn ended(&self, ending: Ending, time: Duration) {
+    pub(super) fn record_publish(&self, ending: Ending, time: Duration) {
         if ending == Ending::Confirmed {
             return self.latency.record(time);
         }
@@ -191,7 +194,7 @@ impl Facade {
         }
     }
 
-    pub(super) fn processed(&self, time: Duration) {
+    pub(super) fn record_processing(&self, time: Duration) {
         self.processing.record(time);
     }
 }

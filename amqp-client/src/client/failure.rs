@@ -12,27 +12,28 @@ use crate::error::{Chain, Error, NotSent, OneLine, UsageError};
 use crate::message::{Message, Publication};
 use crate::outcome::{Outcome, UnknownReason};
 
-/// A confirmed message. If it was mandatory, which is the default, a queue has it.
+/// The result of a confirmed publish. If the message was mandatory, which is the default, it has reached a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Published {
     /// The message id.
     pub id: ShortStr<'static>,
-    /// The time from the call to the confirm, with all attempts.
+    /// The time from the publish call to the confirm, including all attempts.
     pub latency: Duration,
 }
 
 /// A message that was not confirmed, with the reason.
 ///
-/// There is no conversion into another error of this crate, because that would hide the reason from the caller. The
-/// message id and the publisher's defaults are already set, so the message can be published again unchanged.
+/// This type does not convert into another error of this crate, because a conversion would hide the reason from the
+/// caller. The message already has its id and the publisher's default properties, so it can be published again
+/// unchanged.
 ///
 /// `{}` shows the reason. `{:#}` adds its causes, on the same line.
 #[derive(Debug)]
 pub struct PublishFailure {
     /// Why the message was not confirmed.
     pub reason: FailureReason,
-    /// The message, with the exchange and routing key of the call.
+    /// The message, with the exchange and routing key that the caller specified.
     pub publication: Box<Publication>,
 }
 
@@ -42,25 +43,27 @@ pub struct PublishFailure {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum FailureReason {
-    /// No queue takes messages from this exchange with this routing key. Publishing again helps only after the topology
-    /// was changed.
+    /// The exchange did not route the message to any queue. Publishing again can succeed only after the topology has
+    /// changed.
     Unroutable {
-        /// [`ReplyCode::NO_ROUTE`] from RabbitMQ.
+        /// The broker's reply code. RabbitMQ sends [`ReplyCode::NO_ROUTE`].
         code: ReplyCode,
         /// The broker's reply text.
         text: ShortStr<'static>,
     },
     /// The broker refused the message (basic.nack), usually because a queue is full.
     ///
-    /// If the message was routed to several queues, the other queues may have a copy from each attempt. The copies
-    /// have the same id. So the reason stays `Rejected` if a later attempt is unroutable, invalid or not sent.
+    /// If the message was routed to several queues, the queues that did not refuse it may have a copy from each
+    /// attempt, all with the same id. Because such copies may exist, the reason stays `Rejected` even if a later
+    /// attempt is unroutable, invalid or not sent.
     Rejected,
-    /// The message may be in its queues. Publish it again with the same id; it may then arrive twice.
+    /// The message may or may not have reached its queues. Publish it again with the same id, so that consumers can
+    /// recognise a duplicate.
     Unknown(UnknownReason),
     /// The message did not reach the broker.
     NotSent(NotSentReason),
-    /// The message or its address is invalid, for example because the exchange does not exist. The broker would refuse
-    /// the same publish again.
+    /// The message, exchange or routing key is invalid, for example because the exchange does not exist. Repeating the
+    /// same publish would fail again.
     ///
     /// If the exchange was deleted while several messages to it were in flight, the broker may have routed the earlier
     /// messages. The broker does not say how many. If you publish the messages again later, keep their ids.
@@ -98,10 +101,11 @@ impl PublishFailure {
     }
 }
 
-/// The error of an exchange or routing key that is too long. Boxed, because it is nearly always `None`.
+/// The error for an exchange name or routing key that is too long, if any. The error is boxed to keep this type small,
+/// because the value is nearly always `None`.
 pub(super) type Invalid = Option<Box<UsageError>>;
 
-/// Makes a publication. A name that is too long is replaced by an empty one.
+/// Creates a publication. If a name is too long, uses an empty name instead and also returns the error.
 #[inline]
 pub(super) fn publication<'e, 'k, E, K>(
     exchange: E,
@@ -123,7 +127,7 @@ where
 }
 
 impl FailureReason {
-    /// The reason for any outcome except acked.
+    /// Returns the failure reason for an outcome other than `Acked`.
     pub(super) fn of(outcome: &Outcome) -> Self {
         match outcome {
             Outcome::Returned(returned) => FailureReason::Unroutable {
@@ -161,7 +165,7 @@ pub(super) fn needs_new_channel(reason: &NotSent) -> bool {
     }
 }
 
-/// The reason for which a message was not sent.
+/// Converts a channel's reason for not sending a message into the reason that a publisher reports.
 impl From<NotSent> for FailureReason {
     fn from(reason: NotSent) -> Self {
         FailureReason::NotSent(match reason {
@@ -180,11 +184,11 @@ impl From<NotSent> for FailureReason {
 }
 
 impl NotSentReason {
-    /// The reason if no channel could be opened on this connection.
+    /// Returns the reason to report after opening a channel on `connection` has failed with `error`.
     pub(super) fn no_channel(connection: &Connection, error: Error) -> Self {
         match connection.is_open() {
             false => NotSentReason::Disconnected,
-            // The broker answers nothing while it blocks a connection.
+            // The broker does not answer channel.open while it blocks the connection.
             true if connection.blocked().is_some() => NotSentReason::Blocked,
             true => NotSentReason::NoChannel(Arc::new(error)),
         }

@@ -1,4 +1,4 @@
-//! Runs the application's handlers for the deliveries of a queue, several at the same time, until it is told to stop.
+//! Runs the application's handler concurrently for the deliveries from a queue.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -11,11 +11,12 @@ use super::subscription::Delivery;
 use crate::api::Consume;
 use crate::error::Error;
 
-/// Starts a task for each delivery, and runs at most `at_once` of them at the same time. When `stop` is ready, it takes no
-/// more deliveries, and waits for the running tasks.
+/// Consumes from `queue` and spawns a task for each delivery. At most `at_once` tasks run at the same time. When `stop`
+/// completes, stops taking deliveries and waits for the running tasks.
 ///
 /// # Errors
-/// The broker refused the consumer for too long.
+/// Fails if the consumer cannot be started, or if the broker refuses to restart it for longer than
+/// `ClientOptions::give_up_consuming` allows.
 pub(super) async fn each<F>(
     client: &Client,
     queue: &str,
@@ -29,18 +30,18 @@ where
     let consume = Consume::new(queue).prefetch(at_once);
     let mut subscription = client.consume(consume).await?;
     let mut running = JoinSet::new();
-    // `stop` must be dropped before the tasks are joined. Dropping it tells a worker's tasks to stop retrying refused
-    // publishes (see `Worker::run`). Otherwise the join could wait for ever.
+    // This block drops `stop` before the tasks are joined. Dropping `stop` tells a worker's tasks to stop retrying
+    // refused publishes (see `Worker::run`). Without that signal, the join could wait for ever.
     {
         let mut stop = pin!(stop);
         loop {
             tokio::select! {
-                // Takes no message when `stop` is ready.
+                // `stop` is polled first, so that no delivery is taken after it has completed.
                 biased;
                 () = &mut stop => break,
                 Some(_) = running.join_next() => {}
-                // The prefetch alone does not limit the tasks: after a reconnect, old tasks may still run while the
-                // broker delivers `at_once` more messages.
+                // The prefetch alone does not limit the number of tasks, because old tasks may still be running when
+                // the broker delivers `at_once` more messages after a reconnect.
                 delivery = subscription.next(), if running.len() < at_once.into() => match delivery {
                     Some(delivery) => {
                         let span = delivery.process_span();
@@ -52,14 +53,14 @@ where
             }
         }
     }
-    // Cancels the consumer. The deliveries can still be settled.
+    // `into_error` cancels the consumer. The running tasks can still settle their deliveries.
     let error = subscription.into_error();
     while running.join_next().await.is_some() {}
     error.map_or(Ok(()), Err)
 }
 
-/// The handler's future. Calls `handle` at the first poll, so that a panic in the call is caught like a panic in the
-/// future.
+/// Returns a future that runs the handler for a delivery. `handle` is not called until the first poll, so that a panic
+/// in `handle` itself is caught in the same way as a panic in the future that it returns.
 pub(super) fn start<H, F>(
     handle: &Arc<H>,
     delivery: &Arc<Delivery>,

@@ -13,8 +13,8 @@ use crate::error::{OneLine, short_text};
 
 /// The health of a client, for example to answer a health check. Returned by [`Client::health`](super::Client::health).
 ///
-/// It includes the connection, its channels, the topology, and whether the broker has blocked the connection. The
-/// caller can add further checks, each with a limit:
+/// The built-in checks cover the connection, the publishers' channels, the consumers, the topology, and whether the
+/// broker has blocked the connection. The caller can add further checks, each with a limit:
 ///
 /// ```no_run
 /// use std::time::Duration;
@@ -38,7 +38,7 @@ pub struct Health {
     latency: Option<Duration>,
 }
 
-/// A part of the client that is not ready.
+/// A reason why the client is not ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NotReady {
@@ -46,19 +46,19 @@ pub enum NotReady {
     Connection(String),
     /// A publisher could not open a channel in the last ten seconds, for this reason.
     Channel(String),
-    /// The application has a subscription to this queue, but there is no consumer at present.
+    /// The application has a subscription to this queue, but the subscription currently has no consumer at the broker.
     Consumer(ShortStr<'static>),
     /// A part of the topology could not be restored.
     Topology(String),
     /// The broker has blocked the connection, for this reason.
     Blocked(ShortStr<'static>),
-    /// This many publishes are in flight, which is above the limit.
+    /// The number of publishes in flight exceeds the limit. Contains that number.
     InFlight(u64),
-    /// The oldest publish has been in flight for this long, which is above the limit.
+    /// The age of the oldest publish in flight exceeds the limit. Contains that age.
     OldestInFlight(Duration),
-    /// The mean time to a confirm in the last ten to twenty seconds, which is above the limit.
+    /// The mean confirm latency of the last ten to twenty seconds exceeds the limit. Contains that latency.
     ConfirmLatency(Duration),
-    /// A backlog of the application is above its limit.
+    /// The application has more pending work than the limit that it passed to [`Health::backlog`].
     Backlog {
         /// The name of the backlog.
         name: String,
@@ -80,17 +80,17 @@ impl Health {
             State::Recovering(closed) => causes.push(NotReady::Connection(closed.to_string())),
             State::Closed => causes.push(NotReady::Connection("the client is closed".to_owned())),
         }
-        let refused = channels.refused();
-        causes.extend(refused.map(|error| NotReady::Channel(format!("{error:#}"))));
+        let open_error = channels.recent_open_error();
+        causes.extend(open_error.map(|error| NotReady::Channel(format!("{error:#}"))));
         let subscriptions = client.subscriptions.lock().clone();
         let has_ended = |it: &Subscribed| {
             let consumer = *it.consumer.lock();
             matches!((&state, consumer), (State::Ready(connection), Some(consumer)) if !connection.delivers_to(consumer))
         };
-        let idle = subscriptions
+        let without_consumer = subscriptions
             .iter()
             .filter(|it| !it.consumes.load(Ordering::Relaxed) || has_ended(it));
-        causes.extend(idle.map(|it| NotReady::Consumer(it.queue.clone())));
+        causes.extend(without_consumer.map(|it| NotReady::Consumer(it.queue.clone())));
         causes.extend(
             client
                 .declared
@@ -107,7 +107,7 @@ impl Health {
         }
     }
 
-    /// Sets limits for the publishes in flight: their number, and the age of the oldest.
+    /// Adds a check that fails if more than `publishes` publishes are in flight, or if any of them is older than `age`.
     pub fn in_flight(mut self, publishes: u64, age: Duration) -> Self {
         if self.in_flight > publishes {
             self.causes.push(NotReady::InFlight(self.in_flight));
@@ -119,14 +119,15 @@ impl Health {
         self
     }
 
-    /// Sets a limit for the mean time to a confirm in the last ten to twenty seconds.
+    /// Adds a check that fails if the mean confirm latency of the last ten to twenty seconds exceeds `limit`.
     pub fn confirm_latency(mut self, limit: Duration) -> Self {
         let slow = self.latency.filter(|latency| *latency > limit);
         self.causes.extend(slow.map(NotReady::ConfirmLatency));
         self
     }
 
-    /// Adds a backlog of the application, such as an outbox, with its length and a limit.
+    /// Adds a check of the application's own pending work, such as the messages in an outbox. The check fails if
+    /// `waiting`, the number of pending entries, exceeds `limit`.
     pub fn backlog(mut self, name: impl Into<String>, waiting: u64, limit: u64) -> Self {
         if waiting > limit {
             let name = name.into();
@@ -135,18 +136,18 @@ impl Health {
         self
     }
 
-    /// Whether all parts are ready.
+    /// Whether all checks have passed.
     pub fn is_ready(&self) -> bool {
         self.causes.is_empty()
     }
 
-    /// The parts that are not ready.
+    /// Returns the reasons why the client is not ready.
     pub fn not_ready(&self) -> &[NotReady] {
         &self.causes
     }
 }
 
-/// On one line: `ready`, or the parts that are not ready.
+/// Writes one line: either `ready`, or the reasons why the client is not ready.
 impl fmt::Display for Health {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some((first, rest)) = self.causes.split_first() else {

@@ -4,63 +4,64 @@ use std::time::Duration;
 
 use super::failure::FailureReason;
 
-/// The metrics of a [`Client`](super::Client) since its creation, and its present state. Returned by
-/// [`Client::metrics`](super::Client::metrics).
+/// A snapshot of the metrics of a [`Client`](super::Client). Counters and histograms cover the time since the client
+/// was created. Returned by [`Client::metrics`](super::Client::metrics).
 ///
-/// With the feature `metrics`, the recorder of the crate `metrics` gets the same numbers, if it is installed before the
-/// client is created. The recorder gets each histogram sample immediately. It gets the counters and gauges every five
-/// seconds, at each call of `Client::metrics`, and when the client closes.
+/// With the `metrics` feature, the client also reports these numbers to the recorder of the `metrics` crate. Install
+/// the recorder before you create the client. Histogram samples are reported immediately. Counters and gauges are
+/// reported every five seconds, at each call of `Client::metrics`, and when the client closes.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Metrics {
-    /// The publishes that have ended, by their outcome.
+    /// The number of completed publishes, by outcome.
     pub published: Outcomes,
     /// The number of repeated attempts to publish a message.
     pub retries: u64,
-    /// Publishes without an outcome, including those that wait for a connection or for another attempt.
+    /// The number of publishes that have no outcome yet, including those that wait for a connection or for a retry.
     pub in_flight: u64,
-    /// The bytes of the bodies of these publishes.
+    /// The total body size of the publishes in flight, in bytes.
     pub in_flight_bytes: u64,
-    /// The age of the oldest of these publishes, to a tenth of a second.
+    /// The age of the oldest publish in flight, accurate to a tenth of a second.
     pub oldest_in_flight: Duration,
-    /// The time from the call to the confirm, for confirmed publishes.
+    /// The time from the publish call to the confirm, for confirmed publishes.
     pub confirm_latency: Histogram,
     /// The total time during which the broker has blocked the connection.
     pub blocked: Duration,
-    /// Messages that subscriptions have passed to the application.
+    /// The number of messages that subscriptions have passed to the application.
     pub delivered: u64,
-    /// Messages among them that may have been delivered before.
+    /// The number of messages in `delivered` that had the redelivered flag set.
     pub redelivered: u64,
-    /// Deliveries that the application holds and has not settled.
+    /// The number of deliveries that the application holds and has not settled.
     pub unacked: u64,
     /// The time from passing a delivery to the application until the delivery was settled.
     pub processing: Histogram,
-    /// Messages that the application had already handled: see
+    /// The number of messages that the application has reported as duplicates with
     /// [`Delivery::ack_duplicate`](super::Delivery::ack_duplicate).
     pub duplicates: u64,
     /// The number of reconnects.
     pub reconnects: u64,
 }
 
-/// Publishes by their outcome. Their sum is the number of publishes that have ended.
+/// The number of completed publishes, by outcome. Each publish is counted in exactly one field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Outcomes {
-    /// Confirmed by the broker.
+    /// Publishes that the broker confirmed.
     pub confirmed: u64,
-    /// Sent by [`FireAndForget`](super::FireAndForget) or in a [`Transaction`](super::Transaction), without a confirm.
+    /// Publishes that [`FireAndForget`](super::FireAndForget) or a [`Transaction`](super::Transaction) sent without a
+    /// confirm.
     pub sent: u64,
-    /// [`FailureReason::Unroutable`].
+    /// Publishes that failed with [`FailureReason::Unroutable`].
     pub unroutable: u64,
-    /// [`FailureReason::Rejected`].
+    /// Publishes that failed with [`FailureReason::Rejected`].
     pub rejected: u64,
-    /// [`FailureReason::Unknown`].
+    /// Publishes that failed with [`FailureReason::Unknown`].
     pub unknown: u64,
-    /// [`FailureReason::NotSent`].
+    /// Publishes that failed with [`FailureReason::NotSent`].
     pub not_sent: u64,
-    /// [`FailureReason::Invalid`].
+    /// Publishes that failed with [`FailureReason::Invalid`].
     pub invalid: u64,
-    /// The application dropped the future of the publish before it had an outcome.
+    /// Publishes whose future was dropped before the outcome was known.
     pub abandoned: u64,
 }
 
@@ -118,8 +119,8 @@ pub struct Histogram {
     sum: Duration,
 }
 
-/// The first bucket is for times below a microsecond. Each further bucket doubles the limit. The last bucket has no
-/// limit.
+/// The number of buckets. The first bucket counts times below a microsecond. Each further bucket has twice the upper
+/// limit of the previous bucket, except that the last bucket has no limit.
 const BUCKETS: usize = 32;
 
 impl Histogram {
@@ -130,7 +131,7 @@ impl Histogram {
         self.sum += time;
     }
 
-    /// The buckets, shortest times first: the upper limit of each (exclusive), and the number of measurements in it.
+    /// Returns the exclusive upper limit and the number of measurements of each bucket, in ascending order of limit.
     /// The counts are not cumulative. The last limit is [`Duration::MAX`].
     pub fn buckets(&self) -> impl Iterator<Item = (Duration, u64)> + '_ {
         let limit = |bucket| match bucket {

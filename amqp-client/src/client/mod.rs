@@ -27,23 +27,23 @@
 //! # What happens in each failure
 //! | event | a publish | a delivery that the application holds | a subscription |
 //! |---|---|---|---|
-//! | the broker nacks a publish | is repeated after a delay; at the deadline `Rejected` | stays valid | continues |
-//! | the broker returns a publish | `Unroutable` at once, or is published where [`Publisher::on_unroutable`] says | stays valid | continues |
-//! | a confirm or an ack takes too long | `Unknown` at the deadline | the broker closes the channel, or cancels the consumer (RabbitMQ 4.3): see the next two rows | see the next two rows |
-//! | the broker closes a channel | is repeated with the same id; `Invalid` if this publish caused the close | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on a new channel |
+//! | the broker nacks a publish | is repeated after a delay; fails with `Rejected` at the deadline | stays valid | continues |
+//! | the broker returns a publish | fails immediately with `Unroutable`, unless [`Publisher::on_unroutable`] reroutes it | stays valid | continues |
+//! | a confirm or an ack takes too long | fails with `Unknown` at the deadline | the broker closes the channel, or cancels the consumer (RabbitMQ 4.3): see the next two rows | see the next two rows |
+//! | the broker closes a channel | is repeated with the same id, or fails with `Invalid` if it caused the close | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on a new channel |
 //! | the broker cancels a consumer | continues | stays valid | continues when the queue exists |
 //! | the connection is lost | is repeated with the same id on the next connection | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on the next connection |
 //! | the broker restarts | as above, after the topology is restored | as above, if queue and message are durable | as above, after the topology is restored |
-//! | the broker blocks publishers | waits; at the deadline [`NotSentReason::Blocked`], or `Unknown` if it was sent before connection.blocked arrived | can be acked, but see below | continues, but see below |
-//! | the client closes | is confirmed if it is in flight, else [`NotSentReason::ClientClosed`] | the client waits for its ack | ends |
+//! | the broker blocks publishers | waits; fails at the deadline with [`NotSentReason::Blocked`], or with `Unknown` if it was sent before connection.blocked arrived | can be acked, but see below | continues, but see below |
+//! | the client closes | is confirmed if it is in flight, and otherwise fails with [`NotSentReason::ClientClosed`] | the client waits for its ack | ends |
 //!
-//! RabbitMQ blocks a connection that publishes while memory or disk space is short. It then reads nothing from that connection,
-//! and the acks wait too: subscriptions get messages only up to their prefetch limit. To empty the queues meanwhile,
-//! use separate clients for consuming and publishing.
+//! When RabbitMQ is low on memory or disk space, it blocks each connection that publishes. RabbitMQ reads nothing from
+//! a blocked connection, not even acks, so subscriptions stall when they reach their prefetch limit. To keep draining
+//! the queues while publishers are blocked, use separate clients for consuming and publishing.
 //!
-//! A publish that is repeated after an unknown outcome may arrive twice. Both messages have the same id, by which
-//! consumers can recognise duplicates. If no later attempt is acked, the publish fails with `Unknown`. There is one
-//! exception: if the broker refuses the message itself (406), the publish fails with `Invalid`.
+//! A message that is published again after an unknown outcome may arrive twice. Both copies have the same id, so
+//! consumers can recognise the duplicate. If no later attempt is acked, the publish fails with `Unknown`. There is one
+//! exception: if the broker refuses the message as invalid (reply code 406), the publish fails with `Invalid`.
 //!
 //! # Ways to publish
 //! | with | `Ok` means | several messages |
@@ -55,18 +55,20 @@
 //!
 //! # Watching a client
 //! - [`Client::health`] tells whether the client is ready, and if not, why.
-//! - [`Client::metrics`] returns counts and measured times. With the feature `metrics`, the recorder of the crate
-//!   `metrics` gets them too.
-//! - `tracing` gets a span for each publish, each processed message and each ack. It gets an event for each outcome of
-//!   a publish (target `amqp_client::outcomes`), at `WARN` if the publish failed, otherwise at `DEBUG`.
-//! - With the feature `opentelemetry`, the processing of a message belongs to the trace of its publish. [`Worker`] and
-//!   [`Server`] do this automatically. Other consumers call [`Delivery::process_span`]. The application sets the
-//!   propagator (`opentelemetry::global::set_text_map_propagator`).
+//! - [`Client::metrics`] returns counts and measured times. With the `metrics` feature, the client also reports them to
+//!   the `metrics` crate.
+//! - The client creates a `tracing` span for each publish, each processed message and each ack. It logs the outcome of
+//!   each publish (target `amqp_client::outcomes`), at `WARN` if the publish failed, otherwise at `DEBUG`.
+//! - With the `opentelemetry` feature, the span that processes a message joins the trace in which the message was
+//!   published. [`Worker`] and [`Server`] create that span automatically. In other consumers, call
+//!   [`Delivery::process_span`]. The application must set the propagator
+//!   (`opentelemetry::global::set_text_map_propagator`).
 //!
 //! # Safe messages
-//! A message is safe after [`Publisher::publish`] has returned `Ok`, if its queue is durable. The confirm means that
-//! the broker has the message. The mandatory flag means that a queue has it. A persistent message in a durable queue
-//! survives a restart. If an alternate exchange takes a message, the message counts as routed.
+//! Once [`Publisher::publish`] has returned `Ok`, the message survives a broker restart, provided that its queue is
+//! durable. By default a publisher sends mandatory, persistent messages. The broker confirmed the message and did not
+//! return it, so the message has reached a queue. A durable queue keeps persistent messages across a restart. A message
+//! that is routed through an alternate exchange also counts as routed.
 
 mod backoff;
 mod channels;
@@ -122,9 +124,9 @@ use shared::{Handle, Shared};
 /// A connection to a broker with automatic recovery: when the connection is lost, the client opens another one, and
 /// restores the topology, the consumers and the publishers.
 ///
-/// Clones are handles of the same client. The client closes with [`close`](Self::close), or when its last clone,
-/// publisher and subscription are dropped. In the latter case its connection stays open for the deliveries that the
-/// application still holds.
+/// Clones are handles to the same client. The client closes when you call [`close`](Self::close), or when all its
+/// clones, publishers and subscriptions are dropped. In the latter case the connection stays open so that the
+/// application can settle the deliveries that it still holds.
 #[derive(Clone)]
 pub struct Client {
     handle: Arc<Handle>,
@@ -138,8 +140,8 @@ impl Client {
     /// [`ClientOptions`].
     ///
     /// # Errors
-    /// The error of the last attempt. The attempts end at the [time limit](ClientOptions::first_connect) for the first
-    /// connection, or when the broker refuses the credentials or the virtual host.
+    /// Returns the error of the last attempt. The client stops trying at the [time limit](ClientOptions::first_connect)
+    /// for the first connection, or when the broker refuses the credentials or the virtual host.
     ///
     /// # Cancel safety
     /// Dropping the future ends the attempts.
@@ -154,18 +156,18 @@ impl Client {
         Ok(Client::run(shared, Some(connection)))
     }
 
-    /// Returns at once, and connects in the background without a time limit. For services that start before their
-    /// broker.
+    /// Returns a client immediately, and connects in the background without a time limit. Use this function in a
+    /// service that may start before its broker.
     ///
-    /// Later calls such as [`declare`](Self::declare) wait for the connection too, but by default for 30 seconds at most.
-    /// To wait longer, wait for the [`state`](Self::state) first:
+    /// Calls such as [`declare`](Self::declare) wait for the connection, but by default for at most 30 seconds. To wait
+    /// longer, first wait until the [`state`](Self::state) is ready:
     ///
     /// ```no_run
     /// use amqp_client::Client;
     ///
     /// # async fn example(topology: amqp_client::Topology) -> Result<(), Box<dyn std::error::Error>> {
     /// let client = Client::start("amqp://localhost")?;
-    /// // The wait also ends if another task closes the client. Then `declare` fails.
+    /// // The wait also ends if another task closes the client. In that case `declare` fails.
     /// client.state().wait_for(|state| state.is_ready() || state.is_closed()).await?;
     /// client.declare(topology).await?;
     /// # Ok(())
@@ -205,12 +207,14 @@ impl Client {
     /// deleted it, or if it is an auto-delete queue whose last subscription was dropped.
     ///
     /// # Errors
-    /// The client is closed, was not connected in time, or could not declare some parts. In the last case the other
-    /// parts are declared. If another connection holds an exclusive queue, the client retries for 5 seconds before it
-    /// fails. The other connection may already be dead, and the broker frees the queue when it notices that.
+    /// Fails if the client is closed or does not connect in time. Also fails if some parts cannot be declared, in which
+    /// case the other parts are still declared.
+    ///
+    /// If a queue is exclusive to another connection, the client retries for 5 seconds before it fails. Retrying can
+    /// help because the broker releases the queue when it notices that the other connection is dead.
     ///
     /// # Cancel safety
-    /// The parts that were already declared stay, and are declared again after a reconnect.
+    /// If the future is dropped, the parts that were already declared remain, and are restored after a reconnect.
     pub async fn declare(&self, topology: Topology) -> Result<(), TopologyError> {
         let items = &topology.into_items().into();
         let declare = |connection| async move {
@@ -225,14 +229,15 @@ impl Client {
         }
     }
 
-    /// Deletes the parts of a topology, with the messages in its queues, and does not declare them again.
+    /// Deletes the parts of a topology, including the messages in its queues. The deleted parts are no longer restored
+    /// after a reconnect.
     ///
     /// # Errors
     /// The client is closed or was not connected in time, or the broker refused to delete a part. The client deletes
     /// bindings, then queues, then exchanges, and stops at the first error.
     ///
     /// # Cancel safety
-    /// The parts that were already deleted stay deleted.
+    /// If the future is dropped, the parts that were already deleted stay deleted.
     pub async fn delete(&self, topology: Topology) -> Result<(), Error> {
         let items = &topology.into_items().into();
         let delete = |connection: crate::Connection| async move {
@@ -242,15 +247,15 @@ impl Client {
         self.handle.on_connection(delete).await
     }
 
-    /// The name of a server-named queue at the broker; see [`Topology::server_named_queue`]. `None` for other queues,
-    /// and before the queue is declared.
+    /// Returns the name that the broker chose for a [server-named queue](Topology::server_named_queue). `local` is the
+    /// queue's name in the topology. Returns `None` if the queue is not server-named or is not declared yet.
     pub fn queue_name(&self, local: &str) -> Option<ShortStr<'static>> {
         let local = ShortStr::try_from(local).ok()?;
         self.handle.declared.server_name(&local)
     }
 
-    /// Returns a publisher, which publishes messages until they are confirmed. It is cheap. All publishers of a client share
-    /// their channels, unless their deadlines or limits differ.
+    /// Returns a publisher, which waits for confirms and retries failed publishes. This call is cheap. All publishers
+    /// of a client share their channels, unless their deadlines or limits differ.
     pub fn publisher(&self) -> Publisher {
         self.publisher.clone()
     }
@@ -258,8 +263,8 @@ impl Client {
     /// Consumes from a queue, now and after each reconnect.
     ///
     /// # Errors
-    /// The broker refused the consumer, for example because the queue does not exist. Or the client is closed, or was
-    /// not connected in time.
+    /// Fails if the client is closed or does not connect in time, or if the broker refuses the consumer, for example
+    /// because the queue does not exist.
     ///
     /// # Cancel safety
     /// Dropping the future cancels the consumer.
@@ -267,7 +272,8 @@ impl Client {
         Subscription::start(self.handle.clone(), consume).await
     }
 
-    /// Returns a handle for publishing messages that may be lost. All these handles of a client share a channel.
+    /// Returns a handle that publishes without confirms, so its messages may be lost. All `FireAndForget` handles of a
+    /// client share a channel.
     pub fn fire_and_forget(&self) -> FireAndForget {
         self.fire_and_forget.clone()
     }
@@ -283,8 +289,8 @@ impl Client {
         self.requester.clone()
     }
 
-    /// The state of the client. A program can read it or wait for a change. A closed client is never ready again, so
-    /// wait until the state is ready or closed:
+    /// Returns a receiver for reading the client's state or waiting for a change. A closed client never becomes ready
+    /// again, so a task that waits for the ready state should also check for the closed state:
     ///
     /// ```no_run
     /// use amqp_client::Client;
@@ -306,7 +312,7 @@ impl Client {
         self.handle.recorder.metrics()
     }
 
-    /// Whether the client is ready, and if not, why.
+    /// Returns a report that says whether the client is ready, and if not, why.
     pub fn health(&self) -> Health {
         Health::new(&self.handle, &self.publisher.channels)
     }
@@ -317,18 +323,20 @@ impl Client {
         self.handle.late_settlements.load(Ordering::Relaxed)
     }
 
-    /// Closes the client after its work is done. Subscriptions end, and requeue the deliveries that the application has
-    /// not read. With `no_ack` these deliveries are lost. Then the client waits until the application has settled or
-    /// dropped its deliveries, and until the messages in flight are confirmed. Each of the two waits may take the close
-    /// deadline, by default 30 seconds. A running recovery ends at once.
+    /// Closes the client gracefully.
+    ///
+    /// First the subscriptions end, and requeue the deliveries that the application has not read. With `no_ack`, unread
+    /// deliveries are lost. Then the client waits until the application has settled or dropped its deliveries, and
+    /// until the messages in flight are confirmed. Each of the two waits is limited by the close deadline, which is 30
+    /// seconds by default. If the client is reconnecting, it stops immediately.
     ///
     /// # Errors
-    /// The connection did not close cleanly. The client is closed even so.
+    /// Fails if the connection did not close cleanly. The client is closed regardless.
     ///
     /// # Cancel safety
-    /// If the future is dropped while it waits for deliveries, the subscriptions have ended, but publishers can still be
-    /// used. If it is dropped later, the client closes in the background. `close` can be called again, and then waits
-    /// until closing is complete.
+    /// If the future is dropped while it waits for deliveries to be settled, the subscriptions have ended, but
+    /// publishers can still be used. If the future is dropped later, the client closes in the background. Call `close`
+    /// again to wait until closing is complete.
     pub async fn close(&self) -> Result<(), Error> {
         let Shared {
             options,
@@ -342,11 +350,12 @@ impl Client {
         let settled = async {
             tokio::select! {
                 () = busy.closed() => {}
-                // Without a connection, deliveries cannot be settled, so the wait ends. The broker redelivers them.
+                // Deliveries cannot be settled without a connection, so the wait ends. The broker redelivers the
+                // messages.
                 _ = state.wait_for(|state| !state.is_ready()) => {}
             }
         };
-        // A timeout is not an error: the broker redelivers the unsettled messages.
+        // A timeout is not an error, because the broker redelivers the unsettled messages.
         let _ = timeout(options.close_deadline(), settled).await;
         // Stores the connection, so that other calls of `close` also wait until it has closed.
         let mut closing = self.handle.closing.lock().await;
@@ -357,7 +366,7 @@ impl Client {
             Some(connection) => connection.close().await,
             None => Ok(()),
         };
-        // The recorder of the crate `metrics` gets the last numbers.
+        // Reading the metrics also reports their final values to the `metrics` crate.
         self.metrics();
         closed
     }
@@ -375,7 +384,7 @@ impl std::fmt::Debug for Client {
 mod tests {
     use super::*;
 
-    /// All futures can be awaited in a task.
+    /// Checks that the futures are `Send`, so that they can be awaited in a spawned task.
     #[expect(dead_code, reason = "that it compiles is the test")]
     fn futures_are_send(client: &'static Client, mut subscription: Subscription) {
         fn is_send(_: impl Send) {}

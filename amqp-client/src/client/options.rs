@@ -31,7 +31,7 @@ use crate::uri::UriError;
 #[must_use]
 pub struct ClientOptions {
     connect: ConnectOptions,
-    open: Arc<Open>,
+    open: Arc<OpenFn>,
     in_order: bool,
     first_connect: Duration,
     backoff: Backoff,
@@ -39,11 +39,11 @@ pub struct ClientOptions {
     events: broadcast::Sender<ClientEvent>,
 }
 
-type Open = dyn Fn(ConnectOptions) -> Opening + Send + Sync;
-type Opening = Pin<Box<dyn Future<Output = Result<Connection, Error>> + Send>>;
+type OpenFn = dyn Fn(ConnectOptions) -> OpenFuture + Send + Sync;
+type OpenFuture = Pin<Box<dyn Future<Output = Result<Connection, Error>> + Send>>;
 
 /// The number of events that are kept for a slow receiver.
-const EVENTS: usize = 256;
+const EVENT_CAPACITY: usize = 256;
 
 impl ClientOptions {
     /// Creates client options from connection options. All other settings have their defaults.
@@ -55,12 +55,13 @@ impl ClientOptions {
             first_connect: Duration::from_secs(60),
             backoff: Backoff::new(Duration::from_millis(200), Duration::from_secs(10)),
             give_up_consuming: Duration::from_secs(300),
-            events: broadcast::Sender::new(EVENTS),
+            events: broadcast::Sender::new(EVENT_CAPACITY),
         }
     }
 
-    /// Opens each connection with this function. It gets the options for the attempt, with the addresses in the order
-    /// in which to try them. For credentials that expire, or for another transport ([`Connection::open_over`]).
+    /// Sets the function that opens each connection. The function receives the options for the attempt, with the
+    /// addresses in the order in which to try them. Use it to refresh credentials that expire, or to connect over a
+    /// custom transport ([`Connection::open_over`]).
     ///
     /// Each call of the function times out after twice the [connect deadline](ConnectOptions::connect_deadline). The
     /// extra time is for work such as fetching a token.
@@ -92,24 +93,24 @@ impl ClientOptions {
         self
     }
 
-    /// How long [`Client::connect`](super::Client::connect) tries before it fails. Default: 60 seconds. There is no limit
-    /// for later connections.
-    pub fn first_connect(mut self, budget: Duration) -> Self {
-        self.first_connect = budget.min(NEVER);
+    /// Sets how long [`Client::connect`](super::Client::connect) keeps trying before it fails. Default: 60 seconds.
+    /// Reconnecting has no time limit.
+    pub fn first_connect(mut self, time_limit: Duration) -> Self {
+        self.first_connect = time_limit.min(NEVER);
         self
     }
 
-    /// The delay between attempts to connect. Each delay is random, between zero and a limit. The limit starts at
-    /// `first` and doubles up to `longest`. Default: 200 milliseconds and 10 seconds.
+    /// Sets the delay between attempts to connect. Each delay is random, between zero and a limit. The limit starts at
+    /// `first` and doubles with each attempt, up to `longest`. Default: 200 milliseconds and 10 seconds.
     pub fn backoff(mut self, first: Duration, longest: Duration) -> Self {
         self.backoff = Backoff::new(first, longest);
         self
     }
 
-    /// How long a subscription tries to restart its consumer while the broker refuses basic.consume, for example
-    /// because the queue does not exist. After this time the stream ends, and
-    /// [`Subscription::error`](super::Subscription::error) has the reason. Default: 5 minutes. The timer restarts if an
-    /// attempt gets no reply, for example because the broker has blocked the connection.
+    /// Sets how long a subscription tries to restart its consumer while the broker refuses basic.consume, for example
+    /// because the queue does not exist. After this time the subscription ends, and
+    /// [`Subscription::error`](super::Subscription::error) returns the reason. Default: 5 minutes. The timer restarts
+    /// if an attempt gets no reply, for example because the broker has blocked the connection.
     pub fn give_up_consuming(mut self, after: Duration) -> Self {
         self.give_up_consuming = after;
         self
@@ -123,7 +124,7 @@ impl ClientOptions {
 
     pub(super) fn report(&self, event: ClientEvent) {
         event.log();
-        // This fails if there is no receiver.
+        // Sending fails only if nobody has subscribed to the events, so the error is ignored.
         let _ = self.events.send(event);
     }
 
@@ -133,12 +134,12 @@ impl ClientOptions {
         if !self.in_order {
             shuffle(&mut connect.addresses);
         }
-        let within = connect.deadlines.connect.saturating_mul(2);
-        let opened = timeout(within, (self.open)(connect)).await;
-        opened.unwrap_or_else(|_| Err(Error::timeout(Operation::Connect, within)))
+        let time_limit = connect.deadlines.connect.saturating_mul(2);
+        let opened = timeout(time_limit, (self.open)(connect)).await;
+        opened.unwrap_or_else(|_| Err(Error::timeout(Operation::Connect, time_limit)))
     }
 
-    pub(super) fn first_connect_budget(&self) -> Duration {
+    pub(super) fn first_connect_limit(&self) -> Duration {
         self.first_connect
     }
 
@@ -150,7 +151,8 @@ impl ClientOptions {
         self.give_up_consuming
     }
 
-    /// The deadline of a call. The wait for a connection before the call has the same limit.
+    /// Returns how long a synchronous method may wait for its reply. The same limit applies separately to waiting for a
+    /// connection before the method is sent.
     pub(super) fn call_deadline(&self) -> Duration {
         self.connect.deadlines.clamped().rpc
     }

@@ -35,11 +35,12 @@ use crate::outcome::Outcome;
 /// Publishers of a client share their channels if they have the same deadline, limits and options for returned
 /// messages. Clones are cheap.
 ///
-/// Messages are mandatory. They are persistent, unless they are declared [transient](Message::transient).
+/// By default, messages are published as mandatory. They are persistent unless they are marked as
+/// [transient](Message::transient).
 ///
 /// # Many messages
-/// A stream of messages becomes a stream of outcomes. With a limit on the messages in flight, a million messages take
-/// no more memory than a thousand:
+/// To publish many messages, map a stream of messages to a stream of outcomes. With a limit on the messages in flight,
+/// a million messages take no more memory than a thousand:
 ///
 /// ```no_run
 /// use amqp_client::{Client, Message};
@@ -58,7 +59,7 @@ use crate::outcome::Outcome;
 /// # }
 /// ```
 ///
-/// [`sink`](Self::sink) makes a [`Sink`](futures_sink::Sink) for a stream of messages.
+/// Alternatively, send the messages into the [`Sink`](futures_sink::Sink) that [`sink`](Self::sink) returns.
 ///
 /// # Order
 /// If each publish is awaited before the next one, the messages arrive in order, even if some publishes are retried.
@@ -88,25 +89,27 @@ pub(super) struct Options {
 
 type OnUnroutable = dyn Fn(&Publication) -> Unroutable + Send + Sync;
 
-/// What to do with a message that no queue takes.
+/// What to do with a message that the broker returns as unroutable.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Unroutable {
     /// The publish fails with [`FailureReason::Unroutable`](super::FailureReason::Unroutable).
     Fail,
-    /// The message is published to this address instead. If no queue takes it there either, the publish fails.
+    /// The message is published with this exchange and routing key instead. If the message is still unroutable, the
+    /// publish fails.
     Reroute {
         /// The exchange.
         exchange: ShortStr<'static>,
         /// The routing key.
         routing_key: ShortStr<'static>,
     },
-    /// The address is invalid. The publish fails with [`FailureReason::Invalid`](super::FailureReason::Invalid).
+    /// The new exchange name or routing key is invalid. The publish fails with
+    /// [`FailureReason::Invalid`](super::FailureReason::Invalid).
     Invalid(UsageError),
 }
 
 impl Unroutable {
-    /// Puts the message into this queue, for manual inspection.
+    /// Reroutes the message to `queue`, where it can be inspected manually.
     pub fn park<'q, Q>(queue: Q) -> Self
     where
         Q: TryInto<ShortStr<'q>>,
@@ -114,10 +117,10 @@ impl Unroutable {
     {
         let mut invalid = None;
         let routing_key = owned("queue", queue, &mut invalid);
-        Unroutable::to(ShortStr::EMPTY, routing_key, invalid)
+        Unroutable::reroute_if_valid(ShortStr::EMPTY, routing_key, invalid)
     }
 
-    /// Publishes the message to this address instead.
+    /// Publishes the message with this exchange and routing key instead.
     pub fn reroute<'e, 'k, E, K>(exchange: E, routing_key: K) -> Self
     where
         E: TryInto<ShortStr<'e>>,
@@ -127,10 +130,14 @@ impl Unroutable {
         let mut invalid = None;
         let exchange = owned("exchange", exchange, &mut invalid);
         let routing_key = owned("routing key", routing_key, &mut invalid);
-        Unroutable::to(exchange, routing_key, invalid)
+        Unroutable::reroute_if_valid(exchange, routing_key, invalid)
     }
 
-    fn to(exchange: ShortStr<'static>, routing_key: ShortStr<'static>, invalid: Invalid) -> Self {
+    fn reroute_if_valid(
+        exchange: ShortStr<'static>,
+        routing_key: ShortStr<'static>,
+        invalid: Invalid,
+    ) -> Self {
         match invalid {
             None => Unroutable::Reroute {
                 exchange,
@@ -141,7 +148,7 @@ impl Unroutable {
     }
 }
 
-/// Properties for messages that do not have them.
+/// Default values for the properties that a message does not set.
 #[derive(Clone, Default)]
 struct Defaults {
     app_id: Option<String>,
@@ -176,11 +183,11 @@ impl Publisher {
         self
     }
 
-    /// How long [`publish`](Self::publish) may take, including all attempts and the wait for a connection. Default: 30
-    /// seconds.
+    /// Sets how long [`publish`](Self::publish) may take, including all attempts and the wait for a connection.
+    /// Default: 30 seconds.
     ///
-    /// Publishers with different deadlines use separate channels. Choose among a few deadlines, rather than a new one
-    /// for each message.
+    /// Publishers with different deadlines use separate channels, so use a few fixed deadlines instead of computing a
+    /// deadline for each message.
     #[must_use]
     pub fn deadline(self, deadline: Duration) -> Self {
         let deadline = deadline.min(NEVER);
@@ -190,12 +197,12 @@ impl Publisher {
         })
     }
 
-    /// The limits of messages in flight to each exchange: their number, and the bytes of their bodies. Further calls
-    /// wait. Default: 1,024 messages and 64 MiB.
+    /// Limits the number and the total body size of the messages in flight to each exchange. When a limit is reached,
+    /// further publishes wait. Default: 1,024 messages and 64 MiB.
     ///
-    /// Each exchange has its own channel and its own limit, so that messages to one exchange do not wait for those to
-    /// another one. A publisher that uses three exchanges may have three times as much in flight. Publishers that share their
-    /// channels share the limit too.
+    /// Each exchange has its own channel and its own limits, so that reaching a limit for one exchange does not delay
+    /// messages to other exchanges. A publisher that uses three exchanges may have three times as much in flight.
+    /// Publishers that share their channels also share the limits.
     #[must_use]
     pub fn in_flight(self, messages: usize, bytes: usize) -> Self {
         self.with(|options| {
@@ -204,40 +211,42 @@ impl Publisher {
         })
     }
 
-    /// How long to wait for a basic.return after the ack has arrived. Some brokers ack an unroutable message before
-    /// they return it. Without this wait such a message counts as confirmed. Default: no wait, because RabbitMQ returns
-    /// the message first. See [`ConfirmOptions::wait_for_returns`].
+    /// Sets how long to wait for a basic.return after the ack has arrived. Some brokers ack an unroutable message
+    /// before they return it. Without this wait, such a message counts as confirmed. Default: no wait, because RabbitMQ
+    /// returns the message first. See [`ConfirmOptions::wait_for_returns`].
     #[must_use]
     pub fn wait_for_returns(self, wait: Duration) -> Self {
         self.with(|options| options.confirm = options.confirm.clone().wait_for_returns(wait))
     }
 
-    /// Sends messages without the header [`RETURN_NUMBER`](crate::RETURN_NUMBER). Then only one mandatory message is in flight
-    /// to each exchange at a time. See [`ConfirmOptions::without_return_numbers`].
+    /// Omits the [`RETURN_NUMBER`](crate::RETURN_NUMBER) header, which the client uses to match a returned message to
+    /// its publish. Without the header, only one mandatory message can be in flight to each exchange at a time. See
+    /// [`ConfirmOptions::without_return_numbers`].
     #[must_use]
     pub fn without_return_numbers(self) -> Self {
         self.with(|options| options.confirm = options.confirm.clone().without_return_numbers())
     }
 
-    /// Lets the broker drop messages that no queue takes. A message on which you call [`Message::mandatory`] is still
-    /// returned.
+    /// Publishes without the mandatory flag, so the broker drops unroutable messages. You can still set the flag on
+    /// individual messages with [`Message::mandatory`].
     #[must_use]
     pub fn not_mandatory(self) -> Self {
         self.with(|options| options.mandatory = false)
     }
 
-    /// Fails at once with [`NotSentReason::Disconnected`](super::NotSentReason::Disconnected) while the client is not
-    /// connected. By default a publish waits for the connection, until its deadline.
+    /// Makes publishes fail immediately with [`NotSentReason::Disconnected`](super::NotSentReason::Disconnected) while
+    /// the client is not connected. By default a publish waits for a connection until the deadline passes.
     #[must_use]
     pub fn fail_while_disconnected(self) -> Self {
         self.with(|options| options.wait_for_connection = false)
     }
 
-    /// Reports an unknown outcome at once. By default the message is published again with the same id, and may arrive
-    /// twice.
+    /// Makes a publish fail immediately if its outcome is unknown. By default the message is published again with the
+    /// same id, and may arrive twice.
     ///
-    /// The broker closes the channel (406) if a message has an invalid property, such as the `user_id` of another user.
-    /// Then the other messages in flight to the same exchange also have an unknown outcome.
+    /// One invalid message can cause unknown outcomes for other messages. If a message has an invalid property, such as
+    /// the `user_id` of another user, the broker closes the channel (reply code 406). All other messages in flight to
+    /// the same exchange use that channel, so their confirms never arrive.
     #[must_use]
     pub fn report_unknown(self) -> Self {
         self.with(|options| options.report_unknown = true)
@@ -256,7 +265,7 @@ impl Publisher {
         self.with(|options| options.new_channel_after_nack = true)
     }
 
-    /// Decides what to do with messages that no queue takes. By default their publish fails.
+    /// Sets a callback that decides what to do with an unroutable message. By default the publish fails.
     ///
     /// ```no_run
     /// use amqp_client::client::{Client, Unroutable};
@@ -273,32 +282,33 @@ impl Publisher {
         self.with(|options| options.on_unroutable = Some(Arc::new(decide)))
     }
 
-    /// The [`app_id`](Message::app_id) of messages without one.
+    /// Sets the default [`app_id`](Message::app_id) of messages.
     #[must_use]
     pub fn app_id(self, app_id: impl Into<String>) -> Self {
         self.with(|options| options.defaults.app_id = Some(app_id.into()))
     }
 
-    /// The [type](Message::kind) of messages without one.
+    /// Sets the default [type](Message::kind) of messages.
     #[must_use]
     pub fn kind(self, kind: impl Into<String>) -> Self {
         self.with(|options| options.defaults.kind = Some(kind.into()))
     }
 
-    /// The [`content_type`](Message::content_type) of messages without one.
+    /// Sets the default [`content_type`](Message::content_type) of messages.
     #[must_use]
     pub fn content_type(self, content_type: impl Into<String>) -> Self {
         self.with(|options| options.defaults.content_type = Some(content_type.into()))
     }
 
-    /// Adds this header to each message that has no header with this name. With an invalid header each publish fails.
+    /// Adds this header to each message that has no header with this name. If the header is invalid, publishing those
+    /// messages fails.
     #[must_use]
     pub fn header<'v>(self, name: impl Into<String>, value: impl Into<Value<'v>>) -> Self {
         let header = (name.into(), value.into().into_owned());
         self.with(|options| options.defaults.headers.push(header))
     }
 
-    /// Sets the [timestamp](Message::timestamp) of messages without one to the time of the call.
+    /// Uses the time of the publish call as the default [timestamp](Message::timestamp) of messages.
     #[must_use]
     pub fn timestamp(self) -> Self {
         self.with(|options| options.defaults.timestamp = true)
@@ -306,14 +316,14 @@ impl Publisher {
 
     /// Publishes a message, and waits until a queue has it.
     ///
-    /// The message gets an id if it has none, and keeps it when it is published again.
+    /// If the message has no message id, the publisher generates an id. All attempts use the same id.
     ///
     /// # Errors
-    /// [`PublishFailure`], with the message and the reason.
+    /// Returns a [`PublishFailure`], which contains the message and the reason.
     ///
     /// # Cancel safety
-    /// After the first poll the message may already be sent. Dropping the future loses its outcome, and ends the
-    /// attempts.
+    /// The message may be sent as soon as the future is first polled. Dropping the future discards the outcome and
+    /// stops the retries.
     pub fn publish<'e, 'k, E, K>(
         &self,
         exchange: E,
@@ -348,8 +358,8 @@ impl Publisher {
         Batch::new(self.clone())
     }
 
-    /// Returns a sink for many messages, which is also a stream of their outcomes. It publishes at most `at_once` messages at
-    /// the same time.
+    /// Returns a sink that publishes messages, at most `at_once` at the same time. The sink is also a stream that
+    /// yields the outcome of each message.
     pub fn sink(&self, at_once: usize) -> PublishSink {
         PublishSink::new(self.clone(), at_once)
     }
@@ -362,12 +372,12 @@ impl Publisher {
     ) -> impl Future<Output = Result<Published, PublishFailure>> + Send {
         let id = self.apply_defaults(&mut publication.message);
         let mut unsent = Unsent::new(publication);
-        // `Message` is a large struct, so it is moved only twice: into the future, then into the channel's list of
-        // publishes in flight.
+        // `Message` is a large struct, so this code takes care to move it only twice: into the future, then into the
+        // channel's list of publishes in flight.
         async move {
             let record = PublishRecord::new(&self.client, unsent.publication());
             let mut first = None;
-            // Nearly every publish is acked at the first attempt.
+            // This is the fast path. Nearly every publish is acked at the first attempt.
             if let Some(channel) = self.cached_channel(unsent.publication(), &invalid) {
                 let outcome = match channel.send(&mut unsent) {
                     Ok(confirm) => match confirm.await {
@@ -402,7 +412,8 @@ impl Publisher {
             .flatten()
     }
 
-    /// The connection. Waits for it, unless this publisher [fails](Self::fail_while_disconnected) instead.
+    /// Returns the current connection. If the client is disconnected, waits for a connection, unless
+    /// [`fail_while_disconnected`](Self::fail_while_disconnected) is set.
     async fn connection(&self, until: Instant) -> Result<Connection, NotSentReason> {
         if self.options.wait_for_connection {
             return match timeout_at(until, self.client.connection()).await {
@@ -411,7 +422,7 @@ impl Publisher {
             };
         }
         match &*self.client.state.borrow() {
-            // A connection that has ended stays in the state until the recovery notices.
+            // The state remains `Ready` until the recovery task notices that the connection has ended.
             State::Ready(connection) if connection.is_open() => Ok(connection.clone()),
             State::Closed => Err(NotSentReason::ClientClosed),
             State::Ready(_) | State::Connecting | State::Recovering(_) => {
@@ -420,7 +431,7 @@ impl Publisher {
         }
     }
 
-    /// Returns the shared channel for `exchange`. With `None`, opens a channel that only the caller uses.
+    /// Returns the shared channel for `exchange`. If `exchange` is `None`, opens a dedicated channel for the caller.
     async fn channel(
         &self,
         exchange: Option<&ShortStr<'static>>,
@@ -446,7 +457,7 @@ impl Publisher {
         })
     }
 
-    /// Sends a message on this channel, if there is room before the deadline.
+    /// Sends a message on `channel`. If the channel cannot accept the message yet, waits up to the deadline `until`.
     async fn send(
         &self,
         channel: &Arc<ConfirmChannel>,
@@ -462,15 +473,16 @@ impl Publisher {
         }
     }
 
-    /// The reason for which a message was not sent. Removes the channel if it is unusable.
+    /// Converts the channel's reason for not sending a message into a [`FailureReason`]. If the channel is unusable,
+    /// removes it from the shared channels.
     fn not_sent(&self, reason: NotSent, channel: &Arc<ConfirmChannel>) -> FailureReason {
         if needs_new_channel(&reason) {
-            self.channels.give_up(channel);
+            self.channels.remove(channel);
         }
         reason.into()
     }
 
-    /// Adds the missing properties to a message. Returns its id.
+    /// Applies the publisher's defaults to a message. Returns the message id, which is generated if necessary.
     fn apply_defaults(&self, message: &mut Message) -> ShortStr<'static> {
         let Options {
             mandatory,
@@ -525,7 +537,7 @@ fn change(message: &mut Message, change: impl FnOnce(Message) -> Message) {
 /// Adds the default headers that the message does not have.
 fn add_headers(mut message: Message, defaults: &[(String, Value<'static>)]) -> Message {
     let Ok(present) = message.headers_checked() else {
-        // An invalid message is refused when it is published.
+        // The headers are invalid. The error is reported later, when the message is published.
         return message;
     };
     let present = present.map(Table::into_owned).unwrap_or_default();

@@ -17,22 +17,22 @@ pub(super) fn shuffle<T>(items: &mut [T]) {
     }
 }
 
-/// Creates unique ids from 84 random bits and a counter. They have 22 characters, so that a [`ShortStr`] needs no
-/// allocation.
+/// A generator of unique ids, each made of 84 random bits and a counter. An id has 22 characters, so that it fits in a
+/// [`ShortStr`] without an allocation.
 pub(super) struct Ids {
-    prefix: [u8; PREFIX],
+    prefix: [u8; PREFIX_LEN],
     next: AtomicU64,
 }
 
-const LENGTH: usize = 22;
-const PREFIX: usize = 14;
+const ID_LEN: usize = 22;
+const PREFIX_LEN: usize = 14;
 const DIGITS: &[u8; 64] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz-";
 
 impl Ids {
     pub(super) fn new() -> Self {
-        let mut prefix = [0; PREFIX];
+        let mut prefix = [0; PREFIX_LEN];
         // The prefix needs 84 random bits, but `random` returns only 64. So each half gets its own random number.
-        for part in prefix.chunks_mut(PREFIX / 2) {
+        for part in prefix.chunks_mut(PREFIX_LEN / 2) {
             write_digits(random(), part);
         }
         Ids {
@@ -43,8 +43,8 @@ impl Ids {
 
     #[inline]
     pub(super) fn next(&self) -> ShortStr<'static> {
-        let mut id = [0; LENGTH];
-        let (prefix, counter) = id.split_at_mut(PREFIX);
+        let mut id = [0; ID_LEN];
+        let (prefix, counter) = id.split_at_mut(PREFIX_LEN);
         prefix.copy_from_slice(&self.prefix);
         write_digits(self.next.fetch_add(1, Ordering::Relaxed), counter);
         ShortStr::try_from(&id).unwrap_or_default().into_owned()
@@ -71,7 +71,7 @@ mod tests {
         let (one, other) = (Ids::new(), Ids::new());
         let ids: HashSet<_> = (0..1000).flat_map(|_| [one.next(), other.next()]).collect();
         assert_eq!(ids.len(), 2000);
-        assert!(ids.iter().all(|id| id.len() == LENGTH));
+        assert!(ids.iter().all(|id| id.len() == ID_LEN));
     }
 
     #[test]

@@ -19,27 +19,27 @@ pub(super) struct Recorder {
 
 struct State {
     metrics: Metrics,
-    /// The start times of the publishes in flight, oldest first.
-    began: VecDeque<Began>,
-    recent: Recent,
+    /// The publishes in flight, grouped into buckets by start time. The oldest bucket comes first.
+    start_buckets: VecDeque<StartBucket>,
+    recent: RecentLatencies,
     blocked_since: Option<Instant>,
 }
 
-/// Publishes that started within the same tenth of a second.
-struct Began {
+/// Counts the publishes in flight that started within the same tenth of a second.
+struct StartBucket {
     at: Instant,
-    /// Publishes that start after this time belong to the next entry.
+    /// The end of the bucket's interval. Publishes that start at or after this time belong to a later bucket.
     until: Instant,
     count: u64,
 }
 
 const BUCKET_WIDTH: Duration = Duration::from_millis(100);
 
-/// The confirm latencies of the present and the previous period.
-struct Recent {
+/// The confirm latencies of the current and the previous [`PERIOD`].
+struct RecentLatencies {
     until: Instant,
-    now: Latencies,
-    before: Latencies,
+    current: Latencies,
+    previous: Latencies,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -52,15 +52,15 @@ const PERIOD: Duration = Duration::from_secs(10);
 
 impl Recorder {
     pub(super) fn new() -> Self {
-        let recent = Recent {
+        let recent = RecentLatencies {
             until: Instant::now() + PERIOD,
-            now: Latencies::default(),
-            before: Latencies::default(),
+            current: Latencies::default(),
+            previous: Latencies::default(),
         };
         Recorder {
             state: Mutex::new(State {
                 metrics: Metrics::default(),
-                began: VecDeque::new(),
+                start_buckets: VecDeque::new(),
                 recent,
                 blocked_since: None,
             }),
@@ -69,7 +69,7 @@ impl Recorder {
         }
     }
 
-    /// Returns the current metrics. With the feature `metrics`, also exports them through that crate.
+    /// Returns the current metrics. With the `metrics` feature, also reports them to the `metrics` crate.
     pub(super) fn metrics(&self) -> Metrics {
         let read = || self.state.lock().read();
         #[cfg(feature = "metrics")]
@@ -77,7 +77,7 @@ impl Recorder {
         read()
     }
 
-    /// Reports the changes to the recorder of the crate `metrics`, every five seconds.
+    /// Reports the counters and gauges to the `metrics` crate every five seconds.
     #[cfg(feature = "metrics")]
     pub(super) async fn report_regularly(&self) {
         loop {
@@ -91,12 +91,13 @@ impl Recorder {
         std::future::pending().await
     }
 
-    /// The mean latency of the confirms of the last ten to twenty seconds; `None` if there were none.
+    /// Returns the mean confirm latency of the last ten to twenty seconds, or `None` if no publish was confirmed in
+    /// that time.
     pub(super) fn recent_latency(&self) -> Option<Duration> {
         let recent = &mut self.state.lock().recent;
         recent.rotate(Instant::now());
-        let (now, before) = (recent.now, recent.before);
-        (now.sum + before.sum).checked_div(now.count + before.count)
+        let (current, previous) = (recent.current, recent.previous);
+        (current.sum + previous.sum).checked_div(current.count + previous.count)
     }
 
     /// Counts a new publish as in flight until it [ends](Publishing::end).
@@ -107,13 +108,13 @@ impl Recorder {
         let mut state = self.state.lock();
         state.metrics.in_flight += 1;
         state.metrics.in_flight_bytes += bytes;
-        let bucket = match state.began.back_mut() {
+        let bucket = match state.start_buckets.back_mut() {
             Some(last) if began < last.until => {
                 last.count += 1;
                 last.at
             }
             _ => {
-                state.began.push_back(Began {
+                state.start_buckets.push_back(StartBucket {
                     at: began,
                     until: began + BUCKET_WIDTH,
                     count: 1,
@@ -142,7 +143,7 @@ impl Recorder {
         self.state.lock().metrics.duplicates += 1;
     }
 
-    /// Counts a delivery that is returned to the application.
+    /// Counts a delivery that is passed to the application.
     pub(super) fn deliver(&self, redelivered: bool, needs_ack: bool) {
         let metrics = &mut self.state.lock().metrics;
         metrics.delivered += 1;
@@ -150,8 +151,8 @@ impl Recorder {
         metrics.unacked += u64::from(needs_ack);
     }
 
-    /// Counts the end of a delivery. `processing` is the time until it was settled, or `None` if it was dropped
-    /// unsettled.
+    /// Records that the application has settled or dropped a delivery. `processing` is how long the application took to
+    /// settle the delivery, or `None` if the delivery was dropped unsettled.
     pub(super) fn settle(&self, processing: Option<Duration>) {
         let mut state = self.state.lock();
         state.metrics.unacked -= 1;
@@ -159,7 +160,7 @@ impl Recorder {
             state.metrics.processing.record(time);
             drop(state);
             #[cfg(feature = "metrics")]
-            self.facade.processed(time);
+            self.facade.record_processing(time);
         }
     }
 
@@ -186,14 +187,14 @@ impl Recorder {
     }
 }
 
-impl Recent {
-    /// Begins a new period if the present one has ended.
+impl RecentLatencies {
+    /// Begins a new period if the current period has ended.
     #[inline]
     fn rotate(&mut self, now: Instant) {
         if now >= self.until {
-            let last = std::mem::take(&mut self.now);
+            let last = std::mem::take(&mut self.current);
             let next_end = self.until + PERIOD;
-            (self.before, self.until) = match now < next_end {
+            (self.previous, self.until) = match now < next_end {
                 true => (last, next_end),
                 false => (Latencies::default(), now + PERIOD),
             };
@@ -201,7 +202,8 @@ impl Recent {
     }
 }
 
-/// Reports the last changes. Publishes and deliveries may end after the client was closed.
+/// Reports the metrics a final time, because publishes may complete and deliveries may be settled after the client has
+/// closed.
 #[cfg(feature = "metrics")]
 impl Drop for Recorder {
     fn drop(&mut self) {
@@ -210,10 +212,10 @@ impl Drop for Recorder {
 }
 
 impl State {
-    /// The metrics at this time.
+    /// Returns a snapshot of the metrics.
     fn read(&self) -> Metrics {
         let mut metrics = self.metrics.clone();
-        let oldest = self.began.front();
+        let oldest = self.start_buckets.front();
         metrics.oldest_in_flight = oldest.map(|began| began.at.elapsed()).unwrap_or_default();
         let blocked = self.blocked_since.map(|at| at.elapsed());
         metrics.blocked += blocked.unwrap_or_default();
@@ -221,26 +223,28 @@ impl State {
     }
 
     #[inline]
-    fn confirmed(&mut self, began: Instant, latency: Duration) {
+    fn record_confirm(&mut self, began: Instant, latency: Duration) {
         self.metrics.confirm_latency.record(latency);
         self.recent.rotate(began + latency);
-        self.recent.now.sum += latency;
-        self.recent.now.count += 1;
+        self.recent.current.sum += latency;
+        self.recent.current.count += 1;
     }
 
-    /// Removes a publish from those in flight.
+    /// Stops counting a publish as in flight.
     #[inline]
-    fn take(&mut self, bucket: Instant, bytes: u64) {
+    fn remove_in_flight(&mut self, bucket: Instant, bytes: u64) {
         self.metrics.in_flight -= 1;
         self.metrics.in_flight_bytes -= bytes;
-        let place = match self.began.front() {
+        let index = match self.start_buckets.front() {
             Some(first) if first.at == bucket => 0,
-            _ => self.began.partition_point(|began| began.at < bucket),
+            _ => self
+                .start_buckets
+                .partition_point(|began| began.at < bucket),
         };
-        if let Some(began) = self.began.get_mut(place) {
+        if let Some(began) = self.start_buckets.get_mut(index) {
             began.count -= 1;
             if began.count == 0 {
-                self.began.remove(place);
+                self.start_buckets.remove(index);
             }
         }
     }
@@ -250,7 +254,7 @@ impl State {
 pub(super) struct Publishing<'c> {
     recorder: &'c Recorder,
     began: Instant,
-    /// The `at` of the [`Began`] entry that counts this publish.
+    /// The start time (`at`) of the [`StartBucket`] that counts this publish.
     bucket: Instant,
     bytes: u64,
     has_ended: bool,
@@ -265,7 +269,7 @@ impl Publishing<'_> {
         self.has_ended
     }
 
-    /// Counts how the publish ended. Only the first call counts. Returns the time since the start.
+    /// Records how the publish ended, and returns the time since the publish began. Later calls record nothing.
     #[inline]
     pub(super) fn end(&mut self, ending: Ending) -> Duration {
         let time = self.began.elapsed();
@@ -273,14 +277,14 @@ impl Publishing<'_> {
             return time;
         }
         let mut state = self.recorder.state.lock();
-        state.take(self.bucket, self.bytes);
+        state.remove_in_flight(self.bucket, self.bytes);
         *state.metrics.published.of(ending) += 1;
         if ending == Ending::Confirmed {
-            state.confirmed(self.began, time);
+            state.record_confirm(self.began, time);
         }
         drop(state);
         #[cfg(feature = "metrics")]
-        self.recorder.facade.ended(ending, time);
+        self.recorder.facade.record_publish(ending, time);
         time
     }
 }

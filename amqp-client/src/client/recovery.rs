@@ -1,4 +1,7 @@
-//! Connects, restores everything, and starts again when the connection is lost.
+//! The recovery task, which reconnects when the connection is lost and restores the topology and the consumers.
+//!
+//! A *session* is a connection together with its sequence number, which starts at 1. The task sets `Shared::session`
+//! after it has restored the topology, so that the subscriptions can restart their consumers.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -14,18 +17,19 @@ use super::user_code;
 use crate::api::Connection;
 use crate::error::{Error, ErrorKind, HandshakeError, Operation};
 
-/// Opens the first connection, within the budget for it.
+/// Opens the first connection. Retries for as long as [`ClientOptions::first_connect`] allows.
 ///
 /// # Errors
-/// The error of the last attempt. Invalid options, wrong credentials and a missing virtual host fail at once.
+/// Returns the error of the last attempt. Does not retry if the options are invalid, the credentials are wrong, or the
+/// virtual host does not exist.
 pub(super) async fn connect_first(options: &ClientOptions) -> Result<Connection, Error> {
-    let until = Instant::now() + options.first_connect_budget();
+    let until = Instant::now() + options.first_connect_limit();
     let mut backoff = options.connect_backoff();
     loop {
         let error = match timeout_at(until, options.attempt()).await {
             Ok(Ok(connection)) => return Ok(connection),
             Ok(Err(error)) => error,
-            Err(_) => Error::timeout(Operation::Connect, options.first_connect_budget()),
+            Err(_) => Error::timeout(Operation::Connect, options.first_connect_limit()),
         };
         let delay = backoff.next();
         if is_final(&error) || Instant::now() + delay >= until {
@@ -36,7 +40,7 @@ pub(super) async fn connect_first(options: &ClientOptions) -> Result<Connection,
     }
 }
 
-/// Whether the error will remain until the user corrects something.
+/// Whether the error is caused by the configuration, so that retrying cannot help.
 fn is_final(error: &Error) -> bool {
     match error.kind() {
         ErrorKind::Config => true,
@@ -63,7 +67,8 @@ fn report_failure(options: &ClientOptions, error: Error, retry_in: Duration) {
     });
 }
 
-/// Keeps the client connected until it is closed. If the runtime ends this task, dropping `shared` closes the client.
+/// Keeps the client connected until it is closed. If the runtime shuts down and cancels this task, `shared` is dropped,
+/// which closes the client.
 pub(super) async fn run(shared: Handle, first: Option<Connection>) {
     tokio::select! {
         biased;
@@ -72,7 +77,7 @@ pub(super) async fn run(shared: Handle, first: Option<Connection>) {
         () = shared.recorder.report_regularly() => {}
     }
     shared.recorder.blocked(false);
-    // The recovery may have set the session after the client was closed. Dropping the session closes its connection.
+    // `recover` may have set the session after the client was closed. Dropping the session closes its connection.
     drop(shared.session.send_replace(None));
 }
 
@@ -89,12 +94,12 @@ async fn recover(shared: &Arc<Shared>, mut connection: Option<Connection>) {
         let serving = async {
             if let Err(error) = serve(shared, &connection, number).await {
                 tracing::warn!(error = %format_args!("{error:#}"), "closing the connection: the broker does not answer");
-                // The connection is closed even if this fails.
+                // The connection is closed even if `close` returns an error.
                 let _ = connection.close().await;
             }
         };
         tokio::select! {
-            // If the connection is lost meanwhile, the recovery starts again.
+            // Losing the connection cancels `serving`, even if the topology is only partly restored.
             _ = connection.closed() => {}
             _ = async { tokio::join!(serving, shared.recorder.watch(&connection)) } => {}
         }
@@ -109,7 +114,8 @@ async fn recover(shared: &Arc<Shared>, mut connection: Option<Connection>) {
         if let Some(error) = refused {
             options.report(ClientEvent::NotRestored(Arc::new(error)));
         }
-        // Only a long-lived connection resets the backoff. A broker may accept connections and drop them at once.
+        // Only a long-lived connection resets the backoff. Otherwise the client would reconnect rapidly to a broker
+        // that accepts connections and immediately drops them.
         if began.elapsed() > backoff.longest() {
             backoff.reset();
         }
@@ -151,7 +157,7 @@ async fn serve(shared: &Shared, connection: &Connection, number: u64) -> Result<
         number,
     };
     shared.session.send_replace(Some(session));
-    consumers_have_tried(shared, number).await;
+    wait_for_consume_attempts(shared, number).await;
     // The state is already ready if `Client::connect` opened this connection.
     let is_ready = shared.state.borrow().is_ready();
     if is_ready || shared.set_state(State::Ready(connection.clone())) {
@@ -166,17 +172,17 @@ async fn serve(shared: &Shared, connection: &Connection, number: u64) -> Result<
 
 /// Waits until each subscription has tried to consume on this session. Otherwise the application could publish an RPC
 /// request before the consumer of its reply queue is restored.
-async fn consumers_have_tried(shared: &Shared, session: u64) {
+async fn wait_for_consume_attempts(shared: &Shared, session: u64) {
     let subscriptions = shared.subscriptions.lock().clone();
-    let all = async {
+    let all_attempted = async {
         for subscription in subscriptions {
             let mut last_tried_session = subscription.last_tried_session.subscribe();
-            // The sender lives as long as `subscription`.
+            // The wait cannot fail, because the sender lives as long as `subscription`.
             let _ = last_tried_session
                 .wait_for(|last_tried_session| *last_tried_session >= session)
                 .await;
         }
     };
-    // A queue that does not answer delays the recovery by `call_deadline` at most.
-    let _ = timeout(shared.options.call_deadline(), all).await;
+    // An unanswered basic.consume delays the recovery by at most `call_deadline`.
+    let _ = timeout(shared.options.call_deadline(), all_attempted).await;
 }

@@ -20,13 +20,15 @@ use crate::error::{Chain, Closed, Error, OneLine, Operation, short_text};
 use crate::message::{MAX_TTL, Message, Publication};
 use crate::outcome::{Outcome, UnknownReason};
 
-/// A header that is true if the body of the reply is the text of an error. See [`RequestFailure::Failed`].
+/// The name of the header that marks an error reply. If the header is true, the body of the reply is the error text.
+/// See [`RequestFailure::Failed`].
 pub const REQUEST_FAILED: &str = "x-request-failed";
 
-/// Sends requests to the queue of a [`Server`](super::Server), and waits for their replies. Returned by [`Client::requester`](super::Client::requester).
+/// Sends requests to the queue of a [`Server`](super::Server), and waits for their replies. Returned by
+/// [`Client::requester`](super::Client::requester).
 ///
-/// Clones share a channel, which receives the replies without a queue ([`DIRECT_REPLY_TO`]). After a reconnect,
-/// requests wait until replies can be received again.
+/// Clones share a channel. Replies arrive on that channel through [`DIRECT_REPLY_TO`], so no reply queue is needed.
+/// After a reconnect, requests wait until replies can be received again.
 ///
 /// ```no_run
 /// use amqp_client::{Client, Message};
@@ -50,7 +52,7 @@ pub struct Requester {
 pub enum RequestFailure {
     /// The request was not published. [`FailureReason::Unroutable`] means that the server's queue does not exist.
     NotPublished(FailureReason),
-    /// The handler of the server failed with this error.
+    /// The server's handler failed with this error.
     Failed(String),
     /// No reply came before the deadline (`None`), or before the channel or connection ended (`Some`). It is unknown
     /// whether a server has handled the request.
@@ -66,9 +68,11 @@ impl Requester {
         }
     }
 
-    /// How long [`request`](Self::request) may take, including the wait for a connection. Default: 30 seconds. A
-    /// request that no server has taken expires, but possibly later: its time to live is the time that is left before
-    /// it waits for room to be sent, and begins when it reaches the queue.
+    /// Sets how long [`request`](Self::request) may take, including the wait for a connection. Default: 30 seconds.
+    ///
+    /// The client sets the time to live of each request to the time that remains until the deadline. The request may
+    /// then have to wait before it can be sent, and its time to live only starts when it reaches the queue. A request
+    /// that no server consumes may therefore expire later than the deadline.
     #[must_use]
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline.min(MAX_TTL);
@@ -77,15 +81,15 @@ impl Requester {
 
     /// Sends a request to this queue, and waits for the reply. The reply needs no ack.
     ///
-    /// The request gets its own correlation id, and a time to live. A server may still get it after the
-    /// [deadline](Self::deadline). It is sent only once. If the connection is lost before the reply
-    /// arrives, the caller must decide whether to repeat the request.
+    /// The client sets a unique correlation id and a time to live on the request. Despite the time to live, a server
+    /// may receive the request after the [deadline](Self::deadline). The request is sent only once. If the connection
+    /// is lost before the reply arrives, the caller must decide whether to repeat the request.
     ///
     /// # Errors
     /// See [`RequestFailure`].
     ///
     /// # Cancel safety
-    /// After the first poll the request may already be sent. Dropping the future loses the reply.
+    /// The request may be sent as soon as the future is first polled. Dropping the future discards the reply.
     pub async fn request<'q, Q>(
         &self,
         queue: Q,
@@ -143,8 +147,9 @@ impl Requester {
         }
     }
 
-    /// Returns the shared channel for requests and replies. Opens one if there is none, which may wait for a connection.
-    /// `broken` is a channel on which the caller failed to send; that channel is never returned again.
+    /// Returns the shared channel for requests and replies. If there is no such channel, waits for a connection and
+    /// opens the channel. `broken` is a channel on which the caller failed to send. If `broken` is still the shared
+    /// channel, it is replaced.
     async fn request_channel(
         &self,
         broken: Option<Arc<RequestChannel>>,
@@ -163,13 +168,13 @@ impl Requester {
                     Err(error) => error,
                 };
                 match client.why_no_channel(error) {
-                    // Waits for the next connection.
+                    // The next iteration waits for a new connection.
                     NotSentReason::Disconnected => {}
                     reason => return Err(not_sent(reason)),
                 }
             }
         });
-        // The task fails only if the runtime ends.
+        // Joining the task fails only if the runtime shuts down.
         let opened = opened.await;
         opened.unwrap_or_else(|_| Err(not_sent(NotSentReason::Disconnected)))
     }
@@ -186,13 +191,13 @@ impl fmt::Debug for Requester {
 /// A channel for requests and their replies.
 struct RequestChannel {
     channel: ConfirmChannel,
-    waiting: Arc<Waiting>,
-    /// Receives the replies, until the channel is dropped.
+    waiting: Arc<PendingRequests>,
+    /// The task that receives the replies. Dropping the `JoinSet` aborts the task.
     _reader: JoinSet<()>,
 }
 
-/// The waiting requests by correlation id. `None` when no more replies can come.
-type Waiting = Mutex<Option<HashMap<ShortStr<'static>, oneshot::Sender<api::Delivery>>>>;
+/// The requests that wait for a reply, keyed by correlation id. `None` once the consumer of the replies has ended.
+type PendingRequests = Mutex<Option<HashMap<ShortStr<'static>, oneshot::Sender<api::Delivery>>>>;
 
 impl RequestChannel {
     async fn open(connection: Connection) -> Result<RequestChannel, Error> {
@@ -201,7 +206,7 @@ impl RequestChannel {
         let replies = channel.consume(Consume::direct_reply_to()).await?;
         let waiting = Arc::new(Mutex::new(Some(HashMap::new())));
         let mut reader = JoinSet::new();
-        reader.spawn(hand_out(replies, waiting.clone()));
+        reader.spawn(dispatch_replies(replies, waiting.clone()));
         Ok(RequestChannel {
             channel,
             waiting,
@@ -227,8 +232,8 @@ impl RequestChannel {
             request_channel: self,
             id,
         };
-        let left = until.saturating_duration_since(Instant::now());
-        request.message = request.message.ttl(left);
+        let time_left = until.saturating_duration_since(Instant::now());
+        request.message = request.message.ttl(time_left);
         let confirm = timeout_at(until, self.channel.publish_again(request)).await;
         let confirm = confirm.map_err(|_| AskError::Failed(not_sent(client.why_no_room())))?;
         let confirm = confirm.map_err(|error| match needs_new_channel(&error.reason) {
@@ -248,7 +253,8 @@ impl RequestChannel {
                 biased;
                 reply = &mut reply => {
                     if reply.is_err() {
-                        // No reply can come any more. The confirm says whether the request was sent.
+                        // The consumer of the replies has ended. The outcome of the publish tells whether the request
+                        // was sent.
                         confirmed.await?;
                     }
                     reply
@@ -263,7 +269,7 @@ impl RequestChannel {
         };
         let replied = timeout_at(until, replied).await;
         let reply = replied.map_err(|_| AskError::Failed(RequestFailure::NoReply(None)))??;
-        // The reply may have come before the confirm.
+        // A reply proves that the request was delivered, even if the confirm has not arrived yet.
         record.confirmed();
         let headers = reply.headers().unwrap_or_default();
         match headers.get(REQUEST_FAILED).and_then(|it| it.as_bool()) {
@@ -278,12 +284,12 @@ impl RequestChannel {
 
 /// Why a request got no reply on a channel.
 enum AskError {
-    /// The channel could not send the request, and cannot send others either.
+    /// The request was not sent because the channel is unusable. The caller retries on a new channel.
     NotSent,
     Failed(RequestFailure),
 }
 
-/// Returns `Ok` if a reply may still come after this outcome.
+/// Checks the outcome of publishing a request. Returns `Ok` if a reply may still arrive.
 fn check_outcome(outcome: &Outcome) -> Result<(), AskError> {
     if outcome.is_acked() {
         return Ok(());
@@ -319,7 +325,7 @@ impl Drop for WaitingGuard<'_> {
     }
 }
 
-async fn hand_out(mut replies: Consumer, waiting: Arc<Waiting>) {
+async fn dispatch_replies(mut replies: Consumer, waiting: Arc<PendingRequests>) {
     while let Some(Ok(reply)) = replies.next().await {
         let id = reply
             .properties()
@@ -330,7 +336,7 @@ async fn hand_out(mut replies: Consumer, waiting: Arc<Waiting>) {
             .lock()
             .as_mut()
             .and_then(|waiting| waiting.remove(&id));
-        // A reply after the deadline has no receiver.
+        // If the request has timed out or was cancelled, its reply is dropped.
         if let Some(sender) = sender {
             let _ = sender.send(reply);
         }
@@ -350,8 +356,8 @@ impl From<FailureReason> for RequestFailure {
 }
 
 impl RequestFailure {
-    /// Returns the reason to record for the publish of the request. It is used only if the publish is still
-    /// unconfirmed.
+    /// Returns the failure reason to record in the metrics and logs for the request's publish. The reason is ignored if
+    /// the publish was already confirmed.
     fn publish_failure(&self) -> FailureReason {
         match self {
             RequestFailure::NotPublished(reason) => reason.clone(),

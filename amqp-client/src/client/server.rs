@@ -1,4 +1,4 @@
-//! Answers requests.
+//! The server side of RPC: answers the requests in a queue.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -18,17 +18,19 @@ use crate::message::Message;
 /// How long the queue of a [`Server`] exists after its last consumer has ended.
 const QUEUE_EXPIRES: Duration = Duration::from_secs(60);
 
-/// Answers requests. Returned by [`Client::server`].
+/// An RPC server, which answers the requests in a queue. Returned by [`Client::server`].
 ///
-/// The reply is published to the queue in `reply_to`, with the correlation id of the request. If the handler fails or
-/// panics, or if its reply is invalid, the reply has the text of the error and the header [`REQUEST_FAILED`]. A request is
-/// acked after its reply was published. If the server crashes before the ack, the request is handled again.
+/// Each reply is published to the queue named in the request's `reply_to`, with the request's correlation id. If the
+/// handler fails, panics or returns an invalid message, the server replies with the error text and sets the header
+/// [`REQUEST_FAILED`]. A request is acked after its reply was published. If the server crashes before the ack, the
+/// request is handled again.
 ///
-/// Publishing a reply has the default deadline of a [`Publisher`]. If the publish fails, the server logs a warning and
-/// still acks the request. The request is not handled again, and a requester that still waits may get no reply.
+/// Replies are published with the default deadline of a [`Publisher`]. If a publish fails, the server logs a warning
+/// and still acks the request. The request is not handled again, so the requester may get no reply.
 ///
-/// The server declares its queue. The broker deletes the queue after a minute without a server. Until then, requests
-/// wait for a server that restarts. Afterwards they fail at once.
+/// The server declares its queue. The broker deletes the queue when no server has consumed from it for a minute. During
+/// that minute, requests wait in the queue, so a restarted server can still answer them. Once the queue is deleted,
+/// requests fail immediately.
 ///
 /// ```no_run
 /// use std::sync::Arc;
@@ -66,14 +68,14 @@ impl Client {
 }
 
 impl Server {
-    /// The number of requests that are handled at the same time. Default: 10.
+    /// Sets the maximum number of requests that are handled at the same time. Default: 10.
     pub fn at_once(mut self, requests: u16) -> Self {
         self.at_once = requests.max(1);
         self
     }
 
-    /// Answers requests until `stop` is ready. Then it takes no more requests, and returns after the running handlers
-    /// have ended.
+    /// Answers requests until `stop` completes. Then stops taking requests, and returns when the running handlers have
+    /// finished.
     ///
     /// # Errors
     /// The queue could not be declared or consumed from, or the broker has refused the consumer for [too
@@ -94,27 +96,29 @@ impl Server {
             .durable()
             .expires(QUEUE_EXPIRES);
         self.client.declare(Topology::new().queue(queue)).await?;
-        // If the requester has ended, the broker drops the reply.
+        // Replies are not mandatory, so the broker drops a reply whose requester is gone.
         let publisher = self.client.publisher().not_mandatory();
         let answer = Arc::new(answer);
         let handle = |request: Arc<Delivery>| {
-            let answered = handling::start(&answer, &request);
-            reply(request, answered, publisher.clone())
+            let handler_future = handling::start(&answer, &request);
+            reply(request, handler_future, publisher.clone())
         };
         handling::each(&self.client, &self.queue, self.at_once, handle, stop).await
     }
 }
 
-async fn reply<F, E>(request: Arc<Delivery>, answered: F, publisher: Publisher)
+async fn reply<F, E>(request: Arc<Delivery>, handler_future: F, publisher: Publisher)
 where
     F: Future<Output = Result<Message, E>> + Send + 'static,
     E: Display + Send + 'static,
 {
-    let reply = user_code::result(answered).await.unwrap_or_else(failed);
-    let asked = request.properties();
-    if let Some(reply_to) = &asked.reply_to {
+    let reply = user_code::result(handler_future)
+        .await
+        .unwrap_or_else(error_reply);
+    let properties = request.properties();
+    if let Some(reply_to) = &properties.reply_to {
         let publish = |reply: Message| {
-            let reply = match &asked.correlation_id {
+            let reply = match &properties.correlation_id {
                 Some(id) => reply.correlation_id(id),
                 None => reply,
             };
@@ -124,7 +128,7 @@ where
         if let Err(failure) = &published
             && let FailureReason::Invalid(error) = &failure.reason
         {
-            published = publish(failed(format!("the reply is invalid: {error:#}"))).await;
+            published = publish(error_reply(format!("the reply is invalid: {error:#}"))).await;
         }
         if let Err(failure) = published {
             tracing::warn!(failure = %Chain(&failure), "failed to publish the reply to a request");
@@ -133,8 +137,8 @@ where
     request.ack();
 }
 
-/// The reply to a request that failed.
-fn failed(error: String) -> Message {
+/// Logs the error of a failed request, and returns the reply that reports the error.
+fn error_reply(error: String) -> Message {
     tracing::warn!(%error, "a request failed");
     Message::new(error)
         .content_type("text/plain")

@@ -22,7 +22,8 @@ use crate::proto::ConsumerId;
 pub(super) struct Shared {
     pub(super) options: ClientOptions,
     pub(super) state: watch::Sender<State>,
-    /// The present connection, after its topology is restored. Consumers start on it before the client is ready.
+    /// The current connection, set once its topology is restored. Subscriptions restart their consumers on this
+    /// connection before the client becomes ready.
     pub(super) session: watch::Sender<Option<Session>>,
     /// The topology to declare on each new connection.
     pub(super) declared: Declared,
@@ -31,8 +32,8 @@ pub(super) struct Shared {
     pub(super) consuming: watch::Sender<bool>,
     /// The connection that [`Client::close`](super::Client::close) closes.
     pub(super) closing: tokio::sync::Mutex<Option<Connection>>,
-    /// Tracks unsettled deliveries. Each holds a receiver, so `busy.closed()` completes when all deliveries are settled
-    /// or dropped.
+    /// Tracks unsettled deliveries. Each delivery holds a receiver, so `busy.closed()` completes when all deliveries
+    /// are settled or dropped.
     pub(super) busy: watch::Sender<()>,
     pub(super) ids: Ids,
     /// The number of deliveries that were settled after their channel had closed.
@@ -40,6 +41,7 @@ pub(super) struct Shared {
     pub(super) recorder: Recorder,
 }
 
+/// A connection of the client and its sequence number. Each reconnect starts a session with a higher number.
 #[derive(Clone)]
 pub(super) struct Session {
     pub(super) connection: Connection,
@@ -49,9 +51,9 @@ pub(super) struct Session {
 /// The client's record of a subscription.
 pub(super) struct Subscribed {
     pub(super) queue: ShortStr<'static>,
-    /// The number of the last session on which the subscription has tried to consume. The recovery waits until this
-    /// value reaches the number of the new session. The value is `u64::MAX` before the first consumer has started and
-    /// after the subscription has ended, so that the recovery does not wait.
+    /// The number of the last session on which the subscription has tried to consume. After a reconnect, the recovery
+    /// task waits until this value reaches the number of the new session. The value is `u64::MAX` before the first
+    /// consumer has started and after the subscription has ended, so that the recovery task does not wait.
     pub(super) last_tried_session: watch::Sender<u64>,
     /// True while the subscription has a consumer, and while its first consumer is starting.
     pub(super) consumes: AtomicBool,
@@ -80,10 +82,10 @@ impl Shared {
         }
     }
 
-    /// Changes the state, unless the client is closed. Returns whether it was changed.
+    /// Changes the state, unless the client is closed. Returns whether the state was changed.
     pub(super) fn set_state(&self, new: State) -> bool {
         let mut old = Some(new);
-        let moved = self.state.send_if_modified(|state| {
+        let changed = self.state.send_if_modified(|state| {
             let is_open = !state.is_closed();
             if is_open && let Some(new) = old.take() {
                 old = Some(std::mem::replace(state, new));
@@ -92,7 +94,7 @@ impl Shared {
         });
         // Dropping the old state may drop a connection, which must happen outside of the lock.
         drop(old);
-        moved
+        changed
     }
 
     /// Closes the client. Returns the connection if there is one.
@@ -111,21 +113,21 @@ impl Shared {
 
     pub(super) async fn closed(&self) {
         let mut state = self.state.subscribe();
-        // The sender lives as long as `self`.
+        // `wait_for` cannot fail, because `self` owns the sender.
         let _ = state.wait_for(State::is_closed).await;
     }
 
     pub(super) async fn stopped_consuming(&self) {
         let mut consuming = self.consuming.subscribe();
-        // The sender lives as long as `self`.
+        // `wait_for` cannot fail, because `self` owns the sender.
         let _ = consuming.wait_for(|consuming| !consuming).await;
     }
 
-    /// The connection, once the client is ready. `None` if the client is closed.
+    /// Waits until the client is ready, and returns its connection. Returns `None` if the client is closed.
     pub(super) async fn connection(&self) -> Option<Connection> {
         let mut state = self.state.subscribe();
         let open = |state: &State| match state {
-            // A connection that has ended stays in the state until the recovery notices.
+            // The state stays `Ready` until the recovery task notices that the connection has ended.
             State::Ready(connection) => connection.is_open(),
             State::Closed => true,
             State::Connecting | State::Recovering(_) => false,
@@ -136,11 +138,11 @@ impl Shared {
         }
     }
 
-    /// Runs a call on the connection. If the connection is lost meanwhile, runs it again on the next one.
-    /// `call_deadline` limits the wait for a connection. `act` must enforce its own deadline.
+    /// Runs `act` on the connection. If `act` fails and the connection has ended, runs `act` again on the next
+    /// connection. `call_deadline` limits only the wait for a connection, so `act` must enforce its own deadline.
     ///
-    /// An invalid call can make the broker close the connection. A single close does not show which call was invalid,
-    /// so this call fails only after three such closes in a row.
+    /// An invalid call can make the broker close the connection. A single close may have been caused by another call,
+    /// so this method gives up only after three such closes in a row.
     pub(super) async fn on_connection<T, F>(
         &self,
         act: impl Fn(Connection) -> F,
@@ -150,13 +152,15 @@ impl Shared {
     {
         let within = self.options.call_deadline();
         let until = Instant::now() + within;
-        let mut last = None;
+        let mut last_error = None;
         let mut refusals = 0;
         loop {
             let connection = match timeout_at(until, self.connection()).await {
                 Ok(connection) => connection.ok_or_else(client_closed)?,
                 Err(_) => {
-                    return Err(last.unwrap_or_else(|| Error::timeout(Operation::Connect, within)));
+                    return Err(
+                        last_error.unwrap_or_else(|| Error::timeout(Operation::Connect, within))
+                    );
                 }
             };
             match act(connection.clone()).await {
@@ -165,7 +169,7 @@ impl Shared {
                     if refusals == 3 {
                         return Err(error);
                     }
-                    last = Some(error);
+                    last_error = Some(error);
                 }
                 done => return done,
             }
@@ -181,7 +185,7 @@ impl Shared {
         }
     }
 
-    /// Returns why a publish was not sent, after it timed out waiting for room on its channel.
+    /// Returns why a publish was not sent, after the publish timed out waiting for its channel to accept more messages.
     pub(super) fn why_no_room(&self) -> NotSentReason {
         match &*self.state.borrow() {
             State::Ready(connection) if connection.blocked().is_some() => NotSentReason::Blocked,
@@ -202,7 +206,7 @@ fn is_refused(error: &Error) -> bool {
     })
 }
 
-/// The error of a call on a client that is closed.
+/// Returns the error for a call on a closed client.
 pub(super) fn client_closed() -> Error {
     let closed = Closed::by_client(
         ReplyCode::REPLY_SUCCESS,
@@ -211,7 +215,7 @@ pub(super) fn client_closed() -> Error {
     UsageError::ConnectionClosed(Arc::new(closed)).into()
 }
 
-/// Closes the client when it is dropped. The `Client`, its publishers and its subscriptions share one `Handle`. The
+/// A guard that closes the client on drop. The `Client`, its publishers and its subscriptions share one `Handle`. The
 /// recovery task has a second `Handle`.
 pub(super) struct Handle(pub(super) Arc<Shared>);
 

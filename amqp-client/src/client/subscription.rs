@@ -31,14 +31,14 @@ use crate::proto::{self, STREAM_OFFSET};
 /// message. If the consumer has no offset, or has had no delivery yet, it may miss the messages that are published
 /// during the interruption.
 ///
-/// The subscription ends when the client closes, or when the broker has refused the consumer for [too
-/// long](super::ClientOptions::give_up_consuming). [`error`](Self::error) has the reason.
+/// The subscription ends when the client closes, or when the broker has refused the consumer for
+/// [too long](super::ClientOptions::give_up_consuming). [`error`](Self::error) returns the reason.
 ///
 /// Dropping the subscription cancels the consumer, and requeues the deliveries that the application has not read.
 pub struct Subscription {
     entry: Entry,
     feed: Arc<Feed>,
-    current: Option<Numbered>,
+    current: Option<NumberedConsumer>,
     /// Tells the background task which consumer has ended.
     lost: watch::Sender<Option<u64>>,
 }
@@ -49,8 +49,8 @@ pub struct Subscription {
 pub enum Item {
     /// A message.
     Delivery(Delivery),
-    /// The deliveries were interrupted, and continue after this. The broker delivers all unsettled messages again,
-    /// perhaps to other consumers and in another order.
+    /// The subscription was interrupted, and resumes after this item. The broker redelivers all unsettled messages,
+    /// possibly to other consumers and in a different order.
     Interrupted(Interruption),
 }
 
@@ -70,11 +70,12 @@ pub enum Interruption {
 struct Feed {
     consume: Consume,
     slot: Mutex<Slot>,
-    /// `None` if the consumer has no `x-stream-offset`.
+    /// The position in a stream queue. `None` if the consumer has no `x-stream-offset`.
     position: Option<Mutex<Position>>,
 }
 
-/// Where to continue in a stream. A stream does not deliver unsettled messages again by itself.
+/// The position at which to resume in a stream queue. The client tracks the position because a stream queue does not
+/// redeliver unsettled messages.
 #[derive(Default)]
 struct Position {
     /// The offsets that the application has not settled.
@@ -89,10 +90,11 @@ impl Position {
     }
 }
 
+/// The place where the background task leaves new consumers, interruptions and errors for the subscription to take.
 #[derive(Default)]
 struct Slot {
-    /// The next consumer.
-    next: Option<Numbered>,
+    /// A new consumer that the subscription has not switched to yet.
+    next: Option<NumberedConsumer>,
     interrupted: Option<Interruption>,
     ended: bool,
     error: Option<Arc<Error>>,
@@ -100,7 +102,7 @@ struct Slot {
 }
 
 /// A consumer and its sequence number. A subscription numbers its successive consumers from 0.
-struct Numbered(u64, Consumer);
+struct NumberedConsumer(u64, Consumer);
 
 impl Feed {
     fn new(consume: Consume) -> Self {
@@ -113,7 +115,7 @@ impl Feed {
         }
     }
 
-    /// The options for the next consumer.
+    /// Returns the options for the next consumer.
     fn next_consume(&self) -> Consume {
         let consume = self.consume.clone();
         let position = self.position.as_ref();
@@ -132,7 +134,8 @@ impl Feed {
         }
     }
 
-    /// Returns the offset of a message in a stream, and notes that it is not settled.
+    /// Records the stream offset of the message as unsettled, and returns the offset. Returns `None` if no offset is
+    /// tracked for the message.
     fn deliver(&self, message: &proto::Delivery) -> Option<u64> {
         let position = self.position.as_ref()?;
         let offset = message.header(STREAM_OFFSET)?.as_i64()?;
@@ -149,7 +152,8 @@ impl Feed {
         }
     }
 
-    /// Changes the slot and wakes the subscription. `change` returns what must be dropped after the slot is unlocked.
+    /// Applies `change` to the slot and wakes the subscription. The value that `change` returns is dropped after the
+    /// slot is unlocked.
     fn change<T>(&self, change: impl FnOnce(&mut Slot) -> T) {
         let (old, waker) = {
             let mut slot = self.slot.lock();
@@ -217,10 +221,10 @@ impl Subscription {
     /// Starts the consumer.
     ///
     /// # Errors
-    /// The broker refused the consumer. Or the client is closed, or was not connected in time.
+    /// Fails if the broker refuses the consumer, if the client is closed, or if the client does not connect in time.
     pub(super) async fn start(client: Arc<Handle>, consume: Consume) -> Result<Self, Error> {
         let consume = match consume.method.consumer_tag.is_empty() {
-            // The client chooses the tag, so that it can be used again.
+            // The client chooses the tag, so that later consumers of this subscription can use the same tag.
             true => consume.tag(client.ids.next()),
             false => consume,
         };
@@ -230,7 +234,7 @@ impl Subscription {
         let Entry { client, subscribed } = &entry;
         let wanted = &consume;
         let attempt = move |connection: Connection| async move {
-            let consumer = begin(client, wanted, &connection).await?;
+            let consumer = start_consumer(client, wanted, &connection).await?;
             Ok((connection, consumer))
         };
         let (connection, consumer) = client.on_connection(attempt).await?;
@@ -239,17 +243,17 @@ impl Subscription {
         subscribed.last_tried_session.send_replace(0);
         let feed = Arc::new(Feed::new(consume));
         let (lost, lost_rx) = watch::channel(None);
-        let keeper = Keeper {
+        let task = RestartTask {
             shared: client.0.clone(),
             feed: feed.clone(),
             subscribed: subscribed.clone(),
             lost: lost_rx,
         };
-        tokio::spawn(keeper.run(connection));
+        tokio::spawn(task.run(connection));
         Ok(Subscription {
             entry,
             feed,
-            current: Some(Numbered(0, consumer)),
+            current: Some(NumberedConsumer(0, consumer)),
             lost,
         })
     }
@@ -259,9 +263,9 @@ impl Subscription {
         &self.feed.consume.method.consumer_tag
     }
 
-    /// The next delivery. `None` after the last one.
+    /// Waits for the next delivery. Returns `None` once the subscription has ended.
     ///
-    /// A `Subscription` is a [`Stream`] of the same deliveries.
+    /// `Subscription` also implements [`Stream`], which yields the same deliveries.
     ///
     /// # Cancel safety
     /// Safe: no item is lost.
@@ -273,7 +277,8 @@ impl Subscription {
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx))
     }
 
-    /// The next delivery or interruption, for programs that keep state between deliveries. `None` after the last item.
+    /// Waits for the next delivery or interruption. Returns `None` once the subscription has ended. Use this method if
+    /// the program keeps state between deliveries.
     ///
     /// # Cancel safety
     /// Safe: no item is lost.
@@ -281,7 +286,8 @@ impl Subscription {
         std::future::poll_fn(|cx| self.poll_item(cx))
     }
 
-    /// Why the stream ended. `None` if the client was closed.
+    /// Returns the error that ended the subscription. Returns `None` if the subscription is still running, or if it
+    /// ended because the client was closed.
     pub fn error(&self) -> Option<Arc<Error>> {
         self.feed.slot.lock().error.clone()
     }
@@ -294,16 +300,16 @@ impl Subscription {
     }
 
     fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<Item>> {
-        if let Some(item) = self.look_at_slot(cx) {
+        if let Some(item) = self.check_slot(cx) {
             return Poll::Ready(item);
         }
-        let Some(Numbered(number, consumer)) = &mut self.current else {
+        let Some(NumberedConsumer(number, consumer)) = &mut self.current else {
             return Poll::Pending;
         };
         let number = *number;
         let interruption = match std::task::ready!(Pin::new(consumer).poll_next(cx)) {
             Some(Ok(message)) => {
-                return Poll::Ready(Some(Item::Delivery(self.hand_out(message))));
+                return Poll::Ready(Some(Item::Delivery(self.wrap_delivery(message))));
             }
             None => Interruption::Cancelled,
             Some(Err(error)) => match error.closed() {
@@ -324,7 +330,7 @@ impl Subscription {
 
     /// Returns `Some(Some(_))` if the background task has reported an interruption, and `Some(None)` if the
     /// subscription has ended. Otherwise switches to the next consumer if needed, stores the waker and returns `None`.
-    fn look_at_slot(&mut self, cx: &Context<'_>) -> Option<Option<Item>> {
+    fn check_slot(&mut self, cx: &Context<'_>) -> Option<Option<Item>> {
         let mut slot = self.feed.slot.lock();
         if slot.ended {
             drop(slot);
@@ -333,8 +339,8 @@ impl Subscription {
         }
         if let Some(interruption) = slot.interrupted.take() {
             drop(slot);
-            // The broker redelivers the messages that the old consumer buffers, so they can be dropped. With `no_ack`
-            // there is no redelivery, so the old consumer is kept until its buffer is read.
+            // Dropping the old consumer loses nothing, because the broker redelivers its buffered messages. With
+            // `no_ack` there is no redelivery, so the old consumer is kept until its buffer is empty.
             if !self.feed.consume.method.no_ack {
                 self.current = None;
             }
@@ -346,11 +352,11 @@ impl Subscription {
                 self.feed.rewind();
             }
         }
-        let is_kept = slot
+        let has_same_waker = slot
             .waker
             .as_ref()
             .is_some_and(|waker| waker.will_wake(cx.waker()));
-        if !is_kept {
+        if !has_same_waker {
             let old = slot.waker.replace(cx.waker().clone());
             drop(slot);
             drop(old);
@@ -358,14 +364,14 @@ impl Subscription {
         None
     }
 
-    fn hand_out(&self, message: api::Delivery) -> Delivery {
+    fn wrap_delivery(&self, message: api::Delivery) -> Delivery {
         let needs_ack = !self.feed.consume.method.no_ack;
         let client = &self.entry.client.0;
         client.recorder.deliver(message.redelivered(), needs_ack);
         Delivery {
             offset: self.feed.deliver(&message),
             message,
-            held: Held {
+            tracker: HoldTracker {
                 client: client.clone(),
                 since: Instant::now(),
                 busy: Mutex::new(needs_ack.then(|| client.busy.subscribe())),
@@ -400,7 +406,7 @@ impl fmt::Debug for Subscription {
 }
 
 /// Starts a consumer on a new channel.
-async fn begin(
+async fn start_consumer(
     shared: &Shared,
     consume: &Consume,
     connection: &Connection,
@@ -411,7 +417,7 @@ async fn begin(
 }
 
 /// The background task of a subscription, which starts new consumers.
-struct Keeper {
+struct RestartTask {
     shared: Arc<Shared>,
     feed: Arc<Feed>,
     subscribed: Arc<Subscribed>,
@@ -421,26 +427,27 @@ struct Keeper {
 }
 
 /// Ends the subscription even if the runtime drops the task before `run` returns.
-impl Drop for Keeper {
+impl Drop for RestartTask {
     fn drop(&mut self) {
         self.feed.end(None);
         self.subscribed.last_tried_session.send_replace(u64::MAX);
     }
 }
 
-impl Keeper {
+impl RestartTask {
     async fn run(self, connection: Connection) {
         let mut dropped = self.lost.clone();
         let error = tokio::select! {
             _ = dropped.wait_for(|_| false) => None,
             () = self.shared.stopped_consuming() => None,
-            error = self.keep(connection) => Some(Arc::new(error)),
+            error = self.keep_consuming(connection) => Some(Arc::new(error)),
         };
         self.feed.end(error);
     }
 
-    /// Starts a new consumer whenever one has ended, until the broker has refused it for too long.
-    async fn keep(&self, mut connection: Connection) -> Error {
+    /// Starts a new consumer whenever the current consumer ends. Returns an error once the broker has refused new
+    /// consumers for too long.
+    async fn keep_consuming(&self, mut connection: Connection) -> Error {
         let mut lost = self.lost.clone();
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
         for number in 0.. {
@@ -451,7 +458,7 @@ impl Keeper {
                     // A consumer that still waits in the slot belongs to the closed connection.
                     slot.next.take()
                 }),
-                // This fails when the subscription is dropped, which also ends this task.
+                // `wait_for` fails only if the subscription was dropped, in which case `run` ends this task.
                 _ = lost.wait_for(|lost| *lost == Some(number)) => {}
             }
             // Only a long-lived consumer resets the backoff. Each restart redelivers messages,
@@ -467,13 +474,14 @@ impl Keeper {
             };
             *self.subscribed.consumer.lock() = Some(consumer.id());
             self.subscribed.consumes.store(true, Ordering::Relaxed);
-            let next = Numbered(number + 1, consumer);
+            let next = NumberedConsumer(number + 1, consumer);
             self.feed.change(|slot| slot.next.replace(next));
         }
         super::shared::client_closed()
     }
 
-    /// Starts a consumer after a delay, or at once if the connection has ended.
+    /// Tries to start a consumer until an attempt succeeds or the broker has refused for too long. Waits for the
+    /// backoff delay before each attempt, unless the connection has ended.
     async fn consume_again(
         &self,
         mut connection: Connection,
@@ -490,7 +498,7 @@ impl Keeper {
             let number;
             Session { connection, number } = wait_for_session(&mut sessions).await;
             let consume = self.feed.next_consume();
-            let started = begin(&self.shared, &consume, &connection).await;
+            let started = start_consumer(&self.shared, &consume, &connection).await;
             self.subscribed.last_tried_session.send_replace(number);
             let error = match started {
                 Ok(consumer) => return Ok((connection, consumer)),
@@ -500,9 +508,9 @@ impl Keeper {
                 refused_since = None;
                 continue;
             }
-            // A timeout does not count as a refusal: the broker answers nothing while it blocks a connection.
-            // `ErrorKind::Other` means that a server-named queue is not restored. Like any missing queue, this counts
-            // as a refusal.
+            // A timeout does not count as a refusal, because the broker does not reply while it blocks a connection.
+            // `ErrorKind::Other` means that a server-named queue has not been declared again yet. That error counts as
+            // a refusal, as any missing queue does.
             if !matches!(error.kind(), ErrorKind::ChannelClosed | ErrorKind::Other) {
                 refused_since = None;
             } else if refused_since.get_or_insert_with(Instant::now).elapsed() >= give_up_after {
@@ -518,6 +526,7 @@ impl Keeper {
     }
 }
 
+/// Waits for an open connection whose topology is restored. A `Session` is such a connection and its sequence number.
 async fn wait_for_session(sessions: &mut watch::Receiver<Option<Session>>) -> Session {
     let is_open = |session: &Option<Session>| {
         (session.as_ref()).is_some_and(|session| session.connection.is_open())
@@ -529,13 +538,13 @@ async fn wait_for_session(sessions: &mut watch::Receiver<Option<Session>>) -> Se
         .and_then(|session| session.clone());
     match session {
         Some(session) => session,
-        // The sender lives as long as the client, which ends this task when it closes.
+        // `wait_for` fails only if the client is gone. Closing the client ends this task anyway.
         None => std::future::pending().await,
     }
 }
 
-/// A message from a queue. [`ack`](Self::ack), [`requeue`](Self::requeue) or [`reject`](Self::reject) settle it. It
-/// derefs to [`proto::Delivery`], which has its body and properties.
+/// A message from a queue. Settle it with [`ack`](Self::ack), [`requeue`](Self::requeue) or [`reject`](Self::reject).
+/// `Delivery` dereferences to [`proto::Delivery`], which provides the body and the properties.
 ///
 /// Dropping a delivery does not settle it. The broker keeps the message for this consumer, and delivers it again after
 /// the channel has closed.
@@ -545,18 +554,18 @@ pub struct Delivery {
     /// The offset, if the message is from a stream.
     offset: Option<u64>,
     feed: Arc<Feed>,
-    held: Held,
+    tracker: HoldTracker,
 }
 
 /// Measures how long the application holds a delivery.
-struct Held {
+struct HoldTracker {
     client: Arc<Shared>,
     since: Instant,
     /// `Client::close` waits for this receiver to be dropped. `None` if the delivery needs no ack any more.
     busy: Mutex<Option<watch::Receiver<()>>>,
 }
 
-impl Held {
+impl HoldTracker {
     fn settled(&self) {
         let busy = self.busy.lock().take();
         if busy.is_some() {
@@ -565,7 +574,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for HoldTracker {
     fn drop(&mut self) {
         if self.busy.get_mut().is_some() {
             self.client.recorder.settle(None);
@@ -573,11 +582,12 @@ impl Drop for Held {
     }
 }
 
-/// The result of an ack, requeue or reject. No variant is an error that the program must handle.
+/// The result of an ack, requeue or reject. The program does not need to treat any variant as an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Settled {
-    /// The method is sent. If the connection is lost before the broker receives it, the message is delivered again.
+    /// The ack or nack is on its way to the broker. If the connection is lost before it arrives, the broker redelivers
+    /// the message.
     Sent,
     /// The channel of the delivery has closed, and nothing was sent. The broker delivers the message again, perhaps to
     /// another consumer.
@@ -587,7 +597,7 @@ pub enum Settled {
 }
 
 impl Delivery {
-    /// Acknowledges the message: it was processed (basic.ack).
+    /// Tells the broker that the message was processed (basic.ack).
     pub fn ack(&self) -> Settled {
         self.settle("ack", api::Delivery::ack)
     }
@@ -595,7 +605,7 @@ impl Delivery {
     /// Acks a message that the application had already processed, and counts it in
     /// [`Metrics::duplicates`](super::Metrics::duplicates).
     pub fn ack_duplicate(&self) -> Settled {
-        self.held.client.recorder.duplicate();
+        self.tracker.client.recorder.duplicate();
         self.ack()
     }
 
@@ -604,19 +614,19 @@ impl Delivery {
         self.settle("requeue", api::Delivery::requeue)
     }
 
-    /// Removes the message from its queue (basic.nack without `requeue`). It is dead-lettered if the queue has a
-    /// dead-letter exchange.
+    /// Removes the message from its queue (basic.nack without `requeue`). The message is dead-lettered if the queue has
+    /// a dead-letter exchange.
     pub fn reject(&self) -> Settled {
         self.settle("reject", api::Delivery::reject)
     }
 
-    /// Whether the channel of the delivery has closed, so that the broker delivers the message again.
+    /// Returns whether the channel of the delivery has closed, in which case the broker redelivers the message.
     pub(super) fn comes_again(&self) -> bool {
         !self.message.has_channel()
     }
 
-    /// Creates a span for processing the message. With the feature `opentelemetry` it belongs to the trace of the
-    /// publish.
+    /// Creates a span for processing the message. With the feature `opentelemetry`, the span belongs to the trace in
+    /// which the message was published.
     pub fn process_span(&self) -> tracing::Span {
         process_span(&self.message, &self.feed.consume.method.queue)
     }
@@ -624,13 +634,13 @@ impl Delivery {
     fn settle(
         &self,
         operation: &'static str,
-        how: fn(&api::Delivery) -> Result<(), UsageError>,
+        send: fn(&api::Delivery) -> Result<(), UsageError>,
     ) -> Settled {
         let Consume { method, .. } = &self.feed.consume;
         let _span = settle_span(&self.message, &method.queue, operation).entered();
-        let result = how(&self.message);
+        let result = send(&self.message);
         // After this call, `Client::close` no longer waits for the delivery.
-        self.held.settled();
+        self.tracker.settled();
         match result {
             Ok(()) => {
                 self.feed.settled(self.offset);
@@ -639,14 +649,14 @@ impl Delivery {
             Err(UsageError::UnknownDeliveryTag(_)) => Settled::NotOutstanding,
             Err(_) if method.no_ack => Settled::NotOutstanding,
             Err(_) => {
-                self.held.client.count_late_settlement();
+                self.tracker.client.count_late_settlement();
                 Settled::ComesAgain
             }
         }
     }
 
-    /// Consumes the delivery and returns its body. Meant for consumers without acks, because the delivery can no longer
-    /// be settled.
+    /// Consumes the delivery and returns its body. The delivery cannot be settled afterwards, so this method is meant
+    /// for consumers that do not send acks.
     pub fn into_body(self) -> Bytes {
         self.message.into_parts().0
     }

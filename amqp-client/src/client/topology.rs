@@ -49,7 +49,7 @@ impl Topology {
         self.with(Item::Exchange(declare))
     }
 
-    /// Adds a queue. If the server is to name it, use [`server_named_queue`](Self::server_named_queue).
+    /// Adds a queue. To let the server choose the name, use [`server_named_queue`](Self::server_named_queue).
     pub fn queue(self, declare: QueueDeclare) -> Self {
         let local = declare.method.queue.clone();
         self.with(Item::Queue { local, declare })
@@ -58,9 +58,9 @@ impl Topology {
     /// Adds a server-named queue. `local` is its name within this client. The name in `declare` is ignored.
     ///
     /// The client accepts the local name in bindings, in [`Client::consume`](super::Client::consume), and in the
-    /// property `reply_to` of published messages. Elsewhere, routing keys included, use the name at the broker, which
-    /// [`Client::queue_name`](super::Client::queue_name) returns. That name changes when the client recreates a deleted
-    /// queue. For example, the broker deletes an exclusive queue when the connection ends.
+    /// `reply_to` property of published messages. Everywhere else, including routing keys, use the name that the broker
+    /// chose. [`Client::queue_name`](super::Client::queue_name) returns that name. The broker chooses a new name
+    /// whenever the client recreates the queue, for example after an exclusive queue was deleted with its connection.
     pub fn server_named_queue(self, local: impl Into<String>, declare: QueueDeclare) -> Self {
         let (local, declare) = declare.named_by_server(local.into());
         self.with(Item::Queue { local, declare })
@@ -71,9 +71,9 @@ impl Topology {
         self.with(Item::Binding(binding))
     }
 
-    /// Only checks that the exchanges and queues exist, now and after each reconnect. For services without the right to
-    /// declare. Bindings are ignored, because they cannot be checked. A passive check does not replace an earlier
-    /// declaration of the same exchange or queue: the client still repeats that declaration after each reconnect.
+    /// Makes the client only check that the exchanges and queues exist, now and after each reconnect. Use this method
+    /// in services that lack the permission to declare. Bindings are ignored, because they cannot be checked. If the
+    /// client has declared the same exchange or queue earlier, it still repeats that declaration after each reconnect.
     pub fn passive(self) -> Self {
         let passive = |item| match item {
             Item::Exchange(declare) => Some(Item::Exchange(declare.passive())),
@@ -100,7 +100,7 @@ impl Topology {
     }
 }
 
-/// Sorts the items so that each comes after those that it needs.
+/// Sorts the items so that each item comes after its dependencies.
 pub(super) fn sort(items: &mut [Item]) {
     items.sort_by_key(|item| match item {
         Item::Exchange(_) => 0,
@@ -120,7 +120,7 @@ impl Item {
         }
     }
 
-    /// Whether the item only checks that something exists.
+    /// Whether the item only checks that an exchange or queue exists.
     pub(super) fn is_passive(&self) -> bool {
         match self {
             Item::Exchange(declare) => declare.method.passive,
@@ -134,18 +134,18 @@ impl Item {
         let Item::Binding(binding) = self else {
             return false;
         };
-        let to = &binding.method.destination;
+        let destination = &binding.method.destination;
         match other {
-            Item::Queue { local, .. } => binding.binds_queue() && to == local,
+            Item::Queue { local, .. } => binding.binds_queue() && destination == local,
             Item::Exchange(ExchangeDeclare { method, .. }) => {
-                let is_to = !binding.binds_queue() && *to == method.exchange;
-                is_to || binding.method.source == method.exchange
+                let is_destination = !binding.binds_queue() && *destination == method.exchange;
+                is_destination || binding.method.source == method.exchange
             }
             Item::Binding(_) => false,
         }
     }
 
-    /// Whether both items declare the same thing, perhaps with other arguments.
+    /// Whether both items declare the same exchange, queue or binding. Exchanges and queues are compared only by name.
     pub(super) fn is_same(&self, other: &Item) -> bool {
         match (self, other) {
             (Item::Exchange(one), Item::Exchange(other)) => {

@@ -1,4 +1,4 @@
-//! Counts each publish, and logs its outcome without its payload.
+//! Counts each publish and logs its outcome. The message body is never logged.
 
 use std::time::Duration;
 
@@ -18,9 +18,9 @@ const OUTCOMES: &str = "amqp_client::outcomes";
 /// Counts and logs the outcome of one publish, exactly once. Dropping a `PublishRecord` without an outcome records the
 /// publish as abandoned.
 pub(super) struct PublishRecord<'c> {
-    counted: Publishing<'c>,
-    /// A copy for the log, if a `tracing` subscriber wants it. The original is no longer available after a successful
-    /// publish.
+    metrics_guard: Publishing<'c>,
+    /// A copy of the publication for the log, made only if a `tracing` subscriber wants the event. The original is no
+    /// longer available after a successful publish.
     copy: Option<Box<Publication>>,
 }
 
@@ -28,7 +28,7 @@ impl<'c> PublishRecord<'c> {
     #[inline]
     pub(super) fn new(client: &'c Shared, publication: &Publication) -> Self {
         PublishRecord {
-            counted: client.recorder.publish(publication.message.body().len()),
+            metrics_guard: client.recorder.publish(publication.message.body().len()),
             copy: match tracing::level_enabled!(Level::DEBUG) {
                 true => copy(publication),
                 false => None,
@@ -36,9 +36,9 @@ impl<'c> PublishRecord<'c> {
         }
     }
 
-    /// The start of the publish.
+    /// Returns the time at which the publish started.
     pub(super) fn began(&self) -> tokio::time::Instant {
-        self.counted.began()
+        self.metrics_guard.began()
     }
 
     /// Counts and logs the result of the publish, and returns the result for the application.
@@ -60,24 +60,24 @@ impl<'c> PublishRecord<'c> {
         }
     }
 
-    /// The broker has the message. Returns the time since the start.
+    /// Counts and logs the publish as confirmed. Returns the time since the publish started.
     #[inline]
     pub(super) fn confirmed(&mut self) -> Duration {
-        let latency = self.counted.end(Ending::Confirmed);
+        let latency = self.metrics_guard.end(Ending::Confirmed);
         self.log_copy(latency, "confirmed");
         latency
     }
 
-    /// The message was sent, and there will be no confirm.
+    /// Counts and logs the publish as sent. Used for publishes that get no confirm.
     pub(super) fn sent(&mut self) {
-        let time = self.counted.end(Ending::Sent);
+        let time = self.metrics_guard.end(Ending::Sent);
         self.log_copy(time, "sent");
     }
 
     /// Counts and logs the publish as failed. Does nothing if its outcome is already recorded.
     pub(super) fn failed(&mut self, reason: &FailureReason, publication: &Publication) {
-        if !self.counted.has_ended() {
-            let time = self.counted.end(reason.into());
+        if !self.metrics_guard.has_ended() {
+            let time = self.metrics_guard.end(reason.into());
             self.copy = None;
             log(publication, time, Err(reason));
         }
@@ -94,8 +94,8 @@ impl<'c> PublishRecord<'c> {
 impl Drop for PublishRecord<'_> {
     #[inline]
     fn drop(&mut self) {
-        if !self.counted.has_ended() {
-            let time = self.counted.end(Ending::Abandoned);
+        if !self.metrics_guard.has_ended() {
+            let time = self.metrics_guard.end(Ending::Abandoned);
             self.log_copy(time, "abandoned");
         }
     }
@@ -103,8 +103,8 @@ impl Drop for PublishRecord<'_> {
 
 #[cold]
 fn copy(publication: &Publication) -> Option<Box<Publication>> {
-    let listens = tracing::enabled!(target: OUTCOMES, Level::DEBUG);
-    listens.then(|| Box::new(publication.clone()))
+    let is_enabled = tracing::enabled!(target: OUTCOMES, Level::DEBUG);
+    is_enabled.then(|| Box::new(publication.clone()))
 }
 
 #[cold]

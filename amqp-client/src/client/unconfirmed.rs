@@ -15,7 +15,7 @@ use crate::message::{Message, Publication};
 /// Publishes messages without confirms, for data that tolerates loss. Returned by
 /// [`Client::fire_and_forget`](super::Client::fire_and_forget).
 ///
-/// Clones share a channel, which is opened by the first publish, and again after an error.
+/// All clones share one channel. The first publish opens the channel, and a later publish reopens it if it has closed.
 #[derive(Clone)]
 pub struct FireAndForget {
     client: Arc<Handle>,
@@ -30,17 +30,17 @@ impl FireAndForget {
         }
     }
 
-    /// Puts a message into the outgoing buffer. After `Ok` the message can still be lost on the way, or be dropped
-    /// because no queue takes it.
+    /// Puts a message into the outgoing buffer. Even if this method returns `Ok`, the message can still be lost on the
+    /// way to the broker, or be dropped as unroutable.
     ///
     /// The [deadline of a call](crate::ConnectOptions::rpc_deadline) limits the wait for a channel. The publish then
     /// waits at most 30 seconds for room in the buffer.
     ///
     /// # Errors
-    /// The message was not sent.
+    /// An error means that the message was not sent.
     ///
     /// # Cancel safety
-    /// Dropping the future before it has completed sends nothing.
+    /// If the future is dropped before it completes, the message is not sent.
     pub async fn publish<'e, 'k, E, K>(
         &self,
         exchange: E,
@@ -79,18 +79,18 @@ impl FireAndForget {
                 }
             }
         };
-        // Only one caller opens the channel. The deadline includes the time that the others wait for it.
-        let late = |_| Err(Error::timeout(Operation::Connect, within));
-        timeout(within, channel).await.unwrap_or_else(late)
+        // Only one caller opens the channel, while other callers wait for the lock. The timeout also covers that wait.
+        let timeout_error = |_| Err(Error::timeout(Operation::Connect, within));
+        timeout(within, channel).await.unwrap_or_else(timeout_error)
     }
 }
 
-/// Messages that take effect together, in a transaction of the broker. Returned by
+/// A broker transaction, whose messages take effect together. Returned by
 /// [`Client::transaction`](super::Client::transaction).
 ///
-/// The transaction has its own channel, which is opened by the first publish, and again after a failed commit. RabbitMQ
-/// does not promise that a transaction is atomic if it concerns several queues, or if a node fails. Confirms are
-/// faster.
+/// The transaction has its own channel, which the first publish opens. After a failed commit, the next publish opens a
+/// new channel. RabbitMQ does not guarantee that a transaction is atomic if it involves several queues, or if a node
+/// fails. Publisher confirms are faster than transactions.
 ///
 /// ```no_run
 /// # async fn example(client: amqp_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -106,7 +106,7 @@ impl FireAndForget {
 /// ```
 pub struct Transaction {
     client: Arc<Handle>,
-    /// `None` before the first publish, and after a commit has failed.
+    /// The channel of the transaction. `None` before the first publish, and after a failed commit or a rollback.
     channel: Option<TxChannel>,
 }
 
@@ -118,14 +118,14 @@ impl Transaction {
         }
     }
 
-    /// Adds a message. It takes effect with the [commit](Self::commit).
+    /// Adds a message to the transaction. The message takes effect on [commit](Self::commit).
     ///
     /// # Errors
-    /// The message was not sent. If the channel has closed, all messages since the last commit are lost. The next
-    /// commit then fails, and after it a new transaction begins.
+    /// An error means that the message was not sent. If the channel has closed, all messages published since the last
+    /// commit are lost, and the next commit fails. A new transaction begins after that failed commit.
     ///
     /// # Cancel safety
-    /// Dropping the future before it has completed sends nothing.
+    /// If the future is dropped before it completes, the message is not sent.
     pub async fn publish<'e, 'k, E, K>(
         &mut self,
         exchange: E,
@@ -157,12 +157,12 @@ impl Transaction {
         end(record, sent.await, publication)
     }
 
-    /// Commits all messages since the last commit. The next publish begins a new transaction.
+    /// Commits all messages published since the last commit. The next publish begins a new transaction.
     ///
     /// # Errors
-    /// [`CommitError::Unknown`] if the channel or connection ended after the commit was sent. After
-    /// [`CommitError::NotCommitted`], no message is in a queue. After [`CommitError::Refused`], some messages may be in
-    /// their queues.
+    /// Returns [`CommitError::Unknown`] if the channel or connection ended after the commit was sent.
+    /// [`CommitError::NotCommitted`] means that no message reached a queue. With [`CommitError::Refused`], some
+    /// messages may have reached their queues.
     ///
     /// # Cancel safety
     /// Dropping the future closes the channel. It is then unknown whether the transaction was committed.
@@ -203,7 +203,7 @@ async fn send<M: Mode>(
     sent.map(drop).map_err(|error| error.reason.into())
 }
 
-/// Counts the publish, and returns the message if it was not sent.
+/// Counts and logs the outcome of the publish. If the message was not sent, the returned error contains the message.
 fn end(
     mut record: PublishRecord<'_>,
     sent: Result<(), FailureReason>,

@@ -1,4 +1,4 @@
-//! Errors of declaring a topology.
+//! The errors that can occur while a topology is declared.
 
 use amqp_codec::ReplyCode;
 
@@ -15,7 +15,7 @@ pub struct NotDeclared {
     /// The name of the conflicting argument, if the exchange or queue already exists with another value (406). `None`
     /// if the broker names no argument.
     pub argument: Option<String>,
-    /// The error.
+    /// The error with which the declaration failed.
     #[source]
     pub error: Error,
 }
@@ -27,9 +27,9 @@ pub enum TopologyError {
     /// These parts could not be declared. The other parts are declared.
     #[error("{}", list(.0))]
     Parts(Vec<NotDeclared>),
-    /// The client is closed, or was not connected in time. Or a declaration made the broker close the connection three
-    /// times in a row. For example, RabbitMQ 3.10 closes the connection for an unknown exchange type. Some parts may
-    /// already be declared.
+    /// The client is closed, the client did not connect in time, or a declaration made the broker close the connection
+    /// three times in a row. For example, RabbitMQ 3.10 closes the connection if an exchange type is unknown. Some
+    /// parts may already be declared.
     #[error(transparent)]
     Connection(Error),
 }
@@ -67,7 +67,7 @@ impl NotDeclared {
     }
 }
 
-/// Finds the argument in RabbitMQ's text "inequivalent arg 'durable' for queue ...".
+/// Extracts the argument name from RabbitMQ's reply text "inequivalent arg 'durable' for queue ...".
 fn differing_argument(error: &Error) -> Option<String> {
     let closed = error.closed()?;
     let text = closed.text.to_string_lossy();

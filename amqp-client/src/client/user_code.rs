@@ -1,11 +1,11 @@
-//! Runs code of the application that may panic.
+//! Runs application code that may panic.
 
 use std::fmt::Display;
 
 use tokio::task::JoinSet;
 use tracing::Instrument;
 
-/// Runs a future of the application in its own task. A panic is an error too.
+/// Runs an application future in its own task. If the future fails or panics, returns the error as text.
 pub(super) async fn result<T, E>(
     future: impl Future<Output = Result<T, E>> + Send + 'static,
 ) -> Result<T, String>
@@ -13,7 +13,7 @@ where
     T: Send + 'static,
     E: Display + Send + 'static,
 {
-    // The set reports a panic of the task, and ends the task when this future is dropped.
+    // A `JoinSet` reports a panic in the task, and aborts the task when the `JoinSet` is dropped.
     let mut running = JoinSet::new();
     let future = async { future.await.map_err(|error| error.to_string()) };
     running.spawn(future.in_current_span());

@@ -1,5 +1,5 @@
-//! Handles several messages of a queue at the same time, with retries, and moves a message to a separate queue if its
-//! last retry fails.
+//! Handles several messages of a queue concurrently, with retries. If the last retry fails, the worker *parks* the
+//! message, which means that it moves the message to a separate queue for manual inspection.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -25,22 +25,25 @@ use crate::message::Message;
 const RETRIES: &str = "x-retries";
 /// The header that holds the last error of a message.
 const ERROR: &str = "x-error";
-/// The header that marks a message that was parked without its own headers.
+/// The header that is set on a parked message if its original headers were dropped.
 const HEADERS_DROPPED: &str = "x-headers-dropped";
 /// The maximum length of the header `x-error`, in characters.
 const MAX_ERROR: usize = 1000;
 
-/// Handles the messages of a queue. Made by [`Client::worker`].
+/// Handles the messages of a queue. Returned by [`Client::worker`].
 ///
 /// A message is acked when its handler succeeds. If the handler fails or panics, the message waits in the queue
-/// `NAME.retry`, and is then handled again. After the last retry it goes to the queue `NAME.parked`, for manual
-/// inspection. The worker declares both queues. The worker acks a failed message only after the broker has confirmed
-/// its copy in one of these queues. A message may therefore be handled twice, but is never lost. A failed message
-/// counts towards [`at_once`](Self::at_once) until it has left its queue.
+/// `NAME.retry`, and is then handled again. `NAME` is the name of the worker's queue. If the last retry fails, the
+/// worker *parks* the message by moving it to the queue `NAME.parked` for manual inspection. The worker declares both
+/// queues.
 ///
-/// The headers of a failed message may be impossible to publish, for example if they leave no room in a frame for the
-/// worker's own headers. The worker then logs an error and parks the message at once, without its headers. The parked
-/// message has its body, its other properties, and the header `x-headers-dropped`.
+/// To move a failed message, the worker publishes a copy, and acks the original only after the broker has confirmed the
+/// copy. A message may therefore be handled twice, but is never lost. A failed message counts towards
+/// [`at_once`](Self::at_once) until it has been moved.
+///
+/// The worker may be unable to publish the headers of a failed message, for example if they leave no room in a frame
+/// for the worker's own headers. In that case the worker logs an error and parks the message at once, without its
+/// headers. The parked message keeps its body and its other properties, and gets the header `x-headers-dropped`.
 ///
 /// A worker does not handle [server-named queues](Topology::server_named_queue), because retries need a fixed name.
 ///
@@ -84,29 +87,30 @@ impl Client {
 }
 
 impl Worker {
-    /// The number of messages that are handled at the same time. Default: 10.
+    /// Sets the maximum number of messages that are handled at the same time. Default: 10.
     pub fn at_once(mut self, messages: u16) -> Self {
         self.at_once = messages.max(1);
         self
     }
 
-    /// How often a message is handled again after a failure, and the delay before each retry. Default: 5 retries, each
-    /// after 30 seconds. The delay is an argument of the queue `NAME.retry`. To change it, delete that queue first.
+    /// Sets how many times a failed message is retried, and the delay before each retry. Default: 5 retries, each after
+    /// 30 seconds. The delay is an argument of the queue `NAME.retry`, so delete that queue before you change the
+    /// delay.
     pub fn retries(mut self, retries: u32, delay: Duration) -> Self {
         self.retries = retries.into();
         self.delay = delay;
         self
     }
 
-    /// Handles messages until `stop` is ready. Then it takes no more messages, and returns after the running handlers
-    /// have ended.
+    /// Handles messages until `stop` completes. The worker then takes no more messages, and this method returns once
+    /// the running handlers have finished.
     ///
     /// # Errors
     /// Fails if the queue is server-named, if a queue could not be declared or consumed from, or if the broker has
     /// refused the consumer for [too long](super::ClientOptions::give_up_consuming).
     ///
     /// # Cancel safety
-    /// Dropping the future stops the handlers. The broker delivers their messages again.
+    /// Dropping the future stops the handlers. The broker redelivers the messages that were being handled.
     pub async fn run<F, E>(
         self,
         handle: impl Fn(Arc<Delivery>) -> F + Send + Sync + 'static,
@@ -136,7 +140,7 @@ impl Worker {
     }
 }
 
-/// The queues for failed messages.
+/// Moves failed messages to the retry queue or the parked queue.
 struct Failures {
     client: Client,
     publisher: Publisher,
@@ -144,7 +148,7 @@ struct Failures {
     retry: String,
     parked: String,
     retries: i64,
-    /// The sender is dropped when the worker must stop.
+    /// The stop signal. Its sender is dropped when the worker must stop.
     stopped: watch::Receiver<()>,
 }
 
@@ -167,7 +171,7 @@ impl Failures {
         );
         let topology = Topology::new()
             .queue(
-                // The worker's queue may be full. The retry queue then keeps the message until there is room.
+                // With at-least-once dead-lettering, the retry queue keeps a message while the worker's queue is full.
                 QueueDeclare::new(&retry)
                     .durable()
                     .queue_type(QueueType::Quorum)
@@ -193,7 +197,7 @@ impl Failures {
         self.client.declare(self.topology.clone()).await
     }
 
-    /// Returns the next queue of a failed message, and the copy to publish there.
+    /// Returns the queue to which a failed message must move, and the copy to publish to that queue.
     fn next_step(&self, delivery: &Delivery, error: &str) -> (&str, Message) {
         let mut headers = match delivery.headers() {
             Ok(headers) => headers,
@@ -209,8 +213,8 @@ impl Failures {
             false => &self.parked,
         };
         tracing::warn!(%error, queue, retries, "a message was not handled");
-        // The header `CC` would route the message to further queues again. With `x-death`, RabbitMQ before 4.0 may
-        // detect a dead-letter cycle when the message leaves the retry queue, and drop the message.
+        // If the copy kept `CC`, the broker would also route it to the queues listed there. If the copy kept `x-death`,
+        // RabbitMQ before 4.0 could detect a dead-letter cycle when the copy leaves the retry queue, and drop the copy.
         headers.remove("CC");
         headers.remove("x-death");
         let message = copy(delivery).headers(headers);
@@ -228,7 +232,8 @@ impl Failures {
         let (queue, message) = self.next_step(delivery, error);
         let mut stopped = self.stopped.clone();
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
-        // Stops if the channel has closed: the broker then redelivers the message, so a copy would be a duplicate.
+        // Stops if the channel of the delivery has closed. In that case the broker redelivers the message, so a copy
+        // would be a duplicate.
         while !delivery.comes_again()
             && let Err(failure) = self.publish_or_park(delivery, queue, &message, error).await
         {
@@ -258,8 +263,8 @@ impl Failures {
     ) -> Result<Published, PublishFailure> {
         match self.publish(queue, message.clone(), error).await {
             Err(failure) if is_unsendable(&failure.reason) => {
-                let (queue, bare) = self.without_headers(delivery, &failure);
-                self.publish(queue, bare, error).await
+                let (queue, stripped_message) = self.without_headers(delivery, &failure);
+                self.publish(queue, stripped_message, error).await
             }
             result => result,
         }
@@ -282,7 +287,7 @@ impl Failures {
         }
     }
 
-    /// Publishes the message as it is. If somebody has deleted the queue, declares it again.
+    /// Publishes the message unchanged. If the queue was deleted, declares the queue again and repeats the publish.
     async fn send(&self, queue: &str, message: Message) -> Result<Published, PublishFailure> {
         match self.publisher.publish("", queue, message).await {
             Err(failure) if matches!(failure.reason, FailureReason::Unroutable { .. }) => {

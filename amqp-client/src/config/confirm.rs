@@ -3,8 +3,8 @@ use std::time::Duration;
 #[cfg(doc)]
 use crate::outcome::Outcome;
 
-/// The options of a channel in confirm mode: the limits of publishes in flight, and how returned messages are
-/// recognised.
+/// The options of a channel in confirm mode. They limit the publishes in flight (published but not yet confirmed), and
+/// control how returned messages are matched to their publishes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfirmOptions {
     pub(crate) max_in_flight: usize,
@@ -15,7 +15,7 @@ pub struct ConfirmOptions {
     pub(crate) return_wait: Option<Duration>,
 }
 
-/// How long a publish waits for room by default.
+/// The default for [`ConfirmOptions::wait`].
 pub(crate) const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 
 impl Default for ConfirmOptions {
@@ -32,31 +32,32 @@ impl Default for ConfirmOptions {
 }
 
 impl ConfirmOptions {
-    /// At most this many publishes wait for their confirm; at least 1. Default: 1,024.
+    /// Sets the maximum number of publishes in flight. 0 is treated as 1. Default: 1,024.
     #[must_use]
     pub fn max_in_flight(mut self, messages: usize) -> Self {
         self.max_in_flight = messages.max(1);
         self
     }
 
-    /// At most this many bytes of bodies wait for their confirm. A larger message is sent when no other bytes are in
-    /// flight. Default: 64 MiB.
+    /// Sets the maximum total size of the message bodies in flight. A message that is larger than this limit is sent
+    /// when no other bytes are in flight. Default: 64 MiB.
     #[must_use]
     pub fn max_bytes(mut self, bytes: usize) -> Self {
         self.max_bytes = bytes;
         self
     }
 
-    /// How long a publish waits for its confirm before its outcome is [`Unknown`](Outcome::Unknown). `None` waits as long
-    /// as the channel lives. Default: 30 seconds.
+    /// How long a publish waits for its confirm before its outcome is [`Unknown`](Outcome::Unknown). With `None`, the
+    /// publish waits until the channel closes. Default: 30 seconds.
     #[must_use]
     pub fn timeout(mut self, timeout: impl Into<Option<Duration>>) -> Self {
         self.timeout = timeout.into();
         self
     }
 
-    /// How long a publish waits while the limits are reached or the broker has blocked the connection. After that the
-    /// publish fails, and the error contains the unsent message. Default: 30 seconds.
+    /// How long a publish may wait to be sent while an in-flight limit is reached, the outgoing buffer is full, or the
+    /// broker blocks the connection. After this time the publish fails, and the error contains the unsent message.
+    /// Default: 30 seconds.
     #[must_use]
     pub fn wait(mut self, wait: Duration) -> Self {
         self.wait = wait;
@@ -65,24 +66,26 @@ impl ConfirmOptions {
 
     /// Sends mandatory messages without the header [`RETURN_NUMBER`](crate::RETURN_NUMBER).
     ///
-    /// A basic.return carries no delivery tag, and brokers may change the message that they return. By default each
-    /// mandatory message therefore has the number of its publish in that header. Without the header, only one mandatory
-    /// publish is in flight on the channel at a time, and others wait for its confirm.
+    /// A basic.return is hard to match to its publish, because it carries no delivery tag and brokers may change the
+    /// returned message. By default, the client therefore puts the publish sequence number into that header of each
+    /// mandatory message. Without the header, each mandatory publish has to wait until the previous mandatory publish
+    /// on the channel is confirmed.
     ///
-    /// Do not use this with a broker that acks a message before it returns it. A late return would be matched to the
-    /// next mandatory message.
+    /// Do not use this option with a broker that sends the ack before the basic.return. The client would match the late
+    /// return to the next mandatory message.
     #[must_use]
     pub fn without_return_numbers(mut self) -> Self {
         self.adds_return_number = false;
         self
     }
 
-    /// How long to wait for a basic.return after the ack of a mandatory message. Use it with brokers that send the ack
-    /// first. The outcome is [`Returned`](Outcome::Returned) if the message comes back meanwhile, else
-    /// [`Acked`](Outcome::Acked). Until then the publish counts as in flight.
+    /// How long to wait for a basic.return after the ack of a mandatory message. Use this option with brokers that send
+    /// the ack first. The outcome is [`Returned`](Outcome::Returned) if the return arrives in time, and
+    /// [`Acked`](Outcome::Acked) otherwise. The publish counts as in flight during the wait.
     ///
-    /// Default: no wait, as RabbitMQ returns a message before it acks it. A message that comes back later is reported by
-    /// [`Event::Returned`](crate::Event::Returned) and counted in [`Counts::late_returns`](crate::Counts::late_returns).
+    /// Default: no wait, because RabbitMQ sends the return before the ack. A return that arrives too late is reported
+    /// by [`Event::Returned`](crate::Event::Returned) and counted in
+    /// [`Counts::late_returns`](crate::Counts::late_returns).
     #[must_use]
     pub fn wait_for_returns(mut self, wait: Duration) -> Self {
         self.return_wait = Some(wait);

@@ -17,7 +17,7 @@ fn defaults() {
 
 #[test]
 fn limits_below_their_minimum_are_refused() {
-    let refused = |limits: Limits| {
+    let validate = |limits: Limits| {
         let options = ConnectOptions::new().limits(limits);
         options.validate().map_err(|error| error.to_string())
     };
@@ -38,8 +38,8 @@ fn limits_below_their_minimum_are_refused() {
         control_frame_bytes: 0,
         held_reply_bytes: 0,
     };
-    assert_eq!(refused(smallest), Ok(()));
-    for (limits, says) in [
+    assert_eq!(validate(smallest), Ok(()));
+    for (limits, expected_text) in [
         (
             Limits {
                 handshake_bytes: 4095,
@@ -83,13 +83,13 @@ fn limits_below_their_minimum_are_refused() {
             "the limit `events` is 65537,",
         ),
     ] {
-        let error = refused(limits).unwrap_err();
-        assert!(error.contains(says), "{error}");
+        let error = validate(limits).unwrap_err();
+        assert!(error.contains(expected_text), "{error}");
     }
 }
 
 #[test]
-fn the_usual_port_depends_on_tls() {
+fn the_default_port_depends_on_tls() {
     let options = ConnectOptions::new().tls(Tls::default());
     assert_eq!(
         options.addresses_or_default(),
@@ -140,7 +140,7 @@ fn client_properties_announce_what_the_client_understands() {
 }
 
 #[test]
-fn further_client_properties_add_and_replace() {
+fn custom_client_properties_extend_or_replace_the_defaults() {
     let options = ConnectOptions::new()
         .connection_name("first")
         .client_properties(table! { "product" => "shop", "information" => "see the wiki" })
@@ -171,9 +171,9 @@ fn the_error_names_the_invalid_option() {
         error(ConnectOptions::new().frame_max(4095)),
         ConfigError::FrameMaxTooSmall { frame_max: 4095 }
     );
-    let odd = table! { "ratio" => table! { "nested" => f64::NAN } };
+    let nan_properties = table! { "ratio" => table! { "nested" => f64::NAN } };
     assert_eq!(
-        error(ConnectOptions::new().client_properties(odd)),
+        error(ConnectOptions::new().client_properties(nan_properties)),
         ConfigError::NonFiniteProperty
     );
     assert_eq!(

@@ -13,8 +13,8 @@ use crate::auth::Secret;
 /// (`CryptoProvider::install_default`). If none is installed, the feature `aws-lc` or `ring` supplies the provider.
 /// `ring` is on by default.
 ///
-/// By default the server needs a certificate for its host name, from an authority that the platform trusts, and TLS 1.2
-/// or newer. ALPN is not used.
+/// By default, the server must support TLS 1.2 or newer, and must present a certificate for its host name from a
+/// certificate authority that the platform trusts. ALPN is not used.
 ///
 /// ```
 /// use amqp_client::ConnectOptions;
@@ -27,8 +27,8 @@ use crate::auth::Secret;
 /// );
 /// ```
 ///
-/// PEM files are read again for each connection, so that a renewed certificate is used from then on. `Debug` shows the
-/// paths of files, but no certificate or key.
+/// PEM files are read again for each connection, so new connections pick up a renewed certificate. `Debug` shows the
+/// file paths, but never a certificate or key.
 #[derive(Debug, Clone, Default)]
 #[must_use]
 pub struct Tls {
@@ -49,11 +49,11 @@ use tokio_rustls::rustls;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Verify {
-    /// `verify_peer`: the certificate must be valid, and for the right name.
+    /// `verify_peer`: the certificate must be valid and must match the server name.
     #[default]
     Peer,
-    /// `verify_none`: **any certificate is accepted.** An attacker between client and server can then read and change
-    /// the password and every message. For experiments only. Each such connection is logged.
+    /// `verify_none`: **any certificate is accepted.** An attacker between client and server can read and change the
+    /// password and every message. Use this setting only for experiments. Each unverified connection is logged.
     None,
 }
 
@@ -61,7 +61,7 @@ pub enum Verify {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ServerName {
-    /// Sends this name, and verifies the certificate for it.
+    /// Sends this name, and checks that the certificate matches the name.
     Name(String),
     /// Sends no name. The certificate is still verified for the host. This differs from the Erlang client, where
     /// `server_name_indication=disable` also turns off the host name check.
@@ -79,7 +79,7 @@ pub enum TlsVersion {
     V1_3,
 }
 
-/// The source of certificates or a key in PEM.
+/// The source of PEM-encoded certificates or a PEM-encoded key.
 #[derive(Clone)]
 pub(crate) enum Pem {
     File(PathBuf),
@@ -94,7 +94,7 @@ pub(crate) enum Pem {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsConfigError {
-    /// This build has no TLS.
+    /// The crate was built without the feature `rustls`.
     #[error("amqps was asked for, but amqp-client was built without its feature `rustls`")]
     FeatureMissing,
     /// A PEM file cannot be read.
@@ -112,7 +112,7 @@ pub enum TlsConfigError {
     Malformed {
         /// The file's path, or "the PEM in memory".
         origin: String,
-        /// What is wrong.
+        /// A description of the problem.
         text: String,
     },
     /// The PEM has no certificate.
@@ -133,10 +133,10 @@ pub enum TlsConfigError {
     /// The client certificate and its key cannot be used.
     #[error("the client certificate cannot be used: {text}")]
     ClientCertificate {
-        /// Why.
+        /// A description of the problem.
         text: String,
     },
-    /// The platform's authorities cannot be read, or there are none.
+    /// The platform's root certificates cannot be read, or the platform has no root certificates.
     #[error("the platform has no usable certificate authorities{text}")]
     PlatformRoots {
         /// The reason that the platform gave, if any.
@@ -151,7 +151,7 @@ pub enum TlsConfigError {
     /// The cryptography provider that the program has installed for the process cannot be used.
     #[error("the installed cryptography provider cannot be used: {text}")]
     Provider {
-        /// Why.
+        /// A description of the problem.
         text: String,
     },
     /// The name is neither a host name nor an IP address, so no certificate can be valid for it.
@@ -166,15 +166,16 @@ pub enum TlsConfigError {
 }
 
 impl Tls {
-    /// The defaults: the platform's authorities, the host's name, no client certificate.
+    /// Creates the default options, which trust the platform's certificate authorities, use the host as the server
+    /// name, and send no client certificate.
     pub fn new() -> Self {
         Tls::default()
     }
 
-    /// Uses an existing rustls configuration. This allows settings that `Tls` does not offer: revocation lists, the
-    /// verifier of the operating system, keys in hardware, another cryptography provider. Only
-    /// [`server_name`](Self::server_name) and [`without_server_name`](Self::without_server_name) can be combined with
-    /// it.
+    /// Uses an existing rustls configuration. This allows settings that `Tls` does not offer, such as revocation lists,
+    /// the operating system's verifier, hardware keys, or another cryptography provider. The only options that can be
+    /// combined with such a configuration are [`server_name`](Self::server_name) and
+    /// [`without_server_name`](Self::without_server_name).
     ///
     /// This crate re-exports the version of [`rustls`](crate::rustls) that it uses.
     #[cfg(feature = "rustls")]
@@ -185,21 +186,21 @@ impl Tls {
         }
     }
 
-    /// Trusts the authorities in this PEM file instead of the platform's. Each further call of this method or
-    /// [`ca_pem`](Self::ca_pem) adds more authorities.
+    /// Trusts the certificate authorities in this PEM file instead of the platform's authorities. Each further call to
+    /// this method or to [`ca_pem`](Self::ca_pem) adds more authorities.
     pub fn ca_file(mut self, path: impl AsRef<Path>) -> Self {
         self.roots.push(Pem::file(path));
         self
     }
 
-    /// Trusts these authorities, in PEM, instead of the platform's.
+    /// Like [`ca_file`](Self::ca_file), but takes the PEM data instead of a path.
     pub fn ca_pem(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.roots.push(Pem::memory(pem.into()));
         self
     }
 
-    /// The client's certificate and its unencrypted private key, in PEM files. Intermediate certificates follow the
-    /// client's certificate. Both paths may name the same file.
+    /// Sets the PEM files that contain the client's certificate and its unencrypted private key. Any intermediate
+    /// certificates must follow the client's certificate in its file. Both paths may name the same file.
     pub fn client_certificate_files(
         mut self,
         certificate: impl AsRef<Path>,
@@ -210,7 +211,7 @@ impl Tls {
         self
     }
 
-    /// Like [`client_certificate_files`](Self::client_certificate_files), with the PEM itself.
+    /// Like [`client_certificate_files`](Self::client_certificate_files), but takes the PEM data instead of paths.
     pub fn client_certificate_pem(
         mut self,
         certificate: impl Into<Vec<u8>>,
@@ -221,14 +222,14 @@ impl Tls {
         self
     }
 
-    /// The server name to send (SNI) and to expect in the server's certificate. Default: the host of the address. Use
-    /// it for several addresses that share a certificate, or for a host given by its IP address.
+    /// Sets the server name to send (SNI) and to expect in the server's certificate. Default: the host of the address.
+    /// Use this option if several addresses share a certificate, or if a host is given by its IP address.
     pub fn server_name(mut self, name: impl Into<String>) -> Self {
         self.server_name = Some(ServerName::Name(name.into()));
         self
     }
 
-    /// Sends no name; see [`ServerName::Disabled`].
+    /// Sends no server name (SNI). See [`ServerName::Disabled`].
     pub fn without_server_name(mut self) -> Self {
         self.server_name = Some(ServerName::Disabled);
         self

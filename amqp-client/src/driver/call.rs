@@ -15,8 +15,9 @@ use super::trace::rpc_span;
 use crate::error::{Closed, Error, Initiator, Operation, UsageError};
 use crate::proto::{ChannelId, Reply, RequestError, RequestId};
 
-/// A synchronous method that is sent or queued. Dropping the call abandons the request, and releases any resource that
-/// the reply provides. For example, a new consumer is cancelled, and a message from basic.get is requeued.
+/// A future for the reply to a synchronous method that has been sent or queued. Dropping the `Call` abandons the
+/// request, and releases any resource that the reply provides. For example, a new consumer is cancelled, and a message
+/// from basic.get is requeued.
 pub(crate) struct Call {
     shared: Arc<Shared>,
     request: RequestId,
@@ -38,15 +39,15 @@ impl Call {
         self.request
     }
 
-    /// Creates a call on channel 0. Its reply provides no resource to release.
+    /// Creates a call on channel 0. Abandoning such a call does not need to release any resource.
     pub(crate) fn of_connection(shared: Arc<Shared>, request: RequestId) -> Self {
         // No channel has this id.
-        let none = ChannelId {
+        let no_channel = ChannelId {
             connection: 0,
             incarnation: 0,
             number: 0,
         };
-        Call::new(shared, request, none)
+        Call::new(shared, request, no_channel)
     }
 
     /// Waits for the reply to the method `M`, and converts it to `M::Reply`.
@@ -55,11 +56,11 @@ impl Call {
             Reply::Method(method) => method.try_into().ok(),
             _ => None,
         };
-        // This does not fail: proto has matched the reply to its request.
+        // The conversion cannot fail, because the `proto` state machine has matched the reply to its request.
         method.ok_or_else(|| UsageError::WrongMode.into())
     }
 
-    /// Waits for the reply. Fails after the deadline.
+    /// Waits for the reply. Returns a timeout error if the deadline passes first.
     pub(crate) async fn within(self, deadline: Duration, method: MethodId) -> Result<Reply, Error> {
         let operation = Operation::Reply(method);
         match self.answer_within(deadline, operation).await {
@@ -68,7 +69,7 @@ impl Call {
         }
     }
 
-    /// Waits for the reply or its error. `None` after the deadline.
+    /// Waits until the request is answered or fails. Returns `None` if the deadline passes first.
     pub(crate) async fn answer_within(
         self,
         deadline: Duration,
@@ -83,7 +84,7 @@ impl Call {
 }
 
 impl Future for Call {
-    /// `None` if the deadline has passed.
+    /// The result of the request, or `None` if the deadline has passed.
     type Output = Option<Result<Reply, RequestError>>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -105,7 +106,8 @@ impl Drop for Call {
     }
 }
 
-/// The result of closing the connection: `Ok` only if the client's own close ended the connection cleanly.
+/// Returns the result of closing the connection. The result is `Ok` only if the client started the close and the
+/// connection ended cleanly.
 pub(crate) fn close_result(closed: Arc<Closed>) -> Result<(), Error> {
     match (closed.initiator, &closed.cause) {
         (Initiator::Client, None) => Ok(()),

@@ -22,21 +22,21 @@ use crate::proto;
 use amqp_codec::ReplyCode;
 
 /// The id of the next connection. Ids are unique in the process.
-static CONNECTIONS: AtomicU64 = AtomicU64::new(1);
+static NEXT_CONNECTION_ID: AtomicU64 = AtomicU64::new(1);
 
-/// The minimum time for each address, if that much time is left.
+/// The minimum time limit for each address, unless the connect deadline comes sooner.
 const MIN_SHARE: Duration = Duration::from_secs(1);
 
 /// Tries the addresses in order until a connection is open, within the connect deadline.
 pub(crate) async fn connect(options: ConnectOptions) -> Result<Arc<ConnectionCore>, Error> {
-    connect_by(options, async |host: String, port| {
+    connect_with_resolver(options, async |host: String, port| {
         Ok(tokio::net::lookup_host((host, port)).await?.collect())
     })
     .await
 }
 
-/// Like [`connect`], with `resolve` to look up a host.
-async fn connect_by<F>(
+/// Like [`connect`], but uses `resolve` to look up host names.
+async fn connect_with_resolver<F>(
     options: ConnectOptions,
     resolve: impl Fn(String, u16) -> F,
 ) -> Result<Arc<ConnectionCore>, Error>
@@ -57,12 +57,12 @@ where
         if search.is_over() {
             break;
         }
-        let hosts_after = hosts.len() - index - 1;
-        let share = search.share(hosts_after + 1);
+        let remaining_hosts = hosts.len() - index - 1;
+        let share = search.share(remaining_hosts + 1);
         let addresses = match share.resolve(resolve(host.clone(), *port)).await {
             Ok(addresses) => addresses,
             Err(error) => {
-                search.failed(host, *port, None, error);
+                search.record_failure(host, *port, None, error);
                 continue;
             }
         };
@@ -70,14 +70,14 @@ where
             if search.is_over() {
                 break;
             }
-            let share = search.share(addresses.len() - index + hosts_after);
+            let share = search.share(addresses.len() - index + remaining_hosts);
             match opener.open_tcp(host, address, name.clone(), share).await {
                 Ok(core) => return Ok(core),
                 Err(error) if is_final(&error) => {
-                    search.failed(host, *port, Some(address), error);
+                    search.record_failure(host, *port, Some(address), error);
                     return Err(Error::not_connected(search.failures, None));
                 }
-                Err(error) => search.failed(host, *port, Some(address), error),
+                Err(error) => search.record_failure(host, *port, Some(address), error),
             }
         }
     }
@@ -117,8 +117,8 @@ where
     }
 }
 
-/// Whether to stop after this error, because the other addresses of the broker would fail in the same way. Repeating
-/// refused credentials could also lock the user out.
+/// Returns whether to give up after this error, because the other addresses of the broker would fail in the same way.
+/// Retrying with refused credentials could also lock the user out.
 fn is_final(error: &AttemptError) -> bool {
     let AttemptError::Handshake(error) = error else {
         return false;
@@ -148,7 +148,7 @@ fn is_final(error: &AttemptError) -> bool {
     }
 }
 
-/// The progress through the addresses.
+/// The state of the search for a working address: the deadline, and the attempts that have failed.
 struct Search {
     connect: Duration,
     until: Instant,
@@ -181,7 +181,13 @@ impl Search {
         }
     }
 
-    fn failed(&mut self, host: &str, port: u16, address: Option<SocketAddr>, error: AttemptError) {
+    fn record_failure(
+        &mut self,
+        host: &str,
+        port: u16,
+        address: Option<SocketAddr>,
+        error: AttemptError,
+    ) {
         let host = host.to_owned();
         let attempt = Attempt {
             host,
@@ -206,7 +212,7 @@ impl Search {
     }
 }
 
-/// One address's share of the connect deadline: the time limit for the attempt.
+/// The time limit for one connection attempt. Each address gets a share of the time until the connect deadline.
 #[derive(Clone, Copy)]
 struct Share {
     length: Duration,
@@ -221,7 +227,7 @@ impl Share {
         }
     }
 
-    async fn bound<T>(
+    async fn with_timeout<T>(
         &self,
         phase: Phase,
         work: impl Future<Output = T>,
@@ -242,7 +248,7 @@ impl Share {
     where
         F: Future<Output = io::Result<Vec<SocketAddr>>>,
     {
-        match self.bound(Phase::Resolve, resolve).await? {
+        match self.with_timeout(Phase::Resolve, resolve).await? {
             Ok(addresses) if addresses.is_empty() => Err(AttemptError::NoAddress),
             Ok(addresses) => Ok(addresses),
             Err(error) => Err(AttemptError::Resolve(error)),
@@ -252,7 +258,7 @@ impl Share {
 
 /// Opens connections with one set of options.
 struct Opener {
-    /// The options without addresses and TLS.
+    /// The connection options, with the addresses and the TLS options removed.
     options: ConnectOptions,
     tls: Option<Connector>,
 }
@@ -268,7 +274,7 @@ impl Opener {
         Ok(Opener { options, tls })
     }
 
-    /// The name that the server's certificate must have. `None` without TLS.
+    /// Returns the name that the server's certificate must match, or `None` if TLS is not used.
     fn name(&self, host: &str) -> Result<Option<Name>, ConfigError> {
         let name = self.tls.as_ref().map(|tls| tls.server_name(host));
         Ok(name.transpose()?)
@@ -282,7 +288,7 @@ impl Opener {
         share: Share,
     ) -> Result<Arc<ConnectionCore>, AttemptError> {
         let stream = share
-            .bound(Phase::Connect, TcpStream::connect(address))
+            .with_timeout(Phase::Connect, TcpStream::connect(address))
             .await?;
         let stream = stream.map_err(AttemptError::Connect)?;
         stream.set_nodelay(true).map_err(AttemptError::Connect)?;
@@ -312,7 +318,7 @@ impl Opener {
         };
         let after = self.options.deadlines.handshake;
         let handshake = tokio::time::timeout(after, tls.connect(transport, name));
-        let Secured { stream, hints } = match share.bound(Phase::Tls, handshake).await? {
+        let Secured { stream, hints } = match share.with_timeout(Phase::Tls, handshake).await? {
             Ok(secured) => secured?,
             Err(_) => {
                 return Err(AttemptError::Timeout {
@@ -329,7 +335,7 @@ impl Opener {
     }
 }
 
-/// The TLS error that explains why the connection ended during the AMQP handshake, if there is one.
+/// Returns the TLS error, if any, that explains why the connection ended during the AMQP handshake.
 fn late_tls_error(error: &AttemptError, hints: tls::Hints) -> Option<crate::error::TlsError> {
     match error {
         AttemptError::Handshake(HandshakeError::Closed {
@@ -340,8 +346,8 @@ fn late_tls_error(error: &AttemptError, hints: tls::Hints) -> Option<crate::erro
     }
 }
 
-/// Performs the AMQP handshake. The connection's task enforces the deadline. A timer here could report a timeout for a
-/// reply that has arrived but that the task has not read yet.
+/// Performs the AMQP handshake. The connection's task enforces the deadline. If this function used its own timer, it
+/// could report a timeout even though the reply had arrived and was only waiting to be read.
 async fn open_amqp<T>(
     transport: T,
     mut options: ConnectOptions,
@@ -351,7 +357,7 @@ async fn open_amqp<T>(
 where
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let id = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
+    let id = NEXT_CONNECTION_ID.fetch_add(1, Ordering::Relaxed);
     let now = Instant::now();
     let deadlines = options.deadlines;
     let left = share.until.map(|until| until - now);
@@ -377,7 +383,7 @@ where
         return Err(AttemptError::Timeout { phase, after });
     }
     // Waits for the task to close the transport, but not beyond the time limit for this address.
-    let _ = share.bound(Phase::Handshake, core.ended()).await;
+    let _ = share.with_timeout(Phase::Handshake, core.ended()).await;
     Err(error.into())
 }
 

@@ -1,4 +1,4 @@
-//! Consumers: the operations of their handles.
+//! The operations that a consumer's handle performs on the connection's state.
 
 use std::task::{Context, Poll};
 
@@ -45,7 +45,7 @@ impl ChannelCore {
         })
     }
 
-    /// Cancels a consumer. `None` if it was already cancelled.
+    /// Cancels a consumer. Returns `None` if the consumer was already cancelled.
     pub(crate) fn cancel_consumer(
         &self,
         consumer: ConsumerId,
@@ -59,7 +59,8 @@ impl ChannelCore {
             .map(Some)
     }
 
-    /// Returns the next delivery, and moves the later ones to the consumer's [`Taken`], which must be empty.
+    /// Returns the next delivery, and moves all other buffered deliveries to the consumer's [`Taken`] buffer, which
+    /// must be empty.
     pub(crate) fn poll_deliveries(
         &self,
         consumer: ConsumerId,
@@ -70,7 +71,7 @@ impl ChannelCore {
         })
     }
 
-    /// Removes a consumer that has reported its end to the program.
+    /// Removes a consumer after its handle has told the program that the consumer has ended.
     pub(crate) fn forget_consumer(&self, consumer: ConsumerId) {
         self.shared().with(|state| state.forget_consumer(consumer));
     }

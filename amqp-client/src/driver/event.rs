@@ -12,8 +12,8 @@ use crate::proto::ChannelId;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Event {
-    /// The broker has blocked the connection, for this reason. RabbitMQ sends this after the first publish during an
-    /// alarm. The broker confirms that publish after the alarm has cleared.
+    /// The broker has blocked the connection for the given reason. RabbitMQ sends connection.blocked after the first
+    /// publish during a resource alarm, and confirms that publish after the alarm has cleared.
     Blocked(ShortStr<'static>),
     /// The broker has unblocked the connection.
     Unblocked,
@@ -21,7 +21,7 @@ pub enum Event {
     ChannelClosed {
         /// The channel.
         channel: ChannelId,
-        /// How it ended.
+        /// How the channel ended.
         closed: Arc<Closed>,
     },
     /// The server cancelled a consumer, for example because the queue was deleted.
@@ -31,9 +31,9 @@ pub enum Event {
         /// The tag of the consumer.
         consumer_tag: ShortStr<'static>,
     },
-    /// The broker returned a message for which no [`Confirm`](crate::Confirm) waits: it was published outside confirm
-    /// mode, its `Confirm` was dropped, or the publish already has its outcome. The message itself is in the channel's
-    /// [`returns`](crate::Channel::returns).
+    /// The broker returned a message, and no [`Confirm`](crate::Confirm) is waiting to report the return. Either the
+    /// message was published outside confirm mode, its `Confirm` was dropped, or the publish already has an outcome.
+    /// The message itself is available from the channel's [`returns`](crate::Channel::returns).
     Returned {
         /// The channel of the publish.
         channel: ChannelId,
@@ -53,7 +53,8 @@ pub enum Event {
     },
     /// The connection ended. This is the last event.
     Closed(Arc<Closed>),
-    /// This many events were dropped because they were not read in time. See [`Limits::events`](crate::Limits::events).
+    /// The given number of events were dropped because they were not read in time. See
+    /// [`Limits::events`](crate::Limits::events).
     Lagged(u64),
 }
 

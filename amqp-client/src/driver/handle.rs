@@ -20,10 +20,10 @@ use crate::proto::{
     ChannelId, ChannelView, ConfirmStatus, Delivery, PublishId, PublishSeq, RequestId, ServerInfo,
 };
 
-/// A channel of a connection.
+/// Mutable access to one channel of the protocol state machine.
 pub(crate) type View<'a> = ChannelView<'a, OutcomeWaker>;
 
-/// Shared by all handles of a connection. Dropping the last handle closes the connection.
+/// The data that all handles of a connection share. Dropping the last handle closes the connection.
 pub(crate) struct ConnectionCore {
     shared: Arc<Shared>,
     deadlines: Deadlines,
@@ -60,10 +60,10 @@ impl ConnectionCore {
         self.shared.ended().await
     }
 
-    /// Opens a channel. It can be used after the reply.
+    /// Starts opening a channel. The channel can be used once the returned `Call` has received open-ok.
     pub(crate) fn open_channel(self: &Arc<Self>) -> Result<(Arc<ChannelCore>, Call), UsageError> {
-        // The channel is registered together with its request, because the server may close it before the caller sees
-        // the reply.
+        // Registers the channel as soon as the request is made, because the server may close the channel before the
+        // caller sees the reply.
         let open = |state: &mut State, request| {
             let id = state.conn.open_channel(request)?;
             Ok((id, state.add_channel(id)))
@@ -115,7 +115,7 @@ impl ConnectionCore {
         self.shared.look(|state| state.conn.open_channels())
     }
 
-    /// Subscribes to the events of the connection. `None` if it has ended.
+    /// Subscribes to the events of the connection. Returns `None` if the connection has ended.
     pub(crate) fn watch(&self) -> Option<Watcher> {
         let key = self.shared.with(State::watch)?;
         Some(Watcher {
@@ -131,7 +131,7 @@ impl Drop for ConnectionCore {
     }
 }
 
-/// A subscription to the events of a connection. It does not keep the connection open.
+/// A subscription to the events of a connection. A `Watcher` does not keep the connection open.
 pub(crate) struct Watcher {
     shared: Arc<Shared>,
     key: usize,
@@ -150,7 +150,7 @@ impl Drop for Watcher {
     }
 }
 
-/// Shared by all handles of a channel. Dropping the last handle closes the channel.
+/// The data that all handles of a channel share. Dropping the last handle closes the channel.
 pub(crate) struct ChannelCore {
     connection: Arc<ConnectionCore>,
     id: ChannelId,
@@ -158,9 +158,10 @@ pub(crate) struct ChannelCore {
     slot: usize,
     /// Whether this channel has logged the warning about a dropped, unsettled delivery.
     drop_logged: AtomicBool,
-    /// The last tag that was settled with `multiple`. A dropped delivery reads it without the lock.
+    /// The last delivery tag that was settled with `multiple`. The field is atomic so that dropping a delivery can
+    /// check the tag without locking the state.
     settled_up_to: AtomicU64,
-    /// A span for the lifetime of the handles, within the span of the connection.
+    /// A span that lasts as long as the channel's handles. Its parent is the span of the connection.
     _span: Span,
 }
 
@@ -229,9 +230,9 @@ impl ChannelCore {
         Ok(Call::new(self.shared().clone(), request, self.id))
     }
 
-    /// Closes the channel once its publishes are settled.
+    /// Closes the channel once all its publishes have an outcome.
     pub(crate) async fn close(&self) -> Result<(), Error> {
-        self.close_by(|view, request| view.close_when_settled(Some(request)))
+        self.close_and_wait(|view, request| view.close_when_settled(Some(request)))
             .await
     }
 
@@ -241,17 +242,20 @@ impl ChannelCore {
         code: ReplyCode,
         text: ShortStr<'static>,
     ) -> Result<(), Error> {
-        self.close_by(|view, request| view.close(Some(request), code, text))
+        self.close_and_wait(|view, request| view.close(Some(request), code, text))
             .await
     }
 
-    async fn close_by(&self, close: impl FnOnce(&mut View<'_>, RequestId)) -> Result<(), Error> {
+    async fn close_and_wait(
+        &self,
+        close: impl FnOnce(&mut View<'_>, RequestId),
+    ) -> Result<(), Error> {
         let send = |view: &mut View<'_>, request| {
             close(view, request);
             Ok(())
         };
-        // The server may send many deliveries before its close-ok. Raise the consumers' buffer budgets, so that the
-        // client keeps reading until the close-ok.
+        // The server may send many deliveries before its close-ok. Raise the limits of the consumers' buffers, so that
+        // the client keeps reading until the close-ok.
         let call = self.start_call(send, |state, _| state.raise_consumer_budgets(self.slot))?;
         call.within(self.deadlines().close, MethodId::CHANNEL_CLOSE)
             .await?;
@@ -264,19 +268,19 @@ impl ChannelCore {
 
     // ----- publishing -----
 
-    /// Publishes a message, if it may be published now.
+    /// Publishes a message if that is possible without waiting.
     #[inline]
     pub(crate) fn publish(&self, unsent: &mut Unsent) -> Result<Option<PublishSeq>, NotSent> {
         self.shared().publish(&self.id, self.slot, unsent)
     }
 
-    /// Removes the outcome and returns `true` if the publish is acked and its channel has not ended.
+    /// Returns `true` if the publish is acked and its channel has not ended. In that case, removes the stored outcome.
     #[inline]
     pub(crate) fn take_acked(&self, seq: PublishSeq) -> bool {
         self.shared().take_acked(&self.id, seq)
     }
 
-    /// Takes the outcome of a publish.
+    /// Polls for the outcome of a publish, and removes the outcome from the state once it is ready.
     #[cold]
     pub(crate) fn poll_outcome(&self, seq: PublishSeq, cx: &mut Context<'_>) -> Poll<Outcome> {
         self.shared().poll(cx, |state, wakeup| {
@@ -284,7 +288,7 @@ impl ChannelCore {
         })
     }
 
-    /// Gives up the outcome of a publish whose [`Confirm`](crate::Confirm) was dropped.
+    /// Discards the outcome of a publish whose [`Confirm`](crate::Confirm) was dropped.
     #[cold]
     pub(crate) fn forget_publish(&self, seq: PublishSeq) {
         let channel = self.id;
@@ -298,8 +302,8 @@ impl ChannelCore {
         self.settled_up_to.store(tag, Ordering::Relaxed);
     }
 
-    /// Handles a delivery that the program dropped unsettled. Requeues it if `requeue` is set. Otherwise logs a
-    /// warning, once per channel.
+    /// Handles a delivery that the program dropped without settling it. Requeues the delivery if `requeue` is set.
+    /// Otherwise logs a warning, once per channel.
     #[cold]
     pub(crate) fn dropped_unsettled(&self, delivery: &Delivery, requeue: bool) {
         if requeue {
@@ -326,8 +330,8 @@ impl ChannelCore {
         self.shared().look(|state| state.confirm_status(self.slot))
     }
 
-    /// Returns the next returned message that no `Confirm` waits for. `Err(n)` reports that `n` such messages were
-    /// dropped. `key` identifies the stream until [`forget_returns`](Self::forget_returns).
+    /// Polls for the next returned message that no `Confirm` waits for. `Err(n)` reports that `n` such messages were
+    /// dropped. `key` identifies the caller's stored waker, which [`forget_returns`](Self::forget_returns) removes.
     pub(crate) fn poll_returned(
         &self,
         key: &mut Option<u64>,

@@ -6,8 +6,8 @@ use std::hash::{BuildHasherDefault, Hasher};
 /// A map whose keys the client assigns. A peer cannot choose keys that collide, so a fast hash is enough.
 pub(super) type IdMap<K, V> = HashMap<K, V, BuildHasherDefault<IdHasher>>;
 
-/// Multiplies by an odd number. The low bits, which choose the bucket, stay distinct for consecutive numbers. The high
-/// bits, which distinguish the entries of a bucket, are mixed.
+/// A hasher that multiplies the key by an odd constant. Consecutive keys get different low bits, which `HashMap` uses
+/// to choose the bucket. The multiplication also mixes the high bits, which `HashMap` uses to tell entries apart.
 #[derive(Default)]
 pub(super) struct IdHasher(u64);
 

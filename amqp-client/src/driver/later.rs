@@ -12,11 +12,11 @@ use super::event::{Event, log};
 /// collected items after the state is unlocked.
 #[derive(Default)]
 pub(super) struct Later {
-    tasks: Vec<Task>,
+    actions: Vec<Action>,
     pub(super) bodies: Vec<Bytes>,
 }
 
-enum Task {
+enum Action {
     Wake(Waker),
     /// Drops a waker that is no longer needed.
     Drop(Waker),
@@ -24,34 +24,35 @@ enum Task {
 }
 
 impl Later {
-    /// Whether there are no wakers or log events. Bodies do not count.
+    /// Returns whether there are no wakers or log events. Ignores `bodies`.
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.tasks.is_empty()
+        self.actions.is_empty()
     }
 
     pub(super) fn wake(&mut self, wakers: impl IntoIterator<Item = Waker>) {
-        self.tasks.extend(wakers.into_iter().map(Task::Wake));
+        self.actions.extend(wakers.into_iter().map(Action::Wake));
     }
 
     pub(super) fn drop(&mut self, wakers: impl IntoIterator<Item = Waker>) {
-        self.tasks.extend(wakers.into_iter().map(Task::Drop));
+        self.actions.extend(wakers.into_iter().map(Action::Drop));
     }
 
-    /// Adds an event for the log, if a subscriber may want this level.
+    /// Queues an event for logging, unless `level` is disabled.
     pub(super) fn log(&mut self, level: Level, event: &Event) {
         if level <= tracing::level_filters::LevelFilter::current() {
-            self.tasks.push(Task::Log(level, Box::new(event.clone())));
+            self.actions
+                .push(Action::Log(level, Box::new(event.clone())));
         }
     }
 
-    /// Does all the work. The caller must not hold a lock. Keeps the allocated memory.
+    /// Wakes, drops or logs the collected items, and keeps the allocations for reuse. The caller must not hold a lock.
     pub(super) fn run(&mut self) {
-        for task in self.tasks.drain(..) {
-            match task {
-                Task::Wake(waker) => waker.wake(),
-                Task::Drop(waker) => drop(waker),
-                Task::Log(level, event) => log(level, &event),
+        for action in self.actions.drain(..) {
+            match action {
+                Action::Wake(waker) => waker.wake(),
+                Action::Drop(waker) => drop(waker),
+                Action::Log(level, event) => log(level, &event),
             }
         }
         self.bodies.clear();
@@ -60,9 +61,9 @@ impl Later {
 
 /// The waker of a future that polls the state.
 ///
-/// Cloning a waker runs code of an executor, so it must not happen under the lock. [`poll`] first polls the state with
-/// a borrowed waker. If the state has to store the waker, `poll` clones the waker outside the lock, and polls the state
-/// again.
+/// Cloning a waker runs executor code, so a waker must not be cloned while the state is locked. [`poll`] first polls
+/// the state with a borrowed waker. If the state has to store the waker, `poll` clones the waker outside the lock, and
+/// polls the state again.
 pub(crate) struct Wakeup<'a> {
     waker: &'a Waker,
     clone: Option<Waker>,
@@ -87,18 +88,21 @@ impl Wakeup<'_> {
     }
 }
 
-/// Calls `look` once, and a second time if it needs a clone of the waker.
+/// Calls `poll_state`. If that call needs to store the waker, clones the waker and calls `poll_state` again.
 #[inline]
-pub(super) fn poll<R>(waker: &Waker, mut look: impl FnMut(&mut Wakeup<'_>) -> Poll<R>) -> Poll<R> {
+pub(super) fn poll<R>(
+    waker: &Waker,
+    mut poll_state: impl FnMut(&mut Wakeup<'_>) -> Poll<R>,
+) -> Poll<R> {
     let mut wakeup = Wakeup {
         waker,
         clone: None,
         needs_clone: false,
     };
-    let polled = look(&mut wakeup);
+    let polled = poll_state(&mut wakeup);
     if polled.is_ready() || !wakeup.needs_clone {
         return polled;
     }
     wakeup.clone = Some(waker.clone());
-    look(&mut wakeup)
+    poll_state(&mut wakeup)
 }

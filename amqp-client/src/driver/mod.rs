@@ -1,4 +1,5 @@
-//! The task and the handles of a connection. Only the task uses the socket.
+//! The background task of a connection, and the handles through which the program uses the connection and its channels.
+//! Only the task uses the socket.
 //!
 //! The task and the handles share the state of the connection behind one lock. The lock is private to this module, and
 //! is held only for short operations. A handle encodes its frames directly into the outgoing buffer, and wakes the

@@ -5,10 +5,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use crate::config::{Tls, TlsConfigError};
 use crate::error::{CloseCause, TlsError};
 
-/// Cannot be created.
+/// An uninhabited stand-in for the TLS connector.
 pub(super) enum Connector {}
 
-/// Cannot be created.
+/// An uninhabited stand-in for the TLS server name.
 #[derive(Clone)]
 pub(super) enum Name {}
 

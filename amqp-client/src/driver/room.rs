@@ -1,4 +1,7 @@
-//! Waiting on a channel: until a message can be published, for confirms, and for the end of the channel.
+//! The channel operations that wait for room to publish, for confirms, or for the end of the channel.
+//!
+//! A channel has *room* for a message if the message fits within the in-flight limits and the outgoing buffer, and the
+//! broker does not block publishing.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -13,7 +16,7 @@ use crate::message::Unsent;
 use crate::proto::{PublishSeq, RoomNeeded};
 
 impl ChannelCore {
-    /// Publishes a message that was refused for a temporary reason, as soon as there is room. Gives up after `wait`.
+    /// Retries a publish that failed for a temporary reason, as soon as there is room. Gives up after `wait`.
     pub(crate) async fn publish_within(
         self: Arc<Self>,
         mut unsent: Unsent,
@@ -21,26 +24,26 @@ impl ChannelCore {
         wait: Duration,
     ) -> Result<Option<PublishSeq>, PublishError> {
         let until = Instant::now().checked_add(wait);
-        let is_over = || until.is_some_and(|until| until <= Instant::now());
+        let has_timed_out = || until.is_some_and(|until| until <= Instant::now());
         let need = RoomNeeded::from(&unsent.publication().message);
-        let mut place = Place::new(&self, State::forget_room);
-        while reason.is_temporary() && !is_over() {
+        let mut guard = WaitGuard::new(&self, State::forget_room);
+        while reason.is_temporary() && !has_timed_out() {
             let room = poll_fn(|cx| {
                 self.shared().poll(cx, |state, wakeup| {
-                    state.poll_room(self.slot(), &mut place.key, need, &mut reason, wakeup)
+                    state.poll_room(self.slot(), &mut guard.key, need, &mut reason, wakeup)
                 })
             });
-            let found = match until {
+            let in_time = match until {
                 Some(until) => timeout_at(until, room).await.is_ok(),
                 None => {
                     room.await;
                     true
                 }
             };
-            if !found {
+            if !in_time {
                 break;
             }
-            // Another task may have taken the room.
+            // The publish can fail again, because another task may have used the room first.
             match self.publish(&mut unsent) {
                 Ok(published) => return Ok(published),
                 Err(why) => reason = why,
@@ -49,12 +52,12 @@ impl ChannelCore {
         Err(PublishError::new(reason, unsent.take()))
     }
 
-    /// Waits until every publish up to this one has its outcome.
+    /// Waits until every publish up to and including `seq` has an outcome.
     pub(crate) async fn settled(&self, seq: PublishSeq) {
-        let mut place = Place::new(self, State::forget_settled);
+        let mut guard = WaitGuard::new(self, State::forget_settled);
         poll_fn(|cx| {
             self.shared().poll(cx, |state, wakeup| {
-                state.poll_settled(self.slot(), &mut place.key, seq, wakeup)
+                state.poll_settled(self.slot(), &mut guard.key, seq, wakeup)
             })
         })
         .await;
@@ -62,26 +65,26 @@ impl ChannelCore {
 
     /// Waits until the channel has ended.
     pub(crate) async fn ended(&self) -> Arc<Closed> {
-        let mut place = Place::new(self, State::forget_end);
+        let mut guard = WaitGuard::new(self, State::forget_end);
         poll_fn(|cx| {
             self.shared().poll(cx, |state, wakeup| {
-                state.poll_end(self.slot(), &mut place.key, wakeup)
+                state.poll_end(self.slot(), &mut guard.key, wakeup)
             })
         })
         .await
     }
 }
 
-/// An entry in the channel's list of waiting futures. Dropping it removes the entry.
-struct Place<'a> {
+/// A guard that removes a future from the channel's wait queue on drop.
+struct WaitGuard<'a> {
     channel: &'a ChannelCore,
     key: Option<u64>,
     forget: fn(&mut State, usize, u64),
 }
 
-impl<'a> Place<'a> {
+impl<'a> WaitGuard<'a> {
     fn new(channel: &'a ChannelCore, forget: fn(&mut State, usize, u64)) -> Self {
-        Place {
+        WaitGuard {
             channel,
             key: None,
             forget,
@@ -89,7 +92,7 @@ impl<'a> Place<'a> {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
         if let Some(key) = self.key {
             let slot = self.channel.slot();

@@ -1,4 +1,8 @@
 //! The state that the handles and the task of a connection share.
+//!
+//! *The task* is the background task that does the connection's I/O. A channel's *slot* is its index in
+//! `State::channels`. A channel has *room* if it can accept a publish without waiting. A publish is *settled* once it
+//! has an outcome. A consumer *stalls* the connection if its full buffer keeps the task from reading.
 
 mod consumers;
 mod events;
@@ -42,7 +46,8 @@ use crate::proto::{
 pub(crate) struct Shared {
     state: Mutex<State>,
     ended: OnceLock<Arc<Closed>>,
-    /// Wakes the futures that wait for `ended`, oldest first. A `watch` channel would wake them in any order.
+    /// Wakes the futures that wait for `ended`, oldest first. A `watch` channel is not used here because it does not
+    /// guarantee that order.
     end: Notify,
 }
 
@@ -92,8 +97,8 @@ impl Shared {
         self.state.lock().conn.take_acked(id, seq)
     }
 
-    /// Like [`with`](Self::with), for the task itself. `later` is empty before and after the call. The task passes it
-    /// in to reuse the allocation.
+    /// Like [`with`](Self::with), but is called by the task, and so does not wake the task. `later` is empty before and
+    /// after the call. The task passes `later` in to reuse its allocation.
     pub(super) fn with_task<R>(&self, later: &mut Later, act: impl FnOnce(&mut State) -> R) -> R {
         let result = {
             let mut state = self.state.lock();
@@ -134,7 +139,8 @@ impl Shared {
         })
     }
 
-    /// Reports how the connection ended, after its last frames are written. Only the first call has an effect.
+    /// Records how the connection ended, and wakes the futures that wait for the end. The task calls this method after
+    /// writing the last frames. Only the first call has an effect.
     pub(super) fn end(&self, closed: Arc<Closed>) {
         let _ = self.ended.set(closed);
         self.end.notify_waiters();
@@ -144,7 +150,7 @@ impl Shared {
     pub(crate) async fn ended(&self) -> Arc<Closed> {
         loop {
             let end = self.end.notified();
-            // If the connection ends after this check, its task wakes `end`.
+            // `end` is created before this check, so a notification that follows the check is not missed.
             if let Some(closed) = self.ended.get() {
                 return closed.clone();
             }
@@ -153,7 +159,7 @@ impl Shared {
     }
 }
 
-/// Releases the lock, wakes the task if asked to, and runs the collected work.
+/// Releases the lock, wakes the task if `wake_task` is set, and runs the work collected in [`Later`].
 fn unlock(mut state: MutexGuard<'_, State>, wake_task: bool) {
     let task = match wake_task {
         true => state.take_waker_if_asleep(),
@@ -172,29 +178,29 @@ pub(super) struct State {
     pub(super) conn: Connection<OutcomeWaker>,
     /// Work to do after the state is unlocked.
     later: Later,
-    /// Settled publishes, on the way to their futures. Empty between uses, and kept for its allocated memory.
+    /// A scratch buffer for settled publishes whose futures must be woken. It is kept to reuse its allocation.
     settled: VecDeque<(PublishId, OutcomeWaker)>,
-    /// Messages on the way to their consumers. Empty between uses, and kept for its allocated memory.
+    /// A scratch buffer for passing deliveries to their consumers. It is kept to reuse its allocation.
     delivered: VecDeque<(ConsumerId, Delivery)>,
     requests: IdMap<RequestId, RequestSlot>,
     /// The deadlines of requests.
     request_deadlines: BTreeSet<(Instant, RequestId)>,
-    /// Cancels that are not answered yet. They take effect even if their callers have given up.
+    /// The basic.cancel requests that have no reply yet. A cancel takes effect even if its caller has stopped waiting.
     cancels: IdMap<RequestId, ConsumerId>,
     channels: Slab<ChannelSlot>,
     /// The slots of the open channels, by channel number.
     by_number: IdMap<u16, usize>,
     consumers: IdMap<ConsumerId, ConsumerSlot>,
-    /// The totals of the unread returned messages of all channels.
+    /// The number and total size of the unread returned messages on all channels.
     return_totals: ReturnTotals,
-    /// The number of consumers that keep the task from reading, because they are over their budget.
+    /// The number of consumers that stall the connection.
     stalled: usize,
     /// Whether the task must be woken, because a consumer has stopped stalling the connection.
     wake_to_read: bool,
     events: Events,
     handshake: Option<Result<(), HandshakeError>>,
     handshake_waker: Option<Waker>,
-    /// The channels on which a future waits for room or for confirms.
+    /// The slots of the channels on which a future waits for room or for confirms.
     awaited: Vec<usize>,
     /// The waker of the task.
     task: Option<Waker>,
@@ -206,7 +212,7 @@ pub(super) struct State {
 struct ChannelSlot {
     id: ChannelId,
     closed: Option<Arc<Closed>>,
-    /// The counts of all outcomes. They are set when the channel closes.
+    /// The number of publishes with each outcome. This field is set when the channel closes.
     final_counts: Counts,
     /// Publishes that wait for room.
     room: RoomWaiters,
@@ -251,7 +257,7 @@ impl State {
         self.asleep = false;
     }
 
-    /// Records that the task goes to sleep. Clones its waker only if it has changed.
+    /// Records that the task is going to sleep, and stores `waker` unless an equivalent waker is already stored.
     pub(super) fn set_asleep(&mut self, waker: &Waker) {
         self.asleep = true;
         if !self.task.as_ref().is_some_and(|task| task.will_wake(waker)) {
@@ -260,8 +266,8 @@ impl State {
         }
     }
 
-    /// Returns the waker of the task if it sleeps. Marks the task as awake, so the caller must wake the task. Code that
-    /// adds outgoing frames must call this method.
+    /// If the task is asleep, marks the task as awake and returns its waker, which the caller must wake. Code that adds
+    /// outgoing frames must call this method.
     pub(super) fn take_waker_if_asleep(&mut self) -> Option<Waker> {
         if std::mem::take(&mut self.asleep) {
             self.task.clone()
@@ -282,7 +288,7 @@ impl State {
         !self.later.is_empty() || self.conn.has_spent_bodies()
     }
 
-    /// Handles the events of the state machine.
+    /// Passes the events of the protocol state machine on to the futures, consumers and subscribers that wait for them.
     #[inline]
     pub(super) fn hand_out_events(&mut self) {
         if self.conn.has_events() {
@@ -296,8 +302,8 @@ impl State {
         while let Some(event) = self.conn.poll_other_event() {
             self.hand_out(event);
         }
-        // These events may have ended a channel, and thereby settled its publishes. The outcomes stay in the state
-        // machine until their futures take them.
+        // Settled publishes are handled last, because handling the events above may have ended a channel and thereby
+        // settled its publishes. The outcomes stay in the state machine until their futures take them.
         self.conn.take_settled(&mut self.settled);
         for (_, waiting) in self.settled.drain(..) {
             self.later.wake(waiting.0);
@@ -307,7 +313,7 @@ impl State {
     fn hand_out(&mut self, event: proto::Event<OutcomeWaker>) {
         use proto::Event::*;
         match event {
-            // `Settled` does not occur here: `hand_out_all` gets settled publishes from `take_settled`.
+            // `Settled` does not occur here, because `hand_out_all` gets settled publishes from `take_settled`.
             Settled(_, waiting, _) => self.later.wake(waiting.0),
             Delivered(consumer, delivery) => self.delivered(consumer, [delivery]),
             Reply(request, result) => {
@@ -347,7 +353,7 @@ impl State {
         self.events.push(event, &mut self.later);
     }
 
-    /// Subscribes to the events of the connection. `None` if it has ended.
+    /// Subscribes to the events of the connection. Returns the subscriber's key, or `None` if the connection has ended.
     pub(super) fn watch(&mut self) -> Option<usize> {
         match self.conn.closed() {
             Some(_) => None,
@@ -400,13 +406,13 @@ impl State {
         slot
     }
 
-    /// The slot of a channel. `None` if the channel has closed or its handles were dropped.
+    /// Returns the slot of a channel, or `None` if the channel has closed or its handles were dropped.
     fn slot_of(&self, id: ChannelId) -> Option<usize> {
         let slot = *self.by_number.get(&id.number)?;
         (self.channels[slot].id == id).then_some(slot)
     }
 
-    /// The last handle of a channel was dropped. Closes the channel after its publishes are settled.
+    /// Removes a channel whose last handle was dropped. The channel closes once its publishes are settled.
     pub(super) fn drop_channel(&mut self, slot: usize) {
         let channel = self.channels.remove(slot);
         if self.by_number.get(&channel.id.number) == Some(&slot) {
@@ -443,12 +449,13 @@ impl State {
         }
     }
 
-    /// How a channel ended, if it has.
+    /// Returns how the channel ended, or `None` if it has not ended.
     pub(super) fn closed(&self, slot: usize) -> Option<&Arc<Closed>> {
         self.channels[slot].closed.as_ref()
     }
 
-    /// Replaces the state machine's "no such channel" by the reason for which the channel ended.
+    /// If the channel has ended, replaces a `NoChannel` or `ConnectionClosed` error with an error that says why the
+    /// channel ended.
     pub(super) fn with_close_reason(&self, slot: usize, error: UsageError) -> UsageError {
         match (&error, &self.channels[slot].closed) {
             (UsageError::NoChannel | UsageError::ConnectionClosed(_), Some(closed)) => {
@@ -464,11 +471,11 @@ impl State {
     }
 }
 
-/// The log level for the end of a channel or connection. For a connection, the caller raises `DEBUG` to `INFO`.
+/// Returns the log level for the end of a channel or connection. For a connection, the caller raises `DEBUG` to `INFO`.
 fn level_of(closed: &Closed) -> Level {
     match (closed.initiator, &closed.cause) {
         (Initiator::Client, None) => Level::DEBUG,
-        // The end of the connection is logged separately.
+        // The channel ended with its connection, and the end of the connection is logged separately.
         (_, Some(CloseCause::Connection(_))) => Level::DEBUG,
         (Initiator::Library, _) => Level::WARN,
         (Initiator::Client | Initiator::Server | Initiator::Transport, _) => Level::INFO,

@@ -1,4 +1,7 @@
-//! The task of a connection.
+//! The background task that does the I/O of a connection.
+//!
+//! In each *round*, the task writes, reads and handles deadlines. A *turn* is one poll of the task, and consists of one
+//! or more rounds.
 
 use std::future::Future;
 use std::io::{self, IoSlice};
@@ -19,21 +22,21 @@ use crate::proto::{Authenticator, Batch, Input, trace_received, trace_sent};
 /// The initial and the largest size of a read. The size doubles after each read that filled the buffer.
 const READ_SIZES: (usize, usize) = (4 * 1024, 128 * 1024);
 /// The largest number of slices in one write.
-const SLICES: usize = 64;
+const MAX_WRITE_SLICES: usize = 64;
 /// The number of frames or complete deliveries that are handled before the lock is released.
-const FRAMES_AT_ONCE: usize = 128;
-/// The number of reads before writing again.
-const READS: usize = 4;
-/// The number of rounds of writing and reading before other tasks run.
-const ROUNDS: usize = 4;
-/// The number of bytes to read before other tasks run. The limit is small, so that consumers receive deliveries while
-/// those are in the CPU cache. It also keeps the heap from growing and shrinking in every turn.
-const READ_IN_A_TURN: usize = 64 * 1024;
+const FRAMES_PER_LOCK: usize = 128;
+/// The maximum number of reads before the task writes again.
+const READS_PER_ROUND: usize = 4;
+/// The maximum number of rounds before the task yields to other tasks.
+const ROUNDS_PER_TURN: usize = 4;
+/// The task yields once it has read this many bytes. The limit is small, so that deliveries are still in the CPU cache
+/// when consumers receive them. A small limit also keeps the heap from growing and shrinking in every turn.
+const READ_BYTES_PER_TURN: usize = 64 * 1024;
 /// How long shutting down the stream may take. After the connection has ended, its last frames are written and the
 /// stream is closed within this time. After a failed write, the peer's last frames are read within this time.
 const LINGER: Duration = Duration::from_secs(1);
-/// After a deadline has passed, at most this many bytes are read before the timeout is handled. This is more than a
-/// socket's receive buffer holds, so it covers all input that arrived in time.
+/// After a deadline has passed, at most this many bytes are read before the timeout is handled. The limit is larger
+/// than a socket's receive buffer, so the task reads all input that arrived in time.
 const MAX_OVERDUE_BYTES: usize = 8 << 20;
 
 /// Moves bytes between the transport and the state, and handles deadlines, until the connection has ended.
@@ -43,26 +46,26 @@ pub(super) struct Task<T> {
     input: Input,
     authenticator: Authenticator,
     read_size: usize,
-    /// The bytes received since other tasks ran.
+    /// The number of bytes read in the current turn.
     read_in_turn: usize,
     batch: Batch,
-    /// Empty between uses. Kept for its allocated memory.
+    /// A scratch buffer for work that runs after the state is unlocked. It is kept to reuse its allocation.
     later: Later,
-    /// The bytes that the transport has accepted.
+    /// The total number of bytes that the transport has accepted.
     written: u64,
     /// Whether the transport may still buffer written bytes, such as an incomplete TLS record.
     unflushed: bool,
-    broken: Option<Broken>,
-    /// Set when a deadline has passed: the bytes that may still be read before the timeout is handled.
-    overdue: Option<usize>,
+    write_failure: Option<WriteFailure>,
+    /// The number of bytes that may still be read before a timeout is handled. `None` unless a deadline has passed.
+    overdue_bytes_left: Option<usize>,
     timer: Timer,
-    /// After the connection has ended: the time until which its last frames may be written.
+    /// The deadline for writing the last frames. `None` until the connection has ended.
     linger_until: Option<Instant>,
 }
 
-/// A write has failed. The task keeps reading, because the peer's last frames may contain the reason. Reading stops at
-/// the end of the stream, or at the deadline `until`.
-struct Broken {
+/// The record of a failed write. The task keeps reading after the failure, because the peer's last frames may explain
+/// it. Reading stops at the end of the stream, or at the deadline `until`.
+struct WriteFailure {
     error: io::Error,
     until: Instant,
 }
@@ -81,23 +84,23 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
             later: Later::default(),
             written: 0,
             unflushed: false,
-            broken: None,
-            overdue: None,
+            write_failure: None,
+            overdue_bytes_left: None,
             timer: Timer::new(),
             linger_until: None,
         }
     }
 
-    /// Writes the outgoing buffer, as far as the transport accepts it. Returns whether it accepted any bytes.
+    /// Writes as much outgoing data as the transport accepts. Returns whether any bytes were written.
     ///
-    /// Writes one batch at a time, so that reading continues while other tasks publish.
+    /// Each call writes at most one batch. Otherwise, tasks that keep publishing could prevent this task from reading.
     fn write(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
-        if self.broken.is_some() || (self.batch.is_empty() && !self.next_batch(now)) {
+        if self.write_failure.is_some() || (self.batch.is_empty() && !self.next_batch(now)) {
             return false;
         }
         let mut progress = false;
-        while !self.batch.is_empty() && self.broken.is_none() {
-            let mut slices = [IoSlice::new(&[]); SLICES];
+        while !self.batch.is_empty() && self.write_failure.is_none() {
+            let mut slices = [IoSlice::new(&[]); MAX_WRITE_SLICES];
             let used = self.batch.chunks_vectored(&mut slices);
             match Pin::new(&mut self.transport).poll_write_vectored(cx, &slices[..used]) {
                 Poll::Ready(Ok(0)) => self.writing_failed(io::ErrorKind::WriteZero.into(), now),
@@ -115,7 +118,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
     }
 
     fn flush(&mut self, cx: &mut Context<'_>, now: Instant) {
-        if self.unflushed && self.broken.is_none() {
+        if self.unflushed && self.write_failure.is_none() {
             match Pin::new(&mut self.transport).poll_flush(cx) {
                 Poll::Ready(Ok(())) => self.unflushed = false,
                 Poll::Ready(Err(error)) => self.writing_failed(error, now),
@@ -124,11 +127,12 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         }
     }
 
-    /// After a failed write the task only reads. Slow consumers and unsent replies no longer pause the reading.
+    /// Handles a failed write. From now on the task only reads, and no longer pauses for slow consumers or unsent
+    /// replies.
     #[cold]
     fn writing_failed(&mut self, error: io::Error, now: Instant) {
         let until = now + LINGER;
-        self.broken = Some(Broken { error, until });
+        self.write_failure = Some(WriteFailure { error, until });
         self.shared.with_task(&mut self.later, |state| {
             state.conn.stop_sending();
             state.raise_all_consumer_budgets();
@@ -147,11 +151,11 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         is_new
     }
 
-    /// Reads once and handles the input. Returns whether anything happened.
+    /// Reads once and handles the result. Returns `false` if the transport was not ready.
     fn read(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         self.input.reserve(self.read_size);
         let buffer = self.input.buffer();
-        let room = buffer.capacity() - buffer.len();
+        let spare_capacity = buffer.capacity() - buffer.len();
         let count = match pin!(self.transport.read_buf(buffer)).poll(cx) {
             Poll::Pending => return false,
             Poll::Ready(Ok(0)) => {
@@ -159,7 +163,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
                 return true;
             }
             Poll::Ready(Ok(count)) => count,
-            // TLS ended without close_notify. The AMQP state machine knows whether the stream was cut off.
+            // TLS ended without close_notify. This is treated as an ordinary end of the stream, because the AMQP state
+            // machine can detect a truncated stream itself.
             Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 self.transport_ended(CloseCause::EndOfStream);
                 return true;
@@ -170,25 +175,25 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
             }
         };
         self.read_in_turn += count;
-        if count == room {
+        if count == spare_capacity {
             self.read_size = (self.read_size * 2).min(READ_SIZES.1);
         }
         trace_received(&self.input);
-        if let Some(left) = &mut self.overdue {
+        if let Some(left) = &mut self.overdue_bytes_left {
             *left = left.saturating_sub(count);
         }
         let (shared, input, later) = (&self.shared, &mut self.input, &mut self.later);
         loop {
-            let (more, challenge) = shared.with_task(later, |state| {
-                let more = state.conn.handle_some_input(now, input, FRAMES_AT_ONCE);
-                (more, state.conn.take_challenge())
+            let (has_more_input, challenge) = shared.with_task(later, |state| {
+                let has_more_input = state.conn.handle_some_input(now, input, FRAMES_PER_LOCK);
+                (has_more_input, state.conn.take_challenge())
             });
             if let Some(challenge) = challenge {
-                // This runs code of the program, so the state must not be locked.
+                // The authenticator runs application code, so the state must not be locked.
                 let answer = self.authenticator.answer(&challenge);
                 shared.with_task(later, |state| state.conn.log_in(answer));
             }
-            if !more {
+            if !has_more_input {
                 return true;
             }
         }
@@ -204,26 +209,27 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
     /// Sets the deadline for writing the last frames after the connection has ended. Returns `Ready` if a write has
     /// failed, or if there are no frames to send.
     fn start_linger(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<()> {
-        if self.broken.is_none() && self.shared.look(|state| state.conn.has_final_frames()) {
+        if self.write_failure.is_none() && self.shared.look(|state| state.conn.has_final_frames()) {
             self.linger_until = Some(now + LINGER);
             return Poll::Pending;
         }
-        // Sends the close_notify of TLS, if that is possible without waiting.
+        // Sends the TLS close_notify, if that is possible without waiting.
         let _ = Pin::new(&mut self.transport).poll_shutdown(cx);
         Poll::Ready(())
     }
 
-    /// Writes the last frames, ends the stream, and reads until the peer has ended it too. Closing a socket with unread
-    /// input could discard frames that the peer has not received yet.
+    /// Writes the last frames, shuts down the write side, and reads until the peer has closed its side. Without these
+    /// reads, the socket could be closed with unread input, which can discard frames that the peer has not received
+    /// yet.
     fn poll_linger(&mut self, cx: &mut Context<'_>, now: Instant, until: Instant) -> Poll<()> {
         while self.write(cx, now) {}
-        if self.broken.is_some() {
+        if self.write_failure.is_some() {
             return Poll::Ready(());
         }
         if self.batch.is_empty()
             && let Poll::Ready(result) = Pin::new(&mut self.transport).poll_shutdown(cx)
         {
-            // The program need not wait for the peer.
+            // Reports the end now, so that the program does not have to wait for the peer to close its side.
             self.report_end();
             if result.is_err() || self.poll_discard(cx).is_ready() {
                 return Poll::Ready(());
@@ -232,7 +238,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         self.timer.poll(cx, Some(until), now)
     }
 
-    /// Tells the futures that wait for the end of the connection how it has ended.
+    /// Reports how the connection ended to the futures that wait for its end.
     fn report_end(&self) {
         if let Some(closed) = self.shared.look(|state| state.conn.closed().cloned()) {
             self.shared.end(closed);
@@ -241,7 +247,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
 
     /// Discards input until the peer has ended the stream.
     fn poll_discard(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        for _ in 0..READS {
+        for _ in 0..READS_PER_ROUND {
             let buffer = self.input.buffer();
             buffer.clear();
             buffer.reserve(self.read_size);
@@ -251,19 +257,19 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
                 Poll::Ready(Ok(_)) => {}
             }
         }
-        // The peer may send without end. Other tasks and the timer must run too.
+        // Yields so that other tasks and the timer can run, because the peer might never stop sending.
         cx.waker().wake_by_ref();
         Poll::Pending
     }
 
-    /// One round of writing, reading and handling deadlines. `Ready` if another round should follow.
+    /// Runs one round of writing, reading and handling deadlines. Returns `Ready` if another round should follow.
     fn poll_round(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<()> {
         self.write(cx, now);
         self.flush(cx, now);
         let reading = self.read_some(cx, now);
         let had_batch = !self.batch.is_empty();
         let (batch, waker) = (&mut self.batch, cx.waker());
-        let broken_until = self.broken.as_ref().map(|broken| broken.until);
+        let read_deadline = self.write_failure.as_ref().map(|failure| failure.until);
         let next = self.shared.with_task(&mut self.later, |state| {
             state.conn.start_confirm_timeouts(now);
             // Wakes futures even if more input is waiting. Otherwise they could sleep until their deadlines.
@@ -272,29 +278,31 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
                 return Next::Round;
             }
             let next_deadline = |state: &State| {
-                let deadlines = [state.poll_timeout(), broken_until];
+                let deadlines = [state.poll_timeout(), read_deadline];
                 deadlines.into_iter().flatten().min()
             };
             let is_due = |deadline: Option<Instant>| deadline.is_some_and(|at| at <= now);
             let deadline = next_deadline(state);
             if is_due(deadline) {
-                // Timeouts are handled only after the pending input is read. A due heartbeat is sent at once, because
-                // the input may never end.
+                // Timeouts are handled only after the pending input is read. A heartbeat that is due cannot wait that
+                // long, because input may keep arriving.
                 state.conn.send_heartbeat(now);
                 return match is_due(next_deadline(state)) {
                     true => Next::Overdue,
                     false => Next::Round,
                 };
             }
-            let may_go_on = match reading {
+            let can_read_more = match reading {
                 Reading::Drained => false,
-                Reading::MayGoOn => true,
+                Reading::LimitReached => true,
                 // Since the pause, the program may have taken deliveries, or the unsent replies may have been written.
                 Reading::Paused => state.may_read(),
             };
-            // A handle may have added frames since the buffer was taken.
-            let may_write = broken_until.is_none() && batch.is_empty();
-            if may_go_on || has_more_to_wake || (may_write && state.conn.poll_transmit(now, batch))
+            // Checks for new output, because a handle may have added frames since the task took the last batch.
+            let may_write = read_deadline.is_none() && batch.is_empty();
+            if can_read_more
+                || has_more_to_wake
+                || (may_write && state.conn.poll_transmit(now, batch))
             {
                 return Next::Round;
             }
@@ -307,28 +315,30 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         if let Next::Overdue = next {
             return self.poll_overdue(cx, now, reading);
         }
-        self.overdue = None;
+        self.overdue_bytes_left = None;
         match next {
             Next::Sleep(deadline) => self.timer.poll(cx, deadline, now),
             Next::Round | Next::Overdue => Poll::Ready(()),
         }
     }
 
-    /// A deadline has passed. Reads the pending input before handling the timeout, because that input may have arrived
-    /// in time. On a busy runtime the socket may not have been polled for some time. Yielding makes the runtime poll
-    /// it.
+    /// Handles a deadline that has passed. The timeout takes effect only after the pending input is read, because that
+    /// input may have arrived in time. A busy runtime may not have polled the socket recently, so the first call yields
+    /// to make the runtime poll the socket.
     #[cold]
     fn poll_overdue(&mut self, cx: &mut Context<'_>, now: Instant, reading: Reading) -> Poll<()> {
-        match (self.overdue, reading) {
+        match (self.overdue_bytes_left, reading) {
             (None, _) => {
-                self.overdue = Some(MAX_OVERDUE_BYTES);
+                self.overdue_bytes_left = Some(MAX_OVERDUE_BYTES);
                 return pin!(tokio::task::yield_now()).poll(cx);
             }
-            (Some(1..), Reading::MayGoOn) => return Poll::Ready(()),
-            (Some(_), Reading::MayGoOn | Reading::Drained | Reading::Paused) => self.overdue = None,
+            (Some(1..), Reading::LimitReached) => return Poll::Ready(()),
+            (Some(_), Reading::LimitReached | Reading::Drained | Reading::Paused) => {
+                self.overdue_bytes_left = None;
+            }
         }
-        if let Some(broken) = self.broken.take_if(|broken| broken.until <= now) {
-            self.transport_ended(CloseCause::Io(IoError::from(broken.error)));
+        if let Some(write_failure) = self.write_failure.take_if(|failure| failure.until <= now) {
+            self.transport_ended(CloseCause::Io(IoError::from(write_failure.error)));
         } else {
             let handle_timeout = |state: &mut State| state.handle_timeout(now);
             self.shared.with_task(&mut self.later, handle_timeout);
@@ -336,20 +346,20 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         Poll::Ready(())
     }
 
-    /// Reads until the transport has no more input, at most [`READS`] times.
+    /// Reads until the transport has no more input, at most [`READS_PER_ROUND`] times.
     fn read_some(&mut self, cx: &mut Context<'_>, now: Instant) -> Reading {
-        for _ in 0..READS {
+        for _ in 0..READS_PER_ROUND {
             if !self.shared.look(State::may_read) {
                 return Reading::Paused;
             }
             if !self.read(cx, now) {
                 return Reading::Drained;
             }
-            if self.read_in_turn >= READ_IN_A_TURN {
+            if self.read_in_turn >= READ_BYTES_PER_TURN {
                 break;
             }
         }
-        Reading::MayGoOn
+        Reading::LimitReached
     }
 }
 
@@ -366,7 +376,7 @@ enum Reading {
     /// The transport has no more input, and will wake the task.
     Drained,
     /// The transport may have more input.
-    MayGoOn,
+    LimitReached,
     /// A consumer's buffer is full, or too many replies to the peer are unsent.
     Paused,
 }
@@ -378,7 +388,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Future for Task<T> {
         let this = self.get_mut();
         let now = tokio::time::Instant::now().into_std();
         this.read_in_turn = 0;
-        for _ in 0..ROUNDS {
+        for _ in 0..ROUNDS_PER_TURN {
             if this.linger_until.is_none()
                 && this.shared.look(|state| state.conn.closed().is_some())
                 && this.start_linger(cx, now).is_ready()
@@ -392,7 +402,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Future for Task<T> {
             if round.is_pending() {
                 return Poll::Pending;
             }
-            if this.read_in_turn >= READ_IN_A_TURN {
+            if this.read_in_turn >= READ_BYTES_PER_TURN {
                 break;
             }
         }
@@ -416,17 +426,18 @@ impl<T> Drop for Task<T> {
     }
 }
 
-/// A timer that is reset only if it would fire too late. Most deadlines are extended before they pass.
+/// A timer that is reset only if it would otherwise fire too late. This saves many resets, because most deadlines are
+/// extended before they pass.
 struct Timer {
     sleep: Pin<Box<Sleep>>,
-    armed: Option<Instant>,
+    fires_at: Option<Instant>,
 }
 
 impl Timer {
     fn new() -> Self {
         Timer {
             sleep: Box::pin(tokio::time::sleep(Duration::ZERO)),
-            armed: None,
+            fires_at: None,
         }
     }
 
@@ -439,15 +450,15 @@ impl Timer {
             return Poll::Ready(());
         }
         if self
-            .armed
-            .is_none_or(|armed| armed > deadline || armed <= now)
+            .fires_at
+            .is_none_or(|fires_at| fires_at > deadline || fires_at <= now)
         {
-            self.armed = Some(deadline);
+            self.fires_at = Some(deadline);
             self.sleep.as_mut().reset(deadline.into());
         }
         match self.sleep.as_mut().poll(cx) {
             Poll::Ready(()) => {
-                self.armed = None;
+                self.fires_at = None;
                 Poll::Ready(())
             }
             Poll::Pending => Poll::Pending,

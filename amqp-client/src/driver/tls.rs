@@ -1,9 +1,11 @@
 //! TLS with rustls, through tokio-rustls.
 //!
-//! Cryptography comes from the process's default provider if the program has installed one, otherwise from the feature
-//! `aws-lc` or `ring`. rustls itself verifies the server's certificate, even when the root certificates come from the
-//! platform. The errors are therefore the same on every platform. A program that wants the verifier of the operating
-//! system passes its own rustls configuration.
+//! If the program has installed a default rustls cryptography provider, the client uses that provider. Otherwise the
+//! client uses the provider of the Cargo feature `aws-lc` or `ring`.
+//!
+//! rustls itself verifies the server's certificate, even when the root certificates come from the platform. The errors
+//! are therefore the same on every platform. To use the operating system's verifier instead, a program passes its own
+//! rustls configuration.
 
 use std::io;
 use std::pin::Pin;
@@ -27,19 +29,19 @@ use crate::error::{CloseCause, TlsError, TlsReason};
 
 mod setup;
 
-/// The name that a server must have a certificate for.
+/// The name that a server's certificate must be valid for.
 pub(super) type Name = ServerName<'static>;
 
 /// Performs TLS handshakes with one set of options.
 #[derive(Clone)]
 pub(super) struct Connector {
     config: Arc<ClientConfig>,
-    /// The name to verify, if it is not the host's.
+    /// The name to verify the certificate against. `None` means the host name.
     name: Option<String>,
     request: Arc<CertificateRequest>,
 }
 
-/// A TLS stream, with hints that explain an early end of the connection.
+/// A TLS stream, with the hints that [`late_error`] needs if the connection fails right after the TLS handshake.
 pub(super) struct Secured<S> {
     pub(super) stream: TlsStream<FirstBytes<S>>,
     pub(super) hints: Hints,
@@ -53,7 +55,7 @@ pub(super) struct Hints {
 }
 
 impl Connector {
-    /// Reads the PEM files, and makes the rustls configuration.
+    /// Reads the PEM files and builds the rustls configuration.
     pub(super) async fn new(tls: Tls) -> Result<Self, TlsConfigError> {
         match tokio::task::spawn_blocking(move || setup::connector(&tls)).await {
             Ok(result) => result,
@@ -65,10 +67,10 @@ impl Connector {
         }
     }
 
-    /// The name that the server's certificate must have.
+    /// Returns the name that the server's certificate must be valid for.
     ///
     /// # Errors
-    /// The host is neither a name nor an IP address.
+    /// Fails if the name is neither a valid DNS name nor an IP address.
     pub(super) fn server_name(&self, host: &str) -> Result<Name, TlsConfigError> {
         let name = self.name.as_deref().unwrap_or(host);
         ServerName::try_from(name.to_owned()).map_err(|_| TlsConfigError::ServerName {
@@ -93,7 +95,7 @@ impl Connector {
             Err((error, stream)) => {
                 let reason = match stream.is_amqp() {
                     true => TlsReason::Plaintext,
-                    false => reason(&error, self.hints()),
+                    false => classify_error(&error, self.hints()),
                 };
                 Err(TlsError::new(reason, error))
             }
@@ -108,22 +110,23 @@ impl Connector {
     }
 }
 
-/// The TLS error that ended the connection before the server's first frame, if there was one. In TLS 1.3 the server
-/// checks the client's certificate after the client has completed the handshake.
+/// Returns the TLS error, if any, that ended the connection between the TLS handshake and the server's first frame.
+/// Such an error is possible because a TLS 1.3 server checks the client's certificate only after the client has
+/// completed the handshake.
 pub(super) fn late_error(cause: &CloseCause, hints: Hints) -> Option<TlsError> {
     let error = match cause {
-        CloseCause::Io(error) => copy(error.inner()),
+        CloseCause::Io(error) => clone_io_error(error.inner()),
         CloseCause::EndOfStream => io::Error::from(io::ErrorKind::UnexpectedEof),
         _ => return None,
     };
-    match reason(&error, hints) {
+    match classify_error(&error, hints) {
         TlsReason::Transport => None,
         reason => Some(TlsError::new(reason, error)),
     }
 }
 
-/// Copies an error, with the rustls error inside.
-fn copy(error: &io::Error) -> io::Error {
+/// Clones an I/O error, including the rustls error that it wraps, if any.
+fn clone_io_error(error: &io::Error) -> io::Error {
     match rustls_error(error) {
         Some(inner) => io::Error::new(error.kind(), inner.clone()),
         None => io::Error::new(error.kind(), error.to_string()),
@@ -134,16 +137,17 @@ fn rustls_error(error: &io::Error) -> Option<&Error> {
     error.get_ref()?.downcast_ref()
 }
 
-fn reason(error: &io::Error, hints: Hints) -> TlsReason {
+fn classify_error(error: &io::Error, hints: Hints) -> TlsReason {
     let certificate_reason = match (hints.certificate_asked, hints.certificate_given) {
         (true, false) => Some(TlsReason::ClientCertificateRequired),
         (true, true) => Some(TlsReason::ClientCertificateRefused),
         (false, _) => None,
     };
     match rustls_error(error) {
-        // The connection was reset before the alert arrived.
+        // The transport failed without a TLS alert. If the server asked for a client certificate, it probably rejected
+        // the client, and the connection was reset before the alert arrived.
         None => certificate_reason.unwrap_or(TlsReason::Transport),
-        Some(Error::InvalidCertificate(error)) => certificate(error),
+        Some(Error::InvalidCertificate(error)) => classify_certificate_error(error),
         Some(Error::AlertReceived(alert)) => match alert {
             AlertDescription::CertificateRequired => TlsReason::ClientCertificateRequired,
             AlertDescription::BadCertificate
@@ -153,7 +157,7 @@ fn reason(error: &io::Error, hints: Hints) -> TlsReason {
             | AlertDescription::CertificateUnknown
             | AlertDescription::UnknownCA
             | AlertDescription::AccessDenied
-            // TLS 1.2 has no alert for a missing certificate, and uses this one.
+            // TLS 1.2 has no alert for a missing certificate, so servers send `HandshakeFailure` instead.
             | AlertDescription::HandshakeFailure => certificate_reason.unwrap_or(TlsReason::Alert),
             AlertDescription::ProtocolVersion => TlsReason::NoCommonVersion,
             _ => TlsReason::Alert,
@@ -172,7 +176,7 @@ fn reason(error: &io::Error, hints: Hints) -> TlsReason {
     }
 }
 
-fn certificate(error: &CertificateError) -> TlsReason {
+fn classify_certificate_error(error: &CertificateError) -> TlsReason {
     match error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
             TlsReason::CertificateExpired
@@ -240,10 +244,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for FirstBytes<S> {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let before = buf.filled().len();
+        let filled_before = buf.filled().len();
         let result = Pin::new(&mut self.stream).poll_read(cx, buf);
         if self.len < self.first.len() {
-            for byte in &buf.filled()[before..] {
+            for byte in &buf.filled()[filled_before..] {
                 let len = self.len;
                 if let Some(slot) = self.first.get_mut(len) {
                     *slot = *byte;

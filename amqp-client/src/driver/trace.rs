@@ -1,4 +1,4 @@
-//! Spans, with the names and attributes of OpenTelemetry's messaging conventions.
+//! Creates `tracing` spans, whose names and attributes follow OpenTelemetry's messaging conventions.
 //!
 //! A span is a child of the caller's span. No attribute contains a payload, a header's value or a secret.
 
@@ -13,18 +13,19 @@ use crate::message::{Publication, Unsent};
 use crate::outcome::Outcome;
 use crate::proto::{self, ChannelId, PublishSeq};
 
-/// The target of spans and events for single messages.
+/// The `tracing` target for the spans and events of individual publishes.
 macro_rules! message_target {
     () => {
         "amqp_client::publish"
     };
 }
 
-/// The span of a publish, until its outcome. Without a subscriber it costs only a null pointer.
+/// The span of a publish, which lasts until the outcome is known. If no subscriber has enabled the span, this type
+/// holds only a null pointer.
 pub(crate) struct PublishSpan(Option<Box<Span>>);
 
 impl PublishSpan {
-    /// Starts the span if a subscriber wants it.
+    /// Starts the span if a subscriber has enabled it.
     #[inline]
     pub(crate) fn begin(channel: u16, unsent: &mut Unsent) -> Self {
         let span = match tracing::level_enabled!(Level::DEBUG) {
@@ -117,7 +118,7 @@ fn end_publish(span: Option<Box<Span>>, channel: u16, seq: PublishSeq, outcome: 
     tracing::trace!(target: message_target!(), channel, seq = seq.0, outcome = name, "settled");
 }
 
-/// The span of a channel, within the span of its connection.
+/// Creates the span of a channel, as a child of the connection's span.
 pub(crate) fn channel_span(connection: &Span, channel: ChannelId) -> Span {
     // Uses `in_scope` instead of `parent: connection`. An explicit parent makes the subscriber panic if a different
     // subscriber created the parent span.
@@ -131,7 +132,7 @@ pub(crate) fn channel_span(connection: &Span, channel: ChannelId) -> Span {
     })
 }
 
-/// The span of a synchronous method, until its reply.
+/// Creates the span of a synchronous method. The span lasts until the reply arrives.
 pub(crate) fn rpc_span(channel: ChannelId, operation: Operation) -> Span {
     let name: &dyn fmt::Display = match &operation {
         Operation::Reply(method) => method,
@@ -146,14 +147,15 @@ pub(crate) fn rpc_span(channel: ChannelId, operation: Operation) -> Span {
     )
 }
 
-/// The level of spans for processing a delivery. With the feature `opentelemetry` these spans link the application's
-/// spans to the trace of the publish. They then use `INFO`, so that the link also exists when `DEBUG` is off.
-const PROCESS: Level = match cfg!(feature = "opentelemetry") {
+/// The level of the spans for processing a delivery. With the feature `opentelemetry`, these spans link the
+/// application's spans to the publisher's trace. The level is `INFO` with that feature, so that the link exists even
+/// when `DEBUG` is disabled.
+const PROCESS_SPAN_LEVEL: Level = match cfg!(feature = "opentelemetry") {
     true => Level::INFO,
     false => Level::DEBUG,
 };
 
-/// The span for processing a delivery.
+/// Creates the span for processing a delivery.
 pub(crate) fn process_span(delivery: &proto::Delivery, queue: &ShortStr<'_>) -> Span {
     let span = delivery_span(delivery, queue);
     #[cfg(feature = "opentelemetry")]
@@ -173,7 +175,7 @@ fn delivery_span(delivery: &proto::Delivery, queue: &ShortStr<'_>) -> Span {
     let properties = delivery.properties();
     let id = |id| tracing::field::display(OneLine(id));
     tracing::span!(
-        PROCESS,
+        PROCESS_SPAN_LEVEL,
         "process",
         otel.name = name("process", &source),
         otel.kind = "consumer",
@@ -190,7 +192,7 @@ fn delivery_span(delivery: &proto::Delivery, queue: &ShortStr<'_>) -> Span {
     )
 }
 
-/// The span for the ack, requeue or reject of a delivery.
+/// Creates the span for acking, requeuing or rejecting a delivery.
 #[cfg(feature = "client")]
 pub(crate) fn settle_span(
     delivery: &proto::Delivery,
@@ -236,7 +238,7 @@ fn name(operation: &str, destination: &dyn fmt::Display) -> String {
     }
 }
 
-/// The destination of a message: exchange and routing key, without empty parts.
+/// The destination of a message, shown as `exchange:routing_key`. Empty parts are omitted.
 struct Destination<'a> {
     exchange: &'a ShortStr<'a>,
     routing_key: &'a ShortStr<'a>,
@@ -289,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn destinations_leave_out_what_is_empty() {
+    fn destinations_omit_empty_parts() {
         let name = |exchange: &'static str, routing_key: &'static str, queue: &'static str| {
             let (exchange, routing_key, queue) = (
                 ShortStr::from_static(exchange),
@@ -313,7 +315,7 @@ mod tests {
         assert_eq!(name("ex", "key", "q"), "ex:key:q");
         assert_eq!(name("ex", "", "q"), "ex:q");
         assert_eq!(name("", "", "q"), "q");
-        // A publisher chooses the key. It must not affect a terminal or a log.
+        // The routing key is untrusted input, so control characters are escaped before they reach a terminal or a log.
         assert_eq!(name("", "a\nb\x1b[2J", "q"), "a\\nb\\u{1b}[2J:q");
     }
 }

@@ -1,4 +1,4 @@
-//! Why a call fails.
+//! Errors of individual calls, such as a publish or a request.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ pub enum UsageError {
     /// The connection is not open any more.
     #[error("the connection is {0}")]
     ConnectionClosed(Arc<Closed>),
-    /// The channel is closing, or closed so long ago that the reason is not kept.
+    /// The channel is closing, or it closed so long ago that the client no longer has the reason.
     #[error("the channel is not open")]
     NoChannel,
     /// The channel is not open any more.
@@ -27,7 +27,7 @@ pub enum UsageError {
     /// The channel is in a mode that does not allow the call.
     #[error("the channel's mode does not allow this")]
     WrongMode,
-    /// The connection has as many open channels as it allows.
+    /// The connection already has the maximum number of open channels.
     #[error("all {max} channels of the connection are open")]
     TooManyChannels {
         /// The negotiated `channel_max`.
@@ -39,24 +39,26 @@ pub enum UsageError {
     /// The message's headers are not a table that brokers accept.
     #[error("the message's headers cannot be sent: {0}")]
     InvalidHeaders(DecodeError),
-    /// A name, key or text of more than 255 bytes.
+    /// A name, key or other short string is longer than 255 bytes.
     #[error("the {field} has {len} bytes, and at most 255 can be sent")]
     StringTooLong {
-        /// What is too long, such as the routing key.
+        /// The name of the field that is too long, such as the routing key.
         field: &'static str,
-        /// Its length in bytes.
+        /// The length of the string in bytes.
         len: usize,
     },
-    /// A method or content header that does not fit a frame.
+    /// A method or content header does not fit in a frame.
     #[error(transparent)]
     Encode(#[from] EncodeError),
-    /// An argument that brokers refuse: a duration or length that is too large, or a float that is infinite or NaN.
+    /// An argument has a value that brokers refuse: a duration or length that is too large, or a float that is infinite
+    /// or NaN.
     #[error("the argument {0:?} cannot be sent")]
     InvalidArgument(ShortStr<'static>),
-    /// A name that begins with `amq.`. Only the server creates queues and exchanges with such names.
+    /// The name begins with `amq.`. Only the server creates queues and exchanges with such names.
     #[error("the name {0:?} is reserved for the server")]
     ReservedName(ShortStr<'static>),
-    /// A change to the default exchange, which has the empty name. The server creates it, and binds every queue to it.
+    /// The call would change the default exchange (the exchange with the empty name). The server creates that exchange
+    /// and binds every queue to it.
     #[error("the default exchange cannot be declared, deleted, bound or unbound")]
     DefaultExchange,
     /// The method always has a reply, and cannot be sent with no-wait.
@@ -80,7 +82,8 @@ pub enum UsageError {
     UnknownDeliveryTag(u64),
 }
 
-/// For a string that the caller converted to a `ShortStr` itself. The field is unknown, so the error says "string".
+/// Converts the error that a caller gets when it builds a `ShortStr` itself. `TooLong` does not name a field, so
+/// `field` is set to "string".
 impl From<TooLong> for UsageError {
     fn from(TooLong { len }: TooLong) -> Self {
         UsageError::StringTooLong {
@@ -90,18 +93,20 @@ impl From<TooLong> for UsageError {
     }
 }
 
-/// Why a publish was not sent. The message is given back: see [`PublishError`].
+/// Why a publish was not sent. The caller gets the message back in a [`PublishError`].
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NotSent {
-    /// The publishes or bytes in flight have reached the limit of the channel, the outgoing buffer is full, or the
-    /// broker has stopped the channel (channel.flow).
+    /// The channel has reached its limit on publishes or bytes in flight, the outgoing buffer is full, or the broker
+    /// has paused the channel (channel.flow).
     #[error("there is no room for the message now")]
     Full,
-    /// The channel is at its in-flight limit because of timed-out publishes. These count as in flight until the broker
-    /// confirms them. If it never does, the channel takes no further message: open another channel. With
-    /// `ConfirmOptions::without_return_numbers` set, a single unconfirmed mandatory publish blocks all later mandatory
-    /// publishes.
+    /// The channel is at its in-flight limit because of timed-out publishes. A timed-out publish counts as in flight
+    /// until the broker confirms it. If the confirms never arrive, the channel accepts no more messages, and you must
+    /// open another channel.
+    ///
+    /// With `ConfirmOptions::without_return_numbers` set, a single unconfirmed mandatory publish blocks all later
+    /// mandatory publishes.
     #[error(
         "there is no room until the broker confirms publishes that timed out (count: {timed_out}): open another channel"
     )]
@@ -117,11 +122,11 @@ pub enum NotSent {
     Usage(#[from] UsageError),
 }
 
-/// A publish that was not sent. The error has the message.
+/// The error for a publish that was not sent. It contains the unsent message.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 #[error("the message was not sent")]
 pub struct PublishError {
-    /// Why.
+    /// Why the message was not sent.
     #[source]
     pub reason: NotSent,
     /// The message, with its exchange and routing key. An exchange or routing key that was too long is empty here.
@@ -129,7 +134,7 @@ pub struct PublishError {
 }
 
 impl NotSent {
-    /// Whether the same message may be sent later on the same channel.
+    /// Whether a later attempt to send the same message on the same channel can succeed.
     pub fn is_temporary(&self) -> bool {
         match self {
             NotSent::Full | NotSent::Unconfirmed { .. } | NotSent::Blocked => true,
@@ -137,7 +142,7 @@ impl NotSent {
         }
     }
 
-    /// How the channel or connection ended, if that is the reason.
+    /// Returns how the channel or connection ended, or `None` if the publish failed for another reason.
     pub fn closed(&self) -> Option<&Closed> {
         match self {
             NotSent::Usage(
@@ -161,11 +166,11 @@ impl PublishError {
     }
 }
 
-/// Why a request got no answer.
+/// Why a request got no reply.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequestError {
-    /// The channel ended first.
+    /// The channel ended before the reply arrived.
     #[error("{method} was not answered before the channel ended")]
     ChannelClosed {
         /// The request's method.
@@ -174,7 +179,7 @@ pub enum RequestError {
         #[source]
         closed: Arc<Closed>,
     },
-    /// The connection ended first.
+    /// The connection ended before the reply arrived.
     #[error("{method} was not answered before the connection ended")]
     ConnectionClosed {
         /// The request's method.

@@ -15,35 +15,36 @@ use crate::message::Publication;
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Violation {
-    /// Malformed bytes, or a frame beyond a limit.
+    /// The input is malformed, or a frame exceeds a limit.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// Content frames out of order or of the wrong size.
+    /// Content frames arrived out of order or had the wrong size.
     #[error(transparent)]
     Content(#[from] ContentError),
-    /// A method that is not allowed in the state of its channel.
+    /// A method is not allowed in the current state of its channel.
     #[error("unexpected {method} on channel {channel}")]
     UnexpectedMethod {
         /// The method.
         method: MethodId,
-        /// The channel it came on.
+        /// The channel on which the method arrived.
         channel: u16,
     },
-    /// A frame on a channel that is not open.
+    /// A frame arrived on a channel that is not open.
     #[error("frame on channel {0}, which is not open")]
     ChannelNotOpen(u16),
-    /// An ack or nack for a publish that was never made.
+    /// The server acked or nacked a publish that the client never sent.
     #[error("confirm for tag {tag}, the last publish was {last}")]
     UnknownConfirm {
-        /// The tag.
+        /// The delivery tag in the ack or nack.
         tag: u64,
-        /// The last tag that was published.
+        /// The sequence number of the last publish.
         last: u64,
     },
-    /// A delivery tag that is not above the previous one.
+    /// A delivery tag is not greater than the previous delivery tag.
     #[error("delivery tag {0} is not above the previous one")]
     DeliveryTag(u64),
-    /// More than [`Limits::handshake_bytes`](crate::Limits::handshake_bytes) before the connection was open.
+    /// The server sent more than [`Limits::handshake_bytes`](crate::Limits::handshake_bytes) before the connection was
+    /// open.
     #[error("the handshake is longer than {max} bytes")]
     HandshakeTooLong {
         /// The limit.
@@ -67,7 +68,7 @@ pub enum Violation {
 }
 
 impl Violation {
-    /// The code to close the channel or connection with.
+    /// Returns the reply code with which the client closes the channel or connection.
     pub fn code(&self) -> ReplyCode {
         match self {
             Violation::Decode(error) => error.reply_code(),
@@ -89,13 +90,14 @@ impl Violation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Initiator {
-    /// This program: it called close, or dropped the last handle.
+    /// The application called `close` or dropped the last handle.
     Client,
-    /// This library, for example because the peer broke the protocol or a consumer exceeded its budget.
+    /// This library started the close, for example because the peer violated the protocol or a consumer buffered too
+    /// many unread deliveries.
     Library,
-    /// The server, by a close method.
+    /// The server sent channel.close or connection.close.
     Server,
-    /// The transport: end of stream, an I/O error, or a peer that was silent for too long.
+    /// The transport failed: the stream ended, an I/O error occurred, or the peer was silent for too long.
     Transport,
 }
 
@@ -114,26 +116,26 @@ impl fmt::Display for Initiator {
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Closed {
-    /// Who ended it.
+    /// Who ended the channel or connection.
     pub initiator: Initiator,
-    /// The reply code of the close method; 0 where there was none.
+    /// The reply code of the close method, or 0 if there was no close method.
     pub code: ReplyCode,
-    /// The reply text: bytes that are usually UTF-8.
+    /// The reply text of the close method. It is usually, but not always, valid UTF-8.
     pub text: ShortStr<'static>,
-    /// The method that the server objected to, if it named one.
+    /// The method that caused the close, if the server named a method.
     pub method: Option<MethodId>,
     /// The cause that this library detected, such as a protocol violation, an I/O error or a timeout.
     pub cause: Option<CloseCause>,
 }
 
-/// Why a channel or connection ended, if not by a close method of the server.
+/// Why a channel or connection ended, as detected by this library rather than reported by the server.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CloseCause {
-    /// The peer broke the protocol.
+    /// The peer violated the protocol.
     #[error(transparent)]
     Violation(#[from] Violation),
-    /// The peer ended the stream without closing the connection.
+    /// The peer ended the stream without sending connection.close.
     #[error("the peer ended the stream")]
     EndOfStream,
     /// The transport failed.
@@ -142,22 +144,22 @@ pub enum CloseCause {
     /// Nothing was received for two heartbeat intervals.
     #[error("nothing was received for {0:?}")]
     HeartbeatTimeout(Duration),
-    /// The handshake took longer than its deadline.
+    /// The handshake did not complete before its deadline.
     #[error("the handshake was not complete after {0:?}")]
     HandshakeTimeout(Duration),
     /// The peer did not answer a close in time.
     #[error("the peer did not answer the close in time")]
     CloseTimeout,
-    /// The unread deliveries of a consumer exceed its budget.
+    /// A consumer has buffered more bytes of unread deliveries than its limit allows.
     #[error("a consumer has more than {budget} bytes of unread deliveries")]
     ConsumerOverflow {
-        /// The budget of the consumer in bytes.
+        /// The consumer's limit in bytes.
         budget: usize,
     },
-    /// The task of the connection was dropped, as happens when its runtime shuts down.
+    /// The connection's background task was dropped, for example because the runtime shut down.
     #[error("the connection's task was dropped")]
     Abandoned,
-    /// The connection ended, and the channel with it.
+    /// The channel ended because its connection ended.
     #[error("the connection ended: {0}")]
     Connection(Arc<Closed>),
 }
@@ -172,7 +174,7 @@ impl IoError {
         self.0.kind()
     }
 
-    /// The error itself.
+    /// Returns the underlying I/O error.
     pub fn inner(&self) -> &std::io::Error {
         &self.0
     }
@@ -196,7 +198,7 @@ impl std::error::Error for IoError {
     }
 }
 
-/// Equal if both are the same error object.
+/// Two `IoError`s are equal only if they are clones of the same error.
 impl PartialEq for IoError {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
@@ -204,7 +206,7 @@ impl PartialEq for IoError {
 }
 
 impl Closed {
-    /// Closed by this program without a fault.
+    /// Describes a close that the application requested.
     pub(crate) fn by_client(code: ReplyCode, text: ShortStr<'static>) -> Self {
         Closed {
             initiator: Initiator::Client,
@@ -215,7 +217,7 @@ impl Closed {
         }
     }
 
-    /// Closed by this library, not by a call of the program.
+    /// Describes a close that this library started on its own because of `cause`.
     pub(crate) fn by_library(code: ReplyCode, cause: CloseCause) -> Self {
         let text = short_text(&cause.to_string());
         Closed {
@@ -253,7 +255,7 @@ impl Closed {
         }
     }
 
-    /// The end of a channel whose connection ended.
+    /// Describes a channel that ended because its connection ended.
     pub(crate) fn with_connection(connection: &Arc<Closed>) -> Self {
         Closed {
             cause: Some(CloseCause::Connection(connection.clone())),
@@ -270,7 +272,7 @@ impl fmt::Display for Closed {
         write!(f, "closed by the {}", self.initiator)?;
         match self.code.name() {
             _ if self.text.is_empty() && self.code == ReplyCode::REPLY_SUCCESS => {}
-            // RabbitMQ begins its texts with the code's name.
+            // RabbitMQ's reply texts already begin with the name of the code, so only the number is added.
             Some(name) if self.text.as_bytes().starts_with(name.as_bytes()) => {
                 write!(f, ": {} {}", self.code.0, OneLine(&self.text))?;
             }
@@ -279,7 +281,7 @@ impl fmt::Display for Closed {
         }
         match (&self.method, &self.cause) {
             (Some(method), _) => write!(f, " (at {method})"),
-            // If the library closed it, `text` already tells the cause.
+            // If the initiator is the library, the cause is omitted because `text` already describes it.
             (None, Some(cause)) if self.initiator != Initiator::Library => write!(f, ": {cause}"),
             (None, _) => Ok(()),
         }
@@ -290,17 +292,18 @@ impl Closed {
     /// Whether the server closed the channel or connection because of a publish with the exchange and routing key of
     /// `publication`. `alone` is true if no other publish was in flight.
     pub(crate) fn refuses(&self, publication: &Publication, alone: bool) -> bool {
-        let of_publish = self.method == Some(MethodId::BASIC_PUBLISH);
-        let about_address = matches!(self.code, ReplyCode::NOT_FOUND | ReplyCode::ACCESS_REFUSED);
+        let caused_by_publish = self.method == Some(MethodId::BASIC_PUBLISH);
+        let is_destination_error =
+            matches!(self.code, ReplyCode::NOT_FOUND | ReplyCode::ACCESS_REFUSED);
         self.initiator == Initiator::Server
-            && of_publish
-            && (alone || about_address && self.names(publication))
+            && caused_by_publish
+            && (alone || is_destination_error && self.mentions_destination(publication))
     }
 
     /// Whether the reply text mentions the destination of `publication`. RabbitMQ names the exchange, as in "no
-    /// exchange 'orders' in vhost '/'". If the user may not use a routing key, the text names that too: "access to
-    /// topic 'order.new' in exchange 'orders' in vhost '/' refused".
-    fn names(&self, publication: &Publication) -> bool {
+    /// exchange 'orders' in vhost '/'". If the user lacks permission for a routing key, the text also names the routing
+    /// key: "access to topic 'order.new' in exchange 'orders' in vhost '/' refused".
+    fn mentions_destination(&self, publication: &Publication) -> bool {
         let exchange = match publication.exchange.is_empty() {
             true => "amq.default".into(),
             false => publication.exchange.to_string_lossy(),
@@ -328,9 +331,9 @@ impl std::error::Error for Closed {
 mod tests {
     use super::*;
 
-    /// Texts of the peer go to terminals and logs.
+    /// The peer's reply texts must be escaped because they end up in terminals and logs.
     #[test]
-    fn texts_of_the_peer_are_escaped() {
+    fn reply_texts_are_escaped() {
         let shown = |text: &'static [u8]| {
             let text = ShortStr::try_from(text).expect("short");
             Closed::by_server(ReplyCode::NOT_FOUND, &text, MethodId::BASIC_PUBLISH).to_string()

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use super::{Chain, HandshakeError, TlsError};
 
-/// No address led to an open connection.
+/// The client could not open a connection to any address.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", list(.attempts))]
 pub struct ConnectError {
     pub(super) attempts: Vec<Attempt>,
 }
 
-/// One address that was tried, and why it failed.
+/// A failed attempt to connect to one address.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Attempt {
@@ -22,21 +22,21 @@ pub struct Attempt {
     pub port: u16,
     /// The resolved address. `None` if the name was not resolved.
     pub address: Option<SocketAddr>,
-    /// Why it did not lead to an open connection.
+    /// Why the attempt failed.
     pub error: AttemptError,
 }
 
-/// Why an address did not lead to an open connection.
+/// Why an attempt to connect to one address failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AttemptError {
-    /// The host name was not resolved.
+    /// The host name could not be resolved.
     #[error("the name cannot be resolved")]
     Resolve(#[source] io::Error),
     /// The host name has no address.
     #[error("the name has no address")]
     NoAddress,
-    /// TCP did not connect.
+    /// The TCP connection could not be established.
     #[error(transparent)]
     Connect(io::Error),
     /// The TLS handshake failed.
@@ -45,17 +45,18 @@ pub enum AttemptError {
     /// The AMQP handshake failed.
     #[error(transparent)]
     Handshake(#[from] HandshakeError),
-    /// The attempt took longer than its part of the connect deadline, or longer than the handshake deadline.
+    /// The attempt exceeded the handshake deadline, or its share of the connect deadline. All attempts share the
+    /// connect deadline.
     #[error("{phase} took longer than {after:?}")]
     Timeout {
-        /// The step that was not complete.
+        /// The step that timed out.
         phase: Phase,
-        /// The time that the step had.
+        /// The time that was allowed for the step.
         after: Duration,
     },
 }
 
-/// A step on the way to an open connection.
+/// A step in opening a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Phase {
@@ -63,9 +64,9 @@ pub enum Phase {
     Resolve,
     /// Connecting the socket.
     Connect,
-    /// The handshake of TLS.
+    /// The TLS handshake.
     Tls,
-    /// The handshake of AMQP.
+    /// The AMQP handshake.
     Handshake,
 }
 
@@ -81,7 +82,7 @@ impl fmt::Display for Phase {
 }
 
 impl ConnectError {
-    /// The addresses that were tried, in order.
+    /// Returns the failed attempts, in order.
     pub fn attempts(&self) -> &[Attempt] {
         &self.attempts
     }

@@ -16,19 +16,19 @@ use crate::message::Publication;
 use crate::outcome::Outcome;
 use crate::uri::UriError;
 
-/// Any error of this crate's handles. [`kind`](Error::kind) says what happened; the typed cause is its
-/// [`source`](std::error::Error::source).
+/// The error type of the asynchronous handles, such as `Connection` and `Channel`. [`kind`](Error::kind) returns the
+/// category of the error, and [`source`](std::error::Error::source) returns the typed cause.
 ///
-/// `{}` shows what happened. `{:#}` adds the causes, on the same line.
+/// Formatting with `{}` shows only this error. `{:#}` appends the causes on the same line.
 pub struct Error(Box<Repr>);
 
-/// What happened.
+/// The category of an [`Error`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ErrorKind {
     /// The options or the URI are invalid. Source: `UriError` or `ConfigError`.
     Config,
-    /// No address led to an open connection. Source: [`ConnectError`].
+    /// The client could not open a connection to any address. Source: [`ConnectError`].
     Connect,
     /// The TLS handshake with a server failed. Source: [`ConnectError`]; see [`Error::tls`].
     Tls,
@@ -42,16 +42,16 @@ pub enum ErrorKind {
     Timeout,
     /// The call is invalid, and nothing was sent. Source: [`UsageError`].
     Usage,
-    /// A message was not sent. Source: [`NotSent`]; the message is in [`Error::into_publication`].
+    /// A message was not sent. [`Error::into_publication`] returns the message. Source: [`NotSent`].
     NotSent,
     /// A value cannot be written as JSON, or a body is not JSON of the requested type. Source: `serde_json::Error`.
     #[cfg(feature = "serde")]
     Json,
-    /// A transaction was not committed, or it is unknown whether it was. Source: [`CommitError`].
+    /// A transaction was not committed, or the result of the commit is unknown. Source: [`CommitError`].
     Commit,
     /// A publish was not acked. Source: [`Outcome`] for a single publish, or [`NotAcked`] for several publishes.
     NotAcked,
-    /// Something else, made by [`Error::other`]. It has the text and the source of the wrapped error.
+    /// An application error was wrapped with [`Error::other`]. The text and the source come from the wrapped error.
     Other,
 }
 
@@ -61,9 +61,9 @@ pub enum ErrorKind {
 pub enum Operation {
     /// Opening a connection.
     Connect,
-    /// The reply to this method.
+    /// Waiting for the reply to the given method.
     Reply(MethodId),
-    /// The confirms of publishes.
+    /// Waiting for publisher confirms.
     Confirms,
     /// Closing the connection.
     Close,
@@ -98,7 +98,7 @@ enum Repr {
     Handshake {
         #[source]
         error: HandshakeError,
-        /// Empty if the caller opened the transport.
+        /// The failed connection attempts. The list is empty if the caller opened the transport.
         attempts: Vec<Attempt>,
     },
     #[error("the connection is not open")]
@@ -131,7 +131,7 @@ enum Repr {
     Other(Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// The outcomes of several publishes, not all of which were acked.
+/// The outcome counts for a group of publishes in which at least one publish was not acked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{} of {} publishes were not acked: {} returned, {} nacked, {} unknown", .0.settled() - .0.acked, .0.settled(), .0.returned, .0.nacked, .0.unknown)]
 pub struct NotAcked(pub Counts);
@@ -140,21 +140,21 @@ pub struct NotAcked(pub Counts);
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum CommitError {
-    /// The channel ended before the broker processed the commit. Nothing of the transaction is in effect.
+    /// The channel ended before the broker processed the commit. No part of the transaction took effect.
     #[error("the transaction was not committed")]
     NotCommitted(#[source] UsageError),
     /// The broker refused the commit. RabbitMQ may still have applied a part of the transaction: if one queue rejects a
     /// message (`x-overflow=reject-publish`), other queues may have received their messages.
     #[error("the broker refused the commit")]
     Refused(#[source] Arc<Closed>),
-    /// It is unknown whether the transaction is in effect: after the commit was sent, the connection or channel ended,
-    /// or the deadline passed.
+    /// It is unknown whether the transaction took effect. The commit was sent, but no reply arrived before the deadline
+    /// passed or the channel or connection ended.
     #[error("it is unknown whether the transaction was committed")]
     Unknown(#[source] Arc<Error>),
 }
 
 impl CommitError {
-    /// Classifies a commit that got no commit-ok, by the way in which the channel or connection ended.
+    /// Classifies a commit that got no commit-ok, based on how the channel or connection ended.
     pub(crate) fn from_request(error: RequestError) -> Self {
         match error {
             RequestError::ChannelClosed { closed, .. } if closed.initiator == Initiator::Server => {
@@ -178,7 +178,7 @@ impl CommitError {
 }
 
 impl Error {
-    /// Wraps an error of the program, for a function that must return this type.
+    /// Wraps an application error, for use in a function that must return this error type.
     pub fn other(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
         Repr::Other(error.into()).into()
     }
@@ -187,8 +187,12 @@ impl Error {
         Repr::Timeout { operation, after }.into()
     }
 
-    /// No address led to an open connection. If the connect deadline has passed, `out_of_time` is its duration.
-    pub(crate) fn not_connected(attempts: Vec<Attempt>, out_of_time: Option<Duration>) -> Self {
+    /// Builds the error for the case that every connection attempt failed. `expired_deadline` is the duration of the
+    /// connect deadline if that deadline has passed.
+    pub(crate) fn not_connected(
+        attempts: Vec<Attempt>,
+        expired_deadline: Option<Duration>,
+    ) -> Self {
         let handshake = attempts
             .iter()
             .rev()
@@ -196,7 +200,7 @@ impl Error {
                 AttemptError::Handshake(error) => Some(error.clone()),
                 _ => None,
             });
-        match (out_of_time, handshake) {
+        match (expired_deadline, handshake) {
             (Some(after), _) => Repr::ConnectTimeout {
                 after,
                 error: ConnectError { attempts },
@@ -207,7 +211,7 @@ impl Error {
         .into()
     }
 
-    /// What happened.
+    /// Returns the category of the error.
     pub fn kind(&self) -> ErrorKind {
         match &*self.0 {
             Repr::Uri(_) | Repr::Config(_) => ErrorKind::Config,
@@ -235,7 +239,7 @@ impl Error {
         }
     }
 
-    /// The operation that took too long, if a deadline has passed.
+    /// Returns the operation that timed out, or `None` if no timeout caused this error.
     pub fn operation(&self) -> Option<Operation> {
         match &*self.0 {
             Repr::ConnectTimeout { .. } => Some(Operation::Connect),
@@ -245,7 +249,7 @@ impl Error {
         }
     }
 
-    /// How the channel or connection ended, if that is the error.
+    /// Returns how the channel or connection ended, or `None` if this error has another cause.
     pub fn closed(&self) -> Option<&Closed> {
         match &*self.0 {
             Repr::ConnectionClosed(closed)
@@ -274,7 +278,7 @@ impl Error {
         }
     }
 
-    /// Why the handshake failed, if that is the error.
+    /// Returns why the AMQP handshake failed, or `None` if this is not a handshake error.
     pub fn handshake(&self) -> Option<&HandshakeError> {
         match &*self.0 {
             Repr::Handshake { error, .. } => Some(error),
@@ -282,7 +286,7 @@ impl Error {
         }
     }
 
-    /// The addresses that were tried, in order, if none led to an open connection.
+    /// Returns the failed connection attempts, in order. The slice is empty unless this error comes from connecting.
     pub fn attempts(&self) -> &[Attempt] {
         match &*self.0 {
             Repr::Connect(error) | Repr::ConnectTimeout { error, .. } => error.attempts(),
@@ -291,7 +295,7 @@ impl Error {
         }
     }
 
-    /// Why TLS failed. If it failed with several servers, the error of the last one.
+    /// Returns the TLS error of the last connection attempt that failed because of TLS, if any.
     pub fn tls(&self) -> Option<&TlsError> {
         self.attempts()
             .iter()
@@ -312,7 +316,7 @@ impl Error {
     }
 }
 
-/// What happened; with `{:#}` its causes too, and all addresses that were tried.
+/// Shows the error. With `{:#}`, also shows the causes and every address that was tried.
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !f.alternate() {
@@ -408,8 +412,8 @@ impl From<NotAcked> for Error {
 }
 
 impl Outcome {
-    /// Returns `Ok` if the broker has the message, so that `?` can be used. The error keeps the message for
-    /// [`into_publication`](Error::into_publication).
+    /// Converts the outcome to a `Result`, so that `?` can be used. Returns `Ok` if the broker acked the message.
+    /// Otherwise, call [`into_publication`](Error::into_publication) on the error to get the message back.
     ///
     /// ```no_run
     /// use amqp_client::{ConfirmChannel, Error, Message};
@@ -422,7 +426,7 @@ impl Outcome {
     /// ```
     ///
     /// # Errors
-    /// [`ErrorKind::NotAcked`] for any other outcome.
+    /// Returns [`ErrorKind::NotAcked`] for every outcome except `Acked`.
     pub fn into_result(self) -> Result<(), Error> {
         match self {
             Outcome::Acked => Ok(()),
@@ -431,7 +435,7 @@ impl Outcome {
     }
 }
 
-/// For a consumer whose channel ended.
+/// Converts the error that a consumer returns when its channel ends.
 impl From<Arc<Closed>> for Error {
     fn from(closed: Arc<Closed>) -> Self {
         Repr::ChannelClosed(closed).into()
@@ -480,7 +484,7 @@ mod tests {
         Arc::new(Closed::by_server(ReplyCode::NOT_FOUND, &text, method))
     }
 
-    fn lost() -> Arc<Closed> {
+    fn closed_by_reset() -> Arc<Closed> {
         let reset = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
         let cause = CloseCause::Io(reset.into());
         Arc::new(Closed::by_transport(cause))
@@ -502,7 +506,7 @@ mod tests {
         };
         let unknown = Outcome::Unknown {
             publication: publication(),
-            reason: UnknownReason::ChannelClosed(lost()),
+            reason: UnknownReason::ChannelClosed(closed_by_reset()),
         };
         let step = Step::Open;
         let no_reply = Error::timeout(
@@ -527,7 +531,7 @@ mod tests {
                  confirm came: closed by the transport: the transport failed: connection reset",
             ),
             (
-                CommitError::Refused(lost()).into(),
+                CommitError::Refused(closed_by_reset()).into(),
                 "the commit failed: the broker refused the commit: closed by the transport: the transport failed: connection \
                  reset",
             ),
@@ -553,14 +557,14 @@ mod tests {
                 "the confirms took longer than 1s",
             ),
         ];
-        for (error, all) in errors {
-            assert_eq!(format!("{error:#}"), all);
+        for (error, expected) in errors {
+            assert_eq!(format!("{error:#}"), expected);
             let mut next: Option<&dyn std::error::Error> = Some(&error);
             while let Some(error) = next {
                 next = error.source();
                 if let Some(source) = next {
-                    let (said, source) = (error.to_string(), source.to_string());
-                    assert!(!said.contains(&source), "{said:?} repeats {source:?}");
+                    let (text, source) = (error.to_string(), source.to_string());
+                    assert!(!text.contains(&source), "{text:?} repeats {source:?}");
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! Why a handshake fails.
+//! Errors of the AMQP handshake.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,15 +9,15 @@ use amqp_codec::{DecodeError, ProtocolHeader};
 use super::Closed;
 use crate::auth::AuthError;
 
-/// A step of the handshake. Errors tell how far the handshake got.
+/// A step of the handshake. Errors use it to report where the handshake stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Step {
-    /// The protocol header is sent, and the server replies with connection.start.
+    /// The client has sent the protocol header and waits for connection.start.
     Start,
-    /// start-ok is sent, and the server replies with secure or tune.
+    /// The client has sent connection.start-ok and waits for connection.secure or connection.tune.
     Credentials,
-    /// tune-ok and open are sent, and the server replies with open-ok.
+    /// The client has sent connection.tune-ok and connection.open, and waits for connection.open-ok.
     Open,
 }
 
@@ -58,43 +58,45 @@ pub enum HandshakeError {
     /// The server refused the credentials.
     #[error("the server refused the credentials: {0}")]
     CredentialsRefused(Arc<Closed>),
-    /// The server ended the stream after it received the credentials. Probably it refused them: servers without the
-    /// capability `authentication_failure_close` give no reason.
+    /// The server ended the stream after it received the credentials, which probably means that it refused them. A
+    /// server without the capability `authentication_failure_close` gives no reason when it refuses credentials.
     #[error("the stream ended after the credentials were sent: probably the server refused them")]
     CredentialsProbablyRefused(#[source] Arc<Closed>),
-    /// The virtual host does not exist, or the user may not use it.
+    /// The virtual host does not exist, or the user has no permission to use it.
     #[error("the server refused the virtual host: {0}")]
     VirtualHostRefused(Arc<Closed>),
-    /// The node, the virtual host or the user has as many connections as the server allows.
+    /// The server's connection limit for the node, the virtual host or the user has been reached.
     #[error("the server allows no more connections: {0}")]
     TooManyConnections(Arc<Closed>),
     /// Client and server cannot agree on frame size or number of channels.
     #[error(transparent)]
     Tune(#[from] TuneError),
-    /// The login frame (credentials and client properties) is larger than any broker accepts. It was not sent.
+    /// The login frame (connection.start-ok or connection.secure-ok) is larger than any broker accepts, so the client
+    /// did not send it.
     #[error(
         "the login has {size} bytes, client properties included, and brokers take {max} at most"
     )]
     LoginTooLarge {
-        /// The size of the login's frame.
+        /// The size of the login frame in bytes, including the client properties.
         size: usize,
-        /// The largest login that brokers accept.
+        /// The size of the largest login frame that brokers accept.
         max: usize,
     },
-    /// The server ended the stream after a login of more than 4,096 bytes, the limit of RabbitMQ before 4.1.
+    /// The server ended the stream after the client sent a login frame (connection.start-ok or connection.secure-ok) of
+    /// more than 4,096 bytes. RabbitMQ before 4.1 does not accept such large login frames.
     #[error(
         "the stream ended after a login of {size} bytes: probably the server takes only 4096, as RabbitMQ does before 4.1, \
          or it refused the credentials"
     )]
     LoginProbablyTooLarge {
-        /// The size of the login's frame, client properties included.
+        /// The size of the login frame in bytes, including the client properties.
         size: usize,
         /// How the connection ended.
         #[source]
         closed: Arc<Closed>,
     },
-    /// The server ended the stream after the client asked for a frame_max below 8,192, the minimum of RabbitMQ since
-    /// 4.1.
+    /// The server ended the stream after the client asked for a frame_max below 8,192. RabbitMQ 4.1 and later require
+    /// at least 8,192.
     #[error(
         "the stream ended after a frame_max of {frame_max} was requested: probably the server requires at least 8192, as \
          RabbitMQ does from 4.1 on"
@@ -106,10 +108,10 @@ pub enum HandshakeError {
         #[source]
         closed: Arc<Closed>,
     },
-    /// The connection ended.
+    /// The connection ended during the handshake.
     #[error("the connection ended {step}")]
     Closed {
-        /// How far the handshake had got.
+        /// The step at which the handshake stopped.
         step: Step,
         /// How the connection ended.
         #[source]
@@ -118,7 +120,7 @@ pub enum HandshakeError {
 }
 
 impl HandshakeError {
-    /// How the connection ended, if that is the reason.
+    /// Returns how the connection ended, or `None` if the handshake failed for another reason.
     pub fn closed(&self) -> Option<&Closed> {
         self.end().map(|closed| &**closed)
     }

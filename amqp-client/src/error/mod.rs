@@ -1,8 +1,8 @@
 //! The error types.
 //!
-//! The asynchronous handles return [`Error`]. Below it are typed causes: malformed bytes
-//! ([`DecodeError`](amqp_codec::DecodeError)), protocol violations by the peer ([`Violation`]), the end of a channel or
-//! connection ([`Closed`]) and invalid calls ([`UsageError`]).
+//! The asynchronous handles, such as `Connection` and `Channel`, return [`Error`]. An `Error` wraps a typed cause.
+//! There are types for malformed bytes ([`DecodeError`](amqp_codec::DecodeError)), protocol violations by the peer
+//! ([`Violation`]), the end of a channel or connection ([`Closed`]) and invalid calls ([`UsageError`]).
 
 mod call;
 mod closed;

@@ -4,7 +4,7 @@ use std::fmt;
 
 use amqp_codec::ShortStr;
 
-/// An error and its causes on one line.
+/// Displays an error and its causes on one line.
 #[cfg(feature = "tokio")]
 pub(crate) struct Chain<'a>(pub(crate) &'a dyn std::error::Error);
 
@@ -19,8 +19,8 @@ impl fmt::Display for Chain<'_> {
     }
 }
 
-/// A text of the peer on one line. Control characters and others that do not print are escaped, so that they do not
-/// affect a terminal or a log.
+/// Displays a string from the peer on one line. Non-printable characters are escaped, so that they cannot affect a
+/// terminal or a log.
 pub(crate) struct OneLine<'a>(pub(crate) &'a ShortStr<'a>);
 
 impl fmt::Display for OneLine<'_> {
@@ -35,7 +35,7 @@ impl fmt::Display for OneLine<'_> {
     }
 }
 
-/// The start of a text: at most 255 bytes, cut between characters.
+/// Truncates `text` to at most 255 bytes, at a character boundary.
 pub(crate) fn short_text(text: &str) -> ShortStr<'static> {
     let longest = text.len().min(ShortStr::MAX_LEN);
     let cut = (0..=longest).rev().find_map(|end| text.get(..end));

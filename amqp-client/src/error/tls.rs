@@ -3,7 +3,7 @@ use std::io;
 
 /// TLS failed before the connection was open.
 ///
-/// The source is the I/O error of the transport. If rustls found the fault, its `rustls::Error` is inside.
+/// The source is an I/O error. If rustls detected the problem, that I/O error wraps a `rustls::Error`.
 #[derive(Debug)]
 pub struct TlsError {
     reason: TlsReason,
@@ -14,17 +14,17 @@ pub struct TlsError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum TlsReason {
-    /// The server's certificate is not valid any more.
+    /// The server's certificate has expired.
     CertificateExpired,
     /// The server's certificate is not valid yet, or a clock is wrong.
     CertificateNotYetValid,
-    /// The server's certificate is for another name.
+    /// The server's certificate is not valid for the expected server name.
     WrongName,
-    /// The server's certificate comes from none of the trusted authorities.
+    /// The server's certificate was not issued by a trusted certificate authority.
     UnknownAuthority,
-    /// A signature is wrong. The certificate's issuer may have the same name as a trusted authority but a different
-    /// key, for example because the authority was created again. Or the server does not have the private key of its
-    /// certificate.
+    /// A signature is invalid. The certificate's issuer may have the same name as a trusted certificate authority but a
+    /// different key, for example because the authority was recreated. Another possible cause is that the server does
+    /// not have the private key of its certificate.
     WrongSignature,
     /// The server's certificate was revoked.
     CertificateRevoked,
@@ -34,13 +34,13 @@ pub enum TlsReason {
     ClientCertificateRequired,
     /// The server ended the connection after it received the client certificate.
     ClientCertificateRefused,
-    /// There is no version of TLS that both sides speak.
+    /// The client and the server have no TLS version in common.
     NoCommonVersion,
     /// The server speaks AMQP without TLS. Probably the port is wrong.
     Plaintext,
     /// The server speaks something that is not TLS.
     NotTls,
-    /// The server ended TLS with another alert.
+    /// The server sent a TLS alert that no other variant covers.
     Alert,
     /// The transport failed or ended.
     Transport,
@@ -60,7 +60,7 @@ impl TlsError {
     }
 }
 
-/// The reason.
+/// Shows only the [`TlsReason`].
 impl fmt::Display for TlsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.reason.fmt(f)

@@ -1,4 +1,4 @@
-//! One channel: its state, and the operations on it.
+//! The state of one channel, and the operations on that channel.
 //!
 //! ```text
 //!   open_channel      open-ok            close (client)              close-ok
@@ -37,14 +37,14 @@ pub(super) struct Shared<P> {
     pub(super) outgoing: Outgoing,
     pub(super) events: Events<P>,
     pub(super) bounds: Bounds,
-    /// The time of the last input.
+    /// The time at which the connection last received input.
     pub(super) now: Instant,
-    /// Channels with publishes that have no deadline yet.
+    /// The numbers of the channels that have publishes whose confirm timeout has not started yet.
     pub(super) needs_deadlines: Vec<u16>,
 }
 
 impl<P> Shared<P> {
-    /// Returns a `Report`, which passes the outcomes of a channel's publishes to the owner of the connection.
+    /// Returns a `Report`, which turns the outcomes of the channel's publishes into connection events.
     #[inline]
     pub(super) fn report(&mut self, channel: ChannelId) -> Report<'_, P> {
         Report {
@@ -55,12 +55,12 @@ impl<P> Shared<P> {
     }
 }
 
-/// The limits on input, and how much of them is in use.
+/// The limits on input, and the number of bytes that currently count against the `assembly_bytes` limit.
 pub(super) struct Bounds {
     pub(super) limits: Limits,
     /// The limits for decoding.
     pub(super) decoding: amqp_codec::Limits,
-    /// The bytes of incomplete messages on all channels.
+    /// The number of bytes buffered for partly received messages on all channels.
     pub(super) assembling: usize,
 }
 
@@ -70,23 +70,24 @@ pub(super) struct Channel<P> {
     pub(super) mode: Mode<P>,
     /// Whether the server accepts publishes (channel.flow).
     pub(super) flow: bool,
-    /// The prefetch that the server has for new consumers; `None` if unknown.
+    /// The prefetch count that the server applies to new consumers, or `None` if the count is unknown.
     prefetch: Option<u16>,
-    /// The prefetch of the last basic.qos with `global` set; 0 is no limit.
+    /// The prefetch count of the last basic.qos with `global` set. 0 means no limit.
     shared_prefetch: u16,
     rpcs: RpcQueue,
     incoming: Assembler<DeliveryHead>,
-    /// The bytes that the incomplete message in `incoming` still lacks.
-    missing: u64,
-    /// The bytes of this message that are counted in [`Bounds::assembling`].
+    /// The number of body bytes that have yet to arrive for the message in `incoming`.
+    missing_body_bytes: u64,
+    /// The number of bytes that the message in `incoming` contributes to [`Bounds::assembling`].
     assembling: usize,
     pub(super) consumers: Consumers,
+    /// The channel's outgoing frames that are queued behind a large message body, and the unsent part of that body.
     pub(super) backlog: Backlog,
     /// The code and text of a deferred channel.close, which is sent when every publish has its outcome.
     close_when_settled: Option<(ReplyCode, ShortStr<'static>)>,
     /// The requests that wait for the channel to be closed.
     close_requests: Vec<RequestId>,
-    /// The entry of this channel in the connection's `timers`.
+    /// The deadline under which this channel is registered in the connection's `timers`, if any.
     pub(super) timer: Option<Instant>,
     /// Whether this channel is in [`Shared::needs_deadlines`].
     pub(super) needs_deadlines: bool,
@@ -99,7 +100,7 @@ pub(super) enum State {
     /// channel.open was sent.
     Opening,
     Open,
-    /// channel.close was sent. All methods but close and close-ok are ignored.
+    /// channel.close was sent. The channel ignores all incoming methods except close and close-ok.
     Closing {
         closed: Arc<Closed>,
         /// Whether the client has answered a close that the server sent at the same time.
@@ -107,12 +108,12 @@ pub(super) enum State {
     },
 }
 
-// With an explicit discriminant, checking the mode takes about 8 instructions less for each publish.
+// With an explicit discriminant, checking the mode takes about 8 fewer instructions per publish.
 #[repr(u8)]
 pub(super) enum Mode<P> {
     Plain,
-    /// confirm.select or tx.select was sent. Nothing can be published until the reply, because the mode of the publish
-    /// would be unknown.
+    /// confirm.select or tx.select was sent. Nothing can be published until the reply arrives, because the client would
+    /// not know which mode applies to the publish.
     Selecting(Select),
     Confirm(Box<Publishes<P>>),
     Tx(Transaction),
@@ -125,11 +126,11 @@ pub(super) enum Select {
     Tx,
 }
 
-/// The state of a channel after a frame.
+/// Tells the connection whether to keep or free a channel after the channel has handled a frame.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Next {
     Stays,
-    /// Closed on both sides. The channel number can be used again.
+    /// Both sides have closed the channel, so its number can be reused.
     Free,
 }
 
@@ -154,7 +155,7 @@ impl<P: PublishData> Channel<P> {
             shared_prefetch: 0,
             rpcs: RpcQueue::default(),
             incoming: Assembler::new(),
-            missing: 0,
+            missing_body_bytes: 0,
             assembling: 0,
             consumers: Consumers::new(),
             backlog: Backlog::default(),
@@ -172,7 +173,7 @@ impl<P: PublishData> Channel<P> {
         matches!(self.state, State::Open) && self.close_when_settled.is_none()
     }
 
-    /// The error for a call on a channel that is not open.
+    /// Returns the error for a call on a channel that is not open.
     #[cold]
     pub(super) fn not_open(&self) -> UsageError {
         match &self.state {
@@ -196,8 +197,8 @@ impl<P: PublishData> Channel<P> {
         matches!(&self.mode, Mode::Confirm(publishes) if publishes.unsettled() > 0)
     }
 
-    /// The number of publishes that the broker may not have handled yet. Outside confirm mode the number is unknown:
-    /// returns 1 if the channel has ever published, otherwise 0.
+    /// Returns the number of publishes that the broker may not have handled yet. Outside confirm mode that number is
+    /// unknown, so the result is 1 if the channel has ever published, and 0 otherwise.
     pub(super) fn publishes_in_flight(&self) -> usize {
         match &self.mode {
             Mode::Confirm(publishes) => publishes.in_flight(),
@@ -207,13 +208,14 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
-    /// Whether acked publishes wait for a possible late basic.return. This wait has its own deadline.
+    /// Whether any acked publish is still waiting in case a basic.return follows the ack. That wait has a deadline
+    /// separate from the confirm timeout.
     #[inline]
     pub(super) fn awaits_returns(&self) -> bool {
         matches!(&self.mode, Mode::Confirm(publishes) if publishes.awaits_returns())
     }
 
-    /// Whether every publish up to this one has its outcome.
+    /// Whether every publish up to and including `seq` has an outcome.
     pub(super) fn settled_through(&self, seq: PublishSeq) -> bool {
         match &self.mode {
             Mode::Confirm(publishes) => publishes.settled_through(seq),
@@ -221,7 +223,7 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
-    /// The state of the publishes; `None` if the channel is not in confirm mode.
+    /// Returns the status of the channel's publishes, or `None` if the channel is not in confirm mode.
     pub(super) fn confirm_status(&self) -> Option<ConfirmStatus> {
         let Mode::Confirm(publishes) = &self.mode else {
             return None;
@@ -236,7 +238,7 @@ impl<P: PublishData> Channel<P> {
 
     // ----- methods -----
 
-    /// Sends a method that has no reply, or whose reply no caller waits for.
+    /// Sends a method without waiting for a reply. While a commit or rollback is pending, buffers the method instead.
     pub(super) fn send(&mut self, method: &impl MethodFields, shared: &mut Shared<P>) {
         let number = self.id.number;
         let held = match &mut self.mode {
@@ -294,7 +296,7 @@ impl<P: PublishData> Channel<P> {
             return;
         };
         match prefetch {
-            Some(of_channel) if method == MethodId::BASIC_QOS => self.shared_prefetch = of_channel,
+            Some(count) if method == MethodId::BASIC_QOS => self.shared_prefetch = count,
             _ => self.set_prefetch(prefetch, shared),
         }
         shared
@@ -311,14 +313,14 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
-    /// Gives up a request.
+    /// Abandons a request whose caller no longer waits for the reply.
     pub(super) fn abandon(&mut self, request: RequestId, shared: &mut Shared<P>) {
         self.close_requests.retain(|waiting| *waiting != request);
         match self.rpcs.abandon(request) {
             Some(Abandoned::Unsent(MethodId::CONFIRM_SELECT | MethodId::TX_SELECT)) => {
                 self.mode = Mode::Plain;
             }
-            // Closes the channel, because no caller would learn its new mode or the result of the transaction.
+            // Closes the channel, because no caller would learn the channel's new mode or the transaction's result.
             Some(Abandoned::Unanswered(
                 MethodId::CONFIRM_SELECT
                 | MethodId::TX_SELECT
@@ -331,8 +333,8 @@ impl<P: PublishData> Channel<P> {
 
     // ----- publishing -----
 
-    /// Encodes a message into the outgoing buffer. The caller has checked that it can be sent. Returns its number in
-    /// confirm mode.
+    /// Encodes a message into the outgoing buffer. The caller must have checked that the message can be sent. In
+    /// confirm mode, returns the sequence number of the publish.
     #[inline]
     pub(super) fn publish(
         &mut self,
@@ -341,14 +343,14 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) -> Option<PublishSeq> {
         let publication = unsent.publication();
-        let (mut seq, mut in_headers) = (None, None);
+        let (mut seq, mut return_number) = (None, None);
         if let Mode::Confirm(publishes) = &self.mode {
             seq = Some(publishes.next_seq().0);
-            in_headers = publishes.return_number(&publication.message);
+            return_number = publishes.return_number(&publication.message);
         }
         let number = self.id.number;
         let (outgoing, backlog) = (&mut shared.outgoing, &mut self.backlog);
-        let start = publication::put(publication, in_headers, number, seq, outgoing, backlog);
+        let start = publication::put(publication, return_number, number, seq, outgoing, backlog);
         if let Mode::Confirm(publishes) = &mut self.mode {
             if !self.needs_deadlines {
                 self.needs_deadlines = true;
@@ -365,7 +367,8 @@ impl<P: PublishData> Channel<P> {
     }
 }
 
-/// Encoding into a vector fails only beyond 4 GiB, and every method was checked against frame_max.
+/// Appends a method frame to `buf`. Encoding cannot fail, because it fails only for frames over 4 GiB and every method
+/// has already been checked against frame_max.
 #[expect(clippy::expect_used, reason = "independent of the peer")]
 fn encode(channel: u16, method: &impl MethodFields, buf: &mut Vec<u8>) {
     frame::encode_method(channel, method, buf).expect("methods were checked to fit a frame");

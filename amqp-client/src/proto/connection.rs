@@ -1,4 +1,4 @@
-//! The connection: the handshake, channel 0, and everything that concerns all channels.
+//! The connection state machine. It handles the handshake, channel 0, and the state that all channels share.
 //!
 //! ```text
 //!   Handshake --open-ok--> Open --close (client)--> Draining --settled--> Closing --close-ok--> Closed
@@ -34,12 +34,13 @@ mod time;
 /// Freed channel numbers are reused only when this many are free, or when all numbers up to `channel_max` have been
 /// used. Reuse is delayed because the server may repeat channel.close until it receives close-ok. A repeated close
 /// would end a new channel with the same number.
-const MIN_FREE: usize = 64;
+const MIN_FREE_NUMBERS: usize = 64;
 
 /// One connection as a state machine without a clock, a socket or a lock.
 ///
-/// Its owner passes in received bytes ([`handle_input`](Self::handle_input)) and the time. The owner takes out bytes to
-/// send ([`poll_transmit`](Self::poll_transmit)), events ([`poll_event`](Self::poll_event)) and the next deadline
+/// The code that drives the state machine is called its *owner*. The owner passes in received bytes
+/// ([`handle_input`](Self::handle_input)) and the current time. The owner polls for bytes to send
+/// ([`poll_transmit`](Self::poll_transmit)), events ([`poll_event`](Self::poll_event)) and the next deadline
 /// ([`poll_timeout`](Self::poll_timeout)). The owner attaches a value of type `P` to each publish in confirm mode, and
 /// gets the value back with the outcome.
 pub struct Connection<P> {
@@ -49,19 +50,22 @@ pub struct Connection<P> {
     server: ServerInfo,
     negotiated: Option<TuneOk>,
     shared: Shared<P>,
-    /// The channels by their numbers. Channel 1 has index 0.
+    /// The channels, ordered by channel number. Channel 1 has index 0.
     channels: Vec<Option<Box<Channel<P>>>>,
-    /// The numbers of closed channels, in the order in which they are used again.
+    /// The numbers of closed channels, in the order in which the numbers will be reused.
     free: VecDeque<u16>,
+    /// The number of channels opened so far. It supplies [`ChannelId::incarnation`], which distinguishes channels that
+    /// have the same channel number.
     incarnations: u64,
     requests: u64,
-    /// Synchronous methods on channel 0 after the handshake.
+    /// The pending synchronous methods on channel 0. The handshake does not use this queue.
     rpcs: RpcQueue,
     blocked: Option<ShortStr<'static>>,
     heartbeat: Heartbeat,
-    /// The next deadline of each channel's publishes.
+    /// The next publish deadline of each channel, paired with the channel number.
     timers: BTreeSet<(Instant, u16)>,
-    /// Outcomes that the owner has not taken yet from closed channels. The key is [`ChannelId::incarnation`].
+    /// The publishes of closed channels, kept until the owner has taken their outcomes. The key is
+    /// [`ChannelId::incarnation`].
     ended: BTreeMap<u64, Publishes<P>>,
 }
 
@@ -72,13 +76,14 @@ enum State {
         deadline: Instant,
     },
     Open,
-    /// The client closes the connection, and waits for the outcomes of its publishes.
+    /// `close` has been called. The client waits for the outcomes of its publishes before it sends connection.close.
     Draining {
         closed: Arc<Closed>,
         drain_deadline: Instant,
         deadline: Instant,
     },
-    /// connection.close was sent, or will be when the transport has accepted all earlier frames.
+    /// If `sent` is true, connection.close has been sent. Otherwise it will be sent once the transport has accepted all
+    /// earlier frames.
     Closing {
         closed: Arc<Closed>,
         sent: bool,
@@ -88,7 +93,8 @@ enum State {
 }
 
 impl<P: PublishData> Connection<P> {
-    /// A connection that starts its handshake at `now`. `id` is unique among the connections of the process.
+    /// Creates a connection that starts its handshake at `now`. `id` must be unique among the connections of the
+    /// process.
     ///
     /// The options must have passed [`ConnectOptions::validate`].
     pub fn new(id: u64, options: ConnectOptions, now: Instant) -> Self {
@@ -132,27 +138,27 @@ impl<P: PublishData> Connection<P> {
 
     // ----- queries -----
 
-    /// The server's description of itself; empty before connection.start.
+    /// Returns the information that the server sent in connection.start. It is empty until that method arrives.
     pub fn server(&self) -> &ServerInfo {
         &self.server
     }
 
-    /// The negotiated limits; `None` before tune.
+    /// Returns the negotiated limits, or `None` if connection.tune has not arrived yet.
     pub fn negotiated(&self) -> Option<TuneOk> {
         self.negotiated
     }
 
-    /// The limits on what the server can make the connection accept and keep.
+    /// Returns the limits on how much data the connection accepts from the server and buffers.
     pub fn limits(&self) -> &Limits {
         &self.shared.bounds.limits
     }
 
-    /// The broker's reason for blocking the connection, while it is blocked.
+    /// Returns the broker's reason for blocking the connection, or `None` if the connection is not blocked.
     pub fn blocked(&self) -> Option<&ShortStr<'static>> {
         self.blocked.as_ref()
     }
 
-    /// How the connection ended, if it has.
+    /// Returns how the connection ended, or `None` if it has not ended.
     pub fn closed(&self) -> Option<&Arc<Closed>> {
         match &self.state {
             State::Closed(closed) => Some(closed),
@@ -168,13 +174,13 @@ impl<P: PublishData> Connection<P> {
         matches!(self.state, State::Open)
     }
 
-    /// The number of channels that are not closed on both sides.
+    /// Returns the number of channels in use. A channel is in use until both sides have closed it.
     pub fn open_channels(&self) -> usize {
         self.channels.iter().flatten().count()
     }
 
-    /// The state of the publishes of a channel in confirm mode, also while the connection closes. `None` in another
-    /// mode, and after the channel has ended.
+    /// Returns the status of a channel's publishes, or `None` if the channel is not in confirm mode or has ended. Also
+    /// works while the connection is closing.
     pub fn confirm_status(&self, id: ChannelId) -> Option<ConfirmStatus> {
         self.any_channel(id)?.confirm_status()
     }
@@ -186,14 +192,14 @@ impl<P: PublishData> Connection<P> {
             .is_none_or(|channel| channel.settled_through(seq))
     }
 
-    /// The channel with this id, in any state.
+    /// Returns the channel with this id, even if the channel is not open.
     fn any_channel(&self, id: ChannelId) -> Option<&Channel<P>> {
         let slot = self.channels.get(index(id.number))?;
         slot.as_deref().filter(|channel| channel.id == id)
     }
 
-    /// Removes the outcome and returns `true` if the publish is acked and its channel has not ended. Otherwise returns
-    /// `false`; use [`publish_state`](Self::publish_state) then.
+    /// If the publish is acked and its channel has not ended, removes the outcome and returns `true`. If this method
+    /// returns `false`, call [`publish_state`](Self::publish_state) to get the state of the publish.
     #[inline]
     pub fn take_acked(&mut self, id: &ChannelId, seq: PublishSeq) -> bool {
         let slot = self.channels.get_mut(index(id.number));
@@ -206,8 +212,8 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// The state of a publish in confirm mode. An outcome is returned only once: the next call returns
-    /// [`PublishState::Missing`].
+    /// Returns the state of a publish in confirm mode. An outcome is returned only once. Later calls for the same
+    /// publish return [`PublishState::Missing`].
     pub fn publish_state(&mut self, id: &ChannelId, seq: PublishSeq) -> PublishState<'_, P> {
         let slot = self.channels.get_mut(index(id.number));
         if let Some(Some(channel)) = slot
@@ -219,8 +225,8 @@ impl<P: PublishData> Connection<P> {
         take_ended_outcome(&mut self.ended, id, seq)
     }
 
-    /// Discards the outcome of a publish, and returns the `P` that the owner attached. A basic.return for the message
-    /// becomes an [`Event::Returned`](super::Event::Returned).
+    /// Discards the outcome of a publish, and returns the `P` that the owner attached. If the broker returns the
+    /// message, the return is reported as an [`Event::Returned`](super::Event::Returned).
     pub fn forget(&mut self, id: PublishId) -> P {
         let PublishId { channel, seq } = id;
         let report = &mut self.shared.report(channel);
@@ -240,7 +246,7 @@ impl<P: PublishData> Connection<P> {
         P::default()
     }
 
-    /// Keeps the outcomes of a channel that has ended.
+    /// Stores the publish outcomes of a closed channel, so that the owner can still take them.
     fn keep_outcomes(&mut self, channel: Channel<P>) {
         if let Mode::Confirm(publishes) = channel.mode
             && !publishes.is_empty()
@@ -271,8 +277,8 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// Opens a channel. It can be used after the reply. Until then the returned id only serves to
-    /// [`abandon`](ChannelView::abandon) the request.
+    /// Opens a channel. The channel can be used once channel.open-ok arrives. Before that, the returned id can only be
+    /// used to [`abandon`](ChannelView::abandon) the request.
     ///
     /// # Errors
     /// The connection is not open, or all channels are in use.
@@ -281,7 +287,7 @@ impl<P: PublishData> Connection<P> {
         let max = self
             .negotiated
             .map_or(0, |negotiated| negotiated.channel_max);
-        if self.free.len() < MIN_FREE && self.channels.len() < usize::from(max) {
+        if self.free.len() < MIN_FREE_NUMBERS && self.channels.len() < usize::from(max) {
             self.channels.push(None);
             #[expect(clippy::cast_possible_truncation, reason = "at most channel_max")]
             self.free.push_front(self.channels.len() as u16);
@@ -301,7 +307,7 @@ impl<P: PublishData> Connection<P> {
         Ok(id)
     }
 
-    /// Returns a channel, to perform operations on it.
+    /// Returns a view through which the caller can operate on the channel.
     ///
     /// # Errors
     /// The channel, or the connection, is not open any more.
@@ -313,7 +319,7 @@ impl<P: PublishData> Connection<P> {
                 Some(_) => Refusal::Blocked,
             }
         } else {
-            Self::closing(&self.state)?
+            Self::access_while_not_open(&self.state)?
         };
         let slot = self.channels.get_mut(index(id.number));
         match slot
@@ -330,10 +336,10 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// Checks access to a channel of a connection that is not open. A draining connection allows access, but refuses
-    /// new publishes. Every other state is an error.
+    /// Decides whether channels can be accessed although the connection is not open. In the `Draining` state, access is
+    /// allowed but new publishes are refused. In every other state, returns an error.
     #[cold]
-    fn closing(state: &State) -> Result<Refusal<'_>, UsageError> {
+    fn access_while_not_open(state: &State) -> Result<Refusal<'_>, UsageError> {
         match state {
             State::Draining { closed, .. } => Ok(Refusal::Closing(closed)),
             State::Handshake { .. } | State::Open => Err(UsageError::NotConnected),
@@ -395,7 +401,7 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// The number of entries in memory. Tests use it to detect leaks.
+    /// Returns the sizes of the connection's collections. Tests use the sizes to detect leaks.
     #[cfg(test)]
     pub(super) fn footprint(&self) -> Footprint {
         Footprint {
@@ -409,7 +415,7 @@ impl<P: PublishData> Connection<P> {
     }
 }
 
-/// The outcome of a publish on a channel that has ended.
+/// Removes and returns the outcome of a publish whose channel has ended.
 #[cold]
 fn take_ended_outcome<'a, P: PublishData>(
     ended: &mut BTreeMap<u64, Publishes<P>>,
@@ -428,12 +434,12 @@ fn take_ended_outcome<'a, P: PublishData>(
     PublishState::Settled(outcome)
 }
 
-/// The index of a channel in [`Connection::channels`]. Channel 0 has none.
+/// Returns the index of a channel in [`Connection::channels`]. For channel 0, the index is out of bounds.
 fn index(number: u16) -> usize {
     usize::from(number).wrapping_sub(1)
 }
 
-/// The number of entries that a connection has in memory.
+/// The sizes of a connection's collections.
 #[cfg(test)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Footprint {

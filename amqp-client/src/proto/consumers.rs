@@ -11,17 +11,19 @@ use crate::error::Violation;
 /// The consumers of one channel, and its unsettled deliveries.
 #[derive(Debug)]
 pub(super) struct Consumers {
-    /// Not a `HashMap`: a channel has few consumers, and comparing a few tags is faster than hashing a tag.
+    /// The consumers by consumer tag. A `BTreeMap` is used because a channel has few consumers, and comparing a few
+    /// tags is faster than hashing a tag.
     by_tag: BTreeMap<ShortStr<'static>, Consumer>,
     /// Deliveries that the client has not acked, nacked or rejected.
     unsettled: TagRing<()>,
-    /// basic.recover was sent and is not answered. Deliveries that arrive meanwhile are requeued by the server too.
+    /// Whether the client is waiting for basic.recover-ok. The server also requeues the deliveries that arrive during
+    /// that wait.
     recovering: bool,
 }
 
 #[derive(Debug)]
 struct Consumer {
-    /// `None` when the program has dropped the consumer and the server has not yet confirmed its cancel.
+    /// The consumer's id, or `None` if the program has dropped the consumer and cancel-ok has not arrived yet.
     id: Option<ConsumerId>,
     no_ack: bool,
 }
@@ -35,7 +37,7 @@ impl Consumers {
         }
     }
 
-    /// The server has started a consumer. `id` is `None` if the program has dropped it.
+    /// Registers a new consumer. `id` is `None` if the program has already dropped the consumer.
     pub(super) fn start(&mut self, tag: ShortStr<'static>, id: Option<ConsumerId>, no_ack: bool) {
         self.by_tag.insert(tag, Consumer { id, no_ack });
     }
@@ -45,12 +47,12 @@ impl Consumers {
         self.by_tag.contains_key(tag)
     }
 
-    /// The consumer with this tag, unless the program has dropped it.
+    /// Returns the id of the consumer with this tag, unless the program has dropped that consumer.
     pub(super) fn id_of(&self, tag: &[u8]) -> Option<ConsumerId> {
         self.by_tag.get(tag)?.id
     }
 
-    /// The program has dropped the consumer. Returns its tag, for the cancel.
+    /// Marks a consumer as dropped by the program. Returns the consumer tag, so that the caller can send basic.cancel.
     pub(super) fn forget(&mut self, id: ConsumerId) -> Option<ShortStr<'static>> {
         let (tag, consumer) = self
             .by_tag
@@ -60,29 +62,31 @@ impl Consumers {
         Some(tag.clone())
     }
 
-    /// The consumer was cancelled by either side, and gets no more messages.
+    /// Removes a consumer that the client or the server has cancelled. Returns the consumer's id, unless the program
+    /// has dropped the consumer.
     pub(super) fn end(&mut self, tag: &[u8]) -> Option<ConsumerId> {
         self.by_tag.remove(tag)?.id
     }
 
-    /// Handles basic.deliver. Returns the consumer of the message, or `None` if no consumer gets it.
+    /// Handles basic.deliver. Returns the consumer that should receive the message, if any.
     #[inline]
     pub(super) fn recv_deliver(
         &mut self,
         deliver: &basic::Deliver<'_>,
     ) -> Result<Option<ConsumerId>, Violation> {
-        // RabbitMQ 4.3 redelivers messages to a consumer that it has cancelled. So a delivery with an unknown consumer
-        // tag is valid, and counts as unsettled.
+        // RabbitMQ 4.3 can redeliver messages to a consumer after cancelling that consumer. A delivery with an unknown
+        // consumer tag is therefore valid, and counts as unsettled.
         let consumer = self.by_tag.get(deliver.consumer_tag.as_bytes());
         let no_ack = consumer.is_some_and(|consumer| consumer.no_ack);
         let id = consumer.and_then(|consumer| consumer.id);
         self.recv_delivery(deliver.delivery_tag, no_ack)?;
-        // The server delivers the message again after recover-ok.
-        let comes_again = self.recovering && !no_ack;
-        Ok(id.filter(|_| !comes_again))
+        // While basic.recover is pending, a message that needs an ack is not passed to its consumer, because the server
+        // will deliver the message again after recover-ok.
+        let will_be_redelivered = self.recovering && !no_ack;
+        Ok(id.filter(|_| !will_be_redelivered))
     }
 
-    /// Handles the delivery tag of a message.
+    /// Records a delivery tag as unsettled, unless the delivery needs no ack or basic.recover is pending.
     pub(super) fn recv_delivery(&mut self, delivery: u64, no_ack: bool) -> Result<(), Violation> {
         let unsettled = !no_ack && !self.recovering;
         if unsettled && !self.unsettled.insert(delivery, ()) {
@@ -95,12 +99,19 @@ impl Consumers {
         self.unsettled.contains(delivery)
     }
 
-    /// Settles one delivery, or with `multiple` all up to it. Calls `each` with every settled tag.
-    pub(super) fn settle(&mut self, delivery: u64, multiple: bool, mut each: impl FnMut(u64)) {
+    /// Settles a delivery. With `multiple`, also settles all earlier deliveries. Calls `on_settled` for each tag that
+    /// it settles.
+    pub(super) fn settle(
+        &mut self,
+        delivery: u64,
+        multiple: bool,
+        mut on_settled: impl FnMut(u64),
+    ) {
         if multiple {
-            self.unsettled.remove_through(delivery, |tag, ()| each(tag));
+            self.unsettled
+                .remove_through(delivery, |tag, ()| on_settled(tag));
         } else if self.unsettled.remove(delivery).is_some() {
-            each(delivery);
+            on_settled(delivery);
         }
     }
 
@@ -109,8 +120,8 @@ impl Consumers {
         self.unsettled.restore(delivery, ());
     }
 
-    /// basic.recover was sent. The server delivers all unsettled messages again, with new tags. Returns the old tags,
-    /// in order.
+    /// Records that basic.recover was sent. Removes the tags of all unsettled deliveries, because the server will
+    /// deliver those messages again with new tags. Returns the removed tags in order.
     pub(super) fn start_recover(&mut self) -> Vec<u64> {
         let mut tags = Vec::new();
         self.unsettled.remove_all(|tag, ()| tags.push(tag));

@@ -1,4 +1,4 @@
-//! Deliveries.
+//! Messages received from a queue, and their delivery tags.
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::ids::{ChannelId, ConsumerId};
 use crate::message::Message;
 
-/// Identifies a delivery, for its ack. It is valid only on the channel of the delivery.
+/// Identifies a delivery in an ack, nack or reject. A tag is valid only on the channel that received the delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct DeliveryTag {
     pub(crate) channel: ChannelId,
@@ -33,21 +33,21 @@ impl DeliveryTag {
 /// How a delivery is settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Settle {
-    /// basic.ack
+    /// Sends basic.ack.
     Ack,
-    /// basic.nack: the message is requeued, or dropped or dead-lettered.
+    /// Sends basic.nack. Unless `requeue` is set, the broker drops or dead-letters the message.
     Nack {
         /// Whether to requeue the message.
         requeue: bool,
     },
-    /// basic.reject: like nack, for a single message. Every broker has it.
+    /// Sends basic.reject, which acts like basic.nack for a single message. Every broker supports basic.reject.
     Reject {
         /// Whether to requeue the message.
         requeue: bool,
     },
 }
 
-/// The fields of a delivery's method that are not strings.
+/// The non-string fields of the method that precedes a message (basic.deliver, basic.get-ok or basic.return).
 #[derive(Debug, Clone, Copy)]
 pub(super) struct DeliveryHead {
     pub(super) tag: u64,
@@ -64,21 +64,22 @@ impl DeliveryHead {
     }
 }
 
-/// The method that a content belongs to.
+/// The method that preceded a message's content frames.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Origin {
-    /// basic.deliver. `None` if the program has dropped the consumer.
+    /// basic.deliver, with the consumer that receives the message. `None` means that no consumer receives it, for
+    /// example because the program has dropped the consumer.
     Consumer(Option<ConsumerId>),
     /// basic.get-ok, with the number of messages left in the queue.
     Get { message_count: u32 },
-    /// basic.return. `next_seq` is the next publish sequence number at the time the method frame arrived. The return can
-    /// only belong to a publish with a lower number.
+    /// basic.return. `next_seq` was the channel's next publish sequence number when the method frame arrived. The
+    /// return can only belong to a publish with a lower number.
     Return { code: ReplyCode, next_seq: u64 },
 }
 
 /// A message from a queue, with all of its bytes in one allocation.
 ///
-/// Kept at 112 bytes or less, so that moves are inlined.
+/// This type is kept at 112 bytes or less, so that the compiler inlines moves instead of calling `memcpy`.
 pub struct Delivery {
     tag: DeliveryTag,
     redelivered: bool,
@@ -87,7 +88,8 @@ pub struct Delivery {
 
 const _: () = assert!(size_of::<Delivery>() <= 112);
 
-/// The header with the offset of a message in its stream. A consumer's argument of the same name says where to begin.
+/// The name of the header that holds a message's offset in its stream. The basic.consume argument with the same name
+/// sets the offset at which a consumer starts.
 pub(crate) const STREAM_OFFSET: &str = "x-stream-offset";
 
 /// The indices of the strings in `content`.
@@ -104,8 +106,8 @@ impl Delivery {
         }
     }
 
-    /// Makes a delivery from an assembled content.
-    pub(super) fn of_content(channel: ChannelId, content: Content<DeliveryHead>) -> Self {
+    /// Creates a delivery from a fully received message.
+    pub(super) fn from_content(channel: ChannelId, content: Content<DeliveryHead>) -> Self {
         let DeliveryHead {
             tag, redelivered, ..
         } = content.method;
@@ -113,7 +115,7 @@ impl Delivery {
         Delivery::new(tag, redelivered, content.map(|_| ()))
     }
 
-    /// The tag to settle the delivery by.
+    /// The tag that identifies the delivery in an ack, nack or reject.
     pub fn tag(&self) -> DeliveryTag {
         self.tag
     }
@@ -141,27 +143,27 @@ impl Delivery {
 
     /// The time at which the message was created, if the publisher has set it.
     pub fn timestamp(&self) -> Option<SystemTime> {
-        let since = Duration::from_secs(self.content.raw_properties().timestamp()?);
-        SystemTime::UNIX_EPOCH.checked_add(since)
+        let since_epoch = Duration::from_secs(self.content.raw_properties().timestamp()?);
+        SystemTime::UNIX_EPOCH.checked_add(since_epoch)
     }
 
-    /// The first header with this name, or `None` if there is none. Later headers are not decoded. Also returns `None`
-    /// if the value exceeds the default [`Limits`], or if a header before it is malformed.
+    /// Returns the value of the first header with this name, without decoding later headers. Returns `None` if there is
+    /// no such header, if the value exceeds the default [`Limits`], or if an earlier header is malformed.
     pub fn header(&self, name: impl AsRef<[u8]>) -> Option<Value<'_>> {
         let properties = self.content.raw_properties();
         properties.header(name.as_ref(), &Limits::default())
     }
 
-    /// The properties. Each call decodes them again. To read one of them, [`message_id`](Self::message_id) and
-    /// [`header`](Self::header) cost less.
+    /// Returns the properties, which are decoded again on each call. If you need only the message id or one header,
+    /// [`message_id`](Self::message_id) and [`header`](Self::header) are cheaper.
     pub fn properties(&self) -> Properties<'_> {
         self.content.properties()
     }
 
-    /// The headers; empty if the message has none.
+    /// Decodes the headers. Returns an empty table if the message has no headers.
     ///
     /// # Errors
-    /// The headers are malformed, or exceed the default [`Limits`]. The message can be settled even so.
+    /// The headers are malformed, or exceed the default [`Limits`]. The delivery can still be settled.
     pub fn headers(&self) -> Result<Table<'static>, DecodeError> {
         let headers = self
             .properties()
@@ -170,8 +172,8 @@ impl Delivery {
         Ok(headers.unwrap_or_default())
     }
 
-    /// The reasons for which the message was dead-lettered, the latest first, from RabbitMQ's header `x-death`. Empty
-    /// if it never was.
+    /// Returns the message's dead-letter history from RabbitMQ's `x-death` header, with the most recent entry first.
+    /// The list is empty if the message was never dead-lettered.
     pub fn deaths(&self) -> Vec<Death> {
         let Some(Value::Array(deaths)) = self.header("x-death") else {
             return Vec::new();
@@ -182,7 +184,8 @@ impl Delivery {
             .collect()
     }
 
-    /// Whether the message has the header `x-stream-offset`. A message copied from a stream to a queue may have it too.
+    /// Whether the message has the `x-stream-offset` header, which normally means that it comes from a stream. A
+    /// message that was copied from a stream to a queue may also have the header.
     pub(super) fn has_stream_offset(&self) -> bool {
         self.header(STREAM_OFFSET).is_some()
     }
@@ -192,7 +195,7 @@ impl Delivery {
         self.content.body()
     }
 
-    /// The length of the body, the properties, the exchange and the routing key in bytes.
+    /// The combined size in bytes of the body, the properties, the exchange name and the routing key.
     pub fn size(&self) -> usize {
         self.content.size()
     }
@@ -203,15 +206,16 @@ impl Delivery {
         self.content.take_body()
     }
 
-    /// The body, without the rest.
+    /// Consumes the delivery and returns its body.
     pub fn into_body(self) -> Bytes {
         self.content.into_body()
     }
 }
 
-/// Makes a message for forwarding, with the body and the properties. The user id is left out, because brokers accept
-/// only the name of the publishing user. The header `x-stream-offset` is also left out, because it marks a message as
-/// coming from a stream. The message is not mandatory unless you [make it so](Message::mandatory).
+/// Creates a message with the delivery's body and properties, so that the delivery can be forwarded. The user id is
+/// left out, because brokers accept only the name of the publishing user. The header `x-stream-offset` is also left
+/// out, because it marks a message as coming from a stream. The message is not mandatory unless you call
+/// [`Message::mandatory`].
 ///
 /// The header `CC` is kept, so the broker also routes the message by the routing keys in that header.
 ///
@@ -233,11 +237,11 @@ impl From<&Delivery> for Message {
     }
 }
 
-/// How often a message was dead-lettered from one queue for one reason.
+/// An entry of the `x-death` header. It records how often a message was dead-lettered from one queue for one reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Death {
-    /// The number of times.
+    /// The number of times that the message was dead-lettered.
     pub count: u64,
     /// The reason. RabbitMQ 4.3 and earlier use `rejected`, `expired`, `maxlen` and `delivery_limit`.
     pub reason: String,
@@ -273,13 +277,13 @@ impl fmt::Debug for Delivery {
     }
 }
 
-/// Bodies in JSON.
+/// Support for JSON bodies.
 #[cfg(feature = "serde")]
 impl Delivery {
     /// Decodes the body as JSON. The content type is ignored.
     ///
     /// # Errors
-    /// The body is not JSON, or does not match the type.
+    /// The body is not JSON, or does not match the type `T`.
     pub fn json<'a, T: serde::Deserialize<'a>>(&'a self) -> Result<T, serde_json::Error> {
         serde_json::from_slice(self.body())
     }

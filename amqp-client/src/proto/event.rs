@@ -1,4 +1,4 @@
-//! The events of the state machine.
+//! The events that the connection state machine reports to its *owner*, the code that drives it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,25 +19,26 @@ pub enum Event<P> {
     Opened,
     /// The handshake failed, and the connection has ended.
     HandshakeFailed(HandshakeError),
-    /// The connection has ended. The events of all its publishes, requests and channels came before this one.
+    /// The connection has ended. This event comes after the events of all its publishes, requests and channels.
     Closed(Arc<Closed>),
     /// The broker has blocked the connection (connection.blocked). Publishes are refused until it unblocks the
     /// connection.
     Blocked(ShortStr<'static>),
     /// The broker has unblocked the connection.
     Unblocked,
-    /// A channel ended, by either side. The events of its publishes and requests came before this one, but the reply to
-    /// a close may follow. The counts are those of all its publishes in confirm mode.
+    /// A channel has ended, whichever side closed it. This event comes after the events of the channel's publishes and
+    /// requests, but the reply to a close request may still follow. The [`Counts`] cover all publishes that the channel
+    /// made in confirm mode.
     ChannelClosed(ChannelId, Arc<Closed>, Counts),
-    /// A request has its reply, or failed.
+    /// A request has received its reply or has failed.
     Reply(RequestId, Result<Reply, RequestError>),
-    /// A publish in confirm mode has its outcome. `P` is the value that the connection's owner stored with the publish.
-    /// There is no such event if [`PublishData::wants_event`](super::PublishData::wants_event) is `false`.
+    /// The outcome of a publish in confirm mode is known. `P` is the value that the caller attached to the publish.
+    /// This event is omitted if [`PublishData::wants_event`](super::PublishData::wants_event) returns `false`.
     Settled(PublishId, P, Outcome),
     /// The broker returned a message that belongs to no publish in flight.
     Returned(ChannelId, Box<Returned>),
-    /// A message for a consumer. Among the events from the same input, [`Event::Settled`] comes first, then deliveries,
-    /// then the rest. A delivery can therefore come before the reply to its basic.consume.
+    /// A message has arrived for a consumer. Pending events are returned in this order: [`Event::Settled`], deliveries,
+    /// and all other events. A delivery can therefore come before the reply to its consumer's basic.consume.
     Delivered(ConsumerId, Delivery),
     /// basic.recover was sent. The deliveries with these tags can no longer be settled, and will be delivered again.
     /// The tags are sorted.
@@ -49,11 +50,11 @@ pub enum Event<P> {
 /// Events that the owner has not polled yet.
 #[derive(Debug)]
 pub(super) struct Events<P> {
-    /// Publishes that have their outcomes. The owner takes them before all other events, so that the end of a channel
-    /// comes after its publishes.
+    /// The publishes whose outcome is known. The owner takes them before all other events, so that a channel's outcomes
+    /// are reported before the end of that channel.
     settled: VecDeque<(PublishId, P)>,
-    /// Messages for consumers. They too come before the other events, so that the end of a consumer comes after its
-    /// messages.
+    /// The deliveries for consumers. The owner takes them before the events in `other`, so that a consumer's deliveries
+    /// are reported before the end of that consumer.
     delivered: VecDeque<(ConsumerId, Delivery)>,
     other: VecDeque<Event<P>>,
 }
@@ -90,7 +91,7 @@ impl<P> Events<P> {
         self.settled.is_empty() && self.delivered.is_empty() && self.other.is_empty()
     }
 
-    /// Swaps the settled publishes with `taken`, which is empty.
+    /// Moves the settled publishes into `taken`, which must be empty.
     pub(super) fn take_settled(&mut self, taken: &mut VecDeque<(PublishId, P)>) {
         debug_assert!(
             taken.is_empty(),
@@ -99,12 +100,12 @@ impl<P> Events<P> {
         std::mem::swap(&mut self.settled, taken);
     }
 
-    /// The next settled publish.
+    /// Removes and returns the next settled publish.
     pub(super) fn next_settled(&mut self) -> Option<(PublishId, P)> {
         self.settled.pop_front()
     }
 
-    /// Swaps the messages for consumers with `taken`, which is empty.
+    /// Moves the deliveries into `taken`, which must be empty.
     pub(super) fn take_delivered(&mut self, taken: &mut VecDeque<(ConsumerId, Delivery)>) {
         debug_assert!(
             taken.is_empty(),
@@ -113,7 +114,7 @@ impl<P> Events<P> {
         std::mem::swap(&mut self.delivered, taken);
     }
 
-    /// The next event that is not a settled publish.
+    /// Removes and returns the next event other than [`Event::Settled`].
     #[inline]
     pub(super) fn pop_front(&mut self) -> Option<Event<P>> {
         match self.delivered.pop_front() {
@@ -132,14 +133,15 @@ impl<P> Events<P> {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Reply {
-    /// The synchronous reply.
+    /// The method with which the server replied.
     Method(Method<'static>),
-    /// The channel that [`open_channel`](super::Connection::open_channel) asked for is open.
+    /// The channel requested with [`open_channel`](super::Connection::open_channel) is now open.
     Channel(ChannelId),
-    /// The transaction is committed. These are its returned messages.
+    /// The transaction was committed. The list holds the messages that the broker returned during the transaction.
     Committed(Vec<Returned>),
-    /// The transaction is rolled back. These are its returned messages.
+    /// The transaction was rolled back. The list holds the messages that the broker returned during the transaction.
     RolledBack(Vec<Returned>),
-    /// The reply to basic.get: the message and how many the queue still has, or `None` if the queue was empty.
+    /// The reply to basic.get. It holds the message and the number of messages left in the queue, or `None` if the
+    /// queue was empty.
     Got(Option<(Delivery, u32)>),
 }

@@ -10,17 +10,18 @@ use super::login::Challenge;
 use crate::config::ConnectOptions;
 use crate::error::{CloseCause, Closed, HandshakeError, Step};
 
-/// The largest frame that RabbitMQ accepts before tune, from 4.1 on. Older versions accept [`FRAME_MIN_SIZE`]. After a
-/// larger frame, RabbitMQ ends the connection and gives no reason.
+/// The largest frame that RabbitMQ 4.1 and later accept before connection.tune. Older versions accept at most
+/// [`FRAME_MIN_SIZE`]. If RabbitMQ receives a larger frame, it ends the connection without giving a reason.
 const LOGIN_MAX: usize = 8192;
-/// The smallest frame_max that RabbitMQ accepts, since 4.1.
+/// The smallest frame_max that RabbitMQ 4.1 and later accept.
 const MIN_FRAME_MAX: u32 = 8192;
 
-/// What the handshake waits for: a method of the server, or an answer of the program.
+/// The state of the handshake. Each variant is named after what the client is waiting for.
 #[derive(Debug)]
 pub(super) enum Handshake {
     Start,
-    /// Waits for the program to answer the challenge. `challenge` is `None` once the connection's owner has taken it.
+    /// Waits for the authenticator to answer the server's challenge. `challenge` is `None` once the code that drives
+    /// the connection has taken the challenge.
     Answer {
         challenge: Option<Challenge>,
         /// The size of the largest frame sent for the login.
@@ -64,9 +65,9 @@ impl Handshake {
         }
     }
 
-    /// The error if the connection ends in this state.
+    /// Returns the error to report if the connection ends in this state.
     pub(super) fn failure(&self, closed: Arc<Closed>) -> HandshakeError {
-        let by_stream_end = matches!(
+        let stream_ended = matches!(
             closed.cause,
             Some(CloseCause::EndOfStream | CloseCause::Io(_))
         );
@@ -74,14 +75,14 @@ impl Handshake {
             Handshake::Tune { .. } if closed.code == ReplyCode::ACCESS_REFUSED => {
                 HandshakeError::CredentialsRefused(closed)
             }
-            Handshake::Tune { size } if by_stream_end && *size > FRAME_MIN_SIZE as usize => {
+            Handshake::Tune { size } if stream_ended && *size > FRAME_MIN_SIZE as usize => {
                 HandshakeError::LoginProbablyTooLarge {
                     size: *size,
                     closed,
                 }
             }
-            // Servers without authentication_failure_close refuse credentials this way.
-            Handshake::Tune { .. } if by_stream_end => {
+            // A server without the capability `authentication_failure_close` refuses credentials by closing the socket.
+            Handshake::Tune { .. } if stream_ended => {
                 HandshakeError::CredentialsProbablyRefused(closed)
             }
             Handshake::OpenOk { .. } if closed.code == ReplyCode::NOT_ALLOWED => {
@@ -91,7 +92,7 @@ impl Handshake {
                     false => HandshakeError::VirtualHostRefused(closed),
                 }
             }
-            Handshake::OpenOk { frame_max } if by_stream_end && *frame_max < MIN_FRAME_MAX => {
+            Handshake::OpenOk { frame_max } if stream_ended && *frame_max < MIN_FRAME_MAX => {
                 HandshakeError::FrameMaxProbablyRefused {
                     frame_max: *frame_max,
                     closed,
@@ -119,7 +120,7 @@ pub(super) fn login_len(method: &impl MethodFields) -> Result<usize, HandshakeEr
     }
 }
 
-/// Answers connection.tune, and opens the virtual host.
+/// Builds the two methods that the client sends after connection.tune: tune-ok and open.
 pub(super) fn recv_tune(
     tune: connection::Tune,
     options: &ConnectOptions,

@@ -1,7 +1,7 @@
-//! Identifiers.
+//! Identifiers of channels, publishes, consumers and requests.
 
-/// One channel of one connection. Channel numbers are reused after a close. The field `incarnation` distinguishes
-/// channels that have the same number.
+/// Identifies one channel of one connection. Channel numbers are reused after a close, so the field `incarnation`
+/// distinguishes channels that have the same number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ChannelId {
     /// The number of the connection, unique in the process.
@@ -12,12 +12,12 @@ pub struct ChannelId {
     pub number: u16,
 }
 
-/// One publish on a channel in confirm mode.
+/// Identifies one publish on a channel in confirm mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct PublishId {
-    /// The channel.
+    /// The channel on which the message was published.
     pub channel: ChannelId,
-    /// The number of the publish on the channel.
+    /// The sequence number of the publish on the channel.
     pub seq: PublishSeq,
 }
 
@@ -25,12 +25,13 @@ pub struct PublishId {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConsumerId(pub RequestId);
 
-/// The number of a publish on its channel: 1 for the first after `confirm.select`. The broker's acks and nacks carry it
-/// as their delivery tag. A [`DeliveryTag`](super::DeliveryTag) is something else: it identifies a message that the
-/// broker has delivered.
+/// The sequence number of a publish on its channel. The first publish after `confirm.select` has the number 1. The
+/// broker's acks and nacks carry this number in their `delivery_tag` field. Do not confuse it with a
+/// [`DeliveryTag`](super::DeliveryTag), which identifies a message that the broker has delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PublishSeq(pub u64);
 
-/// A request of the caller. [`Event::Reply`](super::Event::Reply) has the same number.
+/// Identifies a request made by the caller. The [`Event::Reply`](super::Event::Reply) that answers the request carries
+/// the same id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);

@@ -9,36 +9,36 @@ use crate::auth::{self, AuthError, Credentials, Login, Mechanism, Secret};
 use crate::config::ConnectOptions;
 use crate::error::short_text;
 
-/// Answers the server's challenges with the authentication mechanisms of the program.
+/// Answers the server's challenges using the configured authentication mechanisms.
 ///
-/// Separate from [`Connection`](super::Connection), so that the code of the mechanisms runs without a lock on the
+/// This type is separate from [`Connection`](super::Connection), so that the mechanisms can run without a lock on the
 /// connection.
 pub struct Authenticator {
     mechanisms: Vec<Arc<dyn Mechanism>>,
     credentials: Credentials,
-    /// The login with the mechanism that was chosen.
+    /// The state of the login in progress. `None` until a mechanism has been chosen.
     login: Option<Box<dyn Login>>,
 }
 
-/// A question of the server during the login, for the [`Authenticator`].
+/// A challenge that the server sends during the login. The [`Authenticator`] answers it.
 #[derive(Debug)]
 pub enum Challenge {
-    /// connection.start, with the mechanisms that the server offers, separated by spaces.
+    /// The server sent connection.start. Contains the mechanisms that the server offers, separated by spaces.
     Start(LongStr<'static>),
-    /// connection.secure, with the challenge of the mechanism.
+    /// The server sent connection.secure. Contains the challenge data for the chosen mechanism.
     Secure(LongStr<'static>),
 }
 
 /// The answer to a [`Challenge`].
 #[derive(Debug)]
 pub struct Answer {
-    /// The chosen mechanism, in the first answer.
+    /// The name of the chosen mechanism. Set only in the answer to connection.start.
     pub(super) mechanism: Option<ShortStr<'static>>,
     pub(super) response: Secret,
 }
 
 impl Authenticator {
-    /// Begins a login with the mechanisms and credentials of these options.
+    /// Creates an authenticator that uses the mechanisms and credentials in `options`.
     pub fn new(options: &ConnectOptions) -> Self {
         Authenticator {
             mechanisms: options.mechanisms.clone(),
@@ -47,10 +47,11 @@ impl Authenticator {
         }
     }
 
-    /// Answers a challenge. The answer is for [`Connection::log_in`](super::Connection::log_in).
+    /// Answers a challenge. Pass the answer to [`Connection::log_in`](super::Connection::log_in).
     ///
     /// # Errors
-    /// The server offers none of the configured mechanisms, or the chosen mechanism cannot answer the challenge.
+    /// Fails if the server offers none of the configured mechanisms, or if the chosen mechanism cannot answer the
+    /// challenge.
     pub fn answer(&mut self, challenge: &Challenge) -> Result<Answer, AuthError> {
         match (challenge, &mut self.login) {
             (Challenge::Start(offered), login) => {

@@ -1,7 +1,7 @@
 //! Patterns for groups of methods. They keep matches exhaustive without a wildcard, so that the compiler reports every
 //! match that does not handle a new method.
 
-/// Replies that change no state of the client.
+/// Replies that do not change the client's state.
 macro_rules! plain_replies {
     () => {
         Method::ChannelFlowOk(_)
@@ -72,7 +72,7 @@ macro_rules! sent_by_servers {
     };
 }
 
-/// Methods of channel 0.
+/// Methods of the connection class, which are sent on channel 0.
 macro_rules! of_connection {
     () => {
         Method::ConnectionStart(_)

@@ -1,8 +1,9 @@
-//! One connection as a pure state machine. Its input is bytes and the time; its owner polls it for output, events and
-//! the next deadline. It uses no clock, socket, lock or runtime, and builds without them (`--no-default-features`).
+//! One AMQP connection as a pure state machine. The code that drives a [`Connection`] is called its owner. The owner
+//! passes in received bytes and the current time, and polls the connection for output, events and the next deadline.
+//! This module uses no clock, socket, lock or runtime, and also builds with `--no-default-features`.
 //!
-//! A fault of the peer is a [`Violation`](crate::error::Violation), a fault of the caller a
-//! [`UsageError`](crate::error::UsageError).
+//! A protocol error by the peer is reported as a [`Violation`](crate::error::Violation). A mistake by the caller is
+//! reported as a [`UsageError`](crate::error::UsageError).
 
 use std::time::{Duration, Instant};
 

@@ -7,13 +7,13 @@
 
 use std::collections::BTreeMap;
 
-/// A set of numbers, stored as ranges. Ten thousand consecutive numbers take as much memory as one.
+/// A set of numbers, stored as ranges. A run of consecutive numbers takes as much memory as a single number.
 #[derive(Debug)]
 pub(super) struct Numbers {
-    /// The range `first..end`, where the next removal is expected.
+    /// The start of the current range, `first..end`. `first` is the number most likely to be removed next.
     first: u64,
     end: u64,
-    /// The other ranges: the first number of each, and the number after its last.
+    /// All other ranges. Maps the start of each range to its exclusive end.
     others: BTreeMap<u64, u64>,
 }
 
@@ -39,7 +39,7 @@ impl Numbers {
         }
     }
 
-    /// Inserts a number that does not extend the first range.
+    /// Inserts a number that does not extend the current range.
     #[cold]
     fn insert_slow(&mut self, number: u64) {
         if self.first == self.end {
@@ -70,7 +70,7 @@ impl Numbers {
     fn remove_slow(&mut self, number: u64) -> bool {
         if (self.first..self.end).contains(&number) {
             // The higher numbers become a separate range.
-            self.put_aside(number + 1, self.end);
+            self.add_other_range(number + 1, self.end);
             self.end = number;
             return true;
         }
@@ -79,15 +79,15 @@ impl Numbers {
             return false;
         };
         self.others.remove(&first);
-        self.put_aside(first, number);
-        // The next number is likely to be removed next.
-        let (old, old_end) = (self.first, self.end);
+        self.add_other_range(first, number);
+        // `number + 1` is likely to be removed next, so the range that starts there becomes the current range.
+        let (old_first, old_end) = (self.first, self.end);
         (self.first, self.end) = (number + 1, end);
-        self.put_aside(old, old_end);
+        self.add_other_range(old_first, old_end);
         true
     }
 
-    fn put_aside(&mut self, first: u64, end: u64) {
+    fn add_other_range(&mut self, first: u64, end: u64) {
         if first < end {
             self.others.insert(first, end);
         }
@@ -105,14 +105,14 @@ mod tests {
     proptest! {
         /// Inserts each number once, and removes it at most once.
         #[test]
-        fn behaves_like_a_set(order in Just((1..200_u64).collect::<Vec<_>>()).prop_shuffle(), sorted: bool, out in prop::collection::vec(0..210_u64, 0..400)) {
+        fn behaves_like_a_set(order in Just((1..200_u64).collect::<Vec<_>>()).prop_shuffle(), sorted: bool, removals in prop::collection::vec(0..210_u64, 0..400)) {
             let (mut numbers, mut model) = (Numbers::new(), BTreeSet::new());
             let mut order = order;
             if sorted {
                 order.sort_unstable();
             }
             let mut order = order.into_iter();
-            for (step, number) in out.into_iter().enumerate() {
+            for (step, number) in removals.into_iter().enumerate() {
                 if step % 2 == 0 && let Some(new) = order.next() {
                     numbers.insert(new);
                     model.insert(new);

@@ -8,16 +8,18 @@ use crate::message::Publication;
 #[cfg(doc)]
 use crate::message::RETURN_NUMBER;
 
-/// The start of the header [`RETURN_NUMBER`]: the length of its name, the name, and the type of the number.
+/// The encoded [`RETURN_NUMBER`] header without its value: the length of the name, the name, and the value's type tag.
 const RETURN_HEADER: &[u8; 17] = b"\x0fx-return-numberl";
-/// The length of this header in bytes.
+/// The length in bytes of the encoded [`RETURN_NUMBER`] header, including its value.
 pub(super) const RETURN_HEADER_LEN: usize = RETURN_HEADER.len() + size_of::<u64>();
 
-/// Encodes a publication into the outgoing buffer, with `number` in its headers. Returns the offset of its first byte
-/// in the stream, or `u64::MAX` if the offset is not known yet. [`Outgoing::pump`] then reports the offset later,
-/// if `mark` is set. `mark` identifies the publish in that report.
+/// Encodes a publication into the outgoing buffer. If `number` is set, adds it to the message's headers. `backlog`
+/// holds the channel's frames that are queued behind a large body.
 ///
-/// The caller has checked that the method and the content header fit a frame.
+/// Returns the offset of the publication's first byte in the outgoing stream, or `u64::MAX` if the offset is not known
+/// yet. If the offset is unknown and `mark` is set, [`Outgoing::pump`] reports the offset later, together with `mark`.
+///
+/// The caller must have checked that the method and the content header each fit in a frame.
 #[inline]
 pub(super) fn put(
     publication: &Publication,

@@ -1,8 +1,12 @@
 //! Tracks the publishes of a channel in confirm mode, and their outcomes.
+//!
+//! A publish is *open* until it has an outcome, and *settled* afterwards. A publish is *in flight* while it is open or
+//! while the broker still owes a confirm for it. The *owner* is the code that drives the connection and takes the
+//! outcomes.
 
 #![expect(
     clippy::arithmetic_side_effects,
-    reason = "counts and lengths of publishes are added once and subtracted once. A tag of the peer is first looked up among the publishes"
+    reason = "each publish is added to the counters once and subtracted once. A tag from the peer is range-checked before use"
 )]
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -23,11 +27,11 @@ use crate::error::{Closed, Violation};
 use crate::message::{Message, Publication, Unsent};
 use crate::outcome::{FollowedBy, Outcome, Returned, UnknownReason};
 
-/// Data that the owner of a connection attaches to a publish in confirm mode. The connection stores the data until the
-/// publish has an outcome.
+/// Data that the owner of a connection (the code that drives it) attaches to a publish in confirm mode. The connection
+/// stores the data until the publish has an outcome.
 pub trait PublishData: Default {
-    /// Whether the owner wants an [`Event::Settled`] for the outcome. The outcome is kept in any case, until the owner
-    /// takes it.
+    /// Whether the owner wants an [`Event::Settled`] for the outcome. With or without the event, the connection stores
+    /// the outcome until the owner takes it.
     fn wants_event(&self) -> bool {
         true
     }
@@ -39,11 +43,11 @@ pub trait PublishData: Default {
 pub struct ConfirmStatus {
     /// The number of publishes in flight.
     pub in_flight: usize,
-    /// The body bytes of the publishes without an outcome. Publishes that timed out do not count.
+    /// The total body size of the publishes that have no outcome yet. Publishes that timed out do not count.
     pub bytes_in_flight: usize,
-    /// The number of the last publish; 0 before the first.
+    /// The sequence number of the last publish, or 0 if nothing has been published.
     pub last: u64,
-    /// The counts of all outcomes.
+    /// The number of outcomes of each kind.
     pub counts: Counts,
 }
 
@@ -65,15 +69,16 @@ pub(crate) struct Publishes<P> {
     /// Publishes that were settled as `Unknown`, for example after a timeout. They count against `max_in_flight` until
     /// the broker confirms them.
     late: BTreeSet<u64>,
-    /// The confirm deadlines, oldest first, each with the number of the last publish that it covers. A call of
-    /// `start_confirm_timeouts` adds at most one entry.
+    /// The confirm deadlines, oldest first. Each entry has the sequence number of the last publish to which the
+    /// deadline applies. A call to `start_confirm_timeouts` adds at most one entry.
     deadlines: VecDeque<(u64, Instant)>,
-    /// The last publish that has a deadline.
+    /// The sequence number of the last publish that has a deadline.
     last_with_deadline: u64,
+    /// The sequence number of the last mandatory publish, or 0 if there has been none.
     last_mandatory: u64,
 }
 
-/// Stores the outcomes of confirmed or lost publishes until the owner takes them. Also counts all outcomes.
+/// Stores the outcomes of publishes until the owner takes them. Also counts all outcomes.
 #[derive(Debug)]
 struct Outcomes<P> {
     /// Publishes that were acked, and whose outcomes the owner has not taken.
@@ -83,8 +88,8 @@ struct Outcomes<P> {
     /// Acked mandatory publishes that the broker may still return.
     awaiting_return: BTreeMap<u64, Open<P>>,
     /// The deadlines for `awaiting_return`, in ack order. An entry may remain after its publish was returned.
-    waits: VecDeque<(u64, Instant)>,
-    /// The body bytes of all publishes without an outcome.
+    return_deadlines: VecDeque<(u64, Instant)>,
+    /// The total body size of the publishes that have no outcome yet.
     bytes: usize,
     counts: Counts,
 }
@@ -95,16 +100,16 @@ struct Open<P> {
     publication: Publication,
     /// The owner's [`PublishData`] for this publish.
     data: P,
-    /// The offset of its first byte in the outgoing stream; `u64::MAX` until that is known.
+    /// The offset of the publish's first byte in the outgoing stream, or `u64::MAX` until the offset is known.
     start: u64,
-    /// Set if the broker has returned the message. Its confirm follows.
-    returned: Option<Box<ReturnNote>>,
-    /// Whether the owner has given up the outcome.
+    /// The reply code and text, if the broker has returned the message. A returned publish still waits for its confirm.
+    returned: Option<Box<ReturnReason>>,
+    /// Whether the owner has called `forget`, and so will never take the outcome.
     forgotten: bool,
 }
 
 #[derive(Debug)]
-struct ReturnNote {
+struct ReturnReason {
     code: ReplyCode,
     text: ShortStr<'static>,
 }
@@ -113,10 +118,10 @@ struct ReturnNote {
 pub(crate) struct IncomingReturn {
     pub(crate) code: ReplyCode,
     pub(crate) text: ShortStr<'static>,
-    /// The number in the headers of the message.
+    /// The value of the message's `x-return-number` header.
     pub(crate) number: Option<u64>,
-    /// The value of `next_seq` at the time when basic.return arrived. The return must belong to a publish with a lower
-    /// number.
+    /// The value of `Publishes::next_seq` when basic.return arrived. The return must belong to a publish with a lower
+    /// sequence number.
     pub(crate) next_seq: u64,
 }
 
@@ -127,7 +132,7 @@ pub(crate) enum ReturnOf {
     Open,
     /// A publish that already has its outcome.
     Settled(PublishSeq),
-    /// An unknown publish.
+    /// The client cannot tell which publish the return belongs to.
     Unknown,
 }
 
@@ -145,7 +150,7 @@ pub enum PublishState<'a, P> {
 pub(crate) struct Report<'a, P> {
     pub(crate) channel: ChannelId,
     pub(crate) events: &'a mut Events<P>,
-    /// Message bodies that are no longer needed.
+    /// Collects the message bodies that are no longer needed, so that they can be dropped later.
     pub(crate) spent: &'a mut Vec<Bytes>,
 }
 
@@ -158,7 +163,7 @@ impl<P: PublishData> Publishes<P> {
                 acked: Numbers::new(),
                 settled: BTreeMap::new(),
                 awaiting_return: BTreeMap::new(),
-                waits: VecDeque::new(),
+                return_deadlines: VecDeque::new(),
                 bytes: 0,
                 counts: Counts::default(),
             },
@@ -169,20 +174,23 @@ impl<P: PublishData> Publishes<P> {
         }
     }
 
-    // ----- room in flight -----
+    // ----- in-flight limits -----
 
-    /// Whether there is room for the message. A body larger than `max_bytes` is allowed if no other bytes are in
-    /// flight.
+    /// Whether the in-flight limits allow the message to be published now. A body larger than `max_bytes` is allowed if
+    /// no other bytes are in flight. If messages carry no `x-return-number` header, only one mandatory publish may be
+    /// in flight.
     #[inline]
     pub(crate) fn has_room(&self, need: RoomNeeded) -> bool {
         let bytes = self.outcomes.bytes.saturating_add(need.body_len);
         self.in_flight() < self.options.max_in_flight
             && (self.outcomes.bytes == 0 || bytes <= self.options.max_bytes)
-            && (self.options.adds_return_number || !need.mandatory || !self.may_return())
+            && (self.options.adds_return_number
+                || !need.mandatory
+                || !self.last_mandatory_may_be_returned())
     }
 
     /// Whether the last mandatory publish may still be returned.
-    fn may_return(&self) -> bool {
+    fn last_mandatory_may_be_returned(&self) -> bool {
         let last = &self.last_mandatory;
         self.open.contains(*last)
             || self.late.contains(last)
@@ -201,7 +209,8 @@ impl<P: PublishData> Publishes<P> {
         self.open.len() + self.outcomes.awaiting_return.len()
     }
 
-    /// Whether timed-out publishes block the message. Only a late confirm can then make room.
+    /// Whether timed-out publishes prevent the message from being published. If they do, only a late confirm can
+    /// unblock the message.
     pub(crate) fn is_held_by_timed_out(&self, need: RoomNeeded) -> bool {
         let one_at_a_time = need.mandatory && !self.options.adds_return_number;
         self.late.len() >= self.options.max_in_flight
@@ -213,7 +222,7 @@ impl<P: PublishData> Publishes<P> {
         self.late.len()
     }
 
-    /// The body bytes of the publishes without an outcome.
+    /// The total body size of the publishes that have no outcome yet.
     pub(crate) fn bytes_in_flight(&self) -> usize {
         self.outcomes.bytes
     }
@@ -222,7 +231,7 @@ impl<P: PublishData> Publishes<P> {
         self.outcomes.counts
     }
 
-    /// Whether the owner has taken all outcomes.
+    /// Whether every publish is settled and the owner has taken all outcomes.
     pub(crate) fn is_empty(&self) -> bool {
         self.unsettled() == 0 && self.outcomes.acked.is_empty() && self.outcomes.settled.is_empty()
     }
@@ -230,42 +239,42 @@ impl<P: PublishData> Publishes<P> {
     /// Whether acked publishes wait for a possible late basic.return.
     #[inline]
     pub(crate) fn awaits_returns(&self) -> bool {
-        !self.outcomes.waits.is_empty()
+        !self.outcomes.return_deadlines.is_empty()
     }
 
-    /// Whether every publish up to this one has its outcome.
+    /// Whether every publish up to and including `seq` has its outcome.
     pub(crate) fn settled_through(&self, seq: PublishSeq) -> bool {
         let awaiting_return = self.outcomes.awaiting_return.first_key_value();
         let first = [self.open.first(), awaiting_return.map(|(first, _)| *first)];
         first.into_iter().flatten().all(|first| first > seq.0)
     }
 
-    /// The number of entries in memory, including empty slots.
+    /// The number of entries in memory, including empty entries.
     #[cfg(test)]
     pub(super) fn footprint(&self) -> usize {
         self.open.footprint()
             + self.late.len()
             + self.deadlines.capacity()
             + self.outcomes.settled.len()
-            + self.outcomes.waits.len()
+            + self.outcomes.return_deadlines.len()
     }
 
-    // ----- calls of the owner -----
+    // ----- calls from the owner -----
 
-    /// The number of the next publish.
+    /// The sequence number of the next publish.
     #[inline]
     pub(crate) fn next_seq(&self) -> PublishSeq {
         PublishSeq(self.open.next_tag())
     }
 
-    /// The number to put into the headers of the message, or `None` if the message gets no number.
+    /// Returns the value for the message's `x-return-number` header, or `None` if the message gets no such header.
     #[inline]
     pub(crate) fn return_number(&self, message: &Message) -> Option<u64> {
         let numbered = self.options.adds_return_number && message.is_mandatory();
         numbered.then(|| self.open.next_tag())
     }
 
-    /// Registers a publish whose first byte is at `start` of the outgoing stream.
+    /// Registers a publish whose first byte is at offset `start` in the outgoing stream.
     #[inline]
     pub(crate) fn publish(&mut self, unsent: &mut Unsent, start: u64, data: P) -> PublishSeq {
         let message = &unsent.publication().message;
@@ -282,7 +291,7 @@ impl<P: PublishData> Publishes<P> {
         }))
     }
 
-    /// The publish begins at this offset of the outgoing stream.
+    /// Records the offset at which the publish begins in the outgoing stream.
     pub(crate) fn set_start(&mut self, seq: PublishSeq, start: u64) {
         if let Some(open) = self.open.get_mut(seq.0) {
             open.start = start;
@@ -295,7 +304,7 @@ impl<P: PublishData> Publishes<P> {
         self.outcomes.acked.remove(seq.0)
     }
 
-    /// The state of a publish. If the publish is settled, this call removes its stored outcome.
+    /// Returns the state of a publish. If the publish is settled, this call removes its stored outcome.
     pub(crate) fn publish_state(&mut self, seq: PublishSeq) -> PublishState<'_, P> {
         if self.take_acked(seq) {
             return PublishState::Settled(Outcome::Acked);
@@ -324,15 +333,16 @@ impl<P: PublishData> Publishes<P> {
             return std::mem::take(&mut open.data);
         }
         if let PublishState::Settled(outcome) = self.publish_state(seq) {
-            report.unwanted(outcome);
+            report.discard(outcome);
         }
         P::default()
     }
 
-    // ----- frames of the broker -----
+    // ----- frames from the broker -----
 
-    /// The broker acked or nacked one publish, or with `multiple` all up to it. The first ack or nack for a publish is
-    /// final: RabbitMQ's `multiple` may include publishes that were confirmed before.
+    /// Handles an ack or nack for the publish `tag`. If `multiple` is set, the confirm also applies to all earlier
+    /// publishes. RabbitMQ's `multiple` may include publishes that were confirmed before, so only the first ack or nack
+    /// for a publish counts.
     #[inline]
     pub(crate) fn recv_confirm(
         &mut self,
@@ -349,18 +359,18 @@ impl<P: PublishData> Publishes<P> {
             1.. if tag <= last => tag,
             _ => return Err(Violation::UnknownConfirm { tag, last }),
         };
-        let until = self.options.return_wait.map(|wait| after(now, wait));
-        // For the oldest open publish, a single confirm has the same effect as one with `multiple`.
+        let return_deadline = self.options.return_wait.map(|wait| after(now, wait));
+        // If `tag` is the oldest unconfirmed publish, the confirm has the same effect with or without `multiple`.
         let first = self.open.first().unwrap_or(u64::MAX);
         if multiple || tag == first {
             let (open, outcomes) = (&mut self.open, &mut self.outcomes);
-            open.remove_through_in_place(tag, |seq, place| {
-                outcomes.confirm(seq, place, verdict, until, report);
+            open.remove_through_in_place(tag, |seq, entry| {
+                outcomes.confirm(seq, entry, verdict, return_deadline, report);
             });
         } else {
-            let mut place = self.open.remove(tag);
+            let mut entry = self.open.remove(tag);
             self.outcomes
-                .confirm(tag, &mut place, verdict, until, report);
+                .confirm(tag, &mut entry, verdict, return_deadline, report);
         }
         if !self.late.is_empty() {
             self.recv_late_confirm(tag, multiple);
@@ -384,14 +394,14 @@ impl<P: PublishData> Publishes<P> {
     #[inline]
     fn drop_settled_deadlines(&mut self) {
         let first_open = self.open.first().unwrap_or(u64::MAX);
-        while let Some((through, _)) = self.deadlines.front()
-            && *through < first_open
+        while let Some((last_seq, _)) = self.deadlines.front()
+            && *last_seq < first_open
         {
             self.deadlines.pop_front();
         }
     }
 
-    /// The broker returned a message. Returns the publish to which the message belongs.
+    /// Handles a basic.return. The result says which publish the returned message belongs to.
     pub(crate) fn recv_return(
         &mut self,
         returned: IncomingReturn,
@@ -399,7 +409,8 @@ impl<P: PublishData> Publishes<P> {
     ) -> ReturnOf {
         let number = match self.options.adds_return_number {
             true => returned.number,
-            // Only one mandatory publish is in flight at a time.
+            // Without the header, only one mandatory publish is in flight at a time, so the return belongs to that
+            // publish.
             false => Some(self.last_mandatory),
         };
         let Some(number) = number.filter(|number| (1..returned.next_seq).contains(number)) else {
@@ -407,15 +418,15 @@ impl<P: PublishData> Publishes<P> {
             return ReturnOf::Unknown;
         };
         let IncomingReturn { code, text, .. } = returned;
-        let note = Some(Box::new(ReturnNote { code, text }));
+        let return_reason = Some(Box::new(ReturnReason { code, text }));
         if let Some(mut open) = self.outcomes.awaiting_return.remove(&number) {
-            open.returned = note;
+            open.returned = return_reason;
             self.outcomes.settle(number, open, Ending::Ack, report);
             return ReturnOf::Open;
         }
         match self.open.get_mut(number) {
             Some(open) if open.returned.is_none() => {
-                open.returned = note;
+                open.returned = return_reason;
                 ReturnOf::Open
             }
             Some(_) | None => {
@@ -425,8 +436,8 @@ impl<P: PublishData> Publishes<P> {
         }
     }
 
-    /// Handles a returned message without a valid number. The return could belong to any earlier mandatory publish that
-    /// is neither settled nor returned. All those publishes get the outcome `Unknown`.
+    /// Handles a returned message without a valid `x-return-number`. The return could belong to any earlier mandatory
+    /// publish that is neither settled nor returned, so all those publishes get the outcome `Unknown`.
     #[cold]
     fn recv_unknown_return(&mut self, next_seq: u64, report: &mut Report<'_, P>) {
         let may_match =
@@ -458,9 +469,9 @@ impl<P: PublishData> Publishes<P> {
         self.drop_settled_deadlines();
     }
 
-    // ----- deadlines and the end -----
+    // ----- deadlines and closing -----
 
-    /// Sets the deadline of all publishes since the last call.
+    /// Starts the confirm timeout for all publishes made since the last call.
     pub(crate) fn start_confirm_timeouts(&mut self, now: Instant) {
         let last = self.open.next_tag() - 1;
         if last > self.last_with_deadline {
@@ -472,16 +483,17 @@ impl<P: PublishData> Publishes<P> {
         }
     }
 
-    /// Removes the deadlines of settled publishes when the list has grown long. Deadlines normally leave only from the
-    /// front, so one unconfirmed publish would keep all later deadlines in memory.
+    /// Removes the deadlines of settled publishes when the list has grown long. Deadlines are normally removed only
+    /// from the front of the list. Without compaction, one unconfirmed publish would keep all later deadlines in
+    /// memory.
     fn compact_deadlines(&mut self) {
-        if self.deadlines.len() <= COMPACT_ABOVE + 2 * self.open.len() {
+        if self.deadlines.len() <= COMPACTION_THRESHOLD + 2 * self.open.len() {
             return;
         }
         let mut open = self.open.iter_after(0).map(|(seq, _)| seq).peekable();
-        self.deadlines.retain(|(through, _)| {
+        self.deadlines.retain(|(last_seq, _)| {
             let mut needed = false;
-            while open.next_if(|seq| seq <= through).is_some() {
+            while open.next_if(|seq| seq <= last_seq).is_some() {
                 needed = true;
             }
             needed
@@ -490,15 +502,19 @@ impl<P: PublishData> Publishes<P> {
 
     /// The time at which [`expire`](Self::expire) has to be called.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        let of_confirms = self.deadlines.front().map(|(_, at)| *at);
-        let of_returns = self.outcomes.waits.front().map(|(_, until)| *until);
-        of_confirms.into_iter().chain(of_returns).min()
+        let confirm_deadline = self.deadlines.front().map(|(_, at)| *at);
+        let return_deadline = self
+            .outcomes
+            .return_deadlines
+            .front()
+            .map(|(_, return_deadline)| *return_deadline);
+        confirm_deadline.into_iter().chain(return_deadline).min()
     }
 
     /// Handles deadlines up to `now`: publishes without a confirm time out, and acked publishes no longer wait for a
     /// return.
     pub(crate) fn expire(&mut self, now: Instant, report: &mut Report<'_, P>) {
-        while let Some(&(through, _)) = self.deadlines.front().filter(|(_, at)| *at <= now) {
+        while let Some(&(last_seq, _)) = self.deadlines.front().filter(|(_, at)| *at <= now) {
             self.deadlines.pop_front();
             let Publishes {
                 open,
@@ -506,18 +522,18 @@ impl<P: PublishData> Publishes<P> {
                 late,
                 ..
             } = self;
-            open.remove_through(through, |seq, open| {
+            open.remove_through(last_seq, |seq, open| {
                 late.insert(seq);
                 outcomes.settle(seq, open, Ending::Lost(UnknownReason::TimedOut), report);
             });
         }
         while let Some(&(seq, _)) = self
             .outcomes
-            .waits
+            .return_deadlines
             .front()
-            .filter(|(_, until)| *until <= now)
+            .filter(|(_, return_deadline)| *return_deadline <= now)
         {
-            self.outcomes.waits.pop_front();
+            self.outcomes.return_deadlines.pop_front();
             if let Some(open) = self.outcomes.awaiting_return.remove(&seq) {
                 self.outcomes.settle(seq, open, Ending::Ack, report);
             }
@@ -526,27 +542,27 @@ impl<P: PublishData> Publishes<P> {
 
     /// Settles all remaining publishes because the channel has ended.
     ///
-    /// `alone` is true if only one publish was in flight, so that no other publish can have caused the close.
+    /// `is_only_publish` is true if only one publish was in flight, so that no other publish can have caused the close.
     ///
-    /// `lost` is called for each publish that is not known to be refused. It takes the offset of the publish in the
-    /// outgoing stream, and returns the [`UnknownReason`].
+    /// `unknown_reason` is called for each publish, unless the broker is known to have refused that publish.
+    /// `unknown_reason` takes the offset of the publish in the outgoing stream, and returns the [`UnknownReason`].
     pub(crate) fn end(
         &mut self,
         closed: &Arc<Closed>,
-        alone: bool,
-        lost: impl Fn(u64) -> UnknownReason,
+        is_only_publish: bool,
+        unknown_reason: impl Fn(u64) -> UnknownReason,
         report: &mut Report<'_, P>,
     ) {
         let (open, outcomes) = (&mut self.open, &mut self.outcomes);
-        // The broker has acked these, so it has not refused them.
+        // The broker has acked the publishes in `awaiting_return`, so it cannot have refused them.
         for (seq, open) in std::mem::take(&mut outcomes.awaiting_return) {
-            let reason = lost(open.start);
+            let reason = unknown_reason(open.start);
             outcomes.settle(seq, open, Ending::Lost(reason), report);
         }
         open.remove_all(|seq, open| {
-            let reason = match closed.refuses(&open.publication, alone) {
+            let reason = match closed.refuses(&open.publication, is_only_publish) {
                 true => UnknownReason::Refused(closed.clone()),
-                false => lost(open.start),
+                false => unknown_reason(open.start),
             };
             outcomes.settle(seq, open, Ending::Lost(reason), report);
         });
@@ -556,23 +572,28 @@ impl<P: PublishData> Publishes<P> {
 }
 
 impl<P: PublishData> Outcomes<P> {
-    /// Handles the ack or nack of one publish. `until` is the deadline for the return of an acked mandatory publish.
+    /// Handles the ack or nack of one publish. If `return_deadline` is set, an acked mandatory publish stays open until
+    /// that time, because a basic.return may still arrive.
     ///
     /// Forced inlining saves 33 instructions for each publish.
     #[inline(always)]
     fn confirm(
         &mut self,
         seq: u64,
-        place: &mut Option<Open<P>>,
+        entry: &mut Option<Open<P>>,
         verdict: Verdict,
-        until: Option<Instant>,
+        return_deadline: Option<Instant>,
         report: &mut Report<'_, P>,
     ) {
-        match place {
-            Some(open) if verdict == Verdict::Ack && open.returned.is_none() && until.is_none() => {
+        match entry {
+            Some(open)
+                if verdict == Verdict::Ack
+                    && open.returned.is_none()
+                    && return_deadline.is_none() =>
+            {
                 self.ack(seq, open, report);
             }
-            _ => self.confirm_other(seq, place, verdict, until, report),
+            _ => self.confirm_slow(seq, entry, verdict, return_deadline, report),
         }
     }
 
@@ -594,26 +615,29 @@ impl<P: PublishData> Outcomes<P> {
 
     /// The slow path of `confirm`: handles nacks, returned messages, and channels that wait for late returns.
     #[cold]
-    fn confirm_other(
+    fn confirm_slow(
         &mut self,
         seq: u64,
-        place: &mut Option<Open<P>>,
+        entry: &mut Option<Open<P>>,
         verdict: Verdict,
-        until: Option<Instant>,
+        return_deadline: Option<Instant>,
         report: &mut Report<'_, P>,
     ) {
-        let Some(open) = place.take() else { return };
-        match until {
-            Some(until)
+        let Some(open) = entry.take() else { return };
+        match return_deadline {
+            Some(return_deadline)
                 if verdict == Verdict::Ack
                     && open.returned.is_none()
                     && open.publication.message.is_mandatory() =>
             {
                 self.awaiting_return.insert(seq, open);
-                self.waits.push_back((seq, until));
-                if self.waits.len() > COMPACT_ABOVE + 2 * self.awaiting_return.len() {
+                self.return_deadlines.push_back((seq, return_deadline));
+                if self.return_deadlines.len()
+                    > COMPACTION_THRESHOLD + 2 * self.awaiting_return.len()
+                {
                     let awaiting = &self.awaiting_return;
-                    self.waits.retain(|(seq, _)| awaiting.contains_key(seq));
+                    self.return_deadlines
+                        .retain(|(seq, _)| awaiting.contains_key(seq));
                 }
             }
             _ => self.settle(seq, open, Ending::of(verdict), report),
@@ -631,7 +655,9 @@ impl<P: PublishData> Outcomes<P> {
         } = open;
         self.bytes -= publication.message.body().len();
         let outcome = match (returned, ending) {
-            (Some(note), ending) => note.into_outcome(publication, PublishSeq(seq), &ending),
+            (Some(return_reason), ending) => {
+                return_reason.into_outcome(publication, PublishSeq(seq), &ending)
+            }
             (None, Ending::Ack) => {
                 report.spent.push(publication.message.take_body());
                 Outcome::Acked
@@ -644,7 +670,7 @@ impl<P: PublishData> Outcomes<P> {
         };
         self.counts.add(&outcome);
         if forgotten {
-            return report.unwanted(outcome);
+            return report.discard(outcome);
         }
         if data.wants_event() {
             report.settled(seq, data);
@@ -657,9 +683,9 @@ impl<P: PublishData> Outcomes<P> {
 }
 
 /// A list of deadlines up to this length is not compacted.
-const COMPACT_ABOVE: usize = 64;
+const COMPACTION_THRESHOLD: usize = 64;
 
-/// The properties of a message that determine whether there is room for it.
+/// The attributes of a message that determine whether it fits within the in-flight limits and the outgoing buffer.
 #[derive(Debug, Clone, Copy)]
 pub struct RoomNeeded {
     /// The length of the body in bytes.
@@ -678,7 +704,7 @@ impl From<&Message> for RoomNeeded {
     }
 }
 
-/// What ends the wait for a confirm.
+/// The event that ends the wait for a confirm.
 enum Ending {
     Ack,
     Nack,
@@ -695,9 +721,9 @@ impl Ending {
     }
 }
 
-impl ReturnNote {
+impl ReturnReason {
     fn into_outcome(self, publication: Publication, seq: PublishSeq, ending: &Ending) -> Outcome {
-        let ReturnNote { code, text } = self;
+        let ReturnReason { code, text } = self;
         Outcome::Returned(Box::new(Returned {
             code,
             text,
@@ -722,8 +748,8 @@ impl<P> Report<'_, P> {
         self.events.settled(id, data);
     }
 
-    /// The owner has given up the outcome. A returned message is reported as [`Event::Returned`].
-    fn unwanted(&mut self, outcome: Outcome) {
+    /// Discards an outcome that the owner will not take. A returned message is still reported, as [`Event::Returned`].
+    fn discard(&mut self, outcome: Outcome) {
         match outcome {
             Outcome::Acked => {}
             Outcome::Returned(returned) => {

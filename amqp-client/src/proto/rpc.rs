@@ -1,4 +1,4 @@
-//! The synchronous methods of one channel. Only one is on the wire at a time.
+//! Queues the synchronous methods of one channel. A method is sent only after the previous method has been answered.
 
 #![expect(
     clippy::arithmetic_side_effects,
@@ -11,20 +11,21 @@ use amqp_codec::{MethodId, ShortStr};
 
 use super::ids::RequestId;
 
-/// A synchronous method that waits for its turn or for its reply.
+/// A synchronous method that is waiting to be sent or waiting for its reply.
 #[derive(Debug)]
 pub(super) struct Rpc {
-    /// The caller's request. `None` if the client sent the method by itself, or if the caller gave up. The client still
-    /// waits for the reply, so that later replies match their methods. If the caller gave up an open, consume or get,
-    /// the client undoes that method after the reply.
+    /// The caller's request. `None` if the client sent the method on its own initiative, or if the caller abandoned the
+    /// request. In both cases the client still waits for the reply, so that later replies match their methods. If the
+    /// caller abandoned an open, consume or get, the client undoes that method after the reply.
     pub(super) request: Option<RequestId>,
     /// The id of the method, used to match a reply or an error to this entry.
     pub(super) method: MethodId,
-    /// For consume and get: whether deliveries need no ack.
+    /// The `no_ack` flag of a basic.consume or basic.get.
     pub(super) no_ack: bool,
-    /// For consume: the prefetch of the consumer. For qos: that of the whole channel.
+    /// The consumer's prefetch if the method is basic.consume, or the whole channel's prefetch if the method is
+    /// basic.qos.
     pub(super) prefetch: Option<u16>,
-    /// For consume and cancel: the consumer tag. Empty if the server chooses it.
+    /// The consumer tag of a basic.consume or basic.cancel. Empty if the server chooses the tag.
     pub(super) consumer_tag: ShortStr<'static>,
     /// The encoded method frame. Empty once it is sent.
     pub(super) frame: Vec<u8>,
@@ -33,39 +34,41 @@ pub(super) struct Rpc {
 /// The method to send next.
 pub(super) struct ToSend {
     pub(super) method: MethodId,
-    /// For basic.consume: the prefetch to set before the consumer starts. For basic.qos: the prefetch of the whole
-    /// channel.
+    /// If the method is basic.consume, the prefetch to set before the consumer starts. If the method is basic.qos, the
+    /// prefetch of the whole channel.
     pub(super) prefetch: Option<u16>,
     pub(super) frame: Vec<u8>,
 }
 
-/// What happened to a request whose caller gave up.
+/// The state of a request when its caller abandoned it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Abandoned {
-    /// It was not sent.
+    /// The method had not been sent, and was removed from the queue.
     Unsent(MethodId),
-    /// It was sent, or is a cancel that will be sent. Its reply will be ignored.
+    /// The method has been sent, or is a basic.cancel that will still be sent. No caller will receive the reply.
     Unanswered(MethodId),
 }
 
-/// The queue of synchronous methods. Each is sent when the one before it has been answered, because RabbitMQ may answer
-/// pipelined methods of one channel out of order (queue.delete-ok before consume-ok).
+/// The queue of synchronous methods. Each method is sent only after the previous method has been answered, because
+/// RabbitMQ may answer pipelined methods on one channel out of order (for example, queue.delete-ok before consume-ok).
 #[derive(Debug, Default)]
 pub(super) struct RpcQueue {
-    /// If `in_flight` is set, the front method was sent and waits for its reply.
+    /// The methods in sending order. If `in_flight` is set, the first method has been sent and waits for its reply.
     queue: VecDeque<Rpc>,
     in_flight: bool,
-    /// The number of unanswered basic.qos that the client sent to set a consumer's prefetch. They are not in `queue`.
+    /// The number of unanswered basic.qos methods that the client sent to set a consumer's prefetch. These methods are
+    /// not in `queue`.
     prefetches: usize,
 }
 
 impl RpcQueue {
-    /// Adds a method. The caller then sends [`next`](Self::next).
+    /// Adds a method to the back of the queue. The caller must then call [`next`](Self::next) and send what it returns.
     pub(super) fn push(&mut self, rpc: Rpc) {
         self.queue.push_back(rpc);
     }
 
-    /// Adds a method before all others, to undo the effect of the reply that has just arrived.
+    /// Adds a method to the front of the queue. The client uses this to undo an abandoned request whose reply has just
+    /// arrived.
     pub(super) fn push_first(&mut self, rpc: Rpc) {
         debug_assert!(!self.in_flight, "a reply has just come");
         self.queue.push_front(rpc);
@@ -85,7 +88,7 @@ impl RpcQueue {
         })
     }
 
-    /// A basic.qos for a consumer was sent.
+    /// Records that the client has sent a basic.qos to set a consumer's prefetch.
     pub(super) fn prefetch_sent(&mut self) {
         self.prefetches += 1;
     }
@@ -93,34 +96,34 @@ impl RpcQueue {
     /// Handles basic.qos-ok. Returns `true` if it answers a basic.qos that the client sent for a consumer. No caller
     /// waits for that reply.
     ///
-    /// A qos-ok does not say which basic.qos it answers. The client therefore counts each qos-ok against `prefetches`
-    /// first. A qos-ok goes to a caller only when `prefetches` is 0.
+    /// A qos-ok does not say which basic.qos it answers. Each qos-ok therefore decrements `prefetches` if possible, and
+    /// is passed to a caller only if `prefetches` is already 0.
     pub(super) fn recv_prefetch_ok(&mut self) -> bool {
         let answers = self.prefetches > 0;
         self.prefetches -= usize::from(answers);
         answers
     }
 
-    /// The method that was sent and is not answered.
+    /// Returns the method that has been sent and is waiting for its reply.
     pub(super) fn awaited(&self) -> Option<&Rpc> {
         self.queue.front().filter(|_| self.in_flight)
     }
 
     /// The last queued method that starts or cancels the consumer with this tag.
     pub(super) fn last_of_consumer(&self, consumer_tag: &ShortStr<'_>) -> Option<&Rpc> {
-        let about = |rpc: &&Rpc| rpc.consumer_tag == *consumer_tag;
-        self.queue.iter().rev().find(about)
+        let has_tag = |rpc: &&Rpc| rpc.consumer_tag == *consumer_tag;
+        self.queue.iter().rev().find(has_tag)
     }
 
     /// Whether a queued method cancels the consumer with this tag.
     pub(super) fn cancels(&self, consumer_tag: &ShortStr<'_>) -> bool {
-        let cancel = |rpc: &Rpc| rpc.method == MethodId::BASIC_CANCEL;
+        let is_cancel = |rpc: &Rpc| rpc.method == MethodId::BASIC_CANCEL;
         self.queue
             .iter()
-            .any(|rpc| cancel(rpc) && rpc.consumer_tag == *consumer_tag)
+            .any(|rpc| is_cancel(rpc) && rpc.consumer_tag == *consumer_tag)
     }
 
-    /// Returns the method that this reply answers, if any.
+    /// Removes and returns the method that `reply` answers. Returns `None` if the reply is unexpected.
     pub(super) fn recv_reply(&mut self, reply: MethodId) -> Option<Rpc> {
         let expected = self.awaited()?.method.replies().contains(&reply);
         if !expected {
@@ -130,14 +133,15 @@ impl RpcQueue {
         self.queue.pop_front()
     }
 
-    /// Gives up a request.
+    /// Records that the caller no longer waits for `request`. Returns `None` if the request is not in the queue.
     pub(super) fn abandon(&mut self, request: RequestId) -> Option<Abandoned> {
         let index = self
             .queue
             .iter()
             .position(|rpc| rpc.request == Some(request))?;
         let rpc = self.queue.get_mut(index)?;
-        // A cancel stays queued. A dropped consumer, or a later consume with the same tag, may rely on the cancel.
+        // A basic.cancel stays queued even if it is unsent. The client may rely on this cancel to stop a dropped
+        // consumer, or to free the tag for a later basic.consume.
         if (index == 0 && self.in_flight) || rpc.method == MethodId::BASIC_CANCEL {
             rpc.request = None;
             return Some(Abandoned::Unanswered(rpc.method));

@@ -10,20 +10,21 @@ use std::collections::BTreeMap;
 use super::ring::Ring;
 
 /// A ring of up to this length is not compacted.
-const SMALL: usize = 64;
+const COMPACTION_THRESHOLD: usize = 64;
 /// The largest gap between two tags that is filled with empty entries.
-const LARGE_GAP: u64 = 1024;
+const MAX_FILLED_GAP: u64 = 1024;
 
 /// A map from tags to values, for tags that grow by one and are mostly removed in order.
 ///
-/// The values are in a ring, indexed by `tag - base`, so that the cost of an operation does not depend on the number of
-/// values. A tag that stays much longer than the others would keep the ring long. Such tags are moved to an ordered
-/// map. Memory therefore grows with the number of values, not with the distance between the lowest and the highest tag.
+/// The values are stored in a ring buffer, indexed by `tag - base`, so that the cost of an operation does not depend on
+/// the number of values. The ring shrinks only from the front, so one long-lived tag would make it grow without limit.
+/// Such tags are moved to the ordered map `stragglers`. Memory therefore grows with the number of values, not with the
+/// distance between the lowest and the highest tag.
 #[derive(Debug)]
 pub(crate) struct TagRing<T> {
     /// The tag of the first entry of the ring, or the next tag if the ring is empty.
     base: u64,
-    /// The first entry always has a value.
+    /// The entries for `base` and all later tags. The first entry always has a value.
     ring: Ring<T>,
     /// The number of entries in the ring that have a value.
     live: usize,
@@ -32,7 +33,7 @@ pub(crate) struct TagRing<T> {
 }
 
 impl<T> TagRing<T> {
-    /// An empty ring whose first tag will be 1.
+    /// Creates an empty map whose first tag will be 1.
     pub(crate) fn new() -> Self {
         TagRing {
             base: 1,
@@ -91,7 +92,7 @@ impl<T> TagRing<T> {
         }
         if self.ring.is_empty() {
             self.base = tag;
-        } else if gap > LARGE_GAP {
+        } else if gap > MAX_FILLED_GAP {
             self.move_ring_to_stragglers();
             self.base = tag;
         } else {
@@ -103,12 +104,12 @@ impl<T> TagRing<T> {
         true
     }
 
-    /// Inserts a value for an earlier tag that has no value.
+    /// Inserts a value under a tag that was removed earlier.
     pub(crate) fn restore(&mut self, tag: u64, value: T) {
-        match self.place(tag) {
-            Some(place) => {
-                let was_open = place.replace(value).is_some();
-                self.live += usize::from(!was_open);
+        match self.entry_mut(tag) {
+            Some(entry) => {
+                let had_value = entry.replace(value).is_some();
+                self.live += usize::from(!had_value);
             }
             None => {
                 self.stragglers.insert(tag, value);
@@ -118,9 +119,10 @@ impl<T> TagRing<T> {
 
     #[inline(always)]
     pub(crate) fn get_mut(&mut self, tag: u64) -> Option<&mut T> {
-        // Calling `place` first would borrow `self` for the whole function.
+        // Compare with `base` instead of matching on the result of `entry_mut`. That result would keep `self` borrowed
+        // for the rest of the function.
         if tag >= self.base {
-            return self.place(tag)?.as_mut();
+            return self.entry_mut(tag)?.as_mut();
         }
         match self.stragglers.is_empty() {
             true => None,
@@ -139,7 +141,7 @@ impl<T> TagRing<T> {
 
     pub(crate) fn get(&self, tag: u64) -> Option<&T> {
         match self.index(tag).and_then(|index| self.ring.get(index)) {
-            Some(place) => place.as_ref(),
+            Some(entry) => entry.as_ref(),
             None => self.stragglers.get(&tag),
         }
     }
@@ -147,10 +149,10 @@ impl<T> TagRing<T> {
     /// Removes one tag, and returns its value.
     #[inline]
     pub(crate) fn remove(&mut self, tag: u64) -> Option<T> {
-        let Some(place) = self.place(tag) else {
+        let Some(entry) = self.entry_mut(tag) else {
             return self.stragglers.remove(&tag);
         };
-        let value = place.take();
+        let value = entry.take();
         if value.is_some() {
             self.live -= 1;
             self.trim_front();
@@ -159,12 +161,13 @@ impl<T> TagRing<T> {
         value
     }
 
-    /// Removes all tags up to and including `tag`, lowest first. The cost is proportional to their number.
+    /// Removes all tags up to and including `tag`, lowest first. The cost is proportional to the number of tags
+    /// removed.
     #[inline]
-    pub(crate) fn remove_through(&mut self, tag: u64, mut each: impl FnMut(u64, T)) {
-        self.remove_through_in_place(tag, |tag, place| {
-            if let Some(value) = place.take() {
-                each(tag, value);
+    pub(crate) fn remove_through(&mut self, tag: u64, mut visit: impl FnMut(u64, T)) {
+        self.remove_through_in_place(tag, |tag, entry| {
+            if let Some(value) = entry.take() {
+                visit(tag, value);
             }
         });
     }
@@ -184,11 +187,11 @@ impl<T> TagRing<T> {
             let (tag, value) = entry.remove_entry();
             visit(tag, &mut Some(value));
         }
-        let places = (tag + 1).saturating_sub(self.base);
-        let places = usize::try_from(places).unwrap_or(usize::MAX);
-        self.ring.drop_front(places, |place| {
-            if place.is_some() {
-                visit(self.base, place);
+        let count = (tag + 1).saturating_sub(self.base);
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        self.ring.drop_front(count, |entry| {
+            if entry.is_some() {
+                visit(self.base, entry);
                 self.live -= 1;
             }
             self.base += 1;
@@ -198,15 +201,15 @@ impl<T> TagRing<T> {
     }
 
     /// Removes all tags, lowest first.
-    pub(crate) fn remove_all(&mut self, each: impl FnMut(u64, T)) {
-        self.remove_through(u64::MAX - 1, each);
+    pub(crate) fn remove_all(&mut self, visit: impl FnMut(u64, T)) {
+        self.remove_through(u64::MAX - 1, visit);
     }
 
-    /// The values of the tags above `after`, lowest first.
+    /// Iterates over the tags above `after` and their values, lowest tag first.
     pub(crate) fn iter_after(&self, after: u64) -> impl Iterator<Item = (u64, &T)> {
         let skip = usize::try_from((after + 1).saturating_sub(self.base)).unwrap_or(usize::MAX);
         let ring = self.ring.iter_from(skip).zip(self.base + skip as u64..);
-        let ring = ring.filter_map(|(place, tag)| Some((tag, place.as_ref()?)));
+        let ring = ring.filter_map(|(entry, tag)| Some((tag, entry.as_ref()?)));
         let old = self
             .stragglers
             .range(after.saturating_add(1)..)
@@ -214,15 +217,15 @@ impl<T> TagRing<T> {
         old.chain(ring)
     }
 
-    /// The distance of the tag from the front of the ring; `None` for a tag below `base`.
+    /// Returns the tag's index in the ring, or `None` for a tag below `base`.
     #[inline]
     fn index(&self, tag: u64) -> Option<usize> {
         usize::try_from(tag.checked_sub(self.base)?).ok()
     }
 
-    /// The entry of the tag in the ring.
+    /// Returns the tag's entry in the ring, or `None` if the tag is outside the ring.
     #[inline]
-    fn place(&mut self, tag: u64) -> Option<&mut Option<T>> {
+    fn entry_mut(&mut self, tag: u64) -> Option<&mut Option<T>> {
         self.ring.get_mut(self.index(tag)?)
     }
 
@@ -239,10 +242,10 @@ impl<T> TagRing<T> {
         }
     }
 
-    /// Moves values from the front of the ring to the map, while less than a quarter of the entries have a value.
+    /// Moves values from the front of the ring to `stragglers` until the ring is short or at least a quarter full.
     #[inline]
     fn compact(&mut self) {
-        while self.ring.len() > SMALL && self.live * 4 < self.ring.len() {
+        while self.ring.len() > COMPACTION_THRESHOLD && self.live * 4 < self.ring.len() {
             self.move_front_to_stragglers();
         }
     }
@@ -271,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_open_tag_does_not_pin_the_ring() {
+    fn one_long_lived_tag_does_not_make_the_ring_grow() {
         let mut ring = TagRing::new();
         let pinned = ring.push_with(|| 0);
         for _ in 0..100_000 {
@@ -279,7 +282,8 @@ mod tests {
             assert_eq!(ring.remove(tag), Some(1));
         }
         assert!(
-            ring.ring.len() <= SMALL && ring.ring.capacity() <= 4 * SMALL,
+            ring.ring.len() <= COMPACTION_THRESHOLD
+                && ring.ring.capacity() <= 4 * COMPACTION_THRESHOLD,
             "{}",
             ring.ring.capacity()
         );
@@ -305,7 +309,7 @@ mod tests {
 
     #[test]
     fn tags_in_a_gap_have_no_value() {
-        for gap in [1, 2, LARGE_GAP, LARGE_GAP + 1] {
+        for gap in [1, 2, MAX_FILLED_GAP, MAX_FILLED_GAP + 1] {
             let mut ring = TagRing::new();
             let first = ring.push_with(|| 'a');
             let second = first + gap + 1;
@@ -323,8 +327,8 @@ mod tests {
     }
 
     #[test]
-    fn open_tags_stay_in_a_ring_that_is_short_or_a_quarter_full() {
-        for (pushed, removed) in [(SMALL as u64, 2..=63), (128, 2..=97)] {
+    fn a_short_or_quarter_full_ring_is_not_compacted() {
+        for (pushed, removed) in [(COMPACTION_THRESHOLD as u64, 2..=63), (128, 2..=97)] {
             let mut ring = TagRing::new();
             (0..pushed).for_each(|_| _ = ring.push_with(|| ()));
             for tag in removed {
@@ -339,15 +343,15 @@ mod tests {
         }
     }
 
-    /// Steps name a tag by its distance from the next tag.
+    /// One operation on the map. A step identifies a tag by its distance from the next tag.
     #[derive(Debug, Clone)]
     enum Step {
         Push,
         Insert(u64),
         Restore(u64),
         Remove(u64),
-        Through(u64),
-        All,
+        RemoveThrough(u64),
+        RemoveAll,
     }
 
     proptest! {
@@ -357,11 +361,11 @@ mod tests {
             prop_oneof![
                 60 => Just(Step::Push),
                 5 => (0u64..8).prop_map(Step::Insert),
-                1 => (0u64..2 * LARGE_GAP).prop_map(Step::Insert),
+                1 => (0u64..2 * MAX_FILLED_GAP).prop_map(Step::Insert),
                 5 => (0u64..400).prop_map(Step::Restore),
                 30 => (0u64..400).prop_map(Step::Remove),
-                10 => (0u64..400).prop_map(Step::Through),
-                1 => Just(Step::All),
+                10 => (0u64..400).prop_map(Step::RemoveThrough),
+                1 => Just(Step::RemoveAll),
             ],
             0..600,
         )) {
@@ -393,7 +397,7 @@ mod tests {
                         prop_assert_eq!(ring.remove(tag), model.remove(&tag));
                         prop_assert!(!ring.contains(tag));
                     }
-                    Step::Through(back) => {
+                    Step::RemoveThrough(back) => {
                         let through = next.saturating_sub(back);
                         let mut taken = Vec::new();
                         ring.remove_through(through, |tag, value| taken.push((tag, value)));
@@ -401,7 +405,7 @@ mod tests {
                         prop_assert_eq!(taken, model.into_iter().collect::<Vec<_>>());
                         model = rest;
                     }
-                    Step::All => {
+                    Step::RemoveAll => {
                         let mut taken = Vec::new();
                         ring.remove_all(|tag, value| taken.push((tag, value)));
                         prop_assert_eq!(taken, model.into_iter().collect::<Vec<_>>());
@@ -412,7 +416,7 @@ mod tests {
                 prop_assert_eq!(ring.is_empty(), model.is_empty());
                 prop_assert_eq!(ring.next_tag(), next);
                 prop_assert_eq!(ring.first(), model.keys().next().copied());
-                prop_assert!(ring.ring.len() <= SMALL + 4 * ring.live);
+                prop_assert!(ring.ring.len() <= COMPACTION_THRESHOLD + 4 * ring.live);
                 for after in [0, next / 2, next.saturating_sub(100), next - 1, next] {
                     prop_assert_eq!(
                         ring.iter_after(after).map(|(tag, value)| (tag, *value)).collect::<Vec<_>>(),

@@ -1,4 +1,4 @@
-//! A trace event for each frame, with its type, channel and size, but not its content.
+//! Emits a trace event for each frame. The event has the frame's type, channel and size, but not its content.
 //!
 //! These functions run the program's `tracing` subscriber. Do not call them while holding a lock.
 
@@ -8,7 +8,7 @@ use tracing::{Level, trace};
 
 use super::input::Input;
 
-/// The target of the events.
+/// The `tracing` target of the events.
 const FRAMES: &str = "amqp_client::frames";
 
 /// Emits an event for each frame of a batch that is about to be sent.
@@ -16,7 +16,7 @@ const FRAMES: &str = "amqp_client::frames";
 pub fn trace_sent(batch: &Batch) {
     if tracing::enabled!(target: FRAMES, Level::TRACE) {
         let (frames, spliced) = batch.parts();
-        each_sent(frames, spliced);
+        trace_sent_frames(frames, spliced);
     }
 }
 
@@ -24,13 +24,13 @@ pub fn trace_sent(batch: &Batch) {
 #[inline]
 pub fn trace_received(input: &Input) {
     if tracing::enabled!(target: FRAMES, Level::TRACE) {
-        each_received(input.0.unhandled());
+        trace_received_frames(input.0.unhandled());
     }
 }
 
-fn each_received(mut bytes: &[u8]) {
+fn trace_received_frames(mut bytes: &[u8]) {
     while let Ok(Some((frame, len))) = RawFrame::parse(bytes, &Limits::UNLIMITED) {
-        each(
+        trace_frame(
             "received",
             frame.channel,
             frame.kind,
@@ -41,7 +41,7 @@ fn each_received(mut bytes: &[u8]) {
     }
 }
 
-fn each(direction: &'static str, channel: u16, kind: u8, len: usize, payload: &[u8]) {
+fn trace_frame(direction: &'static str, channel: u16, kind: u8, len: usize, payload: &[u8]) {
     match kind {
         frame::METHOD => {
             if let Some(&[c0, c1, m0, m1]) = payload.first_chunk() {
@@ -60,25 +60,25 @@ fn each(direction: &'static str, channel: u16, kind: u8, len: usize, payload: &[
 #[expect(
     clippy::arithmetic_side_effects,
     clippy::indexing_slicing,
-    reason = "the frames are our own, and whole"
+    reason = "the client encoded these frames itself, and they are complete"
 )]
-fn each_sent<'a>(frames: &[u8], spliced: impl Iterator<Item = (usize, &'a [u8])>) {
+fn trace_sent_frames<'a>(frames: &[u8], spliced: impl Iterator<Item = (usize, &'a [u8])>) {
     let mut spliced = spliced.peekable();
-    let mut at = 0;
+    let mut offset = 0;
     if ProtocolHeader::parse(frames).is_some() {
         trace!(target: FRAMES, "sent protocol header");
-        at = 8;
+        offset = 8;
     }
-    while let Some(&[kind, c0, c1, s0, s1, s2, s3]) = frames[at..].first_chunk() {
+    while let Some(&[kind, c0, c1, s0, s1, s2, s3]) = frames[offset..].first_chunk() {
         let channel = u16::from_be_bytes([c0, c1]);
         let size = u32::from_be_bytes([s0, s1, s2, s3]) as usize;
-        let payload = at + 7;
+        let payload = offset + 7;
         // The batch keeps large bodies in `spliced`, so they take no bytes in `frames`.
-        let in_place = match spliced.next_if(|(place, _)| *place == payload) {
+        let inline_len = match spliced.next_if(|(splice_offset, _)| *splice_offset == payload) {
             Some(_) => 0,
             None => size,
         };
-        each("sent", channel, kind, size, &frames[payload..]);
-        at = payload + in_place + 1;
+        trace_frame("sent", channel, kind, size, &frames[payload..]);
+        offset = payload + inline_len + 1;
     }
 }

@@ -8,19 +8,21 @@ use crate::outcome::Returned;
 /// until the channel closes.
 const MAX_REQUEUED: usize = 1 << 16;
 
-/// The open transaction of a channel, and a commit or rollback that is not answered.
+/// The state of a channel's open transaction, including any unanswered commit or rollback.
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
     /// The messages that the broker has returned in this transaction.
     returned: Vec<Returned>,
-    /// The number of published mandatory messages that the broker can still return, and the bytes of their bodies.
+    /// The number of published mandatory messages that the broker can still return.
     returnable: usize,
+    /// The total body size of the messages counted in `returnable`.
     returnable_bytes: usize,
     /// Deliveries that were settled in the transaction. A rollback makes them unsettled again.
     settled: Vec<u64>,
-    /// Deliveries that the program has dropped and the client has requeued in the transaction. A rollback undoes that.
+    /// Deliveries that the client requeued in the transaction because the program dropped them. A rollback undoes the
+    /// requeues.
     requeued: Vec<u64>,
-    /// A commit or rollback was sent and is not answered.
+    /// The commit or rollback that has been sent and not yet answered, if any.
     ending: Option<Ending>,
 }
 
@@ -28,14 +30,15 @@ pub(super) struct Transaction {
 struct Ending {
     /// Deliveries that were settled in the transaction that is ending.
     settled: Vec<u64>,
-    /// Deliveries that the client requeued in it.
+    /// Deliveries that the client requeued in the transaction that is ending.
     requeued: Vec<u64>,
-    /// Frames to send after the reply. RabbitMQ ends the connection if it receives any before it has replied.
+    /// Frames that are held back until commit-ok or rollback-ok arrives. RabbitMQ ends the connection if it receives a
+    /// frame on the channel before it has replied.
     held: Vec<u8>,
-    /// The highest delivery that an ack or nack in `held` settles with `multiple`.
+    /// The highest delivery tag among the acks and nacks in `held` that have `multiple` set.
     held_through: Option<u64>,
     /// How many bytes of `held` are the client's replies to server methods.
-    answers: usize,
+    held_reply_bytes: usize,
 }
 
 /// A transaction that was committed or rolled back.
@@ -44,9 +47,9 @@ pub(super) struct Ended {
     pub(super) returned: Vec<Returned>,
     pub(super) settled: Vec<u64>,
     pub(super) requeued: Vec<u64>,
-    /// The frames to send now.
+    /// The frames that were held back during the commit or rollback, and must be sent now.
     pub(super) held: Vec<u8>,
-    /// The frames in `held` settle every delivery up to this one.
+    /// The delivery tag up to which the frames in `held` settle every delivery.
     pub(super) held_through: Option<u64>,
 }
 
@@ -81,23 +84,23 @@ impl Transaction {
         }
     }
 
-    /// The client has requeued a delivery that the program has dropped.
+    /// Records that the client has requeued a delivery because the program dropped it.
     pub(super) fn requeued(&mut self, delivery: u64) {
         if self.requeued.len() < MAX_REQUEUED {
             self.requeued.push(delivery);
         }
     }
 
-    /// The buffer for outgoing frames while a commit or rollback is unanswered.
+    /// Returns the buffer that holds back outgoing frames, or `None` if no commit or rollback is pending.
     pub(super) fn held(&mut self) -> Option<&mut Vec<u8>> {
         self.ending.as_mut().map(|ending| &mut ending.held)
     }
 
-    /// Counts `len` bytes of replies to the server. Returns how many such bytes are held back.
+    /// Records that a reply of `len` bytes to the server is held back. Returns the total size of the held replies.
     pub(super) fn count_held_reply(&mut self, len: usize) -> usize {
         self.ending.as_mut().map_or(0, |ending| {
-            ending.answers = ending.answers.saturating_add(len);
-            ending.answers
+            ending.held_reply_bytes = ending.held_reply_bytes.saturating_add(len);
+            ending.held_reply_bytes
         })
     }
 
@@ -105,18 +108,19 @@ impl Transaction {
         self.ending.is_some()
     }
 
-    /// A commit or rollback was sent. Deliveries that are settled from now on belong to the next transaction.
+    /// Records that a commit or rollback was sent. Deliveries that are settled from now on belong to the next
+    /// transaction.
     pub(super) fn commit_or_rollback_sent(&mut self) {
         self.ending = Some(Ending {
             settled: std::mem::take(&mut self.settled),
             requeued: std::mem::take(&mut self.requeued),
             held: Vec::new(),
             held_through: None,
-            answers: 0,
+            held_reply_bytes: 0,
         });
     }
 
-    /// A commit or rollback was answered.
+    /// Ends the transaction, and returns what was recorded during it.
     pub(super) fn end(&mut self) -> Ended {
         let Ending {
             settled,

@@ -16,9 +16,9 @@ use crate::config::ConfirmOptions;
 use crate::error::{CloseCause, Closed, NotSent, UsageError};
 use crate::message::{Message, Unsent};
 
-/// The bytes of a content header's payload before the properties: class, weight and body size.
+/// The size of the fields that precede the properties in a content header: class, weight and body size.
 const CONTENT_HEADER_FIXED: usize = 12;
-/// The bytes of a table's length field.
+/// The size of a table's length field.
 const TABLE_LEN: usize = 4;
 
 /// One channel, borrowed from its [`Connection`](super::Connection). A call that returns an error sends nothing.
@@ -30,28 +30,28 @@ pub struct ChannelView<'a, P> {
     pub(super) refusal: Refusal<'a>,
 }
 
-/// Permission to publish one message. All checks have passed.
+/// Permission to publish one message. [`ChannelView::permit`] returns it when the message has passed all checks.
 pub struct Permit<'a, P> {
     channel: &'a mut Channel<P>,
     shared: &'a mut Shared<P>,
 }
 
 impl<P: PublishData> Permit<'_, P> {
-    /// Encodes the message into the outgoing buffer. In confirm mode this call also registers the publish, so the
-    /// client knows the publish before its confirm arrives. `data` is the caller's own data for this publish.
+    /// Encodes the message into the outgoing buffer. In confirm mode this call also registers the publish, so that the
+    /// client can match the broker's confirm to it. `data` is the caller's own data for this publish.
     /// [`Event::Settled`](super::Event::Settled) returns `data` with the outcome. Outside confirm mode `data` is
     /// dropped.
     ///
-    /// Returns the number of the publish. Outside confirm mode there is none.
+    /// Returns the sequence number of the publish, or `None` outside confirm mode.
     #[inline]
     pub fn publish(self, unsent: &mut Unsent, data: P) -> Option<PublishSeq> {
         self.channel.publish(unsent, data, self.shared)
     }
 }
 
-/// Why the connection accepts no publishes.
+/// The reason why the connection refuses publishes, if it does.
 pub(super) enum Refusal<'a> {
-    /// It accepts them.
+    /// The connection accepts publishes.
     None,
     Blocked,
     Closing(&'a Arc<Closed>),
@@ -59,7 +59,7 @@ pub(super) enum Refusal<'a> {
 
 /// The error for a message with an invalid property.
 #[cold]
-fn fault(message: &Message, property: Property) -> UsageError {
+fn invalid_property_error(message: &Message, property: Property) -> UsageError {
     match message.headers_checked() {
         Err(error) if property == Property::Headers => UsageError::InvalidHeaders(error),
         Ok(_) | Err(_) => UsageError::InvalidProperty(property),
@@ -71,9 +71,9 @@ pub(super) fn frame_max(negotiated: &Option<TuneOk>) -> u32 {
     negotiated.map_or(FRAME_MIN_SIZE, |negotiated| negotiated.frame_max)
 }
 
-/// Why there is no room for a message.
+/// Returns the error for a message that the channel cannot accept now.
 #[cold]
-fn why_full<P: PublishData>(mode: &Mode<P>, need: RoomNeeded) -> NotSent {
+fn channel_full_error<P: PublishData>(mode: &Mode<P>, need: RoomNeeded) -> NotSent {
     match mode {
         Mode::Confirm(publishes) if publishes.is_held_by_timed_out(need) => {
             let timed_out = publishes.timed_out();
@@ -84,7 +84,7 @@ fn why_full<P: PublishData>(mode: &Mode<P>, need: RoomNeeded) -> NotSent {
 }
 
 impl<P: PublishData> ChannelView<'_, P> {
-    /// The channel.
+    /// Returns the id of the channel.
     pub fn id(&self) -> ChannelId {
         self.channel.id
     }
@@ -92,7 +92,8 @@ impl<P: PublishData> ChannelView<'_, P> {
     /// Checks that the channel is open.
     ///
     /// # Errors
-    /// How the channel ended, or that it is closing.
+    /// Fails if the channel is still opening, or is closing. If channel.close has been sent, the error contains the
+    /// reason.
     #[inline]
     pub(crate) fn check_open(&self) -> Result<(), UsageError> {
         match self.channel.is_open() {
@@ -119,12 +120,13 @@ impl<P: PublishData> ChannelView<'_, P> {
     /// Checks whether this message can be published now.
     ///
     /// # Errors
-    /// The reason why the message cannot be published. A permanent error takes precedence over a temporary error.
+    /// Returns the reason why the message cannot be published. A permanent error takes precedence over a temporary
+    /// error.
     #[inline]
     pub fn permit(&mut self, message: &Message) -> Result<Permit<'_, P>, NotSent> {
         self.check_open()?;
         if let Some(property) = message.invalid_property() {
-            return Err(fault(message, property).into());
+            return Err(invalid_property_error(message, property).into());
         }
         if !message.encoded_properties().is_empty() {
             self.check_header(message)?;
@@ -136,10 +138,10 @@ impl<P: PublishData> ChannelView<'_, P> {
         })
     }
 
-    /// Checks that the content header fits a frame, including the `x-return-number` header if the channel adds it.
+    /// Checks that the content header fits in a frame. Counts the `x-return-number` header if the channel adds it.
     #[expect(
         clippy::arithmetic_side_effects,
-        reason = "the length of a message in memory, and a few bytes"
+        reason = "adds a few bytes to the length of a message that is in memory"
     )]
     fn check_header(&self, message: &Message) -> Result<(), UsageError> {
         let properties = message.encoded_properties();
@@ -147,19 +149,21 @@ impl<P: PublishData> ChannelView<'_, P> {
             &self.channel.mode,
             Mode::Confirm(publishes) if publishes.return_number(message).is_some()
         );
-        let number = match properties.has(Property::Headers) {
+        let return_header_len = match properties.has(Property::Headers) {
             _ if !numbered => 0,
             true => RETURN_HEADER_LEN,
             false => TABLE_LEN + RETURN_HEADER_LEN,
         };
-        let header = CONTENT_HEADER_FIXED + properties.encoded_len() + number;
+        let header = CONTENT_HEADER_FIXED + properties.encoded_len() + return_header_len;
         self.check_fits(FRAME_OVERHEAD + header)
     }
 
-    /// Checks whether there is room for a message with the body length and mandatory flag in `need`.
+    /// Checks whether flow control, the in-flight limits and the outgoing buffer allow a publish now. `need` has the
+    /// body length and the mandatory flag of the message.
     ///
     /// # Errors
-    /// If [`NotSent::is_temporary`], the message has to wait. Otherwise the connection is closing.
+    /// If [`NotSent::is_temporary`] is true for the error, the caller can try again later. Any other error means that
+    /// the connection is closing.
     #[inline]
     pub fn room_for(&self, need: RoomNeeded) -> Result<(), NotSent> {
         match self.refusal {
@@ -179,17 +183,17 @@ impl<P: PublishData> ChannelView<'_, P> {
             || !self.channel.flow
             || !outgoing.has_room(&self.channel.backlog, need.body_len)
         {
-            return Err(why_full(&self.channel.mode, need));
+            return Err(channel_full_error(&self.channel.mode, need));
         }
         Ok(())
     }
 
-    /// The state of the publishes of a channel in confirm mode; `None` in another mode.
+    /// Returns the state of the channel's publishes, or `None` if the channel is not in confirm mode.
     pub fn confirm_status(&self) -> Option<ConfirmStatus> {
         self.channel.confirm_status()
     }
 
-    /// The number of entries kept for publishes that wait for confirms. Tests check that it does not grow.
+    /// The number of entries in memory for tracking confirms. Tests check that this number stays bounded.
     #[cfg(test)]
     pub(super) fn tracker_footprint(&self) -> usize {
         match &self.channel.mode {
@@ -200,16 +204,18 @@ impl<P: PublishData> ChannelView<'_, P> {
 
     // ----- synchronous methods -----
 
-    /// Sends a synchronous method, once the earlier ones of the channel have been answered.
-    /// [`Event::Reply`](super::Event::Reply) has the reply. Use [`send`](Self::send) for methods with `no_wait`,
+    /// Sends a synchronous method as soon as all earlier synchronous methods on the channel have been answered. The
+    /// reply arrives as [`Event::Reply`](super::Event::Reply). Use [`send`](Self::send) for methods with `no_wait`,
     /// because they have no reply.
     ///
-    /// Consume, cancel, get, select, commit, rollback and close have their own functions. [`consume`](Self::consume)
-    /// and [`consume_no_wait`](Self::consume_no_wait) remember the last prefetch that they sent, and do not repeat it.
-    /// A basic.qos sent with `call` does not update the remembered prefetch.
+    /// Use the dedicated functions for consume, cancel, get, select, commit, rollback and close.
+    ///
+    /// [`consume`](Self::consume) and [`consume_no_wait`](Self::consume_no_wait) remember the last prefetch that they
+    /// sent, and skip basic.qos if the prefetch is unchanged. A basic.qos sent with `call` does not update the
+    /// remembered prefetch.
     ///
     /// # Errors
-    /// The channel is not open, or the method does not fit a frame.
+    /// Fails if the channel is not open, or if the method does not fit in a frame.
     pub fn call(
         &mut self,
         request: RequestId,
@@ -220,12 +226,12 @@ impl<P: PublishData> ChannelView<'_, P> {
         Ok(())
     }
 
-    /// Limits the unsettled deliveries on the whole channel (basic.qos with `global`); 0 is no limit. RabbitMQ drops
-    /// this limit when it receives a basic.qos for a consumer. The client therefore sends the channel's limit again
-    /// after each per-consumer basic.qos.
+    /// Limits the number of unsettled deliveries on the whole channel (basic.qos with `global`). 0 means no limit.
+    /// RabbitMQ drops the channel's limit when it receives a basic.qos for a consumer. The client therefore sends the
+    /// channel's limit again after each per-consumer basic.qos.
     ///
     /// # Errors
-    /// Like [`call`](Self::call).
+    /// Fails if the channel is not open.
     pub fn set_shared_prefetch(
         &mut self,
         request: RequestId,
@@ -237,23 +243,23 @@ impl<P: PublishData> ChannelView<'_, P> {
         Ok(())
     }
 
-    /// Sends a method that has no reply, such as one with `no_wait`.
+    /// Sends a method that has no reply, such as a method with `no_wait` set.
     ///
     /// # Errors
-    /// Like [`call`](Self::call).
+    /// Fails in the same cases as [`call`](Self::call).
     pub fn send(&mut self, method: &impl MethodFields) -> Result<(), UsageError> {
         self.check(method)?;
         self.channel.send(method, self.shared);
         Ok(())
     }
 
-    /// Starts a consumer. Its `ConsumerId` is made from `request`. Ignores `no_wait`, so the server always replies.
+    /// Starts a consumer with the id `ConsumerId(request)`. Clears the `no_wait` flag, so the server always replies.
     ///
-    /// `prefetch` limits the unsettled deliveries of this consumer; 0 is no limit. It is sent in a basic.qos before
-    /// consume. With `None`, the last basic.qos of the channel applies.
+    /// `prefetch` limits the number of unsettled deliveries for this consumer. 0 means no limit. The client sends the
+    /// prefetch in a basic.qos before basic.consume. If `prefetch` is `None`, the channel's last basic.qos applies.
     ///
     /// # Errors
-    /// Like [`call`](Self::call), or the channel already has a consumer with this tag.
+    /// Fails in the same cases as [`call`](Self::call), or if the channel already has a consumer with this tag.
     pub fn consume(
         &mut self,
         request: RequestId,
@@ -271,12 +277,12 @@ impl<P: PublishData> ChannelView<'_, P> {
         Ok(())
     }
 
-    /// Starts a consumer without waiting for a reply, even if `no_wait` is not set. Messages for it can arrive from now
-    /// on. If the server refuses the consumer, it closes the channel.
+    /// Starts a consumer without waiting for a reply. Always sets the `no_wait` flag. Messages for the consumer can
+    /// arrive at any time after this call. The server closes the channel if it refuses the consumer.
     ///
     /// # Errors
-    /// Like [`call`](Self::call). Also if there is no tag, or if a consumer with this tag exists or is being started or
-    /// cancelled.
+    /// Fails in the same cases as [`call`](Self::call). Also fails if the consumer tag is empty, or if a consumer with
+    /// this tag exists or is being started or cancelled.
     pub fn consume_no_wait(
         &mut self,
         consumer: ConsumerId,
@@ -297,7 +303,8 @@ impl<P: PublishData> ChannelView<'_, P> {
         Ok(())
     }
 
-    /// Checks that the tag is free. RabbitMQ would end the connection (530) for a second consumer with the same tag.
+    /// Checks that the consumer tag is not in use. RabbitMQ closes the connection with code 530 if a second consumer on
+    /// the channel uses the same tag.
     fn check_consumer_tag(
         &self,
         consume: &basic::Consume<'_>,
@@ -310,10 +317,11 @@ impl<P: PublishData> ChannelView<'_, P> {
         Ok(())
     }
 
-    /// Cancels a consumer. The reply is always awaited, because messages can arrive until then.
+    /// Cancels a consumer. The client always waits for cancel-ok, because messages for the consumer can arrive until
+    /// that reply.
     ///
     /// # Errors
-    /// Like [`call`](Self::call).
+    /// Fails if the channel is not open.
     pub fn cancel(
         &mut self,
         request: RequestId,
@@ -327,17 +335,17 @@ impl<P: PublishData> ChannelView<'_, P> {
     /// Gets one message. The reply is [`Reply::Got`](super::Reply::Got).
     ///
     /// # Errors
-    /// Like [`call`](Self::call).
+    /// Fails in the same cases as [`call`](Self::call).
     pub fn get(&mut self, request: RequestId, get: &basic::Get<'_>) -> Result<(), UsageError> {
         self.check(get)?;
         self.channel.get(request, get, self.shared);
         Ok(())
     }
 
-    /// Puts the channel in confirm mode. Publishing is possible after the reply.
+    /// Puts the channel in confirm mode. The channel refuses publishes until the reply arrives.
     ///
     /// # Errors
-    /// Like [`call`](Self::call), or the channel already has a mode.
+    /// Fails if the channel is not open, or if confirm mode or transaction mode has already been selected.
     pub fn select_confirms(
         &mut self,
         request: RequestId,
@@ -349,7 +357,7 @@ impl<P: PublishData> ChannelView<'_, P> {
     /// Puts the channel in transaction mode.
     ///
     /// # Errors
-    /// Like [`call`](Self::call), or the channel already has a mode.
+    /// Fails if the channel is not open, or if confirm mode or transaction mode has already been selected.
     pub fn select_tx(&mut self, request: RequestId) -> Result<(), UsageError> {
         self.select(request, Select::Tx)
     }
@@ -363,11 +371,11 @@ impl<P: PublishData> ChannelView<'_, P> {
         Ok(())
     }
 
-    /// Commits all publishes and acks since the last commit or rollback. Until the reply, all other frames of the
-    /// channel are held back.
+    /// Commits all publishes and acks since the last commit or rollback. The client holds back all other frames on the
+    /// channel until the reply arrives.
     ///
     /// # Errors
-    /// Like [`call`](Self::call), or the channel is not in transaction mode.
+    /// Fails if the channel is not open or not in transaction mode.
     pub fn commit(&mut self, request: RequestId) -> Result<(), UsageError> {
         self.check_open()?;
         let Mode::Tx(_) = self.channel.mode else {
@@ -379,7 +387,7 @@ impl<P: PublishData> ChannelView<'_, P> {
     /// Rolls back all publishes and acks since the last commit or rollback.
     ///
     /// # Errors
-    /// Like [`commit`](Self::commit).
+    /// Fails if the channel is not open or not in transaction mode.
     pub fn rollback(&mut self, request: RequestId) -> Result<(), UsageError> {
         self.check_open()?;
         let Mode::Tx(_) = self.channel.mode else {
@@ -388,28 +396,30 @@ impl<P: PublishData> ChannelView<'_, P> {
         self.call(request, &tx::Rollback {})
     }
 
-    /// Gives up a request, so that its reply causes no event. When the reply arrives, the client undoes the request: it
+    /// Abandons a request, so that its reply causes no event. When the reply arrives, the client undoes the request: it
     /// closes the channel after channel.open, cancels the consumer after basic.consume, or requeues the unsettled
-    /// message after basic.get. If a select, commit or rollback was already sent, the channel is closed.
+    /// message after basic.get. If the request is a select, commit or rollback that was already sent, the client closes
+    /// the channel.
     pub fn abandon(&mut self, request: RequestId) {
         self.channel.abandon(request, self.shared);
     }
 
     // ----- consuming -----
 
-    /// Acks, nacks or rejects a delivery. A delivery can be settled once.
+    /// Acks, nacks or rejects a delivery. A delivery can be settled only once.
     ///
     /// # Errors
-    /// The tag belongs to another channel, the delivery is already settled, or the channel is not open. Nothing is
-    /// sent.
+    /// Fails without sending anything if the tag belongs to another channel, the delivery is already settled, or the
+    /// channel is not open.
     pub fn settle(&mut self, tag: DeliveryTag, how: Settle) -> Result<(), UsageError> {
         self.settle_up_to(tag, false, how)
     }
 
-    /// Acks or nacks a delivery and all unsettled ones before it. basic.reject always settles a single delivery.
+    /// Acks or nacks a delivery and all earlier unsettled deliveries. A reject settles only the given delivery, because
+    /// basic.reject has no `multiple` flag.
     ///
     /// # Errors
-    /// Like [`settle`](Self::settle).
+    /// Fails in the same cases as [`settle`](Self::settle).
     pub fn settle_multiple(&mut self, tag: DeliveryTag, how: Settle) -> Result<(), UsageError> {
         self.settle_up_to(tag, !matches!(how, Settle::Reject { .. }), how)
     }
@@ -432,10 +442,11 @@ impl<P: PublishData> ChannelView<'_, P> {
         Ok(())
     }
 
-    /// Requeues a delivery that the program has dropped, if it is unsettled.
+    /// Requeues a delivery that the program has dropped. Does nothing if the delivery is already settled.
     ///
-    /// A message with the header `x-stream-offset` stays unsettled until the channel closes. A stream keeps its
-    /// messages anyway, and RabbitMQ before 4.0 ends the connection if one is requeued.
+    /// A message from a stream (recognised by its `x-stream-offset` header) is not requeued, and stays unsettled until
+    /// the channel closes. RabbitMQ before 4.0 ends the connection if such a message is requeued, and a stream keeps
+    /// its messages anyway.
     pub fn requeue_dropped(&mut self, delivery: &Delivery) {
         if self.check_open().is_ok() && delivery.tag().channel == self.channel.id {
             self.channel.requeue_dropped(delivery, self.shared);
@@ -451,17 +462,19 @@ impl<P: PublishData> ChannelView<'_, P> {
 
     // ----- closing -----
 
-    /// Closes the channel at once. The outcome of publishes without a confirm is unknown.
+    /// Closes the channel at once. Unconfirmed publishes get the outcome `Unknown`.
     pub fn close(&mut self, request: Option<RequestId>, code: ReplyCode, text: ShortStr<'static>) {
         self.channel.close(request, true, code, text, self.shared);
     }
 
-    /// Closes the channel because of an error on this side. The server is told the code and the text of the cause.
+    /// Closes the channel because of a client-side error. The channel.close carries `code` and a description of
+    /// `cause`.
     pub fn close_because(&mut self, code: ReplyCode, cause: CloseCause) {
         self.channel.close_because(code, cause, self.shared);
     }
 
-    /// Closes the channel when every publish has its outcome. No other call is possible from now on.
+    /// Closes the channel as soon as every publish has its outcome. In the meantime, calls that need an open channel
+    /// fail.
     pub fn close_when_settled(&mut self, request: Option<RequestId>) {
         let (code, text) = (ReplyCode::REPLY_SUCCESS, ShortStr::default());
         self.channel.close(request, false, code, text, self.shared);

@@ -1,15 +1,15 @@
-//! What can be wrong with a URI.
+//! Errors from parsing a URI.
 
 use std::fmt;
 
-/// Why a text is not a usable URI. Never contains anything that could be part of a password.
+/// The reason why a string is not a usable URI. The error never contains text that could be part of a password.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum UriError {
-    /// Neither `amqp://` nor `amqps://`.
+    /// The URI starts with neither `amqp://` nor `amqps://`.
     #[error("the URI does not begin with amqp:// or amqps://")]
     Scheme,
-    /// A space or control character that is not percent-encoded.
+    /// The URI contains a space or control character that is not percent-encoded.
     #[error("space or control character at byte {offset} of the URI")]
     Character {
         /// The offset of the character in bytes.
@@ -26,13 +26,13 @@ pub enum UriError {
     /// A `%` is not followed by two hexadecimal digits.
     #[error("malformed percent-encoding in the {part} of the URI")]
     PercentEncoding {
-        /// Which part of the URI.
+        /// The part of the URI that contains the `%`.
         part: Part,
     },
     /// The percent-decoded bytes are not UTF-8.
     #[error("the {part} of the URI is not UTF-8 after percent-decoding")]
     Utf8 {
-        /// Which part of the URI.
+        /// The part of the URI that contains the bytes.
         part: Part,
     },
     /// The path has more than one segment.
@@ -43,19 +43,19 @@ pub enum UriError {
     /// The virtual host does not fit into a short string.
     #[error("the virtual host of the URI has {len} bytes, at most 255 are possible")]
     VirtualHostTooLong {
-        /// Its length in bytes.
+        /// The length of the virtual host in bytes.
         len: usize,
     },
-    /// The URI has a fragment, which AMQP URIs do not have.
+    /// The URI has a fragment (`#...`), which is not allowed in an AMQP URI.
     #[error("the URI has a fragment: a `#` is written %23")]
     Fragment,
     /// The URI has an `@` after the host, probably because a password has an unescaped `/`, `?` or `#`. Any part of the
-    /// URI may belong to that password, so the error quotes none. An `@` in a virtual host is written %40.
+    /// URI may belong to that password, so the error does not quote the URI. Write an `@` in a virtual host as `%40`.
     #[error(
         "faulty URI: `/`, `?` and `#` in a user name or password are written %2F, %3F and %23, and `@` in a virtual host is written %40"
     )]
     UnescapedUserInfo,
-    /// An unknown query parameter.
+    /// The URI has an unknown query parameter.
     #[error("unknown URI parameter `{name}`")]
     UnknownParameter {
         /// The name of the parameter.
@@ -72,19 +72,19 @@ pub enum UriError {
     ParameterValue {
         /// The name of the parameter.
         name: &'static str,
-        /// The valid values.
+        /// A description of the valid values.
         expected: &'static str,
     },
-    /// Of several URIs, one differs from the first in more than host and port.
+    /// A URI in a list differs from the first URI in something other than the host and port.
     #[error("URI {number} of the list differs from the first one in more than host and port")]
     Differs {
-        /// The position in the list, counted from 1.
+        /// The position of the differing URI in the list, counted from 1.
         number: usize,
     },
     /// A list of URIs is empty.
     #[error("there is no URI in the list")]
     EmptyList,
-    /// A TLS parameter in an `amqp://` URI, which does not use TLS.
+    /// The URI has a TLS parameter, but its scheme is `amqp`, which does not use TLS.
     #[error("URI parameter `{name}` needs the scheme amqps")]
     TlsParameter {
         /// The name of the parameter.
@@ -92,7 +92,7 @@ pub enum UriError {
     },
 }
 
-/// A part of a URI, as errors name it.
+/// The part of a URI that an error refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Part {

@@ -1,5 +1,5 @@
-//! Turns URIs into options. A part that the URI does not have keeps its default. A user name without a password keeps
-//! the default password, as in RabbitMQ's own clients.
+//! Converts URIs into [`ConnectOptions`]. An option that the URI does not specify keeps its default. If the URI has a
+//! user name but no password, the default password is used, as in RabbitMQ's own clients.
 
 use super::{Parameters, Scheme, Uri, UriError};
 use crate::auth::Mechanism;
@@ -51,9 +51,10 @@ impl From<&Uri> for ConnectOptions {
 }
 
 impl ConnectOptions {
-    /// Makes options from several URIs. Their addresses are tried in order. All else must be the same in all URIs.
+    /// Creates options from several URIs, whose addresses are tried in order. The URIs may differ only in host and
+    /// port.
     ///
-    /// [`Connection::open`](crate::Connection::open) takes an array of URIs too.
+    /// [`Connection::open`](crate::Connection::open) also accepts an array of URIs directly.
     ///
     /// # Errors
     /// The list is empty, a URI is malformed, or a URI differs from the first in more than host and port.
@@ -74,7 +75,7 @@ impl ConnectOptions {
         options.addresses = options.addresses_or_default();
         for (index, uri) in uris.enumerate() {
             let uri: Uri = uri.as_ref().parse()?;
-            if !uri.differs_in_address_alone(&first) {
+            if !uri.eq_ignoring_address(&first) {
                 return Err(UriError::Differs {
                     number: index.saturating_add(2),
                 });
@@ -88,7 +89,7 @@ impl ConnectOptions {
 }
 
 fn tls(parameters: &Parameters) -> Tls {
-    // Certificate and key may be in one file, which `certfile` names.
+    // Without `keyfile`, the key is read from `certfile`, because one file may hold both the certificate and the key.
     let certificate = parameters.certfile.as_ref();
     Tls {
         roots: parameters.cacertfile.iter().map(Pem::file).collect(),

@@ -1,4 +1,4 @@
-//! The query of a URI.
+//! The query parameters of a URI.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -15,13 +15,14 @@ pub struct Parameters {
     pub heartbeat: Option<u16>,
     /// `connection_timeout`, given in milliseconds, at least 1.
     pub connection_timeout: Option<Duration>,
-    /// `channel_max`; 0 is the server's limit.
+    /// `channel_max`. A value of 0 accepts the server's limit.
     pub channel_max: Option<u16>,
     /// `frame_max`, in bytes: at least 4096, or 0 for the server's limit.
     pub frame_max: Option<u32>,
-    /// `auth_mechanism`, in the order given; the one parameter that may be repeated.
+    /// The values of `auth_mechanism`, in the order given. Only this parameter may be repeated.
     pub auth_mechanisms: Vec<Sasl>,
-    /// `cacertfile`: a PEM file of the authorities to trust. `amqps` only, like all below.
+    /// `cacertfile`: a PEM file with the certificate authorities to trust. This parameter and the following ones
+    /// require the scheme `amqps`.
     pub cacertfile: Option<String>,
     /// `certfile`: a PEM file with the client's certificate chain.
     pub certfile: Option<String>,
@@ -51,11 +52,11 @@ impl Parameters {
             Scheme::Amqps => Ok(name),
         };
         match name {
-            "heartbeat" => once("heartbeat", &mut self.heartbeat, || {
+            "heartbeat" => set_once("heartbeat", &mut self.heartbeat, || {
                 number(&value).ok_or("a number of seconds from 0 to 65535")
             }),
             "connection_timeout" => {
-                once("connection_timeout", &mut self.connection_timeout, || {
+                set_once("connection_timeout", &mut self.connection_timeout, || {
                     let milliseconds =
                         number::<u32>(&value).filter(|milliseconds| *milliseconds > 0);
                     milliseconds
@@ -63,10 +64,10 @@ impl Parameters {
                         .ok_or("a number of milliseconds from 1 to 4294967295")
                 })
             }
-            "channel_max" => once("channel_max", &mut self.channel_max, || {
+            "channel_max" => set_once("channel_max", &mut self.channel_max, || {
                 number(&value).ok_or("a number from 0 to 65535")
             }),
-            "frame_max" => once("frame_max", &mut self.frame_max, || {
+            "frame_max" => set_once("frame_max", &mut self.frame_max, || {
                 number::<u32>(&value)
                     .filter(|bytes| *bytes == 0 || *bytes >= amqp_codec::frame::FRAME_MIN_SIZE)
                     .ok_or("0 or a number of bytes from 4096 to 4294967295")
@@ -84,15 +85,15 @@ impl Parameters {
                 self.auth_mechanisms.push(mechanism);
                 Ok(())
             }
-            "cacertfile" => once(tls("cacertfile")?, &mut self.cacertfile, || path(value)),
-            "certfile" => once(tls("certfile")?, &mut self.certfile, || path(value)),
-            "keyfile" => once(tls("keyfile")?, &mut self.keyfile, || path(value)),
-            "verify" => once(tls("verify")?, &mut self.verify, || match value.as_str() {
+            "cacertfile" => set_once(tls("cacertfile")?, &mut self.cacertfile, || path(value)),
+            "certfile" => set_once(tls("certfile")?, &mut self.certfile, || path(value)),
+            "keyfile" => set_once(tls("keyfile")?, &mut self.keyfile, || path(value)),
+            "verify" => set_once(tls("verify")?, &mut self.verify, || match value.as_str() {
                 "verify_peer" => Ok(Verify::Peer),
                 "verify_none" => Ok(Verify::None),
                 _ => Err("verify_peer or verify_none"),
             }),
-            "server_name_indication" => once(
+            "server_name_indication" => set_once(
                 tls("server_name_indication")?,
                 &mut self.server_name_indication,
                 || match value.as_str() {
@@ -145,7 +146,7 @@ impl Parameters {
     }
 }
 
-fn once<T>(
+fn set_once<T>(
     name: &'static str,
     slot: &mut Option<T>,
     parse: impl FnOnce() -> Result<T, &'static str>,
@@ -157,7 +158,7 @@ fn once<T>(
     Ok(())
 }
 
-/// Parses digits. `str::parse` alone would also accept a sign.
+/// Parses a number that consists only of digits. `str::parse` alone would also accept a sign.
 fn number<T: FromStr>(value: &str) -> Option<T> {
     if value.bytes().all(|byte| byte.is_ascii_digit()) {
         value.parse().ok()

@@ -18,7 +18,7 @@ fn error(text: &str) -> UriError {
     }
 }
 
-/// User name, password, host, port, virtual host.
+/// The user name, password, host, port and virtual host of a URI.
 type Parts<'a> = (
     Option<&'a str>,
     Option<&'a str>,
@@ -172,7 +172,7 @@ fn hosts_are_names_and_addresses() {
         ("amqp://Rabbit-1.example.COM.", "Rabbit-1.example.COM."),
         ("amqp://b%C3%BCcher.example", "xn--bcher-kva.example"),
         ("amqp://b\u{fc}cher.example", "xn--bcher-kva.example"),
-        // Addresses in notations that only browsers accept.
+        // Browsers read these hosts as IPv4 addresses, but this parser leaves them unchanged.
         ("amqp://0x7f.1", "0x7f.1"),
         ("amqp://2130706433", "2130706433"),
     ] {
@@ -302,7 +302,7 @@ fn white_space_control_characters_and_fragments_are_refused() {
 }
 
 #[test]
-fn all_parameters() {
+fn all_parameters_are_parsed() {
     let uri = parse(
         "amqps://host/?heartbeat=5&connection_timeout=10000&channel_max=100&frame_max=8192\
          &auth_mechanism=external&auth_mechanism=PLAIN&cacertfile=/ca%26.pem&certfile=/c.pem\
@@ -339,7 +339,7 @@ fn all_parameters() {
 }
 
 #[test]
-fn parameters_out_of_range_are_named() {
+fn errors_name_parameters_with_invalid_values() {
     let faulty = [
         (
             "heartbeat",
@@ -377,7 +377,7 @@ fn parameters_out_of_range_are_named() {
 }
 
 #[test]
-fn repeated_and_unknown_parameters_are_named() {
+fn errors_name_repeated_and_unknown_parameters() {
     for (query, name) in [
         ("heartbeat=5&heartbeat=5", "heartbeat"),
         (
@@ -542,7 +542,7 @@ prop_compose! {
         vhost in proptest::option::of(any_text().prop_filter("a short string", |v| v.len() <= 255)),
         mut parameters in any_parameters(),
     ) -> Uri {
-        // With a password there is always a user name, which may be empty.
+        // A URI with a password always has a user name, although the name may be empty.
         let username = if password.is_some() { username.or(Some(String::new())) } else { username };
         if !tls {
             parameters = Parameters {
@@ -581,7 +581,7 @@ proptest! {
     }
 
     #[test]
-    fn anything_behind_the_scheme_is_a_uri_or_an_error(
+    fn any_text_after_the_scheme_gives_a_uri_or_an_error(
         text in "amqps?://([a-z0-9%@:/?#\\[\\].&=]|heartbeat=|verify=|\\PC){0,24}"
     ) {
         if let Ok(uri) = text.parse::<Uri>() {

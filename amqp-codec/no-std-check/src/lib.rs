@@ -1,4 +1,4 @@
-//! The codec in a program without std.
+//! Checks that the codec builds in a program without `std`.
 #![no_std]
 #![forbid(unsafe_code)]
 
@@ -15,13 +15,13 @@ use linked_list_allocator::LockedHeap;
 #[global_allocator]
 static HEAP: LockedHeap = LockedHeap::empty();
 
-/// std has a panic handler too, so the build fails if a dependency uses std.
+/// This handler conflicts with the panic handler of `std`, so the build fails if a dependency uses `std`.
 #[panic_handler]
 fn panic(_: &PanicInfo<'_>) -> ! {
     loop {}
 }
 
-/// Encodes, decodes and puts together a message: a use of each part of the codec.
+/// Encodes, decodes and assembles a message, so that the build uses each part of the codec.
 pub extern "C" fn round_trip() -> bool {
     let publish = basic::Publish {
         routing_key: short!("key"),

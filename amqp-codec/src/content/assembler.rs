@@ -5,50 +5,54 @@ use core::fmt;
 use bytes::{Buf as _, Bytes};
 use thiserror::Error;
 
-use super::header::{Announced, FIXED};
+use super::header::{Announced, FIXED_FIELDS_LEN};
 use super::{RawProperties, SmallContent};
 use crate::basic::Properties;
 use crate::{DecodeError, EncodeError, Limits, MethodId, ReplyCode, Table};
 
-/// Assembles the contents that one side sends on one channel.
+/// Assembles contents from the frames received on one channel. A content is a message: a method, a content header and a
+/// body.
 ///
-/// `M` is the caller's data about the method, such as the method itself or its delivery tag. Frames in a wrong order
-/// are refused. A content owns its bytes. It needs a single allocation if the body has up to
-/// [`SMALL_BODY`](Self::SMALL_BODY) bytes. Memory grows with the bytes that have arrived, not with the announced size.
+/// `M` is the data that the caller keeps about the method, such as the method itself or its delivery tag. The assembler
+/// refuses frames that arrive in the wrong order.
+///
+/// An assembled [`Content`] owns its bytes, and needs a single allocation if its body has at most
+/// [`SMALL_BODY`](Self::SMALL_BODY) bytes. Memory use grows with the bytes that have arrived, not with the body size
+/// that the header announces.
 #[derive(Debug)]
 pub struct Assembler<M> {
     state: State<M>,
-    /// The strings and properties of the content in progress, and its body if that is small. Reused for the next
-    /// content.
+    /// A reusable buffer for the content in progress. It holds the method's strings (see [`Self::start`]) and the
+    /// properties, followed by the body if the body is small.
     scratch: Vec<u8>,
 }
 
-/// The frame that the assembler expects next: a method (`Idle`), a content header or a body frame. A header that
-/// announces an empty body skips `Body`.
+/// The frame that the assembler expects next: a method (`Idle`), a content header or a body frame. The state `Body` is
+/// skipped if the header announces an empty body.
 #[derive(Debug)]
 enum State<M> {
     Idle,
     Header {
         method: M,
-        strings: Strings,
+        strings: StringEnds,
     },
     Body {
         method: M,
         layout: Layout,
         size: u64,
-        large: Vec<u8>,
+        large_body: Vec<u8>,
     },
 }
 
-/// The offset at which each string ends in the bytes of a content.
-type Strings = [u32; MAX_STRINGS];
+/// The end offset of each string in a content's buffer.
+type StringEnds = [u32; MAX_STRINGS];
 
 const MAX_STRINGS: usize = 4;
 
-/// The offsets of the parts: the strings, then the properties, then the body.
+/// The offsets within a content's buffer, which holds the strings, the properties and a small body, in this order.
 #[derive(Debug, Clone, Copy)]
 struct Layout {
-    strings: Strings,
+    strings: StringEnds,
     body: u32,
 }
 
@@ -58,7 +62,7 @@ impl Layout {
     }
 }
 
-/// A frame in the wrong order, or a body that does not fit its header.
+/// The reason why frames cannot be assembled: they are in the wrong order, or the class or body size is not acceptable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ContentError {
@@ -71,13 +75,13 @@ pub enum ContentError {
     /// A body frame arrived without a header before it, or after a complete body.
     #[error("content body without a header before it")]
     UnexpectedBody,
-    /// A content header of another class than `basic`.
+    /// A content header has a class other than `basic`.
     #[error("content header of class {0}")]
     WrongClass(u16),
     /// The body is longer than the header announced.
     #[error("content body of {size} bytes or more where {announced} were announced")]
     BodyTooLong {
-        /// The length of the body with this frame, in bytes.
+        /// The number of body bytes received, including the frame that caused the error.
         size: u64,
         /// The length that the header announced, in bytes.
         announced: u64,
@@ -107,13 +111,13 @@ impl ContentError {
 }
 
 impl<M> Assembler<M> {
-    /// The longest body in bytes that shares one allocation with the rest of its content.
+    /// The maximum size in bytes of a small body, which is stored in the same allocation as the strings and properties.
     pub const SMALL_BODY: usize = super::SMALL_BODY;
 
-    /// The scratch space that is kept from one content to the next, in bytes.
-    const KEPT: usize = 2 * Self::SMALL_BODY;
+    /// The scratch buffer is reused for the next content only if its capacity is at most this many bytes.
+    const MAX_RETAINED_CAPACITY: usize = 2 * Self::SMALL_BODY;
 
-    /// Returns an assembler without a content. Does not allocate.
+    /// Creates an idle assembler. Does not allocate.
     pub const fn new() -> Self {
         Self {
             state: State::Idle,
@@ -121,7 +125,7 @@ impl<M> Assembler<M> {
         }
     }
 
-    /// Whether no content is in progress, so that a method may come.
+    /// Returns true if no content is in progress, which means that the next frame may be a method.
     pub fn is_idle(&self) -> bool {
         matches!(self.state, State::Idle)
     }
@@ -134,7 +138,7 @@ impl<M> Assembler<M> {
         }
     }
 
-    /// Checks that a method may arrive now. Call it for each method of the channel.
+    /// Checks that a method may arrive now. Call this function for each method received on the channel.
     ///
     /// # Errors
     /// A content is in progress.
@@ -157,12 +161,13 @@ impl<M> Assembler<M> {
     ) -> Result<(), ContentError> {
         self.expect_method()?;
         self.scratch.clear();
-        let strings = gather(strings, &mut self.scratch);
+        let strings = append_strings(strings, &mut self.scratch);
         self.state = State::Header { method, strings };
         Ok(())
     }
 
-    /// Takes a content header and the `payload` that it was decoded from. Returns the content if the body is empty.
+    /// Handles a content header. `payload` is the frame payload from which `header` was decoded. Returns the complete
+    /// content if the header announces an empty body.
     ///
     /// # Errors
     /// No method arrived before the header, its class is not `basic`, or the body is longer than [`Limits::body_max`].
@@ -191,7 +196,7 @@ impl<M> Assembler<M> {
             return Err(ContentError::UnexpectedHeader);
         };
         self.scratch
-            .extend_from_slice(payload.get(FIXED..).unwrap_or_default());
+            .extend_from_slice(payload.get(FIXED_FIELDS_LEN..).unwrap_or_default());
         let layout = Layout {
             strings,
             body: position(&self.scratch),
@@ -203,15 +208,15 @@ impl<M> Assembler<M> {
             method,
             layout,
             size,
-            large: Vec::new(),
+            large_body: Vec::new(),
         };
         Ok(None)
     }
 
-    /// Takes the payload of a body frame. Returns the content if it is complete.
+    /// Handles the payload of a body frame. Returns the content if this frame completes it.
     ///
-    /// To save a copy, pass the buffer that contains `payload` as `source`. If the whole body is in one frame and has
-    /// more than [`SMALL_BODY`](Self::SMALL_BODY) bytes, the content then refers to that buffer.
+    /// To avoid a copy, pass the buffer that contains `payload` as `source`. The content shares that buffer if the
+    /// whole body is in one frame and has more than [`SMALL_BODY`](Self::SMALL_BODY) bytes.
     ///
     /// # Errors
     /// No header arrived before the body, or the body is longer than announced.
@@ -223,27 +228,27 @@ impl<M> Assembler<M> {
         let State::Body {
             layout,
             size,
-            large,
+            large_body,
             ..
         } = &mut self.state
         else {
             return Err(ContentError::UnexpectedBody);
         };
         let announced = *size;
-        let small = announced <= Self::SMALL_BODY as u64;
+        let is_small = announced <= Self::SMALL_BODY as u64;
         #[expect(
             clippy::arithmetic_side_effects,
             reason = "the scratch space has only grown since the header"
         )]
-        let before = match small {
+        let received_before = match is_small {
             true => self.scratch.len() - layout.body as usize,
-            false => large.len(),
+            false => large_body.len(),
         };
         #[expect(
             clippy::arithmetic_side_effects,
             reason = "lengths of values in memory"
         )]
-        let received = before as u64 + payload.len() as u64;
+        let received = received_before as u64 + payload.len() as u64;
         if received > announced {
             return Err(ContentError::BodyTooLong {
                 size: received,
@@ -251,58 +256,58 @@ impl<M> Assembler<M> {
             });
         }
         if received < announced {
-            match small {
+            match is_small {
                 true => self.scratch.extend_from_slice(payload),
-                false => grow(large, payload, announced),
+                false => append_to_body(large_body, payload, announced),
             }
             return Ok(None);
         }
         let State::Body {
             method,
             layout,
-            mut large,
+            mut large_body,
             ..
         } = core::mem::replace(&mut self.state, State::Idle)
         else {
             return Err(ContentError::UnexpectedBody);
         };
-        if small {
+        if is_small {
             return Ok(Some(self.finish_small(method, layout, payload)));
         }
         let body = match source.and_then(|source| slice_of(source, payload)) {
-            Some(body) if large.is_empty() => body,
+            Some(body) if large_body.is_empty() => body,
             _ => {
-                grow(&mut large, payload, announced);
-                large.into()
+                append_to_body(&mut large_body, payload, announced);
+                large_body.into()
             }
         };
         Ok(Some(Content {
             method,
             bytes: self.take_scratch(&[]),
             layout,
-            large: Some(Box::new(body)),
+            large_body: Some(Box::new(body)),
         }))
     }
 
-    /// Drops the content in progress and frees its memory. Call it when the channel closes.
+    /// Drops the content in progress and frees its memory. Call this function when the channel closes.
     pub fn reset(&mut self) {
         self.state = State::Idle;
         self.scratch = Vec::new();
     }
 
-    fn finish_small(&mut self, method: M, layout: Layout, last: &[u8]) -> Content<M> {
+    fn finish_small(&mut self, method: M, layout: Layout, last_chunk: &[u8]) -> Content<M> {
         Content {
             method,
-            bytes: self.take_scratch(last),
+            bytes: self.take_scratch(last_chunk),
             layout,
-            large: None,
+            large_body: None,
         }
     }
 
-    /// Copies the scratch space and `last` into one allocation without spare capacity.
-    fn take_scratch(&mut self, last: &[u8]) -> Bytes {
-        let bytes = [self.scratch.as_slice(), last].concat();
-        if self.scratch.capacity() > Self::KEPT {
+    /// Copies the scratch buffer, followed by `last_chunk`, into one allocation without spare capacity.
+    fn take_scratch(&mut self, last_chunk: &[u8]) -> Bytes {
+        let bytes = [self.scratch.as_slice(), last_chunk].concat();
+        if self.scratch.capacity() > Self::MAX_RETAINED_CAPACITY {
             self.scratch = Vec::new();
         }
         bytes.into()
@@ -317,7 +322,7 @@ impl<M> Default for Assembler<M> {
 
 /// Appends the strings and returns where each of them ends.
 #[inline]
-fn gather<const N: usize>(strings: &[&[u8]; N], bytes: &mut Vec<u8>) -> Strings {
+fn append_strings<const N: usize>(strings: &[&[u8]; N], bytes: &mut Vec<u8>) -> StringEnds {
     const { assert!(N <= MAX_STRINGS, "a content keeps at most four strings") };
     let mut ends = [0; MAX_STRINGS];
     for (index, end) in ends.iter_mut().enumerate() {
@@ -329,7 +334,7 @@ fn gather<const N: usize>(strings: &[&[u8]; N], bytes: &mut Vec<u8>) -> Strings 
     ends
 }
 
-/// The offset of the next part.
+/// Returns the length of `bytes`, which is the offset at which the next part will be appended.
 #[expect(
     clippy::cast_possible_truncation,
     reason = "the strings and the properties each come from one frame, whose size is a u32"
@@ -338,13 +343,13 @@ fn position(bytes: &[u8]) -> u32 {
     bytes.len() as u32
 }
 
-/// Appends a part of the body. Doubles the capacity up to the announced length, so that a complete body has no spare
-/// capacity.
+/// Appends `payload` to `body`. The capacity grows by doubling, but never beyond the announced length, so that a
+/// complete body has no spare capacity.
 #[expect(
     clippy::arithmetic_side_effects,
     reason = "lengths of values in memory; `target.max(len)` is at least `body.len()`"
 )]
-fn grow(body: &mut Vec<u8>, payload: &[u8], announced: u64) {
+fn append_to_body(body: &mut Vec<u8>, payload: &[u8], announced: u64) {
     let len = body.len() + payload.len();
     if len > body.capacity() {
         let target = len
@@ -355,7 +360,7 @@ fn grow(body: &mut Vec<u8>, payload: &[u8], announced: u64) {
     body.extend_from_slice(payload);
 }
 
-/// The part of `source` that `payload` refers to. `None` if `payload` lies elsewhere.
+/// Returns `payload` as a shared slice of `source`, or `None` if `payload` does not point into `source`.
 fn slice_of(source: &Bytes, payload: &[u8]) -> Option<Bytes> {
     let (whole, part) = (source.as_ptr_range(), payload.as_ptr_range());
     (whole.start <= part.start && part.end <= whole.end).then(|| source.slice_ref(payload))
@@ -364,17 +369,17 @@ fn slice_of(source: &Bytes, payload: &[u8]) -> Option<Bytes> {
 /// A complete content: the method, its strings, the properties and the body. Owns its bytes.
 #[derive(Clone)]
 pub struct Content<M> {
-    /// What the caller kept of the method.
+    /// The data that the caller keeps about the method, as passed to [`Assembler::start`].
     pub method: M,
     bytes: Bytes,
     layout: Layout,
-    /// The body, if it is not in `bytes`. Usually `None`, so it is boxed to keep `Content` small.
-    large: Option<Box<Bytes>>,
+    /// The body, if it is not stored in `bytes`. The field is usually `None`, and the box keeps `Content` small.
+    large_body: Option<Box<Bytes>>,
 }
 
 impl<M> Content<M> {
-    /// Builds a content in one step from a header and body that arrived together (`rest`). The result is the same as
-    /// from an [`Assembler`]. The caller must check that no other content is in progress.
+    /// Builds a content in one step from `rest`, which holds a header and a body that arrived together. An
+    /// [`Assembler`] would produce the same content. The caller must check that no other content is in progress.
     #[inline]
     #[expect(
         clippy::arithmetic_side_effects,
@@ -388,7 +393,7 @@ impl<M> Content<M> {
         let lens = strings.iter().map(|string| string.len());
         let len = lens.sum::<usize>() + rest.properties().len() + rest.body().len();
         let mut bytes = Vec::with_capacity(len);
-        let strings = gather(strings, &mut bytes);
+        let strings = append_strings(strings, &mut bytes);
         bytes.extend_from_slice(rest.properties());
         let body = position(&bytes);
         bytes.extend_from_slice(rest.body());
@@ -396,11 +401,11 @@ impl<M> Content<M> {
             method,
             bytes: bytes.into(),
             layout: Layout { strings, body },
-            large: None,
+            large_body: None,
         }
     }
 
-    /// Makes a content as if it had been received with these strings, properties and body.
+    /// Creates a content as if it had been received with these strings, properties and body.
     ///
     /// # Errors
     /// The headers have more than `u32::MAX` bytes.
@@ -411,7 +416,7 @@ impl<M> Content<M> {
         body: Bytes,
     ) -> Result<Self, EncodeError> {
         let mut bytes = Vec::new();
-        let strings = gather(strings, &mut bytes);
+        let strings = append_strings(strings, &mut bytes);
         properties.encode(&mut bytes)?;
         if u32::try_from(bytes.len()).is_err() {
             let len = bytes.len() as u64;
@@ -425,15 +430,15 @@ impl<M> Content<M> {
             method,
             bytes: bytes.into(),
             layout,
-            large: Some(Box::new(body)),
+            large_body: Some(Box::new(body)),
         })
     }
 
-    /// The string at `index` of those given to [`Assembler::start`]. Empty if there is none.
+    /// Returns one of the strings passed to [`Assembler::start`], or an empty slice if `index` is out of range.
     pub fn string(&self, index: usize) -> &[u8] {
         let strings = &self.layout.strings;
         let start = match index.checked_sub(1) {
-            Some(before) => strings.get(before).copied(),
+            Some(previous) => strings.get(previous).copied(),
             None => Some(0),
         };
         start
@@ -442,13 +447,14 @@ impl<M> Content<M> {
             .unwrap_or_default()
     }
 
-    /// The properties. Decodes them at each call.
+    /// Decodes and returns the properties. The result is not cached.
     pub fn properties(&self) -> Properties<'_> {
         // The properties were validated when the content header was decoded.
         Properties::decode(self.encoded_properties()).unwrap_or_default()
     }
 
-    /// Checks and returns the headers. `None` if there are none. The [`Assembler`] does not check them.
+    /// Validates and returns the `headers` table, or returns `None` if the property is not set. The [`Assembler`] does
+    /// not validate this table.
     ///
     /// # Errors
     /// The headers are malformed or exceed a limit. The offset counts from the start of the table.
@@ -457,7 +463,8 @@ impl<M> Content<M> {
         headers.map(|raw| raw.check(limits)).transpose()
     }
 
-    /// The encoded properties, to read one of them or to relay them with [`relay_head`](super::relay_head).
+    /// Returns the properties without decoding them. Use the result to read a single property, or to relay the
+    /// properties with [`relay_head`](super::relay_head).
     pub fn raw_properties(&self) -> RawProperties<'_> {
         RawProperties::from_bytes(self.encoded_properties())
     }
@@ -468,18 +475,18 @@ impl<M> Content<M> {
         self.bytes.get(start..end).unwrap_or_default()
     }
 
-    /// The length of strings, properties and body in bytes.
+    /// The total length of the strings, the properties and the body, in bytes.
     #[expect(
         clippy::arithmetic_side_effects,
         reason = "lengths of values in memory"
     )]
     pub fn size(&self) -> usize {
-        self.bytes.len() + self.large.as_ref().map_or(0, |body| body.len())
+        self.bytes.len() + self.large_body.as_ref().map_or(0, |body| body.len())
     }
 
     /// The body.
     pub fn body(&self) -> &[u8] {
-        match &self.large {
+        match &self.large_body {
             Some(body) => body,
             None => self
                 .bytes
@@ -488,9 +495,9 @@ impl<M> Content<M> {
         }
     }
 
-    /// The body. Shares the memory of the content.
+    /// Returns the body as [`Bytes`] that share the memory of the content.
     pub fn to_body(&self) -> Bytes {
-        match &self.large {
+        match &self.large_body {
             Some(body) => Bytes::clone(body),
             None => self
                 .bytes
@@ -498,16 +505,16 @@ impl<M> Content<M> {
         }
     }
 
-    /// The body, without a copy. A small body shares its memory with the strings and properties, so they are freed
-    /// together.
+    /// Returns the body without copying it. A small body shares its allocation with the strings and properties, so
+    /// their memory is freed only when the body is dropped.
     pub fn into_body(mut self) -> Bytes {
         self.take_body()
     }
 
-    /// Takes the body out, without a copy. The strings and properties are dropped.
+    /// Takes the body out of the content without copying it. The content also loses its strings and properties.
     pub fn take_body(&mut self) -> Bytes {
         let mut bytes = core::mem::take(&mut self.bytes);
-        match self.large.take() {
+        match self.large_body.take() {
             Some(body) => *body,
             None => {
                 bytes.advance((self.layout.body as usize).min(bytes.len()));
@@ -516,21 +523,21 @@ impl<M> Content<M> {
         }
     }
 
-    /// The method, the properties and the body.
+    /// Splits the content into the method, the properties and the body.
     pub fn into_parts(self) -> (M, Properties<'static>, Bytes) {
         let properties = self.properties().into_owned();
         let (method, rest) = self.split();
         (method, properties, rest.into_body())
     }
 
-    /// The same content with another method.
+    /// Converts the field `method` with the given function, and keeps the rest of the content.
     pub fn map<N>(self, method: impl FnOnce(M) -> N) -> Content<N> {
         let (old, rest) = self.split();
         Content {
             method: method(old),
             bytes: rest.bytes,
             layout: rest.layout,
-            large: rest.large,
+            large_body: rest.large_body,
         }
     }
 
@@ -539,7 +546,7 @@ impl<M> Content<M> {
             method,
             bytes,
             layout,
-            large,
+            large_body,
         } = self;
         (
             method,
@@ -547,7 +554,7 @@ impl<M> Content<M> {
                 method: (),
                 bytes,
                 layout,
-                large,
+                large_body,
             },
         )
     }

@@ -8,8 +8,8 @@ use core::slice::Chunks;
 
 use bytes::BufMut;
 
-use super::header::{FIXED, fixed_bytes};
-use super::properties::FLAGS;
+use super::header::{FIXED_FIELDS_LEN, fixed_bytes};
+use super::properties::FLAGS_LEN;
 use super::{PropertyBuf, RawProperties};
 use crate::basic::Properties;
 use crate::frame::{self, FRAME_END, FRAME_OVERHEAD, HEADER, METHOD, PREFIX};
@@ -25,11 +25,11 @@ pub fn encoded_len(
     Sizes::of(method, properties, body_len, frame_max).total()
 }
 
-/// Writes a method, its content header and its body, in frames of up to `frame_max` bytes. An empty body has no frame.
-/// A method without content is a compile error.
+/// Writes a method, its content header and its body, in frames of up to `frame_max` bytes. No body frame is written for
+/// an empty body. Passing a method that carries no content is a compile error.
 ///
 /// # Errors
-/// The method or header frame is larger than `frame_max`, or `buf` has no room. Nothing has been written.
+/// The method or header frame is larger than `frame_max`, or `buf` is too small. Nothing has been written.
 pub fn encode<M: MethodFields>(
     channel: u16,
     method: &M,
@@ -57,7 +57,7 @@ pub fn encode<M: MethodFields>(
     buf.put_slice(&header_start(M::ID, channel, header_len, body.len() as u64));
     properties.encode(buf)?;
     for chunk in body_chunks(body, frame_max) {
-        // The frame-end octet of the frame before, and the start of this one.
+        // One write covers the frame-end octet of the previous frame and the start of this body frame.
         let mut prefix = [FRAME_END; 1 + PREFIX];
         #[expect(clippy::cast_possible_truncation, reason = "a chunk fits frame_max")]
         let len = chunk.len() as u32;
@@ -69,12 +69,12 @@ pub fn encode<M: MethodFields>(
     Ok(())
 }
 
-/// Writes the method and the content header. The caller writes the body after them, in frames that start with
-/// [`frame::body_frame_prefix`], and checks the sizes of all frames.
+/// Writes the method and the content header. The caller must write the body next, in frames that start with
+/// [`frame::body_frame_prefix`]. The caller must also check that no frame exceeds `frame_max`.
 ///
 /// # Errors
-/// If `buf` has no room, nothing has been written. If a string or table does not fit a 32-bit length, a part may have
-/// been written.
+/// - `buf` is too small. Nothing has been written.
+/// - A string or table is too long for its 32-bit length field. `buf` may contain partial output.
 pub fn encode_head<M: MethodFields>(
     channel: u16,
     method: &M,
@@ -84,7 +84,7 @@ pub fn encode_head<M: MethodFields>(
 ) -> Result<(), EncodeError> {
     const { assert!(M::ID.carries_content(), "this method carries no content") };
     let method_len = 4 + method.fields_len();
-    let header_len = FIXED + properties.encoded_len();
+    let header_len = FIXED_FIELDS_LEN + properties.encoded_len();
     let (needed, room) = (
         method_len + header_len + 2 * FRAME_OVERHEAD,
         buf.remaining_mut(),
@@ -104,12 +104,13 @@ pub fn encode_head<M: MethodFields>(
 ///
 /// The size of the header frame is not checked here, and a content header cannot be split. If the message came from a
 /// peer with a larger `frame_max`, the header frame can exceed the `frame_max` of the receiver. RabbitMQ sends such
-/// frames, and clients accept them ([`Limits::method_frame_max`](crate::Limits::method_frame_max)). To avoid them,
-/// compare [`relayed_header_len`] with the receiver's `frame_max` first, and drop or dead-letter the message.
+/// frames, and clients accept them ([`Limits::method_frame_max`](crate::Limits::method_frame_max)). To avoid sending an
+/// oversized frame, compare [`relayed_header_len`] with the receiver's `frame_max` first, and drop or dead-letter the
+/// message if its header is too large.
 ///
 /// # Errors
-/// If `buf` has no room, nothing has been written. If a string or table in the method does not fit a 32-bit length, a
-/// part may have been written.
+/// - `buf` is too small. Nothing has been written.
+/// - A string or table in the method is too long for its 32-bit length field. `buf` may contain partial output.
 pub fn relay_head<M: MethodFields>(
     channel: u16,
     method: &M,
@@ -128,16 +129,16 @@ pub fn relay_head<M: MethodFields>(
     }
     frame::put_method(channel, method, method_len, buf)?;
     let properties = properties.as_bytes();
-    let header_len = FIXED + properties.len();
+    let header_len = FIXED_FIELDS_LEN + properties.len();
     buf.put_slice(&header_start(M::ID, channel, header_len, body_len));
     buf.put_slice(properties);
     buf.put_u8(FRAME_END);
     Ok(())
 }
 
-/// The size of a content header frame with these properties, to compare with a `frame_max`.
+/// Returns the size of a content header frame with these properties. Like `frame_max`, the size includes the framing.
 pub fn relayed_header_len(properties: RawProperties<'_>) -> usize {
-    FIXED + properties.as_bytes().len() + FRAME_OVERHEAD
+    FIXED_FIELDS_LEN + properties.as_bytes().len() + FRAME_OVERHEAD
 }
 
 /// The fields of basic.publish, for [`encode_publish`].
@@ -147,14 +148,14 @@ pub struct PublishFields<'a> {
     pub exchange: &'a ShortStr<'a>,
     /// The routing key.
     pub routing_key: &'a ShortStr<'a>,
-    /// Whether the broker returns the message if no queue takes it.
+    /// Whether the broker returns the message if it cannot be routed to any queue.
     pub mandatory: bool,
 }
 
-/// A faster [`encode_head`] for basic.publish. The caller writes a body of `body_len` bytes afterwards, and checks the
-/// sizes of the frames.
+/// A faster version of [`encode_head`] for basic.publish. The caller must write a body of `body_len` bytes next, and
+/// must check that no frame exceeds `frame_max`.
 ///
-/// `header` is an encoded table entry to insert before the message's own headers, or empty.
+/// `header` is an encoded table entry to insert before the message's own headers. An empty slice inserts nothing.
 #[inline]
 #[expect(
     clippy::cast_possible_truncation,
@@ -169,7 +170,7 @@ pub fn encode_publish(
     buf: &mut Vec<u8>,
 ) {
     let (exchange, routing_key) = (publish.exchange.as_bytes(), publish.routing_key.as_bytes());
-    // Ids, a reserved field, two strings with their lengths, the flags.
+    // The payload holds the class and method ids, a reserved field, two length-prefixed strings and the flags.
     let method_len = 4 + 2 + (1 + exchange.len()) + (1 + routing_key.len()) + 1;
     let mut start = [0; PREFIX + 8];
     start[..PREFIX].copy_from_slice(&frame::prefix_bytes(METHOD, channel, method_len as u32));
@@ -178,7 +179,7 @@ pub fn encode_publish(
     start[PREFIX + 2..PREFIX + 4].copy_from_slice(&method.to_be_bytes());
     start[PREFIX + 6] = exchange.len() as u8;
     if exchange.is_empty() {
-        // The length of the routing key comes next, and is part of the same write.
+        // The exchange name is empty, so the length of the routing key follows directly and can share this write.
         start[PREFIX + 7] = routing_key.len() as u8;
         buf.extend_from_slice(&start);
     } else {
@@ -192,38 +193,38 @@ pub fn encode_publish(
     // property flags.
     let flags = properties.flags_with(header);
     let middle = || {
-        let header_len = FIXED + properties.len_with(header);
-        let mut middle = [FRAME_END; MIDDLE + 1];
+        let header_len = FIXED_FIELDS_LEN + properties.len_with(header);
+        let mut middle = [FRAME_END; MIDDLE_LEN + 1];
         middle[0] = u8::from(publish.mandatory);
         let header_start = header_start(MethodId::BASIC_PUBLISH, channel, header_len, body_len);
-        middle[1..=HEADER_START].copy_from_slice(&header_start);
-        middle[1 + HEADER_START..MIDDLE].copy_from_slice(&flags.to_be_bytes());
+        middle[1..=HEADER_START_LEN].copy_from_slice(&header_start);
+        middle[1 + HEADER_START_LEN..MIDDLE_LEN].copy_from_slice(&flags.to_be_bytes());
         middle
     };
     if flags == 0 {
-        // The end of the frame comes next, and is part of the same write.
+        // There are no property values, so the frame-end octet follows directly. It is the last byte of `middle`.
         buf.extend_from_slice(&middle());
     } else {
-        buf.extend_from_slice(&middle()[..MIDDLE]);
+        buf.extend_from_slice(&middle()[..MIDDLE_LEN]);
         properties.write_values(header, buf);
         buf.push(FRAME_END);
     }
 }
 
-const HEADER_START: usize = 1 + PREFIX + FIXED;
-/// The bytes between the routing key and the values of the properties.
-const MIDDLE: usize = 1 + HEADER_START + FLAGS;
+const HEADER_START_LEN: usize = 1 + PREFIX + FIXED_FIELDS_LEN;
+/// The number of bytes between the routing key and the property values.
+const MIDDLE_LEN: usize = 1 + HEADER_START_LEN + FLAGS_LEN;
 
-/// The frame-end octet of the method, and the header frame up to the properties. They are combined in one array,
-/// because each write to a `Vec` costs a capacity check.
+/// Returns the frame-end octet of the method frame, followed by the part of the header frame that precedes the
+/// properties. Both are combined in one array, because each write to a `Vec` costs a capacity check.
 #[inline]
 fn header_start(
     method: MethodId,
     channel: u16,
     header_len: usize,
     body_len: u64,
-) -> [u8; HEADER_START] {
-    let mut start = [FRAME_END; HEADER_START];
+) -> [u8; HEADER_START_LEN] {
+    let mut start = [FRAME_END; HEADER_START_LEN];
     let (prefix, fixed) = start[1..].split_at_mut(PREFIX);
     #[expect(
         clippy::cast_possible_truncation,
@@ -252,7 +253,7 @@ impl Sizes {
         let bodies = body_len.div_ceil(chunk_len(frame_max));
         Self {
             method: frame::method_frame_len(method),
-            header: FIXED + properties.encoded_len() + FRAME_OVERHEAD,
+            header: FIXED_FIELDS_LEN + properties.encoded_len() + FRAME_OVERHEAD,
             bodies: bodies
                 .saturating_mul(FRAME_OVERHEAD)
                 .saturating_add(body_len),
@@ -264,8 +265,8 @@ impl Sizes {
     }
 }
 
-/// Splits the body into parts that fit one frame each; none for an empty body. If `frame_max` leaves no room for a
-/// payload, each part has one byte.
+/// Splits the body into chunks that each fit into one frame. An empty body yields no chunks. If `frame_max` is too
+/// small for any payload, each chunk has one byte.
 pub fn body_chunks(body: &[u8], frame_max: u32) -> Chunks<'_, u8> {
     body.chunks(chunk_len(frame_max))
 }

@@ -9,7 +9,7 @@ use crate::{DecodeError, DecodeErrorKind, EncodeError};
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct ContentHeader<'a> {
-    /// The class of the method before the header. Only 60, `basic`, has content.
+    /// The class of the method that precedes the header. Only class 60 (`basic`) carries content.
     pub class_id: u16,
     /// The length of the whole body in bytes.
     pub body_size: u64,
@@ -18,7 +18,7 @@ pub struct ContentHeader<'a> {
 }
 
 impl<'a> ContentHeader<'a> {
-    /// Decodes the payload of a header frame. The table of headers is not checked, except for its length.
+    /// Decodes the payload of a header frame. Checks the length of the `headers` table, but not its entries.
     ///
     /// # Errors
     /// The payload is malformed, or the weight is not 0. The offset counts from the start of `payload`.
@@ -29,10 +29,10 @@ impl<'a> ContentHeader<'a> {
         Ok(header)
     }
 
-    /// Parses into an empty header, to avoid a copy, as [`Properties::parse`] does.
+    /// Parses `input` into `self`, which must be empty. Like [`Properties::parse`], it works in place to avoid a copy.
     #[inline]
     fn parse(&mut self, input: &'a [u8]) -> Parsed<'a, ()> {
-        let (rest, announced) = announced(input)?;
+        let (rest, announced) = parse_fixed_fields(input)?;
         self.class_id = announced.class_id;
         self.body_size = announced.body_size;
         self.properties.parse(rest)
@@ -54,7 +54,7 @@ impl<'a> ContentHeader<'a> {
         reason = "a length in memory plus 12 cannot overflow"
     )]
     pub fn encoded_len(&self) -> usize {
-        FIXED + self.properties.encoded_len()
+        FIXED_FIELDS_LEN + self.properties.encoded_len()
     }
 
     /// Writes the payload.
@@ -67,13 +67,14 @@ impl<'a> ContentHeader<'a> {
     }
 }
 
-/// The length of class, weight and body size in bytes.
-pub(super) const FIXED: usize = 12;
+/// The length in bytes of the fields that precede the properties: class, weight and body size.
+pub(super) const FIXED_FIELDS_LEN: usize = 12;
 
-/// The class and body size of a content header. Cheaper to move than a [`ContentHeader`] with its properties.
+/// The class and body size that a content header announces. This type omits the properties, so it is cheaper to move
+/// than a [`ContentHeader`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Announced {
-    /// The class of the method before the header.
+    /// The class of the method that precedes the header.
     pub class_id: u16,
     /// The length of the body in bytes.
     pub body_size: u64,
@@ -83,10 +84,10 @@ impl Announced {
     /// Checks the whole payload of a header frame, like [`ContentHeader::decode`], but does not return the properties.
     ///
     /// # Errors
-    /// As [`ContentHeader::decode`].
+    /// Fails in the same cases as [`ContentHeader::decode`].
     #[inline]
     pub fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
-        finish(payload, announced_and_properties(payload))
+        finish(payload, validate_header(payload))
     }
 }
 
@@ -99,8 +100,8 @@ impl From<&ContentHeader<'_>> for Announced {
     }
 }
 
-fn announced_and_properties(input: &[u8]) -> Parsed<'_, Announced> {
-    let (rest, announced) = announced(input)?;
+fn validate_header(input: &[u8]) -> Parsed<'_, Announced> {
+    let (rest, announced) = parse_fixed_fields(input)?;
     if RawProperties::from_bytes(rest).is_valid() {
         return Ok((&[], announced));
     }
@@ -110,7 +111,7 @@ fn announced_and_properties(input: &[u8]) -> Parsed<'_, Announced> {
 }
 
 #[inline]
-fn announced(input: &[u8]) -> Parsed<'_, Announced> {
+fn parse_fixed_fields(input: &[u8]) -> Parsed<'_, Announced> {
     let (at_weight, class_id) = be_u16(input)?;
     let (rest, weight) = be_u16(at_weight)?;
     if weight != 0 {
@@ -124,7 +125,7 @@ fn announced(input: &[u8]) -> Parsed<'_, Announced> {
     Ok((rest, announced))
 }
 
-pub(super) fn fixed_bytes(class_id: u16, body_size: u64) -> [u8; FIXED] {
+pub(super) fn fixed_bytes(class_id: u16, body_size: u64) -> [u8; FIXED_FIELDS_LEN] {
     let [c0, c1] = class_id.to_be_bytes();
     let [s0, s1, s2, s3, s4, s5, s6, s7] = body_size.to_be_bytes();
     [c0, c1, 0, 0, s0, s1, s2, s3, s4, s5, s6, s7]

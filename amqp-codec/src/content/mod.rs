@@ -1,5 +1,5 @@
-//! Messages on the wire. The specification calls them contents: a method such as `basic.publish`, a content header, and
-//! the body.
+//! Messages on the wire, which the specification calls contents. A content is sent as a method such as `basic.publish`,
+//! followed by a content header and the body.
 //!
 //! [`Assembler`] collects the frames of a content, and [`encode`] writes them.
 
@@ -20,5 +20,5 @@ pub use properties::{Property, PropertyBuf, RawProperties};
 pub use receive::{ReceiveError, Received};
 pub use small::SmallContent;
 
-/// The longest body in bytes that shares one allocation with the rest of its content.
+/// The maximum size in bytes of a small body, which is stored in the same allocation as the rest of its content.
 const SMALL_BODY: usize = 8 << 10;

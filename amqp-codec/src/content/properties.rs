@@ -14,7 +14,7 @@ use crate::basic::Properties;
 use crate::field::{self, locate_entry, write_entry};
 use crate::{DecodeError, EncodeError, Limits, RawTable, ShortStr, TooLong, Value};
 
-/// Names one property of a message. The order is that of the specification and of the wire.
+/// Identifies one property of a message. The variants are in the order in which the properties appear on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Property {
     /// `content-type`
@@ -48,7 +48,7 @@ pub enum Property {
 }
 
 impl Property {
-    /// The flag of the property.
+    /// Returns the bit that represents this property in the property flags.
     const fn flag(self) -> u16 {
         0x8000 >> self as u16
     }
@@ -62,7 +62,7 @@ impl Property {
     }
 }
 
-/// The name in the specification.
+/// Shows the name that the specification gives to the property.
 impl fmt::Display for Property {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
@@ -84,21 +84,21 @@ impl fmt::Display for Property {
     }
 }
 
-/// The encoded properties of a message: flags, then the values of the flagged properties.
+/// The encoded properties of a message: the property flags, followed by the value of each property whose flag is set.
 ///
-/// Reads single properties without decoding the others. Returns `None` for malformed bytes.
+/// Each getter reads a single property without decoding the others, and returns `None` if the bytes are malformed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct RawProperties<'a>(&'a [u8]);
 
 /// The flags that belong to no property.
-const UNDEFINED: u16 = Property::ClusterId.flag() - 1;
+const UNDEFINED_FLAGS: u16 = Property::ClusterId.flag() - 1;
 /// The length of the flags in bytes.
-pub(super) const FLAGS: usize = 2;
+pub(super) const FLAGS_LEN: usize = 2;
 /// The length of a table's length field in bytes.
 const TABLE_LEN: usize = 4;
 
 impl<'a> RawProperties<'a> {
-    /// Wraps these bytes, unchecked.
+    /// Wraps encoded properties without validating them.
     pub fn from_bytes(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
@@ -108,21 +108,21 @@ impl<'a> RawProperties<'a> {
         self.0
     }
 
-    /// All properties.
+    /// Decodes all properties.
     ///
     /// # Errors
-    /// As [`Properties::decode`].
+    /// Fails in the same cases as [`Properties::decode`].
     pub fn decode(self) -> Result<Properties<'a>, DecodeError> {
         Properties::decode(self.0)
     }
 
-    /// Whether the property is there.
+    /// Whether the property is set.
     #[inline]
     pub fn has(self, property: Property) -> bool {
         self.flags() & property.flag() != 0
     }
 
-    /// The text of a property that is a short string, such as the message id.
+    /// Returns the value of a short-string property, such as the message id.
     pub fn short_str(self, property: Property) -> Option<ShortStr<'a>> {
         match property.is_short_str() {
             true => short_str(self.value(property)?),
@@ -130,13 +130,13 @@ impl<'a> RawProperties<'a> {
         }
     }
 
-    /// The headers, unchecked.
+    /// Returns the `headers` table without validating it.
     pub fn headers(self) -> Option<RawTable<'a>> {
         self.header_entries().map(RawTable::from_bytes)
     }
 
-    /// The first header with this name. Decodes only that header. Returns `None` if the header is missing, if its value
-    /// exceeds a limit, or if an earlier header is malformed.
+    /// Returns the value of the first header with this name, without decoding the other headers. Returns `None` if the
+    /// header is missing, if its value exceeds a limit, or if an earlier header is malformed.
     pub fn header(self, name: &[u8], limits: &Limits) -> Option<Value<'a>> {
         field::get(self.header_entries()?, name, limits)
     }
@@ -146,11 +146,12 @@ impl<'a> RawProperties<'a> {
         value.get(TABLE_LEN..value_end(HEADERS, value, 0)?)
     }
 
-    /// Whether [`decode`](Self::decode) would succeed. Cheaper, because the values are skipped.
+    /// Whether [`decode`](Self::decode) would succeed. This check is cheaper than decoding, because it skips the
+    /// values.
     #[inline]
     pub(super) fn is_valid(self) -> bool {
-        let (flags, values) = (self.flags(), self.0.get(FLAGS..));
-        flags & UNDEFINED == 0
+        let (flags, values) = (self.flags(), self.0.get(FLAGS_LEN..));
+        flags & UNDEFINED_FLAGS == 0
             && values.is_some_and(|values| skip(flags, values) == Some(values.len()))
     }
 
@@ -175,19 +176,19 @@ impl<'a> RawProperties<'a> {
             .map_or(0, |flags| u16::from_be_bytes(*flags))
     }
 
-    /// The bytes that start with the property's value.
+    /// Returns the bytes from the property's value onward, or `None` if the property is not set.
     fn value(self, property: Property) -> Option<&'a [u8]> {
-        value(self.flags(), self.0.get(FLAGS..)?, property)
+        value(self.flags(), self.0.get(FLAGS_LEN..)?, property)
     }
 }
 
-/// The short string at the start of the bytes.
+/// Reads the short string at the start of `value`.
 fn short_str(value: &[u8]) -> Option<ShortStr<'_>> {
     let (len, rest) = value.split_first()?;
     rest.get(..usize::from(*len)).map(ShortStr::from_wire)
 }
 
-/// The bytes that start with a property's value. `None` if the property is not set.
+/// Returns the bytes from the property's value onward, or `None` if the property is not set.
 fn value(flags: u16, values: &[u8], property: Property) -> Option<&[u8]> {
     match flags & property.flag() {
         0 => None,
@@ -195,15 +196,15 @@ fn value(flags: u16, values: &[u8], property: Property) -> Option<&[u8]> {
     }
 }
 
-/// The offset of the property's value, or where to insert it.
+/// Returns the offset of the property's value in `values`. For an unset property, returns where the value would start.
 #[inline]
 fn position(flags: u16, values: &[u8], property: Property) -> Option<usize> {
     let flag = property.flag();
-    // The higher flags belong to the properties before it.
+    // Keeps only the bits above `flag`, which belong to the properties that come earlier on the wire.
     skip(flags & !(flag | (flag - 1)), values)
 }
 
-/// The length of the values of all properties in these flags.
+/// Skips the value of each property that is set in `flags`. Returns the number of bytes skipped.
 #[inline]
 fn skip(mut flags: u16, values: &[u8]) -> Option<usize> {
     let mut at = 0;
@@ -215,13 +216,13 @@ fn skip(mut flags: u16, values: &[u8]) -> Option<usize> {
     Some(at)
 }
 
-/// The end of the value at `at`, for the property with this flag.
+/// Returns the end offset of the value that starts at offset `at`. `flag` identifies the value's property.
 #[inline]
 fn value_end(flag: u16, values: &[u8], at: usize) -> Option<usize> {
     const OCTETS: u16 = DELIVERY_MODE | Property::Priority.flag();
     const TIMESTAMP: u16 = Property::Timestamp.flag();
     let end = match flag {
-        // Most properties are short strings, and one comparison finds them.
+        // Short strings are tested first, with a single comparison, because most properties have this type.
         _ if flag & (HEADERS | OCTETS | TIMESTAMP) == 0 => at + 1 + usize::from(*values.get(at)?),
         HEADERS => {
             let len = u32::from_be_bytes(*values.get(at..)?.first_chunk()?);
@@ -233,7 +234,7 @@ fn value_end(flag: u16, values: &[u8], at: usize) -> Option<usize> {
     (end <= values.len()).then_some(end)
 }
 
-/// A message's properties, built in one buffer that is quick to send.
+/// A builder for the properties of a message. It stores them already encoded in one buffer, so sending them is cheap.
 ///
 /// ```
 /// use amqp_codec::Value;
@@ -248,15 +249,16 @@ fn value_end(flag: u16, values: &[u8], at: usize) -> Option<usize> {
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct PropertyBuf {
     flags: u16,
-    /// Stored outside `bytes`. Many programs set the delivery mode before `content-type`, which comes first on the
-    /// wire. If both were in `bytes`, setting `content-type` would have to move the delivery mode.
+    /// The delivery mode, which is stored outside `bytes`. Many programs set the delivery mode before `content-type`,
+    /// although `content-type` comes first on the wire. If both were in `bytes`, setting `content-type` would have to
+    /// move the delivery mode.
     delivery_mode: u8,
     /// The length of the values that precede the headers on the wire: `content-type` and `content-encoding`.
-    before_headers: u16,
-    /// The length of all values except the headers.
+    len_before_headers: u16,
+    /// The length of the property values in `bytes`, which is also the offset of the header entries.
     values_len: u16,
-    /// The property values in wire order, except the headers and the delivery mode. The header entries follow, because
-    /// most programs set headers last.
+    /// The property values in wire order, except the headers and the delivery mode. The header entries are stored after
+    /// these values, because most programs set headers last.
     bytes: Vec<u8>,
 }
 
@@ -264,21 +266,21 @@ const HEADERS: u16 = Property::Headers.flag();
 const DELIVERY_MODE: u16 = Property::DeliveryMode.flag();
 
 /// The capacity of the first allocation. Common allocators are slower for larger blocks.
-const FIRST_CAPACITY: usize = 120;
+const INITIAL_CAPACITY: usize = 120;
 
 impl PropertyBuf {
-    /// No properties. Does not allocate.
+    /// Creates a buffer with no properties set. Does not allocate.
     pub const fn new() -> Self {
         Self {
             flags: 0,
             delivery_mode: 0,
-            before_headers: 0,
+            len_before_headers: 0,
             values_len: 0,
             bytes: Vec::new(),
         }
     }
 
-    /// All properties.
+    /// Decodes all properties.
     pub fn decode(&self) -> Properties<'_> {
         let mut properties = Properties {
             headers: self.headers(),
@@ -304,7 +306,7 @@ impl PropertyBuf {
         self.flags & property.flag() != 0
     }
 
-    /// The text of a property that is a short string, such as the message id.
+    /// Returns the value of a short-string property, such as the message id.
     pub fn short_str(&self, property: Property) -> Option<ShortStr<'_>> {
         match property.is_short_str() {
             true => short_str(value(self.flags_of_values(), self.split().0, property)?),
@@ -312,7 +314,7 @@ impl PropertyBuf {
         }
     }
 
-    /// The headers, unchecked.
+    /// Returns the `headers` table without validating it.
     pub fn headers(&self) -> Option<RawTable<'_>> {
         let entries = self.split().1;
         self.has(Property::Headers)
@@ -357,7 +359,7 @@ impl PropertyBuf {
         });
     }
 
-    /// Sets all headers.
+    /// Replaces the whole `headers` table.
     ///
     /// # Errors
     /// The table has more than `u32::MAX` bytes. Nothing is set.
@@ -379,17 +381,18 @@ impl PropertyBuf {
         if self.has(Property::Headers) {
             self.remove_header(name.as_bytes());
         }
-        self.reserve_first();
+        self.ensure_allocated();
         write_entry(&mut self.bytes, name, value);
         self.flags |= HEADERS;
     }
 
-    /// Removes all headers with this name. If no header is left, the property `headers` is not set any more.
+    /// Removes all headers with this name. Removing the last header also unsets the `headers` property.
     pub fn remove_header(&mut self, name: &[u8]) {
-        let first = usize::from(self.values_len);
+        let entries_start = usize::from(self.values_len);
         while let Some((entry, _)) = locate_entry(self.split().1, name) {
-            self.bytes.drain(first + entry.start..first + entry.end);
-            if self.bytes.len() == first {
+            self.bytes
+                .drain(entries_start + entry.start..entries_start + entry.end);
+            if self.bytes.len() == entries_start {
                 self.flags &= !HEADERS;
             }
         }
@@ -408,32 +411,34 @@ impl PropertyBuf {
     }
 
     #[inline]
-    fn reserve_first(&mut self) {
+    fn ensure_allocated(&mut self) {
         if self.bytes.capacity() == 0 {
-            self.bytes = Vec::with_capacity(FIRST_CAPACITY);
+            self.bytes = Vec::with_capacity(INITIAL_CAPACITY);
         }
     }
 
-    /// Sets one of the values to what `write` appends.
+    /// Sets a property other than the headers and the delivery mode. `write` must append the encoded value.
     #[inline]
     fn set(&mut self, property: Property, write: impl FnOnce(&mut Vec<u8>)) {
-        self.reserve_first();
+        self.ensure_allocated();
         let (flag, end) = (property.flag(), self.bytes.len());
         write(&mut self.bytes);
         let added = self.bytes.len() - end;
-        // Most programs set properties in wire order, and headers last. Then there is nothing to replace or move.
+        // Most programs set properties in wire order, and set headers last. In that case the appended value is already
+        // in the right place, and there is no old value to remove.
         let removed = match self.flags & !DELIVERY_MODE & (HEADERS | flag | (flag - 1)) {
             0 => 0,
             _ => self.move_to_place(property, added),
         };
         self.values_len = self.values_len + added as u16 - removed as u16;
         if flag > HEADERS {
-            self.before_headers = self.before_headers + added as u16 - removed as u16;
+            self.len_before_headers = self.len_before_headers + added as u16 - removed as u16;
         }
         self.flags |= flag;
     }
 
-    /// Moves a new value from the end of the buffer to its place. Removes the old value and returns its length.
+    /// Moves a newly appended value to its position in wire order. Removes the property's old value, if any, and
+    /// returns the number of bytes removed.
     fn move_to_place(&mut self, property: Property, new_len: usize) -> usize {
         let (flags, values) = (self.flags_of_values(), self.split().0);
         let at = position(flags, values, property).unwrap_or(values.len());
@@ -452,7 +457,7 @@ impl PropertyBuf {
         self.len_with(&[])
     }
 
-    /// The property flags after the encoded table entry `header` is added. An empty `header` adds nothing.
+    /// Returns the property flags as if the encoded table entry `header` were added. An empty `header` adds nothing.
     #[inline]
     pub(super) fn flags_with(&self, header: &[u8]) -> u16 {
         match header {
@@ -461,7 +466,7 @@ impl PropertyBuf {
         }
     }
 
-    /// The length in bytes if the encoded `header` is added.
+    /// Returns the encoded length in bytes as if the encoded table entry `header` were added.
     #[inline]
     pub(super) fn len_with(&self, header: &[u8]) -> usize {
         let flags = self.flags_with(header);
@@ -470,7 +475,7 @@ impl PropertyBuf {
             0 => 0,
             _ => TABLE_LEN + header.len(),
         };
-        FLAGS + self.bytes.len() + mode_len + table_len
+        FLAGS_LEN + self.bytes.len() + mode_len + table_len
     }
 
     /// Writes the values of the properties, without the flags. Adds the encoded `header` before the other headers.
@@ -479,7 +484,7 @@ impl PropertyBuf {
         let flags = self.flags_with(header);
         let (values, entries) = self.split();
         let (before, after) = values
-            .split_at_checked(self.before_headers.into())
+            .split_at_checked(self.len_before_headers.into())
             .unwrap_or_default();
         buf.extend_from_slice(before);
         if flags & HEADERS != 0 {
@@ -509,13 +514,13 @@ impl TryFrom<&Properties<'_>> for PropertyBuf {
         let mut bytes = Vec::new();
         if !values.is_empty() {
             values.encode(&mut bytes)?;
-            bytes.drain(..FLAGS);
+            bytes.drain(..FLAGS_LEN);
         }
         let flags = values.flags();
         let mut buf = Self {
             flags,
             delivery_mode: 0,
-            before_headers: position(flags, &bytes, Property::Headers).unwrap_or(0) as u16,
+            len_before_headers: position(flags, &bytes, Property::Headers).unwrap_or(0) as u16,
             values_len: bytes.len() as u16,
             bytes,
         };

@@ -4,7 +4,7 @@ use super::header::Announced;
 use super::{Assembler, Content, ContentError};
 use crate::{DecodeError, Limits, Method, RawFrame, ReplyCode, frame};
 
-/// What a channel has received.
+/// A method or a complete message that was received on a channel.
 #[derive(Debug, Clone)]
 pub enum Received<'a> {
     /// A method without content.
@@ -13,7 +13,7 @@ pub enum Received<'a> {
     Content(Content<Method<'static>>),
 }
 
-/// Why a frame of a channel is refused.
+/// The reason why [`Assembler::receive`] refused a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ReceiveError {
@@ -36,11 +36,11 @@ impl ReceiveError {
 }
 
 impl Assembler<Method<'static>> {
-    /// Takes the next frame of the channel, of any type. Returns a method or a complete content, and `None` while a
-    /// content is incomplete.
+    /// Handles the channel's next frame, which may be of any type. Returns a method or a complete content. Returns
+    /// `None` while a content is incomplete.
     ///
-    /// Checks the properties, but not the headers in them. Brokers must call [`Content::headers`] before they relay a
-    /// message, or malformed headers reach consumers.
+    /// Validates the properties, except for the entries of the `headers` table. A broker must call [`Content::headers`]
+    /// before it relays a message. Otherwise malformed headers can reach consumers.
     ///
     /// # Errors
     /// The frame is malformed, or arrived in the wrong order. [`RawFrame::method_id`] returns the method to name in

@@ -1,8 +1,9 @@
 use super::SMALL_BODY;
-use super::header::{Announced, FIXED};
+use super::header::{Announced, FIXED_FIELDS_LEN};
 use crate::{Limits, MethodId};
 
-/// The header and the body of a small content, if both frames have arrived. This is the case for nearly all messages.
+/// The header and the body of a small message whose frames have all arrived. Small means that the body is a single
+/// frame with at most [`SMALL_BODY`](super::Assembler::SMALL_BODY) bytes. Nearly all messages arrive this way.
 ///
 /// [`Content::from_small`](super::Content::from_small) builds the same content as an [`Assembler`](super::Assembler)
 /// does, but keeps no state between frames.
@@ -13,17 +14,17 @@ pub struct SmallContent<'a> {
 }
 
 impl<'a> SmallContent<'a> {
-    /// Checks the payloads of a header frame and a body frame. Returns `None` for an invalid frame, for an incomplete
-    /// or empty body, and for a body that is not small. The caller then passes the frames to an
-    /// [`Assembler`](super::Assembler), which handles the other cases and returns the errors.
+    /// Validates the payloads of a header frame and a body frame. Returns `None` if a frame is invalid, or if the body
+    /// is incomplete, empty or too large. After `None`, pass the frames to an [`Assembler`](super::Assembler), which
+    /// handles these cases and reports any error.
     #[inline]
     pub fn new(header: &'a [u8], body: &'a [u8], limits: &Limits) -> Option<Self> {
         let announced = Announced::decode(header).ok()?;
-        let whole = announced.class_id == MethodId::BASIC_PUBLISH.class
+        let is_valid = announced.class_id == MethodId::BASIC_PUBLISH.class
             && announced.body_size == body.len() as u64
             && announced.body_size <= limits.body_max;
-        let properties = header.get(FIXED..)?;
-        (whole && !body.is_empty() && body.len() <= SMALL_BODY)
+        let properties = header.get(FIXED_FIELDS_LEN..)?;
+        (is_valid && !body.is_empty() && body.len() <= SMALL_BODY)
             .then_some(SmallContent { properties, body })
     }
 
@@ -39,7 +40,7 @@ impl<'a> SmallContent<'a> {
         reason = "a length in memory plus 12 cannot overflow"
     )]
     pub fn header_len(&self) -> usize {
-        FIXED + self.properties.len()
+        FIXED_FIELDS_LEN + self.properties.len()
     }
 
     /// The body.

@@ -1,6 +1,6 @@
-//! `Arbitrary` for tables, arrays and values as peers may send them: with every tag, booleans other than 0 and 1,
-//! duplicate keys, and strings that are not UTF-8. The module writes the bytes itself, because the public constructors
-//! make no such tables.
+//! Implements `Arbitrary` for tables, arrays and values. The results cover what peers may send: every type tag,
+//! booleans other than 0 and 1, duplicate keys, and strings that are not UTF-8. The module writes the encoded bytes
+//! directly, because the public constructors cannot produce all of these cases.
 
 #![expect(
     clippy::arithmetic_side_effects,
@@ -18,11 +18,11 @@ use super::{Array, RawTable, Table, Value};
 use crate::{Limits, ShortStr};
 
 /// The maximum depth of nested tables and arrays.
-const DEPTH: usize = 8;
-/// The maximum number of entries in each of them.
-const ENTRIES: usize = 16;
+const MAX_DEPTH: usize = 8;
+/// The maximum number of entries in each table or array.
+const MAX_ENTRIES: usize = 16;
 
-/// Few keys, so that some repeat.
+/// The keys to choose from. The list is short, so that duplicate keys are likely.
 const KEYS: &[ShortStr<'static>] = &[
     ShortStr::EMPTY,
     ShortStr::from_static("a"),
@@ -31,19 +31,19 @@ const KEYS: &[ShortStr<'static>] = &[
     ShortStr::from_static("CC"),
 ];
 
-const LEAVES: &[u8] = b"tbBsuIilLfdDSTVx";
-const NESTED: &[u8] = b"AF";
+const SCALAR_TAGS: &[u8] = b"tbBsuIilLfdDSTVx";
+const CONTAINER_TAGS: &[u8] = b"AF";
 
-/// Valid, at most eight deep, within the default [`Limits`].
+/// Generates a valid table that has at most eight nesting levels and stays within the default [`Limits`].
 impl<'a> Arbitrary<'a> for Table<'a> {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
         let mut content = Vec::new();
-        put_entries(u, &mut content, DEPTH)?;
+        put_entries(u, &mut content, MAX_DEPTH)?;
         table(&content)
     }
 }
 
-/// A valid [`Table`] in half of the cases, or else any bytes.
+/// Generates a valid [`Table`] half of the time, and arbitrary bytes otherwise.
 impl<'a> Arbitrary<'a> for RawTable<'a> {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
         match u.arbitrary()? {
@@ -53,28 +53,28 @@ impl<'a> Arbitrary<'a> for RawTable<'a> {
     }
 }
 
-/// Valid, at most seven deep.
+/// Generates a valid array that has at most seven nesting levels.
 impl<'a> Arbitrary<'a> for Array<'a> {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
-        match lone_value(u, b"A")? {
+        match single_value(u, b"A")? {
             Value::Array(array) => Ok(array),
             _ => Err(Error::IncorrectFormat),
         }
     }
 }
 
-/// A value of any type. Tables and arrays are valid.
+/// Generates a value of any type. Generated tables and arrays are valid.
 impl<'a> Arbitrary<'a> for Value<'a> {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
-        let tags = [LEAVES, NESTED].concat();
-        lone_value(u, &tags)
+        let tags = [SCALAR_TAGS, CONTAINER_TAGS].concat();
+        single_value(u, &tags)
     }
 }
 
-/// Makes a value with one of the tags, by decoding a table with this single entry.
-fn lone_value<'a>(u: &mut Unstructured<'_>, tags: &[u8]) -> Result<Value<'a>> {
+/// Generates a value whose type tag is one of `tags`, by writing and decoding a table with a single entry.
+fn single_value<'a>(u: &mut Unstructured<'_>, tags: &[u8]) -> Result<Value<'a>> {
     let mut content = Vec::from([0]);
-    put_value(u, &mut content, tags, DEPTH - 1)?;
+    put_value(u, &mut content, tags, MAX_DEPTH - 1)?;
     let table = table(&content)?;
     let value = table.get("").ok_or(Error::IncorrectFormat)?;
     Ok(value.into_owned())
@@ -82,13 +82,13 @@ fn lone_value<'a>(u: &mut Unstructured<'_>, tags: &[u8]) -> Result<Value<'a>> {
 
 fn table(content: &[u8]) -> Result<Table<'static>> {
     let table = Table::decode(content, &Limits::default());
-    // Cannot fail: the table is valid and within the limits.
+    // Decoding cannot fail, because the generated table is valid and within the limits.
     let table = table.map_err(|_| Error::IncorrectFormat)?;
     Ok(table.into_owned())
 }
 
 fn put_entries(u: &mut Unstructured<'_>, out: &mut Vec<u8>, depth: usize) -> Result<()> {
-    put_some(u, out, |u, out| {
+    put_repeatedly(u, out, |u, out| {
         match u.arbitrary()? {
             true => u.choose(KEYS)?.encode(out),
             false => u.arbitrary::<ShortStr<'_>>()?.encode(out),
@@ -100,12 +100,12 @@ fn put_entries(u: &mut Unstructured<'_>, out: &mut Vec<u8>, depth: usize) -> Res
 fn put_any_value(u: &mut Unstructured<'_>, out: &mut Vec<u8>, depth: usize) -> Result<()> {
     let inner = depth - 1;
     match inner > 0 && u.ratio(1, 4)? {
-        true => put_value(u, out, NESTED, inner),
-        false => put_value(u, out, LEAVES, inner),
+        true => put_value(u, out, CONTAINER_TAGS, inner),
+        false => put_value(u, out, SCALAR_TAGS, inner),
     }
 }
 
-/// Writes one of the tags and a value. Nests up to `depth` tables and arrays.
+/// Writes one of `tags`, followed by a value of that type with at most `depth` nesting levels.
 fn put_value(u: &mut Unstructured<'_>, out: &mut Vec<u8>, tags: &[u8], depth: usize) -> Result<()> {
     let tag = *u.choose(tags)?;
     out.push(tag);
@@ -122,18 +122,18 @@ fn put_value(u: &mut Unstructured<'_>, out: &mut Vec<u8>, tags: &[u8], depth: us
         }),
         Shape::Table => put_long(out, |out| put_entries(u, out, depth)),
         Shape::Array => put_long(out, |out| {
-            put_some(u, out, |u, out| put_any_value(u, out, depth))
+            put_repeatedly(u, out, |u, out| put_any_value(u, out, depth))
         }),
     }
 }
 
-/// Calls `put` up to [`ENTRIES`] times, until the fuzzer's bytes run out.
-fn put_some<'a>(
+/// Calls `put` up to [`MAX_ENTRIES`] times. Stops early at random, or when the fuzzer's bytes run out.
+fn put_repeatedly<'a>(
     u: &mut Unstructured<'a>,
     out: &mut Vec<u8>,
     mut put: impl FnMut(&mut Unstructured<'a>, &mut Vec<u8>) -> Result<()>,
 ) -> Result<()> {
-    for _ in 0..ENTRIES {
+    for _ in 0..MAX_ENTRIES {
         if u.is_empty() || u.ratio(1, 4)? {
             break;
         }
@@ -142,7 +142,7 @@ fn put_some<'a>(
     Ok(())
 }
 
-/// Writes a 32-bit length, and what `put` writes.
+/// Writes the output of `put` with a 32-bit length prefix.
 fn put_long(out: &mut Vec<u8>, put: impl FnOnce(&mut Vec<u8>) -> Result<()>) -> Result<()> {
     let at = out.len();
     out.extend_from_slice(&[0; 4]);

@@ -6,7 +6,7 @@ use super::Value;
 use super::value::{self, DEBUG_DEPTH, ToDepth};
 use crate::string::ByteStr;
 
-/// A list of values in its encoded form. The values can have different types.
+/// A field array, stored in its encoded form. The values can have different types.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Array<'a>(ByteStr<'a>);
 
@@ -14,7 +14,7 @@ impl<'a> Array<'a> {
     /// The empty array.
     pub const EMPTY: Array<'static> = Array(ByteStr::EMPTY);
 
-    /// An array inside a table that has been checked.
+    /// Wraps the bytes of an array without validating them. The enclosing table must already have been validated.
     pub(super) fn trusted(content: &'a [u8]) -> Self {
         Self(ByteStr::Borrowed(content))
     }
@@ -23,12 +23,12 @@ impl<'a> Array<'a> {
         self.0.into_borrowed()
     }
 
-    /// The bytes of the array, without the length before them on the wire.
+    /// The bytes of the array, without the 32-bit length prefix.
     pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
 
-    /// The values in order.
+    /// Returns an iterator over the values, in order.
     pub fn iter(&self) -> ArrayIter<'_> {
         ArrayIter::over(self.as_bytes())
     }
@@ -48,12 +48,12 @@ impl<'a> Array<'a> {
         self.iter().nth(index)
     }
 
-    /// Appends a value. Copies the array. To build a large array, use `collect`.
+    /// Appends a value. Each call copies the whole array, so use `collect` to build a large array.
     pub fn push<'v>(&mut self, value: impl Into<Value<'v>>) {
         self.extend([value]);
     }
 
-    /// An array that borrows from this one.
+    /// Returns an array that borrows its bytes from `self`.
     #[must_use]
     pub fn as_borrowed(&self) -> Array<'_> {
         Array(self.0.as_borrowed())
@@ -76,14 +76,14 @@ impl<'a> Array<'a> {
     }
 }
 
-/// The values of an [`Array`].
+/// An iterator over the values of an [`Array`].
 #[derive(Debug, Clone)]
 pub struct ArrayIter<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> ArrayIter<'a> {
-    /// The values in the bytes of an array, which must have been checked.
+    /// Creates an iterator over the encoded values in `content`, which must already have been validated.
     pub(super) fn over(content: &'a [u8]) -> Self {
         Self { rest: content }
     }
@@ -93,7 +93,7 @@ impl<'a> Iterator for ArrayIter<'a> {
     type Item = Value<'a>;
 
     fn next(&mut self) -> Option<Value<'a>> {
-        // Fails only at the end, because the array has been checked.
+        // The array has been validated, so parsing fails only when no values are left.
         let (rest, value) = value::value(self.rest).ok()?;
         self.rest = rest;
         Some(value)

@@ -11,11 +11,11 @@ use crate::{DecodeError, DecodeErrorKind, Limits, ShortStr};
 )]
 pub(super) fn check_table(content: &[u8], limits: &Limits) -> Result<(), DecodeError> {
     let mut walk = Walk {
-        outer: Stack::new(),
+        outer_levels: Stack::new(),
         depth: 1,
         level: Level {
             end: content.len(),
-            array: false,
+            is_array: false,
         },
         entries: 0,
     };
@@ -30,12 +30,15 @@ pub(super) fn check_table(content: &[u8], limits: &Limits) -> Result<(), DecodeE
         let rest = content.get(at..walk.level.end).unwrap_or_default();
         match walk.entry(rest, limits) {
             // `rest` holds the container's bytes after this entry. `next` is the offset of the entry's end.
-            Ok((rest, entered)) => {
+            Ok((rest, container)) => {
                 let next = walk.level.end - rest.len();
-                at = match entered {
+                at = match container {
                     None => next,
-                    Some((len, array)) => {
-                        walk.enter(Level { end: next, array });
+                    Some((len, is_array)) => {
+                        walk.enter(Level {
+                            end: next,
+                            is_array,
+                        });
                         next - len
                     }
                 };
@@ -57,9 +60,9 @@ pub(super) fn check_table(content: &[u8], limits: &Limits) -> Result<(), DecodeE
     }
 }
 
-/// The position in the table.
+/// The state of a traversal through a table and its nested containers (tables and arrays).
 struct Walk {
-    outer: Stack,
+    outer_levels: Stack,
     depth: u32,
     level: Level,
     entries: u32,
@@ -68,13 +71,14 @@ struct Walk {
 /// A table or array that is being checked.
 #[derive(Clone, Copy)]
 struct Level {
-    /// The offset of its end in the outermost table.
+    /// The offset at which this container ends, counted from the start of the outermost table.
     end: usize,
-    array: bool,
+    is_array: bool,
 }
 
 impl Walk {
-    /// Checks one entry. If its value is a table or array, returns its length and whether it is an array.
+    /// Checks one entry. If the entry's value is a container, returns the container's length in bytes and whether the
+    /// container is an array.
     fn entry<'a>(&mut self, rest: &'a [u8], limits: &Limits) -> Parsed<'a, Option<(usize, bool)>> {
         if self.depth > u32::from(limits.table_depth) {
             return fail(rest, DecodeErrorKind::TableTooDeep(limits.table_depth));
@@ -83,7 +87,7 @@ impl Walk {
             return fail(rest, DecodeErrorKind::TableTooLong(limits.table_entries));
         }
         self.entries = self.entries.saturating_add(1);
-        let rest = match self.level.array {
+        let rest = match self.level.is_array {
             true => rest,
             false => ShortStr::parse(rest)?.0,
         };
@@ -107,13 +111,14 @@ impl Walk {
         reason = "`entry` has checked the depth against `table_depth`, which is a u16"
     )]
     fn enter(&mut self, level: Level) {
-        self.outer.push(core::mem::replace(&mut self.level, level));
+        self.outer_levels
+            .push(core::mem::replace(&mut self.level, level));
         self.depth += 1;
     }
 
-    /// Returns to the enclosing container. False if there is none.
+    /// Moves back to the enclosing container. Returns false if the current container is the outermost table.
     fn leave(&mut self) -> bool {
-        let Some(outer) = self.outer.pop() else {
+        let Some(outer) = self.outer_levels.pop() else {
             return false;
         };
         self.level = outer;
@@ -122,41 +127,41 @@ impl Walk {
     }
 }
 
-/// The enclosing containers: up to six inline, more on the heap. Each nesting level takes at least five bytes of input,
-/// so the length of the input limits the size of the stack.
+/// The stack of enclosing containers. The first six are stored inline, and the rest on the heap. Each nesting level
+/// takes at least five bytes of input, so the length of the input limits the size of the stack.
 struct Stack {
-    few: [Level; 6],
+    inline_levels: [Level; 6],
     len: usize,
-    more: Vec<Level>,
+    heap_levels: Vec<Level>,
 }
 
 impl Stack {
     fn new() -> Self {
         Self {
-            few: [Level {
+            inline_levels: [Level {
                 end: 0,
-                array: false,
+                is_array: false,
             }; 6],
             len: 0,
-            more: Vec::new(),
+            heap_levels: Vec::new(),
         }
     }
 
     fn push(&mut self, level: Level) {
-        match self.few.get_mut(self.len) {
+        match self.inline_levels.get_mut(self.len) {
             Some(slot) => {
                 *slot = level;
                 self.len = self.len.saturating_add(1);
             }
-            None => self.more.push(level),
+            None => self.heap_levels.push(level),
         }
     }
 
     fn pop(&mut self) -> Option<Level> {
-        if let Some(level) = self.more.pop() {
+        if let Some(level) = self.heap_levels.pop() {
             return Some(level);
         }
         self.len = self.len.checked_sub(1)?;
-        self.few.get(self.len).copied()
+        self.inline_levels.get(self.len).copied()
     }
 }

@@ -7,23 +7,23 @@ use super::{Table, Value};
 use crate::ShortStr;
 
 impl Table<'_> {
-    /// Whether both tables have the same meaning. The order of entries does not matter, and only the first entry of a
-    /// repeated key counts. Integers are equal if their numbers are equal, whatever their types. Floats are equal if
-    /// their types and bits are equal. Arrays keep their order.
+    /// Whether both tables are equal when treated as maps. The order of entries does not matter, and only the first
+    /// entry of a repeated key is compared. Integers are compared by value, regardless of their types. Floats are equal
+    /// if their types and bits are equal. The order of array elements does matter.
     ///
-    /// From version 4.0 on, RabbitMQ re-encodes headers. This can change their bytes, but not their meaning in this
-    /// sense.
+    /// RabbitMQ 4.0 and later re-encode headers. The re-encoded table can have different bytes, but this function still
+    /// considers it equal to the original.
     pub fn eq_as_map(&self, other: &Table<'_>) -> bool {
         all_equal(vec![Pair::Tables(self.as_bytes(), other.as_bytes())])
     }
 
-    /// Whether this table has all entries of `sent`, compared as by [`eq_as_map`](Self::eq_as_map). Ignores the keys in
-    /// `except`. The table may have more entries than `sent`.
+    /// Whether this table contains all entries of `sent`, ignoring the keys in `except`. Entries are compared as in
+    /// [`eq_as_map`](Self::eq_as_map). This table may have more entries than `sent`.
     pub fn contains_as_map(&self, sent: &Table<'_>, except: &[&str]) -> bool {
         self == sent || self.to_map().count_extra_keys(sent, except).is_some()
     }
 
-    /// The table as a map, to compare it with many tables.
+    /// Returns the entries sorted by key, which makes repeated comparisons with other tables cheaper.
     pub fn to_map(&self) -> TableMap<'_> {
         TableMap {
             entries: first_entries(self.as_bytes()),
@@ -34,40 +34,40 @@ impl Table<'_> {
 /// A table sorted by key, for repeated comparisons. If a key repeats, only its first entry is kept.
 #[derive(Debug, Clone, Default)]
 pub struct TableMap<'t> {
-    /// Sorted by key.
+    /// The entries, sorted by key.
     entries: Vec<(ShortStr<'t>, Value<'t>)>,
 }
 
 impl TableMap<'_> {
-    /// The number of keys in this map that are not in `sent`. `None` if the map does not have all entries of `sent`,
-    /// compared as by [`Table::contains_as_map`].
+    /// Returns the number of keys in this map that are not in `sent`. Returns `None` unless the map contains all
+    /// entries of `sent`, as defined by [`Table::contains_as_map`].
     pub fn count_extra_keys(&self, sent: &Table<'_>, except: &[&str]) -> Option<usize> {
         let mut pending = Vec::new();
-        let mut shared = 0_usize;
+        let mut common_keys = 0_usize;
         for (key, value) in first_entries(sent.as_bytes()) {
             let found = self.entries.binary_search_by(|(name, _)| name.cmp(&key));
             let own = found.ok().and_then(|index| self.entries.get(index));
-            shared = shared.saturating_add(usize::from(own.is_some()));
+            common_keys = common_keys.saturating_add(usize::from(own.is_some()));
             if except.iter().any(|name| key == *name) {
                 continue;
             }
             let (_, own) = own?;
-            if !same(value, own.clone(), &mut pending) {
+            if !shallow_eq(value, own.clone(), &mut pending) {
                 return None;
             }
         }
-        all_equal(pending).then(|| self.entries.len().saturating_sub(shared))
+        all_equal(pending).then(|| self.entries.len().saturating_sub(common_keys))
     }
 }
 
-/// Two tables or arrays that must be equal.
+/// Two encoded tables or arrays that have yet to be compared.
 enum Pair<'t> {
     Tables(&'t [u8], &'t [u8]),
     Arrays(&'t [u8], &'t [u8]),
 }
 
-/// Compares the pairs and what is nested in them. A list replaces recursion, which would overflow the stack for deep
-/// tables.
+/// Whether both sides of every pair are equal, including nested tables and arrays. Uses `pending` as a work list,
+/// because recursion would overflow the stack for deeply nested tables.
 fn all_equal(mut pending: Vec<Pair<'_>>) -> bool {
     while let Some(pair) = pending.pop() {
         let equal = match pair {
@@ -79,7 +79,7 @@ fn all_equal(mut pending: Vec<Pair<'_>>) -> bool {
                         .into_iter()
                         .zip(right)
                         .all(|((left_key, left), (right_key, right))| {
-                            left_key == right_key && same(left, right, &mut pending)
+                            left_key == right_key && shallow_eq(left, right, &mut pending)
                         })
             }
             Pair::Arrays(left, right) => {
@@ -87,7 +87,7 @@ fn all_equal(mut pending: Vec<Pair<'_>>) -> bool {
                 ArrayIter::over(left).all(|left| {
                     right
                         .next()
-                        .is_some_and(|right| same(left, right, &mut pending))
+                        .is_some_and(|right| shallow_eq(left, right, &mut pending))
                 }) && right.next().is_none()
             }
         };
@@ -98,7 +98,7 @@ fn all_equal(mut pending: Vec<Pair<'_>>) -> bool {
     true
 }
 
-/// The first entry of each key, sorted by key.
+/// Returns the entries sorted by key. If a key repeats, only its first entry is kept.
 fn first_entries(content: &[u8]) -> Vec<(ShortStr<'_>, Value<'_>)> {
     let mut entries: Vec<_> = TableIter::over(content).collect();
     entries.sort_by(|(left, _), (right, _)| left.cmp(right));
@@ -106,8 +106,9 @@ fn first_entries(content: &[u8]) -> Vec<(ShortStr<'_>, Value<'_>)> {
     entries
 }
 
-/// Whether two values are equal. Adds nested tables and arrays to `pending` instead of comparing them.
-fn same<'t>(left: Value<'t>, right: Value<'t>, pending: &mut Vec<Pair<'t>>) -> bool {
+/// Whether two values are equal. Two tables or two arrays count as equal for now, and are added to `pending` to be
+/// compared later.
+fn shallow_eq<'t>(left: Value<'t>, right: Value<'t>, pending: &mut Vec<Pair<'t>>) -> bool {
     match (left, right) {
         (Value::Table(left), Value::Table(right)) => {
             let pair = left.into_borrowed().zip(right.into_borrowed());

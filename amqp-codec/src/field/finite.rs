@@ -6,15 +6,15 @@ use super::table::TableIter;
 use super::{Table, Value};
 
 impl Table<'_> {
-    /// Whether the table contains a float that is infinite or not a number, at any depth. RabbitMQ closes a connection
-    /// that sends such a float, with reply code 541.
+    /// Whether the table contains an infinite or NaN float, at any depth. If a client sends such a float, RabbitMQ
+    /// closes the connection with reply code 541.
     pub fn has_non_finite(&self) -> bool {
         any_non_finite(vec![Nested::Table(self.as_bytes())])
     }
 }
 
 impl Value<'_> {
-    /// Whether the value is or contains a float that is infinite or not a number, at any depth.
+    /// Whether the value is an infinite or NaN float, or contains such a float at any depth.
     pub fn has_non_finite(&self) -> bool {
         match self {
             Value::Table(table) => any_non_finite(vec![Nested::Table(table.as_bytes())]),
@@ -43,8 +43,8 @@ fn any_non_finite(mut pending: Vec<Nested<'_>>) -> bool {
     false
 }
 
-/// A table or array that has not been searched yet. A list of them replaces recursion, which would overflow the stack
-/// for deep tables.
+/// A table or array that has not been searched yet. The search uses a work list, because recursion would overflow the
+/// stack for deeply nested tables.
 enum Nested<'t> {
     Table(&'t [u8]),
     Array(&'t [u8]),

@@ -12,18 +12,19 @@ use crate::primitive::{Parsed, fail, long_bytes, put_long};
 use crate::string::ByteStr;
 use crate::{DecodeError, EncodeError, Limits, ShortStr, TooLong};
 
-/// The bytes of a table, unchecked. They can be malformed or exceed the limits. They can be relayed unchanged.
+/// An encoded table that has not been validated. It may be malformed or exceed the limits, but can still be relayed
+/// unchanged.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct RawTable<'a>(ByteStr<'a>);
 
-/// A list of keys and values in its encoded form. If a key repeats, its first entry counts.
+/// A field table, stored in its encoded form. If a key repeats, lookups return its first entry.
 ///
 /// `==` compares the bytes. [`eq_as_map`](Self::eq_as_map) compares the keys and values, in any order.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Table<'a>(ByteStr<'a>);
 
 impl<'a> RawTable<'a> {
-    /// Takes the bytes of a table, without the 32-bit length prefix.
+    /// Wraps the bytes of a table. `content` must not include the 32-bit length prefix.
     pub fn from_bytes(content: &'a [u8]) -> Self {
         Self(ByteStr::Borrowed(content))
     }
@@ -33,10 +34,10 @@ impl<'a> RawTable<'a> {
         self.0.as_bytes()
     }
 
-    /// Checks the table.
+    /// Validates the bytes and returns them as a [`Table`].
     ///
     /// # Errors
-    /// The table is malformed or exceeds a limit. The offset counts from the start of its first entry.
+    /// The table is malformed or exceeds a limit. The error's offset counts from the start of the table's first entry.
     pub fn decode(&self, limits: &Limits) -> Result<Table<'_>, DecodeError> {
         self.as_borrowed().check(limits)
     }
@@ -44,7 +45,7 @@ impl<'a> RawTable<'a> {
     /// Like [`decode`](Self::decode), but consumes the raw table.
     ///
     /// # Errors
-    /// As [`decode`](Self::decode).
+    /// Fails in the same cases as [`decode`](Self::decode).
     pub fn into_table(self, limits: &Limits) -> Result<Table<'a>, DecodeError> {
         self.check(limits)
     }
@@ -61,7 +62,7 @@ impl<'a> RawTable<'a> {
 }
 
 impl Table<'_> {
-    /// The entries in order, duplicate keys included.
+    /// Returns an iterator over the entries, in order and including duplicate keys.
     pub fn iter(&self) -> TableIter<'_> {
         TableIter::over(self.as_bytes())
     }
@@ -82,27 +83,27 @@ impl Table<'_> {
         self.locate_entry(key.as_ref()).is_some()
     }
 
-    /// The boolean under this key; `None` if there is none or it is of another type.
+    /// Returns the value for `key` if the value is a boolean.
     pub fn get_bool(&self, key: impl AsRef<[u8]>) -> Option<bool> {
         self.get(key)?.as_bool()
     }
 
-    /// The integer of any type under this key.
+    /// Returns the value for `key` if the value is an integer of any type.
     pub fn get_i64(&self, key: impl AsRef<[u8]>) -> Option<i64> {
         self.get(key)?.as_i64()
     }
 
-    /// The integer of any type under this key, if it is not negative.
+    /// Returns the value for `key` if the value is a non-negative integer of any type.
     pub fn get_u64(&self, key: impl AsRef<[u8]>) -> Option<u64> {
         self.get(key)?.as_u64()
     }
 
-    /// The float of either size under this key.
+    /// Returns the value for `key` if the value is a 32-bit or 64-bit float.
     pub fn get_f64(&self, key: impl AsRef<[u8]>) -> Option<f64> {
         self.get(key)?.as_f64()
     }
 
-    /// The text under this key, if it is UTF-8.
+    /// Returns the value for `key` if the value is a long string that is valid UTF-8.
     pub fn get_str(&self, key: impl AsRef<[u8]>) -> Option<&str> {
         match self.get(key)? {
             Value::LongStr(text) => core::str::from_utf8(text.into_borrowed()?).ok(),
@@ -110,7 +111,7 @@ impl Table<'_> {
         }
     }
 
-    /// The bytes under this key, of a long string or a byte array.
+    /// Returns the value for `key` if the value is a long string or a byte array.
     pub fn get_bytes(&self, key: impl AsRef<[u8]>) -> Option<&[u8]> {
         match self.get(key)? {
             Value::LongStr(bytes) | Value::Bytes(bytes) => bytes.into_borrowed(),
@@ -118,7 +119,7 @@ impl Table<'_> {
         }
     }
 
-    /// The table under this key.
+    /// Returns the value for `key` if the value is a table.
     pub fn get_table(&self, key: impl AsRef<[u8]>) -> Option<Table<'_>> {
         match self.get(key)? {
             Value::Table(table) => Some(table),
@@ -126,7 +127,7 @@ impl Table<'_> {
         }
     }
 
-    /// The array under this key.
+    /// Returns the value for `key` if the value is an array.
     pub fn get_array(&self, key: impl AsRef<[u8]>) -> Option<Array<'_>> {
         match self.get(key)? {
             Value::Array(array) => Some(array),
@@ -134,13 +135,13 @@ impl Table<'_> {
         }
     }
 
-    /// The timestamp under this key, in seconds since 1970-01-01 UTC.
+    /// Returns the value for `key` if the value is a timestamp. The result is in seconds since 1970-01-01 UTC.
     pub fn get_timestamp(&self, key: impl AsRef<[u8]>) -> Option<u64> {
         self.get(key)?.as_timestamp()
     }
 
-    /// Sets the value of a key: replaces its first entry, or appends an entry. Copies the table. To build a large
-    /// table, use `collect`.
+    /// Replaces the first entry with this key, or appends an entry if the key is new. Each call copies the whole table,
+    /// so use `collect` to build a large table.
     ///
     /// # Errors
     /// The key has more than 255 bytes.
@@ -151,18 +152,18 @@ impl Table<'_> {
     {
         let key = key.try_into()?;
         let end = self.as_bytes().len();
-        let place = self
+        let range = self
             .locate_entry(key.as_bytes())
-            .map_or(end..end, |(place, _)| place);
+            .map_or(end..end, |(range, _)| range);
         let mut entry = Vec::new();
         write_entry(&mut entry, &key, &value.into());
         let mut content = self.as_bytes().to_vec();
-        content.splice(place, entry);
+        content.splice(range, entry);
         self.0 = content.into();
         Ok(())
     }
 
-    /// Removes all entries with this key. Returns the value of the first one. Other entries keep their bytes.
+    /// Removes all entries with this key, and returns the first removed value. The other entries are not re-encoded.
     pub fn remove(&mut self, key: impl AsRef<[u8]>) -> Option<Value<'static>> {
         let key = key.as_ref();
         let value = self.get(key)?.into_owned();
@@ -177,7 +178,7 @@ impl Table<'_> {
         Some(value)
     }
 
-    /// Makes a table of entries, and checks the lengths of the keys.
+    /// Creates a table from key-value pairs, and checks the length of each key.
     ///
     /// # Errors
     /// A key has more than 255 bytes.
@@ -213,10 +214,10 @@ impl Table<'_> {
 }
 
 impl<'a> Table<'a> {
-    /// Checks the bytes of a table, without the 32-bit length prefix.
+    /// Validates `content` and returns it as a table. `content` must not include the 32-bit length prefix.
     ///
     /// # Errors
-    /// The table is malformed or exceeds a limit. The offset counts from the start of its first entry.
+    /// The table is malformed or exceeds a limit. The error's offset counts from the start of `content`.
     pub fn decode(content: &'a [u8], limits: &Limits) -> Result<Self, DecodeError> {
         RawTable::from_bytes(content).check(limits)
     }
@@ -233,7 +234,7 @@ impl<'a> Table<'a> {
         }
     }
 
-    /// A table inside a table that has been checked.
+    /// Wraps the bytes of a nested table without validating them. The enclosing table must already have been validated.
     pub(super) fn trusted(content: &'a [u8]) -> Self {
         Self(ByteStr::Borrowed(content))
     }
@@ -268,8 +269,8 @@ macro_rules! encoded_table {
                 4 + self.as_bytes().len()
             }
 
-            /// Writes the length and the content. Panics if a buffer of fixed size is too small, like all writes to a
-            /// [`BufMut`].
+            /// Writes the length prefix and the entries. Like any write to a [`BufMut`], this panics if `buf` has a
+            /// fixed size and is too small.
             ///
             /// # Errors
             /// The table has more than `u32::MAX` bytes. Nothing has been written.
@@ -277,7 +278,7 @@ macro_rules! encoded_table {
                 put_long(self.as_bytes(), buf)
             }
 
-            /// A table that borrows from this one.
+            /// Returns a table that borrows its bytes from `self`.
             #[must_use]
             pub fn as_borrowed(&self) -> $name<'_> {
                 $name(self.0.as_borrowed())
@@ -295,8 +296,8 @@ macro_rules! encoded_table {
 encoded_table!(RawTable);
 encoded_table!(Table);
 
-/// Finds the first entry with this key. Returns its range in `content`, and the bytes from its value onward. `None` if
-/// there is no such entry, or if the table is malformed before it.
+/// Finds the first entry with this key. Returns the entry's range in `content`, and the bytes from its value onward.
+/// Returns `None` if there is no such entry, or if an earlier entry is malformed.
 #[expect(
     clippy::arithmetic_side_effects,
     reason = "the entry and its value are parts of the content"
@@ -309,7 +310,8 @@ pub(crate) fn locate_entry<'t>(content: &'t [u8], key: &[u8]) -> Option<(Range<u
     Some((start..end, at_value))
 }
 
-/// Finds the first entry with this key. Returns two suffixes of `content`: from the entry, and from its value.
+/// Finds the first entry with this key. Returns two suffixes of `content`: the first starts at the entry, and the
+/// second starts at the entry's value.
 ///
 /// Forced inlining saves 27 instructions for each header that is read.
 #[inline(always)]
@@ -342,14 +344,14 @@ pub(crate) fn write_entry(out: &mut Vec<u8>, key: &ShortStr<'_>, value: &Value<'
     value.write(out);
 }
 
-/// The entries of a [`Table`].
+/// An iterator over the entries of a [`Table`].
 #[derive(Debug, Clone)]
 pub struct TableIter<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> TableIter<'a> {
-    /// The entries in the bytes of a table, which must have been checked.
+    /// Creates an iterator over the encoded entries in `content`, which must already have been validated.
     pub(super) fn over(content: &'a [u8]) -> Self {
         Self { rest: content }
     }
@@ -359,7 +361,7 @@ impl<'a> Iterator for TableIter<'a> {
     type Item = (ShortStr<'a>, Value<'a>);
 
     fn next(&mut self) -> Option<(ShortStr<'a>, Value<'a>)> {
-        // Fails only at the end, because the table has been checked.
+        // The table has been validated, so parsing fails only when no entries are left.
         let (rest, entry) = entry(self.rest).ok()?;
         self.rest = rest;
         Some(entry)
@@ -383,7 +385,7 @@ impl<'t> IntoIterator for &'t Table<'_> {
     }
 }
 
-/// Keeps the order and duplicate keys.
+/// Preserves the order of the entries and any duplicate keys.
 impl<'k, 'v, V: Into<Value<'v>>> FromIterator<(ShortStr<'k>, V)> for Table<'_> {
     fn from_iter<I: IntoIterator<Item = (ShortStr<'k>, V)>>(entries: I) -> Self {
         let mut table = Self::default();
@@ -403,7 +405,7 @@ impl<'k, 'v, V: Into<Value<'v>>> Extend<(ShortStr<'k>, V)> for Table<'_> {
     }
 }
 
-/// Keeps the order and duplicate keys.
+/// Preserves the order of the entries and any duplicate keys.
 impl<'k, 'v, V: Into<Value<'v>>, const N: usize> From<[(ShortStr<'k>, V); N]> for Table<'_> {
     fn from(entries: [(ShortStr<'k>, V); N]) -> Self {
         entries.into_iter().collect()
@@ -422,7 +424,7 @@ impl fmt::Debug for Table<'_> {
     }
 }
 
-/// Shows the entries if the table is valid within the default limits, or else the bytes.
+/// Shows the entries if the table is valid and within the default limits. Otherwise shows the bytes.
 impl fmt::Debug for RawTable<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.decode(&Limits::default()) {
@@ -436,7 +438,7 @@ impl fmt::Debug for RawTable<'_> {
     }
 }
 
-/// Makes a [`Table`]. Checks the lengths of the keys at compile time.
+/// Creates a [`Table`]. Checks the lengths of the keys at compile time.
 ///
 /// ```
 /// use amqp_codec::{Array, table};

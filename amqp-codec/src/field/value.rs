@@ -8,10 +8,11 @@ use super::{Array, Table};
 use crate::primitive::{Parsed, be_u8, be_u16, be_u32, be_u64, fail, long_bytes};
 use crate::{DecodeErrorKind, LongStr, ShortStr};
 
-/// A value in a table or array. Each variant names its tag on the wire. RabbitMQ supports all of them.
+/// A value in a table or array. The documentation of each variant starts with the type tag that is used on the wire.
+/// RabbitMQ supports all of these types.
 #[derive(Clone, PartialEq)]
 pub enum Value<'a> {
-    /// `t`. Any octet other than 0 is decoded as true.
+    /// `t`, a boolean. Any octet other than 0 is decoded as true.
     Bool(bool),
     /// `b`, signed 8 bits.
     I8(i8),
@@ -27,19 +28,19 @@ pub enum Value<'a> {
     U32(u32),
     /// `l`, signed 64 bits. `L` is decoded as the same type, but never written.
     I64(i64),
-    /// `f`.
+    /// `f`, a 32-bit float.
     F32(f32),
-    /// `d`.
+    /// `d`, a 64-bit float.
     F64(f64),
-    /// `D`.
+    /// `D`, a decimal number.
     Decimal(Decimal),
-    /// `S`, usually text.
+    /// `S`, a long string, which usually holds text.
     LongStr(LongStr<'a>),
-    /// `A`.
+    /// `A`, an array.
     Array(Array<'a>),
     /// `T`, seconds since 1970-01-01 UTC.
     Timestamp(u64),
-    /// `F`.
+    /// `F`, a nested table.
     Table(Table<'a>),
     /// `V`, no value.
     Void,
@@ -53,9 +54,9 @@ pub enum Value<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Decimal {
-    /// The number of digits after the point.
+    /// The number of digits after the decimal point.
     pub scale: u8,
-    /// The digits.
+    /// The unscaled value, such as 1234 for 12.34.
     pub value: i32,
 }
 
@@ -112,7 +113,7 @@ impl Value<'_> {
         }
     }
 
-    /// The table, if the value is one.
+    /// Returns the table, or `None` for another type.
     pub fn as_table(&self) -> Option<&Table<'_>> {
         match self {
             Self::Table(value) => Some(value),
@@ -120,7 +121,7 @@ impl Value<'_> {
         }
     }
 
-    /// The array, if the value is one.
+    /// Returns the array, or `None` for another type.
     pub fn as_array(&self) -> Option<&Array<'_>> {
         match self {
             Self::Array(value) => Some(value),
@@ -160,8 +161,8 @@ impl Value<'_> {
         }
     }
 
-    /// Appends the tag and the value. A length of more than 32 bits is written as `u32::MAX`. The table around the
-    /// value is then too long as well, and cannot be encoded.
+    /// Appends the tag and the value. A length that does not fit into 32 bits is written as `u32::MAX`. This wrong
+    /// length is never sent, because the enclosing table is also too long and fails to encode.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         match self {
             Self::Bool(value) => out.extend_from_slice(&[b't', u8::from(*value)]),
@@ -202,7 +203,7 @@ fn put_long(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// The encoding of the value after a tag.
+/// The layout of the bytes that follow a type tag.
 pub(super) enum Shape {
     Fixed(usize),
     Bytes,
@@ -226,20 +227,20 @@ pub(super) fn shape(tag: u8) -> Option<Shape> {
     })
 }
 
-/// Parses a tag and its value. Does not check nested tables and arrays, as the input has been checked.
+/// Parses a tag and its value. Nested tables and arrays must already have been validated.
 pub(super) fn value(input: &[u8]) -> Parsed<'_, Value<'_>> {
     let (rest, tag) = be_u8(input)?;
     match tag {
-        b't' => be_u8(rest).map(then(|value| Value::Bool(value != 0))),
-        b'b' => be_u8(rest).map(then(|value: u8| Value::I8(value.cast_signed()))),
-        b'B' => be_u8(rest).map(then(Value::U8)),
-        b's' => be_u16(rest).map(then(|value: u16| Value::I16(value.cast_signed()))),
-        b'u' => be_u16(rest).map(then(Value::U16)),
-        b'I' => be_u32(rest).map(then(|value: u32| Value::I32(value.cast_signed()))),
-        b'i' => be_u32(rest).map(then(Value::U32)),
-        b'l' | b'L' => be_u64(rest).map(then(|value: u64| Value::I64(value.cast_signed()))),
-        b'f' => be_u32(rest).map(then(|value| Value::F32(f32::from_bits(value)))),
-        b'd' => be_u64(rest).map(then(|value| Value::F64(f64::from_bits(value)))),
+        b't' => be_u8(rest).map(map_value(|value| Value::Bool(value != 0))),
+        b'b' => be_u8(rest).map(map_value(|value: u8| Value::I8(value.cast_signed()))),
+        b'B' => be_u8(rest).map(map_value(Value::U8)),
+        b's' => be_u16(rest).map(map_value(|value: u16| Value::I16(value.cast_signed()))),
+        b'u' => be_u16(rest).map(map_value(Value::U16)),
+        b'I' => be_u32(rest).map(map_value(|value: u32| Value::I32(value.cast_signed()))),
+        b'i' => be_u32(rest).map(map_value(Value::U32)),
+        b'l' | b'L' => be_u64(rest).map(map_value(|value: u64| Value::I64(value.cast_signed()))),
+        b'f' => be_u32(rest).map(map_value(|value| Value::F32(f32::from_bits(value)))),
+        b'd' => be_u64(rest).map(map_value(|value| Value::F64(f64::from_bits(value)))),
         b'D' => {
             let (rest, scale) = be_u8(rest)?;
             let (rest, value) = be_u32(rest)?;
@@ -251,17 +252,18 @@ pub(super) fn value(input: &[u8]) -> Parsed<'_, Value<'_>> {
                 }),
             ))
         }
-        b'S' => LongStr::parse(rest).map(then(Value::LongStr)),
-        b'A' => long_bytes(rest).map(then(|bytes| Value::Array(Array::trusted(bytes)))),
-        b'T' => be_u64(rest).map(then(Value::Timestamp)),
-        b'F' => long_bytes(rest).map(then(|bytes| Value::Table(Table::trusted(bytes)))),
+        b'S' => LongStr::parse(rest).map(map_value(Value::LongStr)),
+        b'A' => long_bytes(rest).map(map_value(|bytes| Value::Array(Array::trusted(bytes)))),
+        b'T' => be_u64(rest).map(map_value(Value::Timestamp)),
+        b'F' => long_bytes(rest).map(map_value(|bytes| Value::Table(Table::trusted(bytes)))),
         b'V' => Ok((rest, Value::Void)),
-        b'x' => LongStr::parse(rest).map(then(Value::Bytes)),
+        b'x' => LongStr::parse(rest).map(map_value(Value::Bytes)),
         _ => fail(input, DecodeErrorKind::UnknownFieldType(tag)),
     }
 }
 
-/// The length of a tag and its value in bytes, which may be more than the input has. `None` for an unknown tag.
+/// Returns the length in bytes of the tag and value at the start of `input`. The result can exceed `input.len()` if the
+/// value is truncated. Returns `None` if the tag is unknown or the length cannot be read.
 #[inline]
 pub(super) fn len(input: &[u8]) -> Option<usize> {
     let (tag, value) = input.split_first()?;
@@ -275,8 +277,8 @@ pub(super) fn len(input: &[u8]) -> Option<usize> {
     len.checked_add(1)
 }
 
-/// Applies `make` to the value that a parser returns.
-fn then<R, T, U>(make: impl FnOnce(T) -> U) -> impl FnOnce((R, T)) -> (R, U) {
+/// Returns a function that applies `make` to the value in a parser's `(rest, value)` result.
+fn map_value<R, T, U>(make: impl FnOnce(T) -> U) -> impl FnOnce((R, T)) -> (R, U) {
     |(rest, value)| (rest, make(value))
 }
 
@@ -314,7 +316,7 @@ value_from! {
     Vec<u8> => Bytes,
 }
 
-/// Brokers support no unsigned 64-bit integers. The number becomes an `I64` if it fits.
+/// Converts the number to an `I64` if it fits, because brokers do not support unsigned 64-bit integers.
 impl TryFrom<u64> for Value<'_> {
     type Error = TryFromIntError;
 
@@ -356,7 +358,7 @@ impl Value<'_> {
     }
 }
 
-/// A value for `Debug`, and the number of nested levels to show.
+/// A wrapper whose `Debug` output shows a value only to the given nesting depth.
 pub(super) struct ToDepth<'a>(pub(super) Value<'a>, pub(super) u8);
 
 impl fmt::Debug for ToDepth<'_> {

@@ -1,8 +1,8 @@
-//! When to send a heartbeat, and when the peer has been silent for too long.
+//! Decides when to send a heartbeat, and detects when the peer has been silent for too long.
 
 use std::time::{Duration, Instant};
 
-/// The heartbeat in both directions. Every byte counts as a sign of life, not only heartbeat frames.
+/// The heartbeat timers for both directions of a connection. Any traffic counts as activity, not only heartbeat frames.
 #[derive(Debug, Clone)]
 pub struct Heartbeat {
     intervals: Option<Intervals>,
@@ -13,11 +13,11 @@ pub struct Heartbeat {
 #[derive(Debug, Clone, Copy)]
 struct Intervals {
     send_after: Duration,
-    gone_after: Duration,
+    peer_timeout: Duration,
 }
 
 impl Heartbeat {
-    /// A heartbeat that is off until [`start`](Self::start).
+    /// Creates timers that stay disabled until [`start`](Self::start) is called.
     pub fn off(now: Instant) -> Self {
         Heartbeat {
             intervals: None,
@@ -26,26 +26,26 @@ impl Heartbeat {
         }
     }
 
-    /// Starts the heartbeat with the interval of tune-ok in seconds; 0 turns it off.
+    /// Starts the timers. `seconds` is the heartbeat interval from connection.tune-ok, where 0 disables heartbeats.
     ///
-    /// A heartbeat is due when nothing has been sent for half an interval. The peer is gone when nothing has been
+    /// A heartbeat is due when nothing has been sent for half an interval. The peer times out when nothing has been
     /// received for two intervals.
     pub fn start(&mut self, now: Instant, seconds: u16) {
         let half = Duration::from_millis(500).saturating_mul(seconds.into());
         self.intervals = (seconds != 0).then_some(Intervals {
             send_after: half,
-            gone_after: half.saturating_mul(4),
+            peer_timeout: half.saturating_mul(4),
         });
         self.sent(now);
         self.received(now);
     }
 
-    /// Call it when bytes have been sent.
+    /// Records that bytes were sent at `now`.
     pub fn sent(&mut self, now: Instant) {
         self.last_sent = now;
     }
 
-    /// Call it when bytes have been received.
+    /// Records that bytes were received at `now`.
     pub fn received(&mut self, now: Instant) {
         self.last_received = now;
     }
@@ -53,26 +53,27 @@ impl Heartbeat {
     /// Whether it is time to send a heartbeat.
     pub fn is_due(&self, now: Instant) -> bool {
         self.intervals
-            .is_some_and(|intervals| now >= after(self.last_sent, intervals.send_after))
+            .is_some_and(|intervals| now >= add_delay(self.last_sent, intervals.send_after))
     }
 
-    /// Returns how long the peer has been silent, or `None` if the peer has not timed out.
+    /// If the peer has timed out, returns how long it has been silent. Otherwise returns `None`.
     pub fn peer_gone(&self, now: Instant) -> Option<Duration> {
         let intervals = self.intervals?;
-        (now >= after(self.last_received, intervals.gone_after))
+        (now >= add_delay(self.last_received, intervals.peer_timeout))
             .then(|| now.saturating_duration_since(self.last_received))
     }
 
-    /// When the next heartbeat is due or the peer is gone, whichever comes first.
+    /// Returns the time at which the next heartbeat is due or the peer times out, whichever comes first. Returns `None`
+    /// if heartbeats are disabled.
     pub fn next(&self) -> Option<Instant> {
         let intervals = self.intervals?;
-        let send_at = after(self.last_sent, intervals.send_after);
-        Some(send_at.min(after(self.last_received, intervals.gone_after)))
+        let send_at = add_delay(self.last_sent, intervals.send_after);
+        Some(send_at.min(add_delay(self.last_received, intervals.peer_timeout)))
     }
 }
 
 /// Adds a delay to `now`. Returns `now` if the clock cannot represent the result.
-fn after(now: Instant, delay: Duration) -> Instant {
+fn add_delay(now: Instant, delay: Duration) -> Instant {
     now.checked_add(delay).unwrap_or(now)
 }
 
@@ -82,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_heartbeat_is_due_after_half_an_interval_and_the_peer_gone_after_two() {
+    fn a_heartbeat_is_due_after_half_an_interval_and_the_peer_times_out_after_two() {
         let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
         let mut heartbeat = Heartbeat::off(start);

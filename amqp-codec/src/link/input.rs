@@ -8,7 +8,7 @@ use crate::content::SmallContent;
 use crate::{DecodeError, Limits, Method, MethodId, ProtocolHeader, RawFrame, basic, frame};
 
 /// Payloads of up to this many bytes are always copied. A larger payload may share the memory of the read buffer.
-const SHARE_ABOVE: usize = 8 * 1024;
+const MIN_SHARE_THRESHOLD: usize = 8 * 1024;
 /// A shared payload keeps the whole allocation of the read buffer alive. A payload is therefore shared only if it fills
 /// more than `1 / SHARE_DIVISOR` of that allocation.
 const SHARE_DIVISOR: usize = 2;
@@ -16,62 +16,63 @@ const SHARE_DIVISOR: usize = 2;
 /// The offset of the payload in a frame.
 const PAYLOAD_OFFSET: usize = 7;
 
-/// Bytes from the peer that have not been handled yet.
+/// The read buffer of a connection. It holds bytes from the peer until they are decoded into frames.
 ///
-/// Separate from the state of the connection, so that the transport can be read without a lock on the state.
+/// The buffer is separate from the connection state, so that the caller can read from the transport without locking
+/// that state.
 pub struct Input {
     buffer: BytesMut,
-    /// The size of the memory block that `buffer` is a part of.
-    block: usize,
+    /// The size in bytes of the allocation that `buffer` points into.
+    allocation_size: usize,
     limits: Limits,
-    /// Small messages with this method are decoded as one [`InputFrame::Content`].
-    whole: MethodId,
-    /// Nothing has been decoded yet. The first bytes may be a protocol header instead of a frame.
-    first: bool,
+    /// The method whose small messages are decoded as one [`InputFrame::Content`].
+    content_method: MethodId,
+    /// True at the start of the stream, where the peer may send a protocol header instead of a frame.
+    at_stream_start: bool,
     /// The stream offset of the first byte in `buffer`. Used for the offsets in errors.
     consumed: u64,
     failed: bool,
-    /// True if the end of the invalid frame is known.
+    /// After an error, true if `buffer` starts at a frame boundary, so that decoding can resume.
     can_resume: bool,
-    /// The method in the invalid frame.
+    /// The method id of the frame that caused the last error.
     failed_method: Option<MethodId>,
 }
 
 /// A decoded frame. Properties are left encoded, to keep the type small.
 #[derive(Debug, Clone, Copy)]
 pub enum InputFrame<'a> {
-    /// Any method, except for those in [`Ack`](Self::Ack) and [`Content`](Self::Content).
+    /// A method that is not reported as [`Ack`](Self::Ack) or [`Content`](Self::Content).
     Method {
         /// The channel; 0 for the connection.
         channel: u16,
-        /// The method. Borrowed, because it is large.
+        /// The method. It is borrowed because `Method` is a large type.
         method: &'a Method<'a>,
     },
-    /// basic.ack. It has a variant of its own because it is the most frequent frame.
+    /// A basic.ack method. It has its own variant because it is the most frequent frame.
     Ack {
         /// The channel.
         channel: u16,
         /// The delivery tag.
         tag: u64,
-        /// Whether it covers all tags up to this one.
+        /// Whether the ack covers all delivery tags up to and including `tag`.
         multiple: bool,
     },
     /// A small message whose frames have all arrived: method, header and body.
     ///
-    /// Used only for the method given to [`Input::new`]. Other messages arrive frame by frame.
+    /// This variant is used only for the method passed to [`Input::new`]. Other messages are reported frame by frame.
     Content {
         /// The channel.
         channel: u16,
         /// The method.
         method: &'a Method<'a>,
-        /// Header and body.
+        /// The content header and the body.
         content: &'a SmallContent<'a>,
     },
     /// A content header.
     Header {
         /// The channel.
         channel: u16,
-        /// Class, weight, body size and properties.
+        /// The encoded class, weight, body size and properties.
         payload: &'a [u8],
         /// The offset of the payload, counted from the first byte of the connection.
         offset: u64,
@@ -80,7 +81,7 @@ pub enum InputFrame<'a> {
     Body {
         /// The channel.
         channel: u16,
-        /// The part.
+        /// The body bytes in this frame.
         payload: &'a [u8],
     },
     /// A heartbeat.
@@ -105,11 +106,11 @@ impl InputFrame<'_> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InputError {
-    /// The peer sent a protocol header instead of a frame. It does not support AMQP 0-9-1, and names the version that
-    /// it supports.
+    /// The peer does not support AMQP 0-9-1. Instead of a frame, it sent the protocol header of a version that it
+    /// supports.
     #[error("the peer answered with the header of another protocol")]
     Protocol(ProtocolHeader),
-    /// The peer expects TLS: its first bytes are a TLS alert.
+    /// The peer's first bytes are a TLS alert, which means that the peer expects TLS.
     #[error("the peer answered in TLS")]
     Tls,
     /// The bytes are not AMQP. The offset counts from the first byte of the connection.
@@ -129,17 +130,17 @@ impl fmt::Debug for Input {
 }
 
 impl Input {
-    /// Returns an empty buffer. `whole` names the method whose small messages are decoded as one
-    /// [`InputFrame::Content`]. Clients pass `basic.deliver`, servers `basic.publish`.
+    /// Creates an empty buffer. Small messages that start with `content_method` are decoded as one
+    /// [`InputFrame::Content`]. Clients pass `basic.deliver`, and servers pass `basic.publish`.
     ///
-    /// `limits` applies until [`set_limits`](Self::set_limits).
-    pub fn new(limits: Limits, whole: MethodId) -> Self {
+    /// `limits` applies until [`set_limits`](Self::set_limits) is called.
+    pub fn new(limits: Limits, content_method: MethodId) -> Self {
         Input {
             buffer: BytesMut::new(),
-            block: 0,
+            allocation_size: 0,
             limits,
-            whole,
-            first: true,
+            content_method,
+            at_stream_start: true,
             consumed: 0,
             failed: false,
             can_resume: false,
@@ -147,26 +148,26 @@ impl Input {
         }
     }
 
-    /// Sets the limits for the following frames. Call it when `frame_max` has been negotiated.
+    /// Sets the limits for all later frames. Call this function when `frame_max` has been negotiated.
     pub fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
     }
 
-    /// The number of bytes received so far, handled or not.
+    /// The number of bytes received so far, including bytes that have not been decoded yet.
     pub fn received(&self) -> u64 {
         self.consumed.saturating_add(self.buffer.len() as u64)
     }
 
-    /// The method in the frame that [`decode`](Self::decode) failed on, if its id was readable. connection.close must
-    /// name it.
+    /// Returns the method id of the frame that made [`decode`](Self::decode) fail, if the id was readable. The caller
+    /// must report this id in connection.close.
     pub fn failed_method(&self) -> Option<MethodId> {
         self.failed_method
     }
 
     /// Resumes decoding after an invalid frame, so that the caller can receive the reply to its connection.close.
     ///
-    /// Returns false if the end of the invalid frame is unknown, or if a call of [`decode`](Self::decode) has discarded
-    /// bytes since the error. Then nothing more can be decoded.
+    /// Returns false if decoding cannot resume. This happens if the end of the invalid frame is unknown, or if a call
+    /// to [`decode`](Self::decode) has discarded bytes since the error.
     pub fn resume(&mut self) -> bool {
         if self.can_resume {
             self.failed = false;
@@ -174,11 +175,11 @@ impl Input {
         !self.failed
     }
 
-    /// Makes room for at least `bytes` more bytes.
+    /// Reserves capacity for at least `bytes` more bytes.
     pub fn reserve(&mut self, bytes: usize) {
         if self.buffer.spare_capacity_mut().len() < bytes {
             self.buffer.reserve(bytes);
-            self.block = self.buffer.capacity();
+            self.allocation_size = self.buffer.capacity();
         }
     }
 
@@ -192,8 +193,8 @@ impl Input {
         &mut self.buffer
     }
 
-    /// Takes the protocol header from the start of a client's connection. Returns `None` until all eight bytes have
-    /// arrived, and an error as soon as they cannot be a protocol header.
+    /// Consumes the protocol header that a client sends at the start of a connection. Returns `None` until all eight
+    /// bytes have arrived. Fails as soon as the received bytes cannot be the start of a protocol header.
     ///
     /// # Errors
     /// The connection does not start with `AMQP`.
@@ -204,20 +205,20 @@ impl Input {
         }
         let header = ProtocolHeader::parse(&self.buffer);
         if header.is_some() {
-            self.first = false;
+            self.at_stream_start = false;
             self.consume(header.map_or(0, |header| header.to_bytes().len()));
         }
         Ok(header)
     }
 
-    /// The channel of the next frame, if its first bytes have arrived. The frame can still be invalid.
+    /// Returns the channel of the next frame, if enough bytes have arrived. The frame may still turn out to be invalid.
     pub fn next_channel(&self) -> Option<u16> {
         match *self.buffer.first_chunk()? {
             [_, c0, c1] => Some(u16::from_be_bytes([c0, c1])),
         }
     }
 
-    /// The method of the next frame, if its first bytes have arrived. `None` for other frames.
+    /// Returns the method id of the next frame, or `None` if it is not a method frame or the id has not arrived yet.
     pub fn next_method(&self) -> Option<MethodId> {
         match *self.buffer.first_chunk()? {
             [frame::METHOD, _, _, _, _, _, _, c0, c1, m0, m1] => Some(MethodId {
@@ -228,8 +229,8 @@ impl Input {
         }
     }
 
-    /// Decodes up to `most` frames and passes each to `handle`. An [`InputFrame::Content`] counts as one frame. Returns
-    /// whether to call `decode` again before reading from the transport.
+    /// Decodes up to `max_frames` frames and passes each to `handle`. An [`InputFrame::Content`] counts as one frame.
+    /// Returns true if the caller should call `decode` again before reading from the transport.
     ///
     /// For a large frame, the second argument of `handle` holds the encoded frame as [`Bytes`]. The handler can slice
     /// these bytes to avoid a copy.
@@ -239,28 +240,30 @@ impl Input {
     /// [`resume`](Self::resume) returns true.
     pub fn decode(
         &mut self,
-        most: usize,
+        max_frames: usize,
         mut handle: impl FnMut(InputFrame<'_>, Option<&Bytes>),
     ) -> Result<bool, InputError> {
         if self.failed {
-            // The discarded bytes may end in the middle of a frame.
+            // After an error, all buffered bytes are discarded. They may end in the middle of a frame, so decoding
+            // cannot resume once any bytes are discarded.
             self.can_resume &= self.buffer.is_empty();
             self.consume(self.buffer.len());
             return Ok(false);
         }
-        let result = match self.first {
+        let result = match self.at_stream_start {
             true => self.check_first_bytes(),
             false => Ok(true),
         };
-        let result = result.and_then(|go_on| match go_on {
-            true => self.decode_frames(most, &mut handle),
+        let result = result.and_then(|can_decode| match can_decode {
+            true => self.decode_frames(max_frames, &mut handle),
             false => Ok(false),
         });
         self.failed = result.is_err();
         result
     }
 
-    /// Whether the connection starts with a frame. `false` until this is known.
+    /// Checks that the stream starts with neither a protocol header nor a TLS alert. Returns `Ok(false)` if more bytes
+    /// are needed to decide.
     fn check_first_bytes(&mut self) -> Result<bool, InputError> {
         if ProtocolHeader::is_prefix(&self.buffer) {
             return match ProtocolHeader::parse(&self.buffer) {
@@ -268,12 +271,12 @@ impl Input {
                 None => Ok(false),
             };
         }
-        // A server that expects TLS answers the protocol header with an alert of TLS 1.x.
+        // A server that expects TLS answers the protocol header with a TLS alert (record type 21, major version 3).
         match &self.buffer[..] {
             [21, 3, ..] => Err(InputError::Tls),
             [21] => Ok(false),
             _ => {
-                self.first = false;
+                self.at_stream_start = false;
                 Ok(true)
             }
         }
@@ -286,49 +289,49 @@ impl Input {
     )]
     fn decode_frames(
         &mut self,
-        most: usize,
+        max_frames: usize,
         handle: &mut impl FnMut(InputFrame<'_>, Option<&Bytes>),
     ) -> Result<bool, InputError> {
-        // The length of the handled part of the buffer.
+        // The offset of the next frame in the buffer.
         let mut at = 0;
-        let block = self.block.max(self.buffer.capacity());
-        let share_from = SHARE_ABOVE.max(block / SHARE_DIVISOR);
+        let allocation_size = self.allocation_size.max(self.buffer.capacity());
+        let share_threshold = MIN_SHARE_THRESHOLD.max(allocation_size / SHARE_DIVISOR);
         let mut result = Ok(true);
-        for _ in 0..most {
+        for _ in 0..max_frames {
             let offset = self.consumed + at as u64;
             match RawFrame::parse(&self.buffer[at..], &self.limits) {
-                Ok(Some((raw, len))) if raw.payload.len() > share_from => {
+                Ok(Some((raw, len))) if raw.payload.len() > share_threshold => {
                     let RawFrame { kind, channel, .. } = raw;
                     self.consume(core::mem::take(&mut at));
-                    let whole = self.buffer.split_to(len).freeze();
+                    let frame_bytes = self.buffer.split_to(len).freeze();
                     self.consumed += len as u64;
-                    let payload = &whole[PAYLOAD_OFFSET..len - 1];
+                    let payload = &frame_bytes[PAYLOAD_OFFSET..len - 1];
                     let raw = RawFrame {
                         kind,
                         channel,
                         payload,
                     };
                     let decoded = self.decode_frame(raw, &[], offset, |frame| {
-                        handle(frame, Some(&whole));
+                        handle(frame, Some(&frame_bytes));
                     });
-                    if let Err(fault) = decoded {
+                    if let Err(error) = decoded {
                         self.failed_method = raw.method_id();
                         self.can_resume = true;
-                        return Err(fault.into());
+                        return Err(error.into());
                     }
                 }
                 Ok(Some((raw, len))) => {
-                    let behind = &self.buffer[at + len..];
-                    let decoded = self.decode_frame(raw, behind, offset, |frame| {
+                    let rest = &self.buffer[at + len..];
+                    let decoded = self.decode_frame(raw, rest, offset, |frame| {
                         handle(frame, None);
                     });
                     match decoded {
                         Ok(extra_len) => at += len + extra_len,
-                        Err(fault) => {
+                        Err(error) => {
                             self.failed_method = raw.method_id();
                             self.can_resume = true;
                             at += len;
-                            result = Err(fault.into());
+                            result = Err(error.into());
                             break;
                         }
                     }
@@ -337,10 +340,10 @@ impl Input {
                     result = Ok(false);
                     break;
                 }
-                Err(fault) => {
+                Err(error) => {
                     self.failed_method = None;
                     self.can_resume = false;
-                    result = Err(fault.shifted(offset).into());
+                    result = Err(error.shifted(offset).into());
                     break;
                 }
             }
@@ -354,13 +357,13 @@ impl Input {
         self.consumed = self.consumed.saturating_add(len as u64);
     }
 
-    /// Decodes a frame. `behind` holds the bytes after the frame. If the frame starts an [`InputFrame::Content`], also
-    /// decodes the header and the body from `behind`. Returns the number of bytes used from `behind`.
+    /// Decodes a frame. `rest` holds the bytes after the frame. If the frame starts an [`InputFrame::Content`], also
+    /// decodes the header and the body from `rest`. Returns the number of bytes used from `rest`.
     #[inline]
     fn decode_frame(
         &self,
         raw: RawFrame<'_>,
-        behind: &[u8],
+        rest: &[u8],
         offset: u64,
         handle: impl FnOnce(InputFrame<'_>),
     ) -> Result<usize, DecodeError> {
@@ -385,8 +388,8 @@ impl Input {
             frame::METHOD => match &decode_method(payload, limits) {
                 Ok(method) => {
                     if channel != 0
-                        && method.id() == self.whole
-                        && let Some((content, len)) = whole_content(channel, behind, limits)
+                        && method.id() == self.content_method
+                        && let Some((content, len)) = parse_small_content(channel, rest, limits)
                     {
                         handle(InputFrame::Content {
                             channel,
@@ -397,7 +400,7 @@ impl Input {
                     }
                     handle(InputFrame::Method { channel, method });
                 }
-                Err(fault) => return Err(fault.shifted(payload_offset)),
+                Err(error) => return Err(error.shifted(payload_offset)),
             },
             frame::HEADER => handle(InputFrame::Header {
                 channel,
@@ -405,42 +408,42 @@ impl Input {
                 offset: payload_offset,
             }),
             frame::BODY => handle(InputFrame::Body { channel, payload }),
-            // Another type is a heartbeat or an error.
+            // Any other frame is either a heartbeat or invalid.
             _ => match raw.decode(limits) {
                 Ok(_) => handle(InputFrame::Heartbeat),
-                Err(fault) => return Err(fault.shifted(offset)),
+                Err(error) => return Err(error.shifted(offset)),
             },
         }
         Ok(0)
     }
 }
 
-/// The error of a connection that does not start with a protocol header.
+/// The error returned when a connection does not start with a protocol header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the connection does not begin with an AMQP protocol header")]
 pub struct NotAmqp;
 
-/// Parses the header frame and the body frame after a method. Returns the content and the total length of both frames.
-/// Returns `None` if they are incomplete or invalid. The caller then handles the frames one by one, which costs 50%
-/// more.
+/// Parses the header frame and the body frame that follow a method. Returns the content and the total length of both
+/// frames. Returns `None` if the frames do not form a complete and valid [`SmallContent`]. In that case the caller
+/// handles the frames one by one, which costs 50% more.
 #[inline]
-fn whole_content<'a>(
+fn parse_small_content<'a>(
     channel: u16,
-    behind: &'a [u8],
+    rest: &'a [u8],
     limits: &Limits,
 ) -> Option<(SmallContent<'a>, usize)> {
-    let (header, header_len) = RawFrame::parse(behind, limits).ok()??;
-    let (body, body_len) = RawFrame::parse(behind.get(header_len..)?, limits).ok()??;
+    let (header, header_len) = RawFrame::parse(rest, limits).ok()??;
+    let (body, body_len) = RawFrame::parse(rest.get(header_len..)?, limits).ok()??;
     let in_order = (header.kind, body.kind) == (frame::HEADER, frame::BODY);
-    let of_channel = (header.channel, body.channel) == (channel, channel);
-    if !in_order || !of_channel {
+    let on_same_channel = (header.channel, body.channel) == (channel, channel);
+    if !in_order || !on_same_channel {
         return None;
     }
     let content = SmallContent::new(header.payload, body.payload, limits)?;
     Some((content, header_len.saturating_add(body_len)))
 }
 
-/// Decodes a method. Trying basic.deliver first saves a consumer 80 of 2,400 instructions for each message.
+/// Decodes a method. Tries basic.deliver first, which saves 80 of the 2,400 instructions needed to consume a message.
 #[inline]
 fn decode_method<'a>(payload: &'a [u8], limits: &Limits) -> Result<Method<'a>, DecodeError> {
     const DELIVER: [u8; 4] = [0, 60, 0, 60];
@@ -452,8 +455,8 @@ fn decode_method<'a>(payload: &'a [u8], limits: &Limits) -> Result<Method<'a>, D
     Method::decode(payload, limits)
 }
 
-/// The delivery tag and `multiple`, if the frame is basic.ack. Comparing the bytes costs a third of decoding a
-/// [`Method`], and half of the frames that a publisher receives are acks.
+/// Returns the delivery tag and `multiple` if the frame is a basic.ack. This fast path exists because half of the
+/// frames that a publisher receives are acks. It costs a third as much as decoding a [`Method`].
 #[inline]
 fn fast_ack(kind: u8, payload: &[u8]) -> Option<(u64, bool)> {
     const ACK: [u8; 4] = [0, 60, 0, 80];

@@ -1,8 +1,8 @@
-//! What both ends of a connection share, without I/O. [`Input`] splits received bytes into frames. [`Outgoing`]
-//! collects frames into batches, and lets the channels take turns with large bodies. [`Heartbeat`] tells when to send a
-//! heartbeat and when the peer is gone. [`tune`] negotiates the limits of the connection.
+//! Building blocks for either end of a connection. [`Input`] splits received bytes into frames. [`Outgoing`] collects
+//! frames into batches, and interleaves the large bodies of different channels. [`Heartbeat`] decides when to send a
+//! heartbeat and when the peer has timed out. [`tune`] negotiates the limits of the connection.
 //!
-//! The module does not depend on the role, client or server. Time is an argument.
+//! Both clients and servers can use this module. It performs no I/O, and the caller passes in the current time.
 //!
 //! ```
 //! use amqp_codec::link::{Batch, Input, InputFrame, Outgoing};

@@ -1,4 +1,7 @@
 //! Collects the bytes to send to the peer.
+//!
+//! A [`Batch`] holds the frames that the transport writes next. Each channel also has a [`Backlog`], a queue of output
+//! that is not yet in a batch. A body that needs several frames waits there, followed by the channel's later frames.
 
 #![expect(
     clippy::arithmetic_side_effects,
@@ -14,17 +17,17 @@ use bytes::{Buf, Bytes};
 
 use crate::frame::{self, FRAME_END, FRAME_OVERHEAD};
 
-/// Bodies of at least this many bytes are sent without a copy. Smaller ones are copied into the buffer of frames.
-const SPLICE_FROM: usize = 4096;
-/// Large bodies move from the backlogs into the batch until the batch has this many bytes.
+/// Bodies of at least this many bytes are sent without being copied. Smaller bodies are copied into the frame buffer.
+const MIN_SPLICE_LEN: usize = 4096;
+/// A batch of this many bytes counts as full, so `next_turn` stops selecting backlogs to move into it.
 const PUMP_TARGET: usize = 256 * 1024;
-/// A buffer shrinks to this capacity when it has been sent.
-const KEEP_CAPACITY: usize = 1 << 20;
+/// The maximum capacity in bytes that a frame buffer keeps after its batch has been sent.
+const MAX_RETAINED_CAPACITY: usize = 1 << 20;
 
-/// Frames to write to the transport. Large bodies are not copied into the buffer of frames, but spliced in at their
-/// offsets when the batch is written.
+/// Frames to write to the transport. Large bodies are not copied into the frame buffer. They are stored separately, and
+/// spliced in at their offsets when the batch is written.
 ///
-/// A batch is a [`Buf`]: a transport can write it in parts, and with vectored writes.
+/// A batch implements [`Buf`], so a transport can use partial and vectored writes.
 #[derive(Default)]
 pub struct Batch {
     frames: Vec<u8>,
@@ -32,12 +35,12 @@ pub struct Batch {
     sent: usize,
     /// Large bodies, each with the offset in `frames` at which it is inserted. Sorted by offset.
     spliced: VecDeque<(usize, Bytes)>,
-    /// The number of bytes of the bodies in `spliced`.
+    /// The total length of the bodies in `spliced`, in bytes.
     spliced_len: usize,
 }
 
 impl Batch {
-    /// An empty batch.
+    /// Creates an empty batch.
     pub fn new() -> Self {
         Batch::default()
     }
@@ -47,9 +50,12 @@ impl Batch {
         !self.has_remaining()
     }
 
-    /// Returns the buffer of frames, and each large body with its offset in that buffer. Used for tracing.
+    /// Returns the frame buffer, and each large body with its offset in that buffer. Used for tracing.
     pub fn parts(&self) -> (&[u8], impl Iterator<Item = (usize, &[u8])>) {
-        let spliced = self.spliced.iter().map(|(place, body)| (*place, &body[..]));
+        let spliced = self
+            .spliced
+            .iter()
+            .map(|(offset, body)| (*offset, &body[..]));
         (&self.frames, spliced)
     }
 
@@ -61,7 +67,7 @@ impl Batch {
     /// Clears a completely sent batch, so that it can be reused.
     fn reset(&mut self) {
         self.frames.clear();
-        self.frames.shrink_to(KEEP_CAPACITY);
+        self.frames.shrink_to(MAX_RETAINED_CAPACITY);
         self.sent = 0;
     }
 
@@ -130,16 +136,16 @@ impl Buf for Batch {
     fn advance(&mut self, mut count: usize) {
         assert!(count <= self.remaining(), "advanced beyond the end");
         while count > 0 {
-            let of_head = count.min(self.head().len());
-            self.sent += of_head;
-            count -= of_head;
+            let head_bytes = count.min(self.head().len());
+            self.sent += head_bytes;
+            count -= head_bytes;
             if let Some((_, body)) = self.spliced.front_mut()
                 && count > 0
             {
-                let of_body = count.min(body.len());
-                body.advance(of_body);
-                self.spliced_len -= of_body;
-                count -= of_body;
+                let body_bytes = count.min(body.len());
+                body.advance(body_bytes);
+                self.spliced_len -= body_bytes;
+                count -= body_bytes;
                 if body.is_empty() {
                     self.spliced.pop_front();
                 }
@@ -148,31 +154,31 @@ impl Buf for Batch {
     }
 }
 
-/// What a channel has to send after the start of a large body: the rest of the body, and all later frames of the
-/// channel.
+/// The queued output of a channel that is sending a body of several frames. The backlog holds the rest of that body,
+/// and all later frames of the channel.
 #[derive(Debug, Default)]
 pub struct Backlog {
     pieces: VecDeque<Piece>,
     bytes: usize,
-    /// The bytes of replies added since the backlog was last empty. See [`Outgoing::has_too_many_replies`].
+    /// The number of reply bytes added since the backlog was last empty. See [`Outgoing::has_too_many_replies`].
     reply_bytes: usize,
 }
 
 #[derive(Debug)]
 enum Piece {
-    /// Complete frames. `mark` identifies the message that starts with them.
+    /// Complete frames. If they start a message, `mark` is the id that the caller passed to [`Outgoing::content`].
     Frames { bytes: Vec<u8>, mark: Option<u64> },
     /// A body that has not been split into frames yet.
     Body(Bytes),
 }
 
 impl Backlog {
-    /// Whether the channel's next frame can be sent at once.
+    /// Whether the backlog is empty, in which case the channel's next frame goes directly into the batch.
     pub fn is_empty(&self) -> bool {
         self.pieces.is_empty()
     }
 
-    /// Appends encoded frames. Frames with a mark start a new piece.
+    /// Appends encoded frames. Frames with a `mark` start a new piece, so that `pump` can report their offset.
     fn push_frames(&mut self, mark: Option<u64>, frames: &[u8]) {
         self.bytes += frames.len();
         match (mark, self.pieces.back_mut()) {
@@ -185,15 +191,15 @@ impl Backlog {
     }
 }
 
-/// The bytes to send, before the transport takes them.
+/// The output buffer of a connection. It holds the bytes to send until the transport takes them.
 ///
-/// The frames of all channels go into one [`Batch`], in the order of the calls. A body of several frames waits in the
-/// [`Backlog`] of its channel. [`pump`](Self::pump) moves one frame of a channel at a time, so that a large message
-/// does not delay the other channels.
+/// The frames of all channels go into one [`Batch`], in the order in which they are added. A body that needs several
+/// frames waits in the [`Backlog`] of its channel instead. The channels take turns to move one body frame into the
+/// batch with [`pump`](Self::pump), so that a large message does not delay the other channels.
 ///
 /// To write a batch, call [`first_turn`](Self::first_turn) once, then [`next_turn`](Self::next_turn) until it returns
-/// `None`. Call [`pump`](Self::pump) each time one of them returns a channel. Finally call
-/// [`hand_out`](Self::hand_out).
+/// `None`. Call [`pump`](Self::pump) for each channel that these functions return. Finally, call
+/// [`hand_out`](Self::hand_out) to take the batch.
 #[derive(Debug)]
 pub struct Outgoing {
     batch: Batch,
@@ -201,26 +207,26 @@ pub struct Outgoing {
     handed_out: u64,
     /// The number of bytes in all backlogs.
     backlogged: usize,
-    /// The bytes in the batch that count for [`has_too_many_replies`](Self::has_too_many_replies).
+    /// The number of reply bytes in the batch. See [`has_too_many_replies`](Self::has_too_many_replies).
     reply_bytes: usize,
-    /// The bytes in the backlogs that count for [`has_too_many_replies`](Self::has_too_many_replies).
+    /// The number of reply bytes in all backlogs.
     reply_bytes_backlogged: usize,
-    /// The channels with a backlog, in the order of their turns.
+    /// The channels with a non-empty backlog, in the order in which they will be served.
     turns: VecDeque<u16>,
-    /// There is no room for a new message while at least this many bytes are buffered.
+    /// The number of buffered bytes at which new messages must wait. See [`has_room`](Self::has_room).
     limit: usize,
-    /// The peer must not be read from while more than this many bytes of replies are waiting.
+    /// The number of buffered reply bytes above which the caller must stop reading from the peer.
     reply_limit: usize,
     frame_max: usize,
-    /// True after [`seal`](Self::seal).
+    /// True if new frames are dropped because [`seal`](Self::seal) has been called.
     sealed: bool,
-    /// Bodies that are no longer needed.
+    /// Bodies that are no longer needed, which are kept for the caller to drop outside of any lock.
     spent: Vec<Bytes>,
 }
 
 impl Outgoing {
-    /// Returns an empty output. `limit` applies to all waiting bytes, see [`has_room`](Self::has_room). `reply_limit`
-    /// applies to waiting replies, see [`has_too_many_replies`](Self::has_too_many_replies).
+    /// Creates an empty output buffer. `limit` applies to all buffered bytes (see [`has_room`](Self::has_room)).
+    /// `reply_limit` applies to buffered replies (see [`has_too_many_replies`](Self::has_too_many_replies)).
     pub fn new(limit: usize, reply_limit: usize) -> Self {
         Outgoing {
             batch: Batch::new(),
@@ -238,8 +244,8 @@ impl Outgoing {
         }
     }
 
-    /// The bodies that are no longer needed. Take them regularly, and drop them without holding a lock: the drop can
-    /// run code of the body's owner ([`Bytes::from_owner`]).
+    /// Returns the bodies that are no longer needed. Take them regularly, and drop them without holding a lock, because
+    /// dropping a body that was created with [`Bytes::from_owner`] can run application code.
     #[inline]
     pub fn spent(&mut self) -> &mut Vec<Bytes> {
         &mut self.spent
@@ -251,37 +257,38 @@ impl Outgoing {
         !self.spent.is_empty()
     }
 
-    /// Sets the largest frame that the peer accepts. Call it when `frame_max` has been negotiated. Every peer accepts
-    /// frames of [`FRAME_MIN_SIZE`](frame::FRAME_MIN_SIZE) bytes, so a smaller value counts as that.
+    /// Sets the largest frame size that the peer accepts. Call this function when `frame_max` has been negotiated. A
+    /// value below [`FRAME_MIN_SIZE`](frame::FRAME_MIN_SIZE) is raised to that size, which every peer accepts.
     pub fn set_frame_max(&mut self, frame_max: u32) {
         self.frame_max = frame_max.max(frame::FRAME_MIN_SIZE) as usize;
     }
 
-    /// Whether another message may be added. Other frames may always be added, because replies must not wait for
-    /// messages.
+    /// Whether the buffered bytes are below the limit, so that another message may be added. Frames that are not part
+    /// of a message may always be added, because replies must not wait for messages.
     ///
-    /// A message whose body fits one frame does not wait for the large bodies of other channels.
+    /// If the body fits into one frame and `backlog` is empty, only the batch counts towards the limit. Such a message
+    /// therefore does not wait for the large bodies of other channels.
     #[inline]
     pub fn has_room(&self, backlog: &Backlog, body_len: usize) -> bool {
-        let passes_backlogs = || backlog.is_empty() && self.fits_a_frame(body_len);
-        self.waiting() < self.limit || (self.batch.remaining() < self.limit && passes_backlogs())
+        let bypasses_backlogs = || backlog.is_empty() && self.fits_a_frame(body_len);
+        self.waiting() < self.limit || (self.batch.remaining() < self.limit && bypasses_backlogs())
     }
 
     fn fits_a_frame(&self, body_len: usize) -> bool {
         body_len + FRAME_OVERHEAD <= self.frame_max
     }
 
-    /// Whether too many bytes of replies are waiting. Do not read from the peer while this is true: a peer that sends
-    /// requests, but does not read the replies, could fill the memory.
+    /// Whether the buffered replies exceed `reply_limit`. Do not read from the peer while this is true. Otherwise a
+    /// peer that sends requests without reading the replies could exhaust the memory.
     ///
-    /// All frames except messages count as replies. Messages do not count, because confirms must still be read while a
-    /// large message is being sent. Call [`count_as_reply`](Self::count_as_reply) to count a message as a reply. Always false after
-    /// [`seal`](Self::seal), because no more replies are sent.
+    /// Every frame that is not part of a message counts as a reply. Messages do not count, because confirms must still
+    /// be read while a large message is being sent. Call [`count_as_reply`](Self::count_as_reply) to count a message as
+    /// a reply. The result is always false after [`seal`](Self::seal), because no more replies are sent.
     pub fn has_too_many_replies(&self) -> bool {
         !self.sealed && self.reply_bytes + self.reply_bytes_backlogged > self.reply_limit
     }
 
-    /// Whether the next batch is empty.
+    /// Whether the current batch is empty. The backlogs may still hold data.
     pub fn is_empty(&self) -> bool {
         self.batch.is_empty()
     }
@@ -296,17 +303,18 @@ impl Outgoing {
         self.batch.remaining() + self.backlogged
     }
 
-    /// The number of bytes that have been handed out.
+    /// The total number of bytes in the batches that the caller has taken with [`hand_out`](Self::hand_out).
     pub fn handed_out(&self) -> u64 {
         self.handed_out
     }
 
-    /// The offset of the next byte in the stream to the peer.
+    /// Returns the offset in the output stream of the next byte to be added to the batch.
     fn position(&self) -> u64 {
         self.handed_out + self.batch.remaining() as u64
     }
 
-    /// Adds complete frames of a channel, after the channel's backlog.
+    /// Adds the complete frames that `write` appends for a channel. The frames go into the batch if the channel's
+    /// backlog is empty, and to the end of the backlog otherwise.
     pub fn frames(&mut self, backlog: &mut Backlog, write: impl FnOnce(&mut Vec<u8>)) {
         if self.sealed {
             return;
@@ -320,8 +328,8 @@ impl Outgoing {
         self.count_as_reply(backlog, len);
     }
 
-    /// Counts `bytes` of the last message as a reply, see [`has_too_many_replies`](Self::has_too_many_replies). Call it for messages that
-    /// the peer has requested, as with basic.get.
+    /// Counts `bytes` bytes of the message just added towards [`has_too_many_replies`](Self::has_too_many_replies).
+    /// Call this function for a message that the peer has requested, for example with basic.get.
     #[inline]
     pub fn count_as_reply(&mut self, backlog: &mut Backlog, bytes: usize) {
         if backlog.is_empty() {
@@ -332,32 +340,36 @@ impl Outgoing {
         }
     }
 
-    /// Adds frames that need not wait for a channel's backlog, such as those of channel 0.
+    /// Adds frames directly to the batch. Use this function for frames that need not wait for a channel's backlog, such
+    /// as frames on channel 0.
     pub fn write(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         if !self.sealed {
             self.write_even_if_sealed(write);
         }
     }
 
-    /// Like [`write`](Self::write), but also after [`seal`](Self::seal).
+    /// Like [`write`](Self::write), but adds the frames even after [`seal`](Self::seal) has been called.
     pub fn write_even_if_sealed(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         let before = self.batch.frames.len();
         write(&mut self.batch.frames);
         self.reply_bytes += self.batch.frames.len() - before;
     }
 
-    /// Drops all later frames, except for those of [`write_even_if_sealed`](Self::write_even_if_sealed). Call it
-    /// after connection.close, or when the transport has failed.
+    /// Stops accepting frames. Frames that are added from now on are dropped, unless they are added with
+    /// [`write_even_if_sealed`](Self::write_even_if_sealed). Call this function after connection.close, or when the
+    /// transport has failed.
     pub fn seal(&mut self) {
         self.sealed = true;
     }
 
-    /// Adds a message. `encode` appends the method and the header; the body follows in as many frames as it needs.
+    /// Adds a message. `encode` must append the method frame and the header frame. `body` is split into as many frames
+    /// as it needs.
     ///
-    /// Returns the offset of the message's first byte in the stream. Returns [`u64::MAX`] if the message has to wait in
-    /// the channel's backlog. To learn the offset in that case, pass an id for the message as `mark`.
-    /// [`pump`](Self::pump) later reports the id with the offset. After [`seal`](Self::seal) the message is dropped,
-    /// and has no offset.
+    /// Returns the offset of the message's first byte in the output stream. Returns [`u64::MAX`] if the message has to
+    /// wait in the channel's backlog. To learn the offset in that case, pass an id for the message as `mark`.
+    /// [`pump`](Self::pump) later reports the id with the offset.
+    ///
+    /// After [`seal`](Self::seal), this function drops the message and returns [`u64::MAX`].
     #[inline]
     pub fn content(
         &mut self,
@@ -370,18 +382,18 @@ impl Outgoing {
         if self.sealed {
             return u64::MAX;
         }
-        let (start, head) = (self.position(), self.batch.frames.len());
+        let (start, batch_offset) = (self.position(), self.batch.frames.len());
         encode(&mut self.batch.frames);
         if !backlog.is_empty() {
-            self.move_to_backlog(backlog, mark, head);
-            self.backlog_body(backlog, body);
+            self.move_to_backlog(backlog, mark, batch_offset);
+            self.add_body_to_backlog(backlog, body);
             return u64::MAX;
         }
         if self.fits_a_frame(body.len()) {
             self.body_frame(channel, body);
         } else {
             self.turns.push_back(channel);
-            self.backlog_body(backlog, body);
+            self.add_body_to_backlog(backlog, body);
         }
         start
     }
@@ -395,7 +407,7 @@ impl Outgoing {
     }
 
     #[cold]
-    fn backlog_body(&mut self, backlog: &mut Backlog, body: &Bytes) {
+    fn add_body_to_backlog(&mut self, backlog: &mut Backlog, body: &Bytes) {
         if !body.is_empty() {
             backlog.pieces.push_back(Piece::Body(body.clone()));
             backlog.bytes += body.len();
@@ -414,7 +426,7 @@ impl Outgoing {
         )]
         let prefix = frame::body_frame_prefix(channel, body.len() as u32);
         self.batch.frames.extend_from_slice(&prefix);
-        if body.len() < SPLICE_FROM {
+        if body.len() < MIN_SPLICE_LEN {
             self.batch.frames.extend_from_slice(body);
         } else {
             self.batch.splice(body.clone());
@@ -434,13 +446,15 @@ impl Outgoing {
         self.turns.retain(|other| *other != channel);
     }
 
-    /// Returns the next channel that may [`pump`](Self::pump) its backlog, even if the batch is full. Call it once for
-    /// each batch. Each batch then takes a part of a backlog, so small messages cannot delay a large message forever.
+    /// Returns the next channel that may [`pump`](Self::pump) its backlog, even if the batch is full. Call this
+    /// function once per batch. That way the backlogs make progress with every batch, and small messages cannot delay a
+    /// large message forever.
     pub fn first_turn(&mut self) -> Option<u16> {
         self.turns.pop_front()
     }
 
-    /// The next channel that may [`pump`](Self::pump) its backlog. `None` if there is none, or the batch is full.
+    /// Returns the next channel that may [`pump`](Self::pump) its backlog. Returns `None` if all backlogs are empty or
+    /// the batch is full.
     pub fn next_turn(&mut self) -> Option<u16> {
         match self.batch.remaining() < PUMP_TARGET {
             true => self.turns.pop_front(),
@@ -448,13 +462,14 @@ impl Outgoing {
         }
     }
 
-    /// Moves one part of a channel's backlog into the batch: one frame of a body, or the frames between two bodies. If
-    /// the part starts a message that has a mark, calls `started` with the mark and the offset of its first byte.
-    pub fn pump(&mut self, channel: u16, backlog: &mut Backlog, started: impl FnOnce(u64, u64)) {
+    /// Moves the next part of a channel's backlog into the batch. A part is either one body frame or a run of other
+    /// frames. If the part starts a message that was passed to [`content`](Self::content) with a `mark`, calls
+    /// `on_start` with that mark and the message's offset in the output stream.
+    pub fn pump(&mut self, channel: u16, backlog: &mut Backlog, on_start: impl FnOnce(u64, u64)) {
         match backlog.pieces.pop_front() {
             Some(Piece::Frames { bytes, mark }) => {
                 if let Some(mark) = mark {
-                    started(mark, self.position());
+                    on_start(mark, self.position());
                 }
                 backlog.bytes -= bytes.len();
                 self.backlogged -= bytes.len();
@@ -480,8 +495,8 @@ impl Outgoing {
         }
     }
 
-    /// Drops the current batch, because the connection has ended. Also call [`drop_backlog`](Self::drop_backlog) for
-    /// each channel.
+    /// Drops the current batch. Call this function when the connection has ended, and also call
+    /// [`drop_backlog`](Self::drop_backlog) for each channel.
     pub fn discard(&mut self) {
         let batch = std::mem::take(&mut self.batch);
         self.spent
@@ -489,16 +504,17 @@ impl Outgoing {
         self.reply_bytes = 0;
     }
 
-    /// Swaps the current batch with `sent`, which must be empty. The caller then writes `sent` to the transport.
-    pub fn hand_out(&mut self, sent: &mut Batch) {
+    /// Gives the current batch to the caller by swapping it with `out`, which must be empty. The caller then writes
+    /// `out` to the transport.
+    pub fn hand_out(&mut self, out: &mut Batch) {
         debug_assert!(
-            sent.is_empty(),
+            out.is_empty(),
             "the previous batch must be written completely"
         );
         self.handed_out += self.batch.remaining() as u64;
         self.reply_bytes = 0;
-        sent.reset();
-        std::mem::swap(sent, &mut self.batch);
+        out.reset();
+        std::mem::swap(out, &mut self.batch);
     }
 }
 

@@ -1,7 +1,8 @@
 //! Negotiates the number of channels, the frame size and the heartbeat interval.
 //!
-//! The server proposes them in [`Tune`]. The client calls [`choose`] and answers with [`TuneOk`]. The server verifies
-//! the answer with [`check`]. RabbitMQ drops the connection without an error if the answer is invalid.
+//! The server proposes these values in [`Tune`]. The client calls [`choose`] and answers with [`TuneOk`]. The server
+//! verifies the answer with [`check`]. If the answer is invalid, RabbitMQ drops the connection without sending an
+//! error.
 
 use core::fmt;
 use core::num::NonZeroU16;
@@ -17,9 +18,10 @@ pub const FRAME_MAX_CAP: u32 = 1024 * 1024;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Wanted {
-    /// The number of channels; 0 for no limit by the client.
+    /// The maximum number of channels. 0 means that the client sets no limit.
     pub channel_max: u16,
-    /// The largest frame in bytes, at least 4096. With 0 the server's limit applies, up to [`FRAME_MAX_CAP`].
+    /// The maximum frame size in bytes, which must be 0 or at least 4096. If it is 0, the server's limit applies, up to
+    /// [`FRAME_MAX_CAP`].
     pub frame_max: u32,
     /// The heartbeat interval.
     pub heartbeat: WantedHeartbeat,
@@ -56,7 +58,7 @@ pub enum WantedHeartbeat {
     ServerChoice,
     /// No heartbeat.
     Off,
-    /// An interval in seconds. If the server proposes a shorter one, that applies.
+    /// An interval in seconds. If the server proposes a shorter non-zero interval, the server's interval applies.
     Seconds(NonZeroU16),
 }
 
@@ -79,7 +81,7 @@ pub enum TuneError {
     /// A value in the client's tune-ok is higher than the server proposed, or below the protocol's minimum.
     #[error("negotiated {field} = {value} is not within {min} to {max}")]
     Answer {
-        /// `channel_max` or `frame_max`.
+        /// The name of the invalid field: `channel_max` or `frame_max`.
         field: &'static str,
         /// The value in tune-ok.
         value: u32,
@@ -90,10 +92,10 @@ pub enum TuneError {
     },
 }
 
-/// Returns the client's answer to tune.
+/// Returns the client's answer to connection.tune.
 ///
-/// For the limits, 0 means "no limit", and the smaller limit of the two sides applies. For the heartbeat, see
-/// [`WantedHeartbeat`].
+/// For `channel_max` and `frame_max`, 0 means "no limit", and the smaller of the server's and the client's limits
+/// applies. For the heartbeat, see [`WantedHeartbeat`].
 ///
 /// ```text
 /// server 2047, wanted 0   -> 2047     server 0, wanted 100 -> 100
@@ -125,9 +127,9 @@ pub fn choose(server: Tune, wanted: Wanted) -> Result<TuneOk, TuneError> {
 /// proposed 0. The client chooses the heartbeat freely.
 ///
 /// # Errors
-/// A value is out of its range.
+/// `channel_max` or `frame_max` is outside its valid range.
 pub fn check(proposed: Tune, answer: TuneOk) -> Result<(), TuneError> {
-    let within = |field, value: u32, proposed: u32, min: u32| {
+    let check_range = |field, value: u32, proposed: u32, min: u32| {
         let max = if proposed == 0 { u32::MAX } else { proposed };
         match (min..=max).contains(&value) || (value, proposed) == (0, 0) {
             true => Ok(()),
@@ -140,8 +142,8 @@ pub fn check(proposed: Tune, answer: TuneOk) -> Result<(), TuneError> {
         }
     };
     let (channels, proposed_channels) = (answer.channel_max, proposed.channel_max);
-    within("channel_max", channels.into(), proposed_channels.into(), 1)?;
-    within(
+    check_range("channel_max", channels.into(), proposed_channels.into(), 1)?;
+    check_range(
         "frame_max",
         answer.frame_max,
         proposed.frame_max,
@@ -149,11 +151,11 @@ pub fn check(proposed: Tune, answer: TuneOk) -> Result<(), TuneError> {
     )
 }
 
-/// The smaller of two limits, where 0 means "no limit". `cap` applies if the client has no limit.
+/// Returns the smaller of two limits, where 0 means "no limit". If `ours` is 0, `cap` is used in its place.
 fn smaller_limit<T: Ord + Default>(server: T, ours: T, cap: T) -> T {
-    let none = T::default();
-    let ours = if ours == none { cap } else { ours };
-    if server == none {
+    let no_limit = T::default();
+    let ours = if ours == no_limit { cap } else { ours };
+    if server == no_limit {
         ours
     } else {
         server.min(ours)
@@ -169,7 +171,7 @@ fn heartbeat(server: u16, wanted: WantedHeartbeat) -> u16 {
     }
 }
 
-/// From seconds; 0 means off, as in a URI.
+/// Converts an interval in seconds. 0 turns heartbeats off, as it does in an AMQP URI.
 impl From<u16> for WantedHeartbeat {
     fn from(seconds: u16) -> Self {
         NonZeroU16::new(seconds).map_or(WantedHeartbeat::Off, WantedHeartbeat::Seconds)

@@ -1,4 +1,5 @@
-//! What brokers and proxies need beyond frames: complete contents, relayed messages, and the reply codes of errors.
+//! Tests of the features that brokers and proxies need: assembling messages, relaying messages, and mapping errors to
+//! reply codes.
 
 use amqp_codec::basic::{self, Properties};
 use amqp_codec::content::{self, Content, Received};
@@ -8,10 +9,11 @@ use amqp_codec::{
 };
 use bytes::Bytes;
 
-/// A method, and the body of its content.
+/// The id of a method, and the message body if the method carries content.
 type Item = (MethodId, Option<Vec<u8>>);
 
-/// The methods and contents in the frames, and the reply code of the first error.
+/// Feeds the frames in `wire` to an assembler. Returns the methods and bodies received before the first error, and the
+/// reply code of that error, if any.
 fn received(wire: &[u8], limits: &Limits) -> (Vec<Item>, Option<ReplyCode>) {
     let mut channel = Assembler::new();
     let mut found = Vec::new();
@@ -64,7 +66,7 @@ fn receive_handles_method_header_and_body_frames() {
 #[test]
 fn a_frame_out_of_order_fails_with_a_reply_code() {
     let limits = Limits::server(4096);
-    let begun = method(&basic::Publish::default());
+    let publish_frame = method(&basic::Publish::default());
     for (next, code) in [
         (
             method(&channel::Close::default()),
@@ -84,7 +86,7 @@ fn a_frame_out_of_order_fails_with_a_reply_code() {
         ),
         (b"\x08\0\x01\0\0\0\0\xce".to_vec(), ReplyCode::FRAME_ERROR),
     ] {
-        let wire = [&begun[..], &next].concat();
+        let wire = [&publish_frame[..], &next].concat();
         assert_eq!(
             received(&wire, &limits),
             (Vec::new(), Some(code)),
@@ -95,7 +97,7 @@ fn a_frame_out_of_order_fails_with_a_reply_code() {
 
 #[test]
 fn a_frame_that_fails_to_decode_names_its_method() {
-    // queue.declare, cut off.
+    // The payload is a truncated queue.declare.
     let payload = b"\0\x32\0\x0a\0";
     let raw = RawFrame {
         kind: frame::METHOD,
@@ -115,7 +117,7 @@ fn a_frame_that_fails_to_decode_names_its_method() {
 
 #[test]
 fn a_message_is_relayed_byte_for_byte() {
-    // A duplicate key and a boolean with the value 2, which must not change.
+    // The headers have a duplicate key and a boolean with the value 2. Relaying must preserve both.
     let headers = RawTable::from_bytes(b"\x01bt\x02\x01at\x01\x01at\x00");
     let properties = Properties {
         headers: Some(headers),
@@ -139,7 +141,7 @@ fn a_message_is_relayed_byte_for_byte() {
     assert_eq!(relayed, expected);
     let header_len = relayed.len() - frame::method_frame_len(&deliver);
     assert_eq!(content::relayed_header_len(encoded), header_len);
-    // A buffer without room stays as it is.
+    // Nothing is written to a buffer that is too small.
     let mut small = &mut [0; 20][..];
     let error = content::relay_head(9, &deliver, encoded, 4, &mut small);
     assert!(error.is_err() && small.len() == 20);
@@ -147,7 +149,7 @@ fn a_message_is_relayed_byte_for_byte() {
 
 #[test]
 fn headers_are_checked_on_request() {
-    let with = |table: &'static [u8]| {
+    let content_with = |table: &'static [u8]| {
         let properties = Properties {
             headers: Some(RawTable::from_bytes(table)),
             ..Properties::EMPTY
@@ -155,13 +157,15 @@ fn headers_are_checked_on_request() {
         Content::new((), &[], &properties, Bytes::new()).expect("small")
     };
     let limits = Limits::default();
-    let valid = with(b"\x01at\x01");
+    let valid = content_with(b"\x01at\x01");
     let headers = valid
         .headers(&limits)
         .expect("valid")
         .expect("there are some");
     assert_eq!(headers.get_bool("a"), Some(true));
-    let error = with(b"\x01aZ").headers(&limits).expect_err("no such type");
+    let error = content_with(b"\x01aZ")
+        .headers(&limits)
+        .expect_err("no such type");
     assert_eq!(error.kind, DecodeErrorKind::UnknownFieldType(b'Z'));
     let none = Content::new((), &[], &Properties::EMPTY, Bytes::new()).expect("small");
     assert_eq!(none.headers(&limits), Ok(None));

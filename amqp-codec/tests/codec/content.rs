@@ -29,7 +29,7 @@ fn header(body_size: u64) -> (ContentHeader<'static>, Vec<u8>) {
     (header, payload)
 }
 
-/// An assembler that waits for a body of this size.
+/// Returns an assembler that has received a method and a header, and expects a body of `body_size` bytes.
 fn expecting(body_size: u64) -> Assembler<u8> {
     let mut assembler = Assembler::new();
     assembler.start(7, &[b"exchange", b"", b"key"]).unwrap();
@@ -44,7 +44,7 @@ fn expecting(body_size: u64) -> Assembler<u8> {
 }
 
 #[test]
-fn method_header_bodies() {
+fn assembles_method_header_and_body_frames() {
     let mut assembler = expecting(5);
     assert!(!assembler.is_idle());
     assert!(assembler.body(b"he", None).unwrap().is_none());
@@ -70,9 +70,9 @@ fn method_header_bodies() {
     assert_eq!(content.into_body(), "hello");
 }
 
-/// The size includes the body, whether or not it has an allocation of its own.
+/// `Content::size` includes the body, whether or not the body is stored in a separate allocation.
 #[test]
-fn size_of_small_and_large() {
+fn size_includes_small_and_large_bodies() {
     let strings_and_properties = b"exchangekey".len() + header(0).1[12..].len();
     let small = vec![1; Assembler::<u8>::SMALL_BODY];
     let large = vec![2; Assembler::<u8>::SMALL_BODY + 1];
@@ -152,7 +152,7 @@ fn order_is_enforced() {
 }
 
 #[test]
-fn another_class() {
+fn a_header_of_another_class_is_refused() {
     let mut assembler = Assembler::new();
     assembler.start((), &[]).unwrap();
     let header = ContentHeader {
@@ -169,10 +169,10 @@ fn more_body_than_announced() {
     for received in [0, 1, 4] {
         let mut assembler = expecting(5);
         assembler.body(&b"hello"[..received], None).unwrap();
-        let beyond = assembler.body(&b"world!"[received..], None);
+        let result = assembler.body(&b"world!"[received..], None);
         match received {
             0 => {
-                let error = beyond.unwrap_err();
+                let error = result.unwrap_err();
                 assert_eq!(
                     error,
                     ContentError::BodyTooLong {
@@ -183,7 +183,7 @@ fn more_body_than_announced() {
                 assert_eq!(error.reply_code(), ReplyCode(501));
             }
             _ => {
-                let error = beyond.unwrap_err();
+                let error = result.unwrap_err();
                 assert_eq!(
                     error,
                     ContentError::BodyTooLong {
@@ -194,7 +194,7 @@ fn more_body_than_announced() {
             }
         }
     }
-    // After the last byte nothing more belongs to the body.
+    // Once the body is complete, even an empty body frame is an error.
     let mut assembler = expecting(5);
     assembler.body(b"hello", None).unwrap().unwrap();
     assert_eq!(
@@ -249,7 +249,7 @@ fn large_bodies_in_one_frame_are_not_copied() {
     assert_eq!(content.properties(), header(0).0.properties);
     assert!(std::ptr::eq(&content.into_body()[..], payload));
 
-    // Copied if there is no source, or if the source does not contain the payload.
+    // The body is copied if no source buffer is given, or if the source buffer does not contain the payload.
     let other = Bytes::from(vec![b'y'; size]);
     let (before, after) = (buffer.slice(..size), buffer.slice(20..));
     for source in [Some(&other), Some(&before), Some(&after), None] {
@@ -261,7 +261,7 @@ fn large_bodies_in_one_frame_are_not_copied() {
         assert_eq!(content.body(), payload);
     }
 
-    // A body that is one byte smaller is copied, and so is a body in two frames.
+    // A body of only `SMALL_BODY` bytes is copied. So is a large body that arrives in two frames.
     let content = expecting(size as u64 - 1)
         .body(&payload[1..], Some(&buffer))
         .unwrap()
@@ -302,7 +302,7 @@ fn chunks() {
 }
 
 #[test]
-fn what_does_not_fit_is_refused_before_anything_is_written() {
+fn a_message_that_does_not_fit_is_refused_before_anything_is_written() {
     let long = "x".repeat(255);
     let publish = basic::Publish {
         routing_key: long.as_str().try_into().unwrap(),
@@ -315,7 +315,8 @@ fn what_does_not_fit_is_refused_before_anything_is_written() {
         ..Properties::EMPTY
     };
     let mut buf = Vec::new();
-    // Frame overhead 8, class, weight and body size 12, flags 2, table length 4, table 5000.
+    // The size is the sum of: frame overhead (8), class, weight and body size (12), flags (2), table length (4) and
+    // table (5000).
     let refused = EncodeError::FrameTooLarge {
         size: 5026,
         frame_max: 4096,
@@ -328,7 +329,8 @@ fn what_does_not_fit_is_refused_before_anything_is_written() {
     content::encode(1, &publish, &properties, b"", 5026, &mut buf).unwrap();
 
     let mut buf = Vec::new();
-    // Frame overhead 8, method id 4, reserved 2, exchange 1 + 0, routing key 1 + 255, bits 1.
+    // The size is the sum of: frame overhead (8), method id (4), reserved field (2), exchange (1 + 0), routing key (1 +
+    // 255) and bit fields (1).
     let refused = EncodeError::FrameTooLarge {
         size: 272,
         frame_max: 271,
@@ -377,7 +379,7 @@ fn a_message_on_the_wire() {
         content::encoded_len(&publish, &properties, 5, 4096),
         expected.len()
     );
-    // Up to 4088 bytes take one body frame, one byte more takes two.
+    // A body of up to 4088 bytes needs one frame. A body of 4089 bytes needs two.
     let head = expected.len() - 13;
     for (len, frames) in [(0, 0), (1, 1), (4088, 1), (4089, 2), (8176, 2), (8177, 3)] {
         let total = content::encoded_len(&publish, &properties, len, 4096);
@@ -389,7 +391,7 @@ fn a_message_on_the_wire() {
 }
 
 #[test]
-fn the_head_alone() {
+fn encode_head_writes_everything_but_the_body() {
     let publish = basic::Publish {
         routing_key: short!("q"),
         ..Default::default()
@@ -404,7 +406,7 @@ fn the_head_alone() {
         content::encode_head(1, &publish, properties, 5, &mut parts).unwrap();
         frame::encode_body(1, b"hello", &mut parts).unwrap();
         assert_eq!(parts, whole);
-        // A buffer that is too small is an error, not a panic. The body frame has 13 bytes.
+        // A buffer that is too small causes an error, not a panic. The head is everything but the 13-byte body frame.
         let needed = whole.len() - 13;
         let mut array = [0; 100];
         let mut room = &mut array[..needed - 1];
@@ -421,7 +423,7 @@ fn the_head_alone() {
     }
 }
 
-/// Assembles the contents of a stream of frames.
+/// Returns the messages assembled from the frames in `wire`.
 fn assemble(mut wire: &[u8], frame_max: u32) -> Vec<Content<()>> {
     let (mut assembler, mut contents) = (Assembler::new(), Vec::new());
     while let Some((raw, len)) = RawFrame::parse(wire, &limits()).unwrap() {
@@ -450,7 +452,7 @@ fn assemble(mut wire: &[u8], frame_max: u32) -> Vec<Content<()>> {
 
 proptest! {
     #[test]
-    fn split_and_put_together(
+    fn encoding_and_assembling_preserves_a_message(
         strings in [strategies::short(), strategies::short()],
         properties in strategies::properties(),
         body in vec(any::<u8>(), 0..3000),
@@ -486,7 +488,7 @@ proptest! {
 
     /// `Content::from_small` and an assembler make the same content.
     #[test]
-    fn whole_or_assembled(
+    fn from_small_agrees_with_the_assembler(
         strings in [strategies::short(), strategies::short()],
         properties in strategies::properties(),
         body in vec(any::<u8>(), 1..3000),
@@ -514,11 +516,12 @@ proptest! {
 
     /// Compares an assembler with a simple model, for any sequence of frames.
     #[test]
-    fn any_order(events in vec(prop_oneof![
+    fn matches_the_model(events in vec(prop_oneof![
         Just(Event::Method), (0u64..20).prop_map(Event::Header), (0usize..12).prop_map(Event::Body),
     ], 0..40)) {
         let mut assembler = Assembler::new();
-        // The next valid frame: `None` = a method, `Some(None)` = a header, `Some(Some(n))` = up to n body bytes.
+        // Which frame is valid next: `None` means a method, `Some(None)` a header, and `Some(Some(n))` a body frame of
+        // up to n bytes.
         let mut expected: Option<Option<u64>> = None;
         for event in events {
             match event {
@@ -562,9 +565,9 @@ enum Event {
     Body(usize),
 }
 
-/// `SmallContent::new` returns `None` for a content that is incomplete, not small or malformed.
+/// `SmallContent::new` returns `None` if the content is malformed, incomplete or too large.
 #[test]
-fn whole_needs_a_valid_header_and_a_complete_small_body() {
+fn small_content_needs_a_valid_header_and_a_complete_small_body() {
     let is_whole = |payload: &[u8], body: &[u8], limits: &Limits| {
         let whole = SmallContent::new(payload, body, limits);
         assert!(whole.is_none_or(|whole| whole.body() == body));

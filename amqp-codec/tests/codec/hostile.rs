@@ -1,4 +1,4 @@
-//! Malformed and malicious input.
+//! Tests with malformed and malicious input.
 
 use amqp_codec::basic::Properties;
 use amqp_codec::content::Announced;
@@ -11,7 +11,8 @@ use proptest::sample::Index;
 
 use crate::strategies::encoded_frame;
 
-/// Nested tables or arrays. Each contains only the next one, and the innermost is empty.
+/// Returns the bytes of `levels` nested tables (tag `F`) or arrays (tag `A`). Each level contains only the next level,
+/// and the innermost level is empty.
 fn nested(levels: usize, tag: u8) -> Vec<u8> {
     let entry = |inner: usize| {
         let key: &[u8] = if tag == b'F' { b"\0" } else { b"" };
@@ -58,7 +59,7 @@ fn nesting_is_bounded_not_recursed() {
 #[test]
 fn depth_limit_is_exact() {
     for tag in [b'F', b'A'] {
-        // The innermost table or array does not count, because it is empty.
+        // The innermost table or array does not count towards the depth, because it is empty.
         let limits = Limits::default();
         assert!(Table::decode(&nested(64, tag), &limits).is_ok());
         let error = Table::decode(&nested(65, tag), &limits).unwrap_err();
@@ -93,9 +94,9 @@ fn poison_headers_pass_through() {
 
         let (raw, _) = RawFrame::parse(&bytes, &limits).unwrap().unwrap();
         let frame = raw.decode(&limits).unwrap();
-        let mut again = Vec::new();
-        frame.encode(&mut again).unwrap();
-        assert_eq!(again, bytes);
+        let mut reencoded = Vec::new();
+        frame.encode(&mut reencoded).unwrap();
+        assert_eq!(reencoded, bytes);
         let Frame::Header { header, .. } = frame else {
             panic!("a header was sent")
         };
@@ -106,8 +107,8 @@ fn poison_headers_pass_through() {
 
 #[test]
 fn lengths_of_four_gigabytes() {
-    // A long string, a table and a nested table announce 4 GiB each. `tests/allocations.rs` shows that they allocate
-    // nothing.
+    // A long string, a table and a nested table announce 4 GiB each. `tests/allocations.rs` shows that decoding such
+    // input allocates nothing.
     for payload in [
         &b"\x00\x0a\x00\x14\xff\xff\xff\xff"[..],
         b"\x00\x0a\x00\x0b\xff\xff\xff\xff",
@@ -123,18 +124,18 @@ fn lengths_of_four_gigabytes() {
     );
 }
 
-/// Decodes frames like a connection, and encodes the valid ones again.
-fn consume(mut input: &[u8], limits: &Limits) {
+/// Decodes frames as a connection would, and checks that each valid frame encodes back to the same bytes.
+fn check_frames(mut input: &[u8], limits: &Limits) {
     while let Ok(Some((raw, len))) = RawFrame::parse(input, limits) {
         let bytes = &input[..len];
-        let mut again = Vec::new();
-        raw.encode(&mut again).unwrap();
-        assert_eq!(again, bytes);
+        let mut reencoded = Vec::new();
+        raw.encode(&mut reencoded).unwrap();
+        assert_eq!(reencoded, bytes);
         match raw.decode(limits) {
             Ok(frame) => {
-                again.clear();
-                frame.encode(&mut again).unwrap();
-                assert_eq!(again, bytes);
+                reencoded.clear();
+                frame.encode(&mut reencoded).unwrap();
+                assert_eq!(reencoded, bytes);
                 assert_eq!(frame.encoded_len(), len);
                 if let Frame::Header { header, .. } = &frame {
                     let _ = header.properties.headers(limits);
@@ -153,7 +154,7 @@ fn consume(mut input: &[u8], limits: &Limits) {
 proptest! {
     #[test]
     fn any_bytes(bytes in vec(any::<u8>(), 0..400)) {
-        consume(&bytes, &Limits::default());
+        check_frames(&bytes, &Limits::default());
         let _ = Method::decode(&bytes, &Limits::default());
         let header = ContentHeader::decode(&bytes);
         let announced = header.as_ref().map(Announced::from).map_err(|fault| *fault);
@@ -161,7 +162,8 @@ proptest! {
         let _ = Table::decode(&bytes, &Limits::default());
     }
 
-    /// Random bytes in a complete frame, often after a valid method id. They reach more code than random bytes alone.
+    /// Wraps random bytes in a complete frame, often after a valid method id. Such input gets further into the decoder
+    /// than purely random bytes.
     #[test]
     fn any_payload(
         kind in 0u8..10,
@@ -173,7 +175,7 @@ proptest! {
         let payload = [&class.to_be_bytes(), &method.to_be_bytes(), &rest[..]].concat();
         let mut bytes = Vec::new();
         RawFrame { kind, channel, payload: &payload }.encode(&mut bytes).unwrap();
-        consume(&bytes, &Limits::default());
+        check_frames(&bytes, &Limits::default());
     }
 
     #[test]
@@ -187,13 +189,13 @@ proptest! {
             let place = place.index(bytes.len());
             bytes[place] = byte;
         }
-        consume(&bytes, &Limits::default());
+        check_frames(&bytes, &Limits::default());
         let (method_frame_max, table_depth, table_entries) = limits;
-        let narrow = Limits::default()
+        let low_limits = Limits::default()
             .method_frame_max(method_frame_max)
             .table_depth(table_depth)
             .table_entries(table_entries);
-        consume(&bytes, &narrow);
+        check_frames(&bytes, &low_limits);
     }
 
     #[test]
@@ -204,7 +206,7 @@ proptest! {
     ], 0..200)) {
         if let Ok(table) = Table::decode(&content, &Limits::default()) {
             prop_assert_eq!(table.as_bytes(), &content);
-            // The iterator reaches the last byte of a checked table.
+            // The rebuilt table has the same length, which shows that the iterator reads a validated table to its end.
             let rebuilt: Table<'_> = table.iter().collect();
             prop_assert_eq!(rebuilt.as_bytes().len(), content.len());
         }

@@ -1,4 +1,4 @@
-//! What the specification says about methods and codes.
+//! Tests of the metadata that comes from the specification: method names, directions, replies and reply codes.
 
 use amqp_codec::{DecodeErrorKind, Direction, MethodFields as _, MethodId, ReplyCode, Request};
 use amqp_codec::{basic, channel, confirm, connection, exchange, queue, tx};
@@ -31,7 +31,7 @@ fn names() {
     }
 }
 
-/// The type of the reply is the method that the specification names.
+/// `Request::Reply` is the method that the specification names as the reply to the request.
 #[test]
 fn requests_know_their_replies() {
     fn check<M: Request>() {
@@ -102,8 +102,8 @@ fn reply_codes() {
     assert!(ReplyCode::NOT_FOUND.is_soft() && !ReplyCode::NOT_FOUND.is_hard());
 }
 
-/// The reply code for each kind of error. Where RabbitMQ and the specification differ, it is that of RabbitMQ
-/// (docs/protocol.md, 35 to 38).
+/// Checks the reply code for each kind of error. Where RabbitMQ and the specification differ, the codec uses RabbitMQ's
+/// code (docs/protocol.md, facts 35 to 38).
 #[test]
 fn codes_of_violations() {
     use DecodeErrorKind::*;

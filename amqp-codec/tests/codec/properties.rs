@@ -1,4 +1,4 @@
-//! Properties that are built, read and sent in their wire form.
+//! Tests of `PropertyBuf` and `RawProperties`, which hold message properties in encoded form.
 
 use amqp_codec::basic::{self, Properties};
 use amqp_codec::content::{self, Property, PropertyBuf, RawProperties};
@@ -40,7 +40,7 @@ fn string<'a>(properties: &'a Properties<'_>, property: Property) -> Option<Shor
     value.as_ref().map(ShortStr::as_borrowed)
 }
 
-/// Copies one property of `from`, if it is set.
+/// Copies `property` into `buf`, if that property is set in `from`.
 fn set(buf: &mut PropertyBuf, property: Property, from: &Properties<'_>) {
     match property {
         Property::Headers => {
@@ -89,21 +89,21 @@ proptest! {
         first in properties(),
         last in properties(),
         order in Just(all()).prop_shuffle(),
-        again in subsequence(all(), 0..14),
+        overwritten in subsequence(all(), 0..14),
     ) {
         let mut buf = PropertyBuf::new();
         for property in &order {
             set(&mut buf, *property, &last);
         }
-        for property in &again {
+        for property in &overwritten {
             set(&mut buf, *property, &first);
         }
         for property in order {
             set(&mut buf, property, &last);
         }
         let mut expected = last.clone();
-        for property in again {
-            keep(&mut expected, property, &first, &last);
+        for property in overwritten {
+            merge(&mut expected, property, &first, &last);
         }
         let mut wire = Vec::new();
         expected.encode(&mut wire).expect("small");
@@ -146,7 +146,7 @@ proptest! {
         prop_assert_eq!(raw.header(b"none has this name", &limits), None);
     }
 
-    /// `set_header` replaces the headers with the same name, and keeps all other headers.
+    /// `set_header` replaces any header with the same name, and keeps all other headers.
     #[test]
     fn headers_one_by_one(before in any_table(), properties in properties()) {
         let mut buf = PropertyBuf::try_from(&properties).expect("small");
@@ -166,7 +166,8 @@ proptest! {
         prop_assert_eq!(others, Properties { headers: None, ..properties.clone() });
     }
 
-    /// `encode_publish` writes the same bytes as `encode_head`, with the added header before the others.
+    /// `encode_publish` writes the same bytes as `encode_head`. If it adds a header, that header comes first in the
+    /// headers table.
     #[test]
     fn encode_publish_agrees_with_encode_head(
         properties in properties(),
@@ -190,7 +191,7 @@ proptest! {
         }
         content::encode_head(9, &publish, &sent, body_len, &mut expected).expect("small");
 
-        // Appends to the byte that the buffer already contains.
+        // The buffer starts with one byte, to check that `encode_publish` appends to the existing bytes.
         let mut wire = vec![1];
         let buf = PropertyBuf::try_from(&properties).expect("small");
         let entry = if added { entry.as_bytes() } else { &[] };
@@ -213,33 +214,33 @@ proptest! {
     }
 }
 
-/// A property that `last` does not set keeps its value from `first`.
-fn keep(
+/// Sets `property` in `expected` to its value in `last`, or to its value in `first` if `last` does not set it.
+fn merge(
     expected: &mut Properties<'static>,
     property: Property,
     first: &Properties<'static>,
     last: &Properties<'static>,
 ) {
-    macro_rules! keep {
+    macro_rules! merge {
         ($field:ident) => {
             expected.$field = last.$field.clone().or(first.$field.clone())
         };
     }
     match property {
-        Property::ContentType => keep!(content_type),
-        Property::ContentEncoding => keep!(content_encoding),
-        Property::Headers => keep!(headers),
-        Property::DeliveryMode => keep!(delivery_mode),
-        Property::Priority => keep!(priority),
-        Property::CorrelationId => keep!(correlation_id),
-        Property::ReplyTo => keep!(reply_to),
-        Property::Expiration => keep!(expiration),
-        Property::MessageId => keep!(message_id),
-        Property::Timestamp => keep!(timestamp),
-        Property::Kind => keep!(kind),
-        Property::UserId => keep!(user_id),
-        Property::AppId => keep!(app_id),
-        Property::ClusterId => keep!(cluster_id),
+        Property::ContentType => merge!(content_type),
+        Property::ContentEncoding => merge!(content_encoding),
+        Property::Headers => merge!(headers),
+        Property::DeliveryMode => merge!(delivery_mode),
+        Property::Priority => merge!(priority),
+        Property::CorrelationId => merge!(correlation_id),
+        Property::ReplyTo => merge!(reply_to),
+        Property::Expiration => merge!(expiration),
+        Property::MessageId => merge!(message_id),
+        Property::Timestamp => merge!(timestamp),
+        Property::Kind => merge!(kind),
+        Property::UserId => merge!(user_id),
+        Property::AppId => merge!(app_id),
+        Property::ClusterId => merge!(cluster_id),
     }
 }
 

@@ -18,7 +18,7 @@ const LIMITS: Limits = Limits::UNLIMITED
     .table_depth(64)
     .table_entries(65_536);
 
-/// The complete frames at the start of the input, and their length in bytes.
+/// Returns the complete frames at the start of the input, and their total length in bytes.
 fn frames(mut input: &[u8]) -> (Vec<RawFrame<'_>>, usize) {
     let (mut frames, mut taken) = (Vec::new(), 0);
     while let Some((frame, len)) = RawFrame::parse(input, &LIMITS).unwrap() {
@@ -70,9 +70,9 @@ proptest! {
         prop_assert_eq!(decoded.encoded_len(), bytes.len());
         prop_assert_eq!(decoded.channel(), raw.channel);
         prop_assert_eq!(&encoded(&decoded), &bytes);
-        let mut again = Vec::new();
-        raw.encode(&mut again).unwrap();
-        prop_assert_eq!(again, bytes);
+        let mut reencoded = Vec::new();
+        raw.encode(&mut reencoded).unwrap();
+        prop_assert_eq!(reencoded, bytes);
     }
 
     #[test]
@@ -94,7 +94,7 @@ proptest! {
             let missing = frame::needed(&stream[from..cut]);
             prop_assert!(missing > 0, "all complete frames have been returned");
             if cut + missing <= stream.len() {
-                // With one byte less the frame is still incomplete.
+                // If fewer than `missing` bytes arrive, the frame is still incomplete.
                 prop_assert_eq!(frames(&stream[from..cut + missing - 1]).1, 0);
             }
         }

@@ -1,4 +1,4 @@
-//! Strategies for all types of the codec. They include values that are valid, but that peers rarely send.
+//! Proptest strategies for all types of the codec. The strategies also generate valid values that peers rarely send.
 
 use amqp_codec::basic::Properties;
 use amqp_codec::{
@@ -27,12 +27,13 @@ fn reply_code() -> impl Strategy<Value = ReplyCode> {
     any::<u16>().prop_map(ReplyCode)
 }
 
-/// The undefined bits of an octet whose lowest `used` bits are fields.
+/// Generates the undefined bits of a bit-field octet. The lowest `used` bits belong to fields, and are left at 0.
 fn bits_above(used: u32) -> impl Strategy<Value = u8> {
     any::<u8>().prop_map(move |bits| bits.checked_shl(used).unwrap_or(0))
 }
 
-/// A tag and a value, encoded without the codec. Includes booleans other than 0 and 1, NaN, and strings of any bytes.
+/// Generates a type tag and a value, encoded without using the codec. The values include NaN, strings of arbitrary
+/// bytes, and booleans other than 0 and 1.
 fn encoded_value() -> impl Strategy<Value = Vec<u8>> {
     let leaf = prop_oneof![
         tagged(b"t", vec(any::<u8>(), 1)),
@@ -68,7 +69,7 @@ fn with_length(content: Vec<u8>) -> Vec<u8> {
 
 fn encoded_entries(
     value: impl Strategy<Value = Vec<u8>>,
-    most: usize,
+    max_entries: usize,
 ) -> impl Strategy<Value = Vec<u8>> {
     let key = prop_oneof![
         prop::sample::select(vec!["", "a", "b", "x-death", "CC"])
@@ -76,10 +77,10 @@ fn encoded_entries(
         vec(any::<u8>(), 0..20),
     ];
     let entry = (key, value).prop_map(|(key, value)| [vec![key.len() as u8], key, value].concat());
-    vec(entry, 0..=most).prop_map(|entries| entries.concat())
+    vec(entry, 0..=max_entries).prop_map(|entries| entries.concat())
 }
 
-/// The content of a valid table.
+/// Generates the encoded entries of a valid table, without the length prefix.
 pub(crate) fn table_content() -> impl Strategy<Value = Vec<u8>> {
     encoded_entries(encoded_value(), 8)
 }
@@ -92,7 +93,7 @@ pub(crate) fn table() -> impl Strategy<Value = Table<'static>> {
     })
 }
 
-/// A valid table in half of the cases, or else any bytes.
+/// Generates a valid table half of the time, and arbitrary bytes otherwise.
 fn raw_table() -> impl Strategy<Value = RawTable<'static>> {
     prop_oneof![table_content(), vec(any::<u8>(), 0..100)]
         .prop_map(|content| RawTable::from_bytes(&content).into_owned())
@@ -102,7 +103,7 @@ fn raw_table() -> impl Strategy<Value = RawTable<'static>> {
 /// literals have no `..` and the match has no `_`.
 macro_rules! methods {
     ($($variant:ident($class:ident::$name:ident { $($field:ident: $strategy:expr),* $(,)? }),)*) => {
-        /// One strategy for each method, in the order of the list.
+        /// Returns one strategy for each method, in the order in which the macro call lists the methods.
         pub(crate) fn each_method() -> Vec<BoxedStrategy<Method<'static>>> {
             vec![$(
                 (Just(()), $($strategy,)*)
@@ -339,7 +340,7 @@ pub(crate) fn header() -> impl Strategy<Value = ContentHeader<'static>> {
     })
 }
 
-/// An encoded frame. Strategies cannot return a [`Frame`], because body frames borrow their payload.
+/// Generates an encoded frame. A strategy cannot return a [`Frame`], because body frames borrow their payload.
 pub(crate) fn encoded_frame() -> impl Strategy<Value = Vec<u8>> {
     let channel = any::<u16>();
     prop_oneof![

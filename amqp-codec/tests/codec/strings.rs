@@ -16,7 +16,7 @@ fn length_of_short_strings() {
     assert_eq!(ShortStr::try_from(too_long.clone().into_bytes()), error);
     assert_eq!(ShortStr::try_from(Cow::from(&too_long)), error);
     assert_eq!(ShortStr::try_from(LongStr::from(&too_long)), error);
-    // 128 characters of two bytes each are 256.
+    // The limit is in bytes, so 128 two-byte characters exceed it.
     assert_eq!(ShortStr::try_from("é".repeat(128)), error);
 
     let mut wire = Vec::new();
@@ -37,7 +37,7 @@ fn owned_and_borrowed_are_alike() {
     assert_eq!(map.get(&borrowed), Some(&1));
     assert_eq!(map.get(b"queue".as_slice()), Some(&1));
 
-    // Clones share the bytes of a `ShortStr` that is too long to be stored inline.
+    // If a `ShortStr` is too long to be stored inline, its clones share the same bytes.
     let owned = ShortStr::try_from("a queue with a long name".to_owned()).unwrap();
     let (first, second) = (owned.clone(), owned);
     assert!(std::ptr::eq(first.as_bytes(), second.as_bytes()));

@@ -17,7 +17,7 @@ fn failure(content: &[u8], limits: Limits) -> (DecodeErrorKind, u64) {
     (error.kind, error.offset)
 }
 
-/// Each type of value: its bytes as RabbitMQ reads and writes them.
+/// Each type of value is decoded from, and encoded to, the bytes that RabbitMQ uses.
 #[test]
 fn every_type() {
     let nested = table! { "k" => true };
@@ -95,12 +95,13 @@ fn malformed() {
     assert_eq!(failure(b"\x01k", limits), (Truncated, 2));
     assert_eq!(failure(b"\x01kI\0\0\0", limits), (Truncated, 3));
     assert_eq!(failure(b"\x01kS\0\0\0\x03ab", limits), (Truncated, 7));
-    // The nested table ends within a value. The outer table has more bytes.
+    // The nested table ends in the middle of a value. This is an error even though the outer table has more bytes.
     assert_eq!(
         failure(b"\x01aF\0\0\0\x04\x01bI\0\0\0\0\x01cV", limits),
         (Truncated, 10)
     );
-    // After and within a nested table or array, offsets still count from the start of the outermost table.
+    // The offset of an error counts from the start of the outermost table, even if the error is inside or after a
+    // nested table or array.
     assert_eq!(
         failure(b"\x01aF\0\0\0\x03\x01bV\x01c?", limits),
         (UnknownFieldType(b'?'), 12)
@@ -114,7 +115,7 @@ fn malformed() {
 /// Nests arrays and tables alternately. Each level contains the next level and then an integer, so the decoder has to
 /// remember where each level ends. The declared length of level `cut` is one byte too short, which truncates its
 /// integer.
-fn nested_in_turn(levels: usize, cut: Option<usize>) -> Vec<u8> {
+fn nest_alternately(levels: usize, cut: Option<usize>) -> Vec<u8> {
     let mut value = b"V".to_vec();
     for level in 0..levels {
         let (tag, key): (&[u8], &[u8]) = if level % 2 == 0 {
@@ -134,11 +135,11 @@ fn nested_lengths_are_checked_at_any_depth() {
     let limits = Limits::default();
     for levels in 1..60 {
         assert!(
-            Table::decode(&nested_in_turn(levels, None), &limits).is_ok(),
+            Table::decode(&nest_alternately(levels, None), &limits).is_ok(),
             "{levels}"
         );
         for cut in 0..levels {
-            let (kind, _) = failure(&nested_in_turn(levels, Some(cut)), limits);
+            let (kind, _) = failure(&nest_alternately(levels, Some(cut)), limits);
             assert_eq!(kind, DecodeErrorKind::Truncated, "{levels}, {cut}");
         }
     }
@@ -147,7 +148,7 @@ fn nested_lengths_are_checked_at_any_depth() {
 #[test]
 fn limits() {
     let entries = |count| Limits::default().table_entries(count);
-    // Three entries, one of them an array of two.
+    // The table has three entries, and one entry is an array of two values. All five count towards the limit.
     let content = b"\x01aV\x01bA\0\0\0\x02VV\x01cV";
     assert!(Table::decode(content, &entries(5)).is_ok());
     assert_eq!(
@@ -212,7 +213,7 @@ fn getters() {
 }
 
 #[test]
-fn first_of_duplicates_counts() {
+fn get_returns_the_first_entry_of_a_duplicate_key() {
     let table = decode(b"\x01kB\x01\x01kB\x02");
     assert_eq!(table.len(), 2);
     assert_eq!(table.get_i64("k"), Some(1));
@@ -233,7 +234,7 @@ fn insert_and_remove() {
     table.insert(String::from("b"), "x").unwrap();
     table.insert(short!("c"), Value::Void).unwrap();
     assert_eq!(table.as_bytes(), b"\x01aB\x01\x01bS\0\0\0\x01x\x01cV");
-    // Replaces the first entry in place, even if the size changes.
+    // Inserting an existing key replaces the first entry with that key in place, even if the size changes.
     table.insert("b", false).unwrap();
     assert_eq!(table.as_bytes(), b"\x01aB\x01\x01bt\x00\x01cV");
     let too_long = "k".repeat(256);
@@ -268,10 +269,11 @@ fn insert_and_remove() {
 #[test]
 fn equal_as_maps() {
     let sent = decode(b"\x01bt\x02\x01aL\0\0\0\0\0\0\0\x05\x01bt\x00");
-    // As RabbitMQ 4 gives it back: sorted, without the duplicate, `L` as `l`, the bool as 1.
-    let back = decode(b"\x01al\0\0\0\0\0\0\0\x05\x01bt\x01");
-    assert_ne!(sent, back);
-    assert!(sent.eq_as_map(&back) && back.eq_as_map(&sent));
+    // This is how RabbitMQ 4 relays `sent`. It sorts the keys, removes the duplicate, changes `L` to `l`, and encodes
+    // true as 1.
+    let relayed = decode(b"\x01al\0\0\0\0\0\0\0\x05\x01bt\x01");
+    assert_ne!(sent, relayed);
+    assert!(sent.eq_as_map(&relayed) && relayed.eq_as_map(&sent));
 
     let same = |left: &Table<'_>, right: &Table<'_>| {
         assert_eq!(left.eq_as_map(right), right.eq_as_map(left));
@@ -308,15 +310,15 @@ fn equal_as_maps() {
 #[test]
 fn contains_as_map() {
     let sent = table! { "b" => 2, "BCC" => Array::from(["q"]), "a" => 1 };
-    let back = table! { "a" => 1i64, "added" => true, "b" => 2i64 };
-    assert!(back.contains_as_map(&sent, &["BCC"]));
-    assert!(!back.contains_as_map(&sent, &[]));
+    let relayed = table! { "a" => 1i64, "added" => true, "b" => 2i64 };
+    assert!(relayed.contains_as_map(&sent, &["BCC"]));
+    assert!(!relayed.contains_as_map(&sent, &[]));
     assert!(!table! { "a" => 1 }.contains_as_map(&sent, &["BCC"]));
     assert!(!table! { "a" => 1, "b" => 3 }.contains_as_map(&sent, &["BCC"]));
-    assert!(back.contains_as_map(&Table::EMPTY, &[]));
-    // `count_extra_keys` counts the keys of `back` that its argument lacks. The values of ignored keys are not
-    // compared.
-    let map = back.to_map();
+    assert!(relayed.contains_as_map(&Table::EMPTY, &[]));
+    // `count_extra_keys` counts the keys that are in `relayed` but not in the table passed to it. The second argument
+    // lists keys whose values are not compared.
+    let map = relayed.to_map();
     assert_eq!(map.count_extra_keys(&sent, &["BCC"]), Some(1));
     assert_eq!(map.count_extra_keys(&sent, &[]), None);
     assert_eq!(map.count_extra_keys(&Table::EMPTY, &[]), Some(3));
@@ -378,7 +380,7 @@ proptest! {
     #[test]
     fn map_equality_ignores_order(content in strategies::table_content(), seed in any::<u64>()) {
         let table = decode(&content);
-        // Without duplicates, in another order.
+        // Builds a table with the same entries, but without duplicate keys and in a different order.
         let mut entries: Vec<(ShortStr<'_>, Value<'_>)> = Vec::new();
         for (key, value) in &table {
             if entries.iter().all(|(seen, _)| *seen != key) {

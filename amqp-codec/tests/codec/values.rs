@@ -1,4 +1,4 @@
-//! The accessors of values, owned values, and arrays.
+//! Tests of owned values, arrays, and the accessors of `Value`.
 
 use amqp_codec::{Array, Decimal, Limits, Table, Value, short, table};
 
@@ -38,7 +38,7 @@ fn integer(i64: i64, u64: Option<u64>) -> Views<'static> {
     }
 }
 
-fn each() -> Vec<(Value<'static>, Views<'static>)> {
+fn cases() -> Vec<(Value<'static>, Views<'static>)> {
     let none = Views::default;
     vec![
         (
@@ -87,7 +87,7 @@ fn each() -> Vec<(Value<'static>, Views<'static>)> {
                 ..none()
             },
         ),
-        // Not UTF-8, so that only the bytes can be read.
+        // This string is not UTF-8, so it can only be read as bytes.
         (
             Value::LongStr(b"\xff".into()),
             Views {
@@ -129,14 +129,14 @@ fn each() -> Vec<(Value<'static>, Views<'static>)> {
 
 #[test]
 fn views_of_each_type() {
-    for (value, expected) in each() {
+    for (value, expected) in cases() {
         assert_eq!(views(&value), expected, "{value:?}");
     }
 }
 
 #[test]
-fn getters_of_a_table_look_at_the_type() {
-    for (value, expected) in each() {
+fn table_getters_check_the_type() {
+    for (value, expected) in cases() {
         let table = Table::from([(short!("k"), value)]);
         assert_eq!(table.get_bool("k"), expected.bool, "{table:?}");
         assert_eq!(table.get_i64("k"), expected.i64, "{table:?}");
@@ -156,7 +156,7 @@ fn getters_of_a_table_look_at_the_type() {
 /// An owned value outlives the bytes it was read from.
 #[test]
 fn owned_values() {
-    for (value, _) in each() {
+    for (value, _) in cases() {
         let owned: Value<'static> = {
             let table = Table::from([(short!("k"), value.clone())]);
             let bytes = table.as_bytes().to_vec();

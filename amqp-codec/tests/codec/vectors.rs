@@ -7,12 +7,12 @@ use amqp_codec::{
     short, table, tx,
 };
 
-/// The parts as one piece.
+/// Concatenates the parts.
 fn wire(parts: &[&[u8]]) -> Vec<u8> {
     parts.concat()
 }
 
-/// Checks that the bytes are decoded to this frame, and that the frame is encoded to these bytes.
+/// Checks that `bytes` decode to `expected`, and that `expected` encodes to `bytes`.
 fn check(bytes: &[u8], expected: Frame<'_>) {
     let limits = Limits::default();
     let (raw, len) = RawFrame::parse(bytes, &limits)
@@ -75,13 +75,13 @@ fn connection_start() {
         b"\x00\x0a\x00\x0a",               // connection.start
         b"\x00\x09",                       // version 0-9
         b"\x00\x00\x00\x36",               // properties: 54 bytes
-        b"\x07product",                    // 8
-        b"S\x00\x00\x00\x08RabbitMQ",      // 13
-        b"\x0ccapabilities",               // 13
-        b"F\x00\x00\x00\x0f",              // 5
-        b"\x0cbasic.nack12t\x01",          // 15
-        b"\x00\x00\x00\x0ePLAIN AMQPLAIN", // 18
-        b"\x00\x00\x00\x05en_US",          // 9
+        b"\x07product",                    // 8 bytes
+        b"S\x00\x00\x00\x08RabbitMQ",      // 13 bytes
+        b"\x0ccapabilities",               // 13 bytes
+        b"F\x00\x00\x00\x0f",              // 5 bytes
+        b"\x0cbasic.nack12t\x01",          // 15 bytes
+        b"\x00\x00\x00\x0ePLAIN AMQPLAIN", // 18 bytes
+        b"\x00\x00\x00\x05en_US",          // 9 bytes
         b"\xce",
     ]);
     let start = connection::Start {
@@ -185,7 +185,7 @@ fn open() {
         b"\x01\x00\x07\x00\x00\x00\x05\x00\x14\x00\x0a\x00\xce",
         channel::Open::default(),
     );
-    // The reserved field of open-ok is a long string, that of open a short one.
+    // The reserved field is a long string in channel.open-ok, but a short string in channel.open.
     check_method(
         7,
         b"\x01\x00\x07\x00\x00\x00\x08\x00\x14\x00\x0b\x00\x00\x00\x00\xce",
@@ -235,7 +235,7 @@ fn close() {
 
 #[test]
 fn declare() {
-    // Bits from the lowest on: passive, durable, exclusive, auto-delete, no-wait.
+    // The bits of queue.declare are, lowest first: passive, durable, exclusive, auto-delete, no-wait.
     let bytes = wire(&[
         b"\x01\x00\x01\x00\x00\x00\x23\x00\x32\x00\x0a",
         b"\x00\x00\x01q",
@@ -243,7 +243,7 @@ fn declare() {
         b"\x00\x00\x00\x16\x0dx-message-ttlI\x00\x00\xea\x60\x00V\x01",
         b"\xce",
     ]);
-    // The table above is malformed: its last entry is the length of a key without the key.
+    // The table above is malformed, because it ends after the length byte of a key.
     let limits = Limits::default();
     let (raw, _) = RawFrame::parse(&bytes, &limits).unwrap().unwrap();
     let error = raw.decode(&limits).unwrap_err();
@@ -268,7 +268,7 @@ fn declare() {
     };
     check_method(1, &bytes, declare);
 
-    // passive, durable, auto-delete, internal, no-wait
+    // The bits of exchange.declare are, lowest first: passive, durable, auto-delete, internal, no-wait.
     check_method(
         1,
         b"\x01\x00\x01\x00\x00\x00\x14\x00\x28\x00\x0a\x00\x00\x01e\x06fanout\x0a\x00\x00\x00\x00\xce",
@@ -370,7 +370,7 @@ fn acknowledgements() {
             undefined_bits: 0,
         },
     );
-    // A server's nack may have the requeue bit. Only bit 0 is `multiple`.
+    // A server may set the requeue bit (bit 1) in a nack. That bit must not be read as `multiple` (bit 0).
     check_method(
         1,
         b"\x01\x00\x01\x00\x00\x00\x0d\x00\x3c\x00\x78\x00\x00\x00\x00\x00\x00\x00\x07\x02\xce",
@@ -433,7 +433,7 @@ fn content_header() {
         b"\xff\xfc",
         b"\x01a",                            // content-type
         b"\x01b",                            // content-encoding
-        b"\x00\x00\x00\x04\x01kt\x02",       // headers: a bool of 2
+        b"\x00\x00\x00\x04\x01kt\x02",       // headers: a boolean with the value 2
         b"\x02",                             // delivery-mode
         b"\x09",                             // priority
         b"\x01c",                            // correlation-id
@@ -516,7 +516,7 @@ fn failure(bytes: &[u8]) -> (DecodeErrorKind, u64, u16) {
 #[test]
 fn violations_of_framing() {
     use DecodeErrorKind::*;
-    // These errors are found in the first seven bytes.
+    // The following errors are detected from the first seven bytes of a frame.
     assert_eq!(
         failure(b"\x04\x00\x00\x00\x00\x00\x00"),
         (UnknownFrameType(4), 0, 501)
@@ -530,7 +530,7 @@ fn violations_of_framing() {
         (HeartbeatPayload, 3, 501)
     );
     let too_large = |size, max| FrameTooLarge { size, max };
-    // 4088 bytes of body fit a frame_max of 4096, 4089 do not.
+    // A frame_max of 4096 allows 4088 bytes of body, but this frame announces 4089.
     assert_eq!(
         failure(b"\x03\x00\x01\x00\x00\x0f\xf9"),
         (too_large(4097, 4096), 3, 501)
@@ -584,7 +584,7 @@ fn violations_within_methods() {
         failure(b"\x01\x00\x01\x00\x00\x00\x04\x00\x1f\x00\x0a\xce"),
         (unknown(31, 10), 7, 503)
     );
-    // Three truncated payloads: cut inside the method id, before the method id, and inside a field.
+    // The three payloads are truncated inside the method id, before the method id, and inside a field.
     assert_eq!(
         failure(b"\x01\x00\x01\x00\x00\x00\x03\x00\x3c\x00\xce"),
         (Truncated, 9, 502)
@@ -597,19 +597,19 @@ fn violations_within_methods() {
         failure(b"\x01\x00\x01\x00\x00\x00\x07\x00\x3c\x00\x15\x03ta\xce"),
         (Truncated, 12, 502)
     );
-    // A consume-ok with an extra byte after the consumer tag.
+    // This consume-ok has an extra byte after the consumer tag.
     assert_eq!(
         failure(b"\x01\x00\x01\x00\x00\x00\x07\x00\x3c\x00\x15\x01t\x00\xce"),
         (TrailingBytes, 13, 502)
     );
-    // A field type of `U`, which RabbitMQ refuses too, at the sixth byte of the table's content.
+    // The sixth byte of the table's content is the field type `U`. Like RabbitMQ, the codec refuses this type.
     assert_eq!(
         failure(
             b"\x01\x00\x00\x00\x00\x00\x12\x00\x0a\x00\x0b\x00\x00\x00\x0a\x04key U\x00\x00\x01\0\xce"
         ),
         (UnknownFieldType(b'U'), 20, 502)
     );
-    // A table whose last entry reaches beyond the table, though not beyond the frame.
+    // The last entry of the table announces a length that extends past the end of the table.
     assert_eq!(
         failure(
             b"\x01\x00\x00\x00\x00\x00\x14\x00\x0a\x00\x0b\x00\x00\x00\x07\x01kS\0\0\0\x09\x00\x00\x00\x00\x00\xce"
@@ -637,7 +637,7 @@ fn violations_within_headers() {
         failure(&header(b"\0\x3c", b"\0\x01", b"\0\0")),
         (Weight(1), 9, 505)
     );
-    // The continuation bit, and the undefined bit.
+    // The two lowest property flags are refused: the continuation bit (1) and the undefined bit (2).
     assert_eq!(
         failure(&header(b"\0\x3c", b"\0\0", b"\0\x01")),
         (PropertyFlags(1), 19, 502)
@@ -654,10 +654,11 @@ fn violations_within_headers() {
         failure(&header(b"\0\x3c", b"\0\0", b"\0")),
         (Truncated, 19, 502)
     );
-    // The entries of the headers table are decoded lazily, but a table length beyond the frame fails immediately.
-    let beyond = header(b"\0\x3c", b"\0\0", b"\x20\0\0\0\0\x05\x01kV\0");
-    assert_eq!(failure(&beyond), (Truncated, 25, 502));
-    // The codec accepts any class. The assembler checks that it is `basic`.
+    // The entries of the headers table are decoded lazily, but decoding fails immediately if the table extends past the
+    // end of the frame.
+    let overlong_table = header(b"\0\x3c", b"\0\0", b"\x20\0\0\0\0\x05\x01kV\0");
+    assert_eq!(failure(&overlong_table), (Truncated, 25, 502));
+    // The frame decoder accepts any class. Checking that the class is `basic` is left to the assembler.
     let limits = Limits::default();
     let other = header(b"\0\x0a", b"\0\0", b"\0\0");
     let (raw, _) = RawFrame::parse(&other, &limits).unwrap().unwrap();
@@ -680,7 +681,7 @@ fn nonsense_can_be_encoded() {
 }
 
 #[test]
-fn too_small_a_buffer_is_an_error() {
+fn a_buffer_that_is_too_small_is_an_error() {
     let publish = basic::Publish::default();
     let size = frame::method_frame_len(&publish);
     let mut array = [0xAA; 64];

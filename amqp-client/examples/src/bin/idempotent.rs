@@ -1,7 +1,7 @@
 //! A consumer that handles each message once, although the broker may deliver a message twice.
 //!
 //! The consumer writes the message's id and its effect to SQLite in one transaction, and acks after the commit.
-//! `idempotent` bills the orders that `outbox` publishes. Ctrl-C ends it.
+//! `idempotent` bills the orders that `outbox` publishes. Ctrl-C stops the program.
 
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
 

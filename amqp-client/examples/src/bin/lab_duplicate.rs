@@ -1,5 +1,6 @@
-//! Lab: the broker takes a message, but the connection breaks before the confirm arrives. The publisher publishes the message
-//! again, so the queue has it twice. Both copies have the same id, by which the consumer recognises the duplicate.
+//! Lab: the broker accepts a message, but the connection breaks before the confirm arrives. The publisher publishes the
+//! message again, so the queue holds two copies. The consumer recognises the duplicate because both copies have the
+//! same id.
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
 
 use std::collections::HashSet;
@@ -21,7 +22,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("confirmed, after {} retry", client.metrics().retries);
     println!("the queue has {}", broker.queue("orders").ready());
 
-    // A service keeps the ids in a database table: see `idempotent`.
+    // A real service would keep the ids in a database table: see `idempotent`.
     let mut handled = HashSet::new();
     let mut orders = client.consume(Consume::new("orders")).await?;
     for _ in 0..2 {

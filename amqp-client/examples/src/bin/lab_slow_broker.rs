@@ -1,7 +1,6 @@
-//! Lab: publishes a million messages to a broker that confirms each after 2 ms: `lab_slow_broker [MESSAGES]`.
+//! Lab: publishes a million messages to a broker that delays each confirm by 2 ms. Usage: `lab_slow_broker [MESSAGES]`.
 //!
-//! The number of messages in flight is limited. So a slow broker slows down the source of the messages, and memory does not
-//! grow.
+//! The number of messages in flight is limited, so a slow broker slows down the producer and memory use does not grow.
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
 
 use std::time::{Duration, Instant};
@@ -31,14 +30,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let publisher = client.publisher();
     let began = Instant::now();
-    let mut most = 0;
+    let mut max_in_flight = 0;
     let numbers = stream::iter(0_u64..count);
     let publishes =
         numbers.map(|number| publisher.publish("", "numbers", Message::new(number.to_string())));
     let mut outcomes = publishes.buffer_unordered(1_000);
     while let Some(outcome) = outcomes.next().await {
         outcome?;
-        most = most.max(client.metrics().in_flight);
+        max_in_flight = max_in_flight.max(client.metrics().in_flight);
     }
     let metrics = client.metrics();
     println!(
@@ -46,7 +45,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         metrics.published.confirmed,
         began.elapsed()
     );
-    println!("never more than {most} in flight");
+    println!("never more than {max_in_flight} in flight");
     client.close().await?;
     Ok(())
 }

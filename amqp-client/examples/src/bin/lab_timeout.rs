@@ -1,4 +1,5 @@
-//! Lab: a confirm arrives after the publisher's deadline. The publish returns an error, but the message is in its queue.
+//! Lab: a confirm arrives after the publisher's deadline. The publish returns an error, but the message has reached the
+//! queue.
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
 
 use std::time::Duration;
@@ -11,7 +12,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let broker = Broker::start().await?;
     broker.queue("orders").declare();
     let client = Client::connect(broker.url()).await?;
-    let late = broker.on_publish("orders").hold().once();
+    let held_confirm = broker.on_publish("orders").hold().once();
 
     let publisher = client.publisher().deadline(Duration::from_millis(200));
     if let Err(failure) = publisher.publish("", "orders", Message::new("tea")).await {
@@ -19,7 +20,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         println!("the queue has {}", broker.queue("orders").ready());
         println!("publishing again with a new message id would create a second order for the tea");
     }
-    late.release();
+    held_confirm.release();
     client.close().await?;
     Ok(())
 }

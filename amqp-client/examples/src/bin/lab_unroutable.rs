@@ -24,10 +24,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .binding(Binding::queue("lost-and-found").to("lost"));
     client.declare(topology).await?;
 
-    // No queue is bound to `plain`, or to `caught`.
+    // No queue is bound to the exchanges `plain` and `caught`.
     let mandatory = client.publisher();
     let not_mandatory = client.publisher().not_mandatory();
-    for (what, publisher, exchange) in [
+    for (case, publisher, exchange) in [
         ("not mandatory", &not_mandatory, "plain"),
         ("mandatory", &mandatory, "plain"),
         (
@@ -36,15 +36,15 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             "caught",
         ),
     ] {
-        let told = match publisher
+        let outcome = match publisher
             .publish(exchange, "key", Message::new("tea"))
             .await
         {
             Ok(_) => "confirmed".to_owned(),
             Err(failure) => failure.reason.to_string(),
         };
-        let kept = broker.queue("lost-and-found").ready();
-        println!("{what}: {told}; queues have {kept}");
+        let queued = broker.queue("lost-and-found").ready();
+        println!("{case}: {outcome}; queues have {queued}");
     }
     client.close().await?;
     Ok(())

@@ -1,10 +1,14 @@
-//! An outbox: the program writes each order and its message to SQLite in one transaction. A relay publishes the messages.
+//! An outbox: the program writes each order and its message to SQLite in one transaction. The function `relay` then
+//! reads the messages from the table `outbox` and publishes them.
 //!
-//! `outbox [ORDER...]` takes the orders, publishes all messages in the outbox, and ends when the outbox is empty.
+//! `outbox [ORDER...]` stores the given orders, publishes the messages in the outbox, and exits when no message is left
+//! to publish.
 //!
-//! - The relay deletes a message from the outbox after the broker has confirmed it. If the program is killed in between, the
-//!   next run publishes the message again, with the same id. The consumer `idempotent` recognises such duplicates.
-//! - If no queue takes a message, the relay marks it as parked, for manual inspection, and continues with the next message.
+//! - The relay deletes a message from the outbox after the broker has confirmed it. If the program is killed between
+//!   the confirm and the deletion, the next run publishes the message again, with the same id. The consumer
+//!   `idempotent` recognises such duplicates.
+//! - If a message is unroutable or invalid, the relay parks it and continues with the next message. A parked message
+//!   stays in the outbox for manual inspection, and is not published again.
 
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
 
@@ -44,7 +48,7 @@ fn open() -> rusqlite::Result<Connection> {
     Ok(database)
 }
 
-/// Writes the order and its message, or neither.
+/// Writes the order and its message in one transaction.
 fn take_order(database: &mut Connection, item: &str) -> rusqlite::Result<()> {
     let transaction = database.transaction()?;
     transaction.execute("INSERT INTO orders (item) VALUES (?1)", [item])?;
@@ -59,7 +63,7 @@ fn take_order(database: &mut Connection, item: &str) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// Publishes the messages in the outbox, oldest first. Returns whether some are left.
+/// Publishes the messages in the outbox, oldest first. Returns `true` if a publish failed and should be retried later.
 async fn relay(database: &Connection, publisher: &Publisher) -> rusqlite::Result<bool> {
     while let Some((id, exchange, routing_key, body)) = next(database)? {
         step("message read");

@@ -1,8 +1,8 @@
 //! A web service whose handlers share one publisher.
 //!
 //! - `POST /orders` publishes an order, and responds after the broker's confirm. The header `Idempotency-Key` becomes
-//!   the id of the message, by which consumers recognise a repeated order.
-//! - `GET /health` responds with 200, or with 503 and the reasons.
+//!   the message id, so that consumers can recognise a repeated order.
+//! - `GET /health` responds with 200 if the service is ready, and otherwise with 503 and the reasons.
 //! - `GET /metrics` returns metrics for Prometheus.
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
 
@@ -25,7 +25,7 @@ struct Service {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    // The client looks for a recorder when it connects, so install it first.
+    // Install the metrics recorder first, because the client looks for a recorder when it connects.
     let metrics = PrometheusBuilder::new().install_recorder()?;
     let recorder = metrics.clone();
     tokio::spawn(async move {
@@ -78,7 +78,7 @@ async fn order(
     match service.publisher.publish("", "orders", message).await {
         Ok(published) => (StatusCode::CREATED, published.id.to_string()),
         Err(failure) => match failure.reason {
-            // A queue may have the order. A caller that tries again must use the same key.
+            // The order may have reached a queue, so a caller that retries must use the same idempotency key.
             FailureReason::Unknown(_) => (StatusCode::GATEWAY_TIMEOUT, failure.to_string()),
             _ => (StatusCode::SERVICE_UNAVAILABLE, failure.to_string()),
         },
@@ -99,7 +99,7 @@ async fn health(State(service): State<Service>) -> (StatusCode, String) {
 }
 
 async fn show_metrics(State(service): State<Service>) -> String {
-    // Passes the current counts to the recorder.
+    // As a side effect, `metrics()` passes the current counts to the recorder.
     service.client.metrics();
     service.metrics.render()
 }

@@ -1,4 +1,4 @@
-//! A worker that finishes its running jobs before it ends. The worker stops on Ctrl-C or SIGTERM. systemd and
+//! A worker that finishes its running jobs before it exits. The worker stops on Ctrl-C or SIGTERM. systemd and
 //! Kubernetes send SIGTERM.
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
 
@@ -19,7 +19,7 @@ async fn work(job: Arc<Delivery>) -> Result<(), Box<dyn Error + Send + Sync>> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    // From here on, the signal no longer ends the program at once.
+    // Once this handler is installed, SIGTERM no longer terminates the program immediately.
     let mut terminate = signal(SignalKind::terminate())?;
     let client = Client::connect(amqp_examples::broker().await?).await?;
     let jobs = QueueDeclare::new("jobs").durable();

@@ -21,10 +21,11 @@ use crate::error::UsageError;
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Binding {
-    /// Stored as exchange.bind even for a queue, because queue.bind has the same fields.
+    /// The fields of the binding. They are stored as exchange.bind even for a queue, because queue.bind has the same
+    /// fields.
     pub(crate) method: exchange::Bind<'static>,
     destination: Destination,
-    refused: FirstError,
+    first_error: FirstError,
 }
 
 /// The type of the destination.
@@ -44,12 +45,13 @@ impl Destination {
 }
 
 impl Binding {
-    /// Binds this queue. The empty name is the queue that was last declared on the channel.
+    /// Creates a binding whose destination is the queue `name`. An empty name refers to the queue that was last
+    /// declared on the channel.
     pub fn queue<'a>(name: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>) -> Self {
         Binding::new(Destination::Queue, name)
     }
 
-    /// Binds this exchange to another one (RabbitMQ: exchange.bind).
+    /// Creates a binding whose destination is the exchange `name` (RabbitMQ: exchange.bind).
     pub fn exchange<'a>(name: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>) -> Self {
         Binding::new(Destination::Exchange, name)
     }
@@ -58,32 +60,32 @@ impl Binding {
         destination: Destination,
         name: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>,
     ) -> Self {
-        let mut refused = FirstError::default();
+        let mut first_error = FirstError::default();
         let method = exchange::Bind {
-            destination: refused.name(destination.name(), name),
+            destination: first_error.name(destination.name(), name),
             ..Default::default()
         };
         Binding {
             method,
             destination,
-            refused,
+            first_error,
         }
     }
 
-    /// The exchange that the messages come from. It cannot be the default exchange, which has its own binding for each
-    /// queue.
+    /// Sets the source exchange, which the messages come from. The source cannot be the default exchange, because every
+    /// queue is already bound to that exchange.
     pub fn to<'a>(mut self, exchange: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>) -> Self {
-        self.method.source = self.refused.name("exchange", exchange);
+        self.method.source = self.first_error.name("exchange", exchange);
         self
     }
 
-    /// The routing key. For an exchange of type `topic` it is a pattern: `*` matches one word, `#` any number of words.
-    /// Default: the empty key.
+    /// Sets the routing key. For a `topic` exchange the key is a pattern: `*` matches one word, and `#` matches any
+    /// number of words. Default: the empty key.
     pub fn key<'a>(
         mut self,
         routing_key: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>,
     ) -> Self {
-        self.method.routing_key = self.refused.name("routing key", routing_key);
+        self.method.routing_key = self.first_error.name("routing key", routing_key);
         self
     }
 
@@ -95,11 +97,12 @@ impl Binding {
         matches!(self.destination, Destination::Queue)
     }
 
-    /// The destination's type and the binding as exchange.bind, or the error for an invalid value.
+    /// Returns the destination's type and the binding as an exchange.bind method. Fails if the builder was given an
+    /// invalid value.
     pub(in crate::api) fn method(
         self,
     ) -> Result<(Destination, exchange::Bind<'static>), UsageError> {
-        self.refused.check()?;
+        self.first_error.check()?;
         Ok((self.destination, self.method))
     }
 }

@@ -11,7 +11,7 @@ use crate::error::UsageError;
 /// ```
 /// use amqp_client::{ExchangeDeclare, ExchangeKind};
 ///
-/// // Messages that this exchange cannot route go to another one, instead of being dropped or returned.
+/// // Messages that `orders` cannot route go to the exchange `unrouted`, instead of being dropped or returned.
 /// let orders = ExchangeDeclare::new("orders", ExchangeKind::Topic)
 ///     .durable()
 ///     .alternate_exchange("unrouted");
@@ -20,39 +20,45 @@ use crate::error::UsageError;
 #[must_use]
 pub struct ExchangeDeclare {
     pub(crate) method: exchange::Declare<'static>,
-    refused: FirstError,
+    first_error: FirstError,
 }
 
 impl ExchangeDeclare {
-    /// An exchange with this name and type. The empty name is that of the default exchange, which cannot be declared.
+    /// Creates a declaration with the given name and type. An empty name refers to the default exchange, which cannot
+    /// be declared.
     ///
-    /// `kind` is an [`ExchangeKind`](super::ExchangeKind) or a type name, such as that of a plugin's exchange type.
+    /// `kind` is an [`ExchangeKind`](super::ExchangeKind) or the name of a type, for example a type that a plugin adds.
     pub fn new<'a, 'k>(
         name: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>,
         kind: impl TryInto<ShortStr<'k>, Error: Into<TooLong>>,
     ) -> Self {
-        let mut refused = FirstError::default();
+        let mut first_error = FirstError::default();
         let method = exchange::Declare {
-            exchange: refused.name("exchange", name),
-            kind: refused.name("exchange type", kind),
+            exchange: first_error.name("exchange", name),
+            kind: first_error.name("exchange type", kind),
             ..Default::default()
         };
-        ExchangeDeclare { method, refused }
+        ExchangeDeclare {
+            method,
+            first_error,
+        }
     }
 
-    /// The exchange survives a restart of the broker.
+    /// Makes the exchange survive a restart of the broker.
     pub fn durable(mut self) -> Self {
         self.method.durable = true;
         self
     }
 
-    /// The exchange is deleted when its last binding is removed. An exchange that never had a binding stays.
+    /// Makes the broker delete the exchange when its last binding is removed. An exchange that never had a binding is
+    /// not deleted.
     pub fn auto_delete(mut self) -> Self {
         self.method.auto_delete = true;
         self
     }
 
-    /// Only other exchanges can publish to it. If a client does, RabbitMQ closes the channel (403).
+    /// Makes the exchange internal, so that it receives messages only from other exchanges. If a client publishes to an
+    /// internal exchange, RabbitMQ closes the channel (403).
     pub fn internal(mut self) -> Self {
         self.method.internal = true;
         self
@@ -64,21 +70,21 @@ impl ExchangeDeclare {
         self
     }
 
-    /// The exchange for messages that this one cannot route (RabbitMQ: `alternate-exchange`). A mandatory message that
-    /// is sent there counts as routed.
+    /// Sets the alternate exchange, which receives the messages that this exchange cannot route (RabbitMQ:
+    /// `alternate-exchange`). A mandatory message counts as routed if the alternate exchange routes it to a queue.
     pub fn alternate_exchange<'a>(
         mut self,
         name: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>,
     ) -> Self {
-        let name = self.refused.name("exchange", name);
+        let name = self.first_error.name("exchange", name);
         self.argument(short!("alternate-exchange"), name)
     }
 
     argument_setters!();
 
-    /// The method, or the error for an invalid value.
+    /// Returns the exchange.declare method. Fails if the builder was given an invalid value.
     pub(in crate::api) fn method(&self) -> Result<&exchange::Declare<'static>, UsageError> {
-        self.refused.check()?;
+        self.first_error.check()?;
         Ok(&self.method)
     }
 }
@@ -88,18 +94,21 @@ impl ExchangeDeclare {
 #[must_use]
 pub struct ExchangeDelete {
     method: exchange::Delete<'static>,
-    refused: FirstError,
+    first_error: FirstError,
 }
 
 impl ExchangeDelete {
-    /// The exchange with this name.
+    /// Creates a request to delete the exchange `name`.
     pub fn new<'a>(name: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>) -> Self {
-        let mut refused = FirstError::default();
+        let mut first_error = FirstError::default();
         let method = exchange::Delete {
-            exchange: refused.name("exchange", name),
+            exchange: first_error.name("exchange", name),
             ..Default::default()
         };
-        ExchangeDelete { method, refused }
+        ExchangeDelete {
+            method,
+            first_error,
+        }
     }
 
     /// Deletes the exchange only if nothing is bound to it.
@@ -108,9 +117,9 @@ impl ExchangeDelete {
         self
     }
 
-    /// The method, or the error for an invalid value.
+    /// Returns the exchange.delete method. Fails if the builder was given an invalid value.
     pub(in crate::api) fn method(&self) -> Result<&exchange::Delete<'static>, UsageError> {
-        self.refused.check()?;
+        self.first_error.check()?;
         Ok(&self.method)
     }
 }

@@ -9,14 +9,14 @@ use amqp_codec::{ShortStr, Table, Value, short};
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ExchangeKind {
-    /// Routes to the bindings with the message's routing key.
+    /// Routes to the bindings whose key equals the message's routing key.
     Direct,
     /// Routes to all bindings.
     Fanout,
     /// Routes to the bindings whose pattern matches the routing key. Words in keys are separated by dots. In a pattern,
-    /// `*` matches one word and `#` any number of words.
+    /// `*` matches one word and `#` matches any number of words.
     Topic,
-    /// Routes to the bindings whose arguments match the headers: see [`HeadersMatch`].
+    /// Routes to the bindings whose arguments match the message's headers. See [`HeadersMatch`].
     Headers,
     /// An exchange type that a plugin adds. If the type is unknown, the broker closes the channel. RabbitMQ before 4.0
     /// closes the connection instead.
@@ -35,7 +35,7 @@ impl From<ExchangeKind> for ShortStr<'static> {
     }
 }
 
-macro_rules! words {
+macro_rules! string_enums {
     ($(
         $(#[$doc:meta])*
         $name:ident { $($(#[$word_doc:meta])* $variant:ident = $word:literal,)+ }
@@ -58,7 +58,7 @@ macro_rules! words {
     )+};
 }
 
-words! {
+string_enums! {
     /// The type of a queue (`x-queue-type`).
     QueueType {
         /// A queue on one node.
@@ -71,9 +71,9 @@ words! {
 
     /// What happens when a queue is full (`x-overflow`).
     QueueOverflow {
-        /// Drops or dead-letters the oldest message. The broker's default.
+        /// Drops or dead-letters the oldest message. This is the broker's default.
         DropHead = "drop-head",
-        /// Refuses the new message. A publisher in confirm mode gets a nack; a transaction fails.
+        /// Refuses the new message. A publisher in confirm mode gets a nack. In a transaction, the commit fails.
         RejectPublish = "reject-publish",
         /// Refuses the new message, and dead-letters it. Classic queues only.
         RejectPublishDlx = "reject-publish-dlx",
@@ -81,37 +81,36 @@ words! {
 
     /// Whether a quorum queue may lose messages while it dead-letters them (`x-dead-letter-strategy`).
     DeadLetterStrategy {
-        /// Messages may be lost. The broker's default.
+        /// Messages may be lost. This is the broker's default.
         AtMostOnce = "at-most-once",
         /// Messages stay in the queue until the dead-letter queues have them. Needs [`QueueOverflow::RejectPublish`].
         AtLeastOnce = "at-least-once",
     }
 
-    /// The node of a cluster on which the leader of a queue starts (`x-queue-leader-locator`).
+    /// The cluster node on which a queue's leader is first placed (`x-queue-leader-locator`).
     LeaderLocator {
         /// The node that this client is connected to.
         ClientLocal = "client-local",
-        /// A node with few leaders.
+        /// A node that hosts few queue leaders.
         Balanced = "balanced",
     }
 
-    /// How a `headers` exchange compares the headers of a message with those of a binding (`x-match`). Each variant
-    /// says which headers must match.
+    /// How a `headers` exchange compares a message's headers with a binding's headers (`x-match`).
     HeadersMatch {
-        /// All headers of the binding, except those that begin with `x-`.
+        /// All headers of the binding must match. Headers that begin with `x-` are ignored.
         All = "all",
-        /// At least one header of the binding. Those that begin with `x-` are ignored.
+        /// At least one header of the binding must match. Headers that begin with `x-` are ignored.
         Any = "any",
-        /// All headers of the binding (RabbitMQ since 3.10).
+        /// Like `All`, but also compares headers that begin with `x-` (RabbitMQ 3.10 and later).
         AllWithX = "all-with-x",
-        /// At least one header of the binding (RabbitMQ since 3.10).
+        /// Like `Any`, but also compares headers that begin with `x-` (RabbitMQ 3.10 and later).
         AnyWithX = "any-with-x",
     }
 }
 
 impl HeadersMatch {
-    /// The arguments of a binding for messages with these headers. The value [`Value::Void`] matches any value of a
-    /// header.
+    /// Returns the arguments for a binding that matches messages with the given headers. The value [`Value::Void`]
+    /// matches any value of a header.
     ///
     /// ```no_run
     /// use amqp_client::{Binding, Channel, HeadersMatch, codec::table};
@@ -125,8 +124,8 @@ impl HeadersMatch {
     /// ```
     #[must_use]
     pub fn of(self, headers: Table<'_>) -> Table<'static> {
-        let how = (short!("x-match"), Value::from(self.as_str()));
-        std::iter::once(how).chain(&headers).collect()
+        let match_argument = (short!("x-match"), Value::from(self.as_str()));
+        std::iter::once(match_argument).chain(&headers).collect()
     }
 }
 
@@ -134,15 +133,16 @@ impl HeadersMatch {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum StreamOffset {
-    /// At the oldest message.
+    /// Starts at the oldest message.
     First,
-    /// At the last chunk of messages.
+    /// Starts at the last chunk of messages.
     Last,
-    /// At the next message that is published. The broker's default.
+    /// Starts at the next message that is published. This is the broker's default.
     Next,
-    /// At this offset, counted from 0. At most `i64::MAX`.
+    /// Starts at this offset, counted from 0. The offset must not exceed `i64::MAX`.
     Offset(u64),
-    /// At the first message published after this time, in whole seconds. A time before 1970 (UTC) is invalid.
+    /// Starts at the first message published after this time. The time is rounded down to whole seconds. A time before
+    /// 1970 (UTC) is invalid.
     Timestamp(SystemTime),
 }
 
@@ -153,9 +153,9 @@ impl StreamOffset {
             StreamOffset::Last => "last".into(),
             StreamOffset::Next => "next".into(),
             StreamOffset::Offset(offset) => super::length(offset)?.into(),
-            StreamOffset::Timestamp(at) => {
-                let since = at.duration_since(SystemTime::UNIX_EPOCH).ok()?;
-                Value::Timestamp(since.as_secs())
+            StreamOffset::Timestamp(time) => {
+                let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH).ok()?;
+                Value::Timestamp(since_epoch.as_secs())
             }
         })
     }

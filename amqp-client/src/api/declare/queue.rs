@@ -12,7 +12,7 @@ use crate::error::UsageError;
 ///
 /// An invalid value, such as a name that is too long, is reported by the call that declares the queue. The setters for
 /// `x-` arguments are specific to RabbitMQ. Some arguments need a certain queue type or RabbitMQ version. The broker
-/// refuses the declaration (406) if the queue exists with other arguments.
+/// refuses the declaration (406) if the queue exists with different arguments.
 ///
 /// ```
 /// use amqp_client::{QueueDeclare, QueueOverflow, QueueType};
@@ -24,7 +24,7 @@ use crate::error::UsageError;
 ///     .message_ttl(Duration::from_secs(60))
 ///     .dead_letter_exchange("work")
 ///     .dead_letter_routing_key("again");
-/// // A limit for the queue. When it is full, publishers get a nack.
+/// // This queue has a length limit. When the queue is full, publishers get a nack.
 /// let work = QueueDeclare::new("work")
 ///     .durable()
 ///     .queue_type(QueueType::Quorum)
@@ -37,18 +37,22 @@ use crate::error::UsageError;
 #[must_use]
 pub struct QueueDeclare {
     pub(crate) method: queue::Declare<'static>,
-    refused: FirstError,
+    first_error: FirstError,
 }
 
 impl QueueDeclare {
-    /// A queue with this name. If the name is empty, the server chooses a name and returns it in [`QueueInfo`].
+    /// Creates a declaration for the queue `name`. If the name is empty, the server chooses a name and returns it in
+    /// [`QueueInfo`].
     pub fn new<'a>(name: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>) -> Self {
-        let mut refused = FirstError::default();
+        let mut first_error = FirstError::default();
         let method = queue::Declare {
-            queue: refused.name("queue", name),
+            queue: first_error.name("queue", name),
             ..Default::default()
         };
-        QueueDeclare { method, refused }
+        QueueDeclare {
+            method,
+            first_error,
+        }
     }
 
     /// Lets the server name the queue. `local` is the program's own name for the queue. Checks the length of `local`,
@@ -56,23 +60,24 @@ impl QueueDeclare {
     #[cfg(feature = "client")]
     pub(crate) fn named_by_server(mut self, local: String) -> (ShortStr<'static>, Self) {
         self.method.queue = ShortStr::EMPTY;
-        let local = self.refused.name("local name", local);
+        let local = self.first_error.name("local name", local);
         (local, self)
     }
 
-    /// The queue survives a restart of the broker, with its [persistent](crate::Message::persistent) messages.
+    /// Makes the queue and its [persistent](crate::Message::persistent) messages survive a restart of the broker.
     pub fn durable(mut self) -> Self {
         self.method.durable = true;
         self
     }
 
-    /// Only this connection can use the queue. The server deletes it when the connection ends.
+    /// Restricts the queue to the connection that declares it. The server deletes the queue when that connection ends.
     pub fn exclusive(mut self) -> Self {
         self.method.exclusive = true;
         self
     }
 
-    /// The queue is deleted when its last consumer is cancelled. A queue that never had a consumer stays.
+    /// Makes the broker delete the queue when its last consumer is cancelled. A queue that never had a consumer is not
+    /// deleted.
     pub fn auto_delete(mut self) -> Self {
         self.method.auto_delete = true;
         self
@@ -84,104 +89,108 @@ impl QueueDeclare {
         self
     }
 
-    /// The type of the queue (`x-queue-type`). Quorum queues and streams must be durable, and neither exclusive nor
-    /// deleted automatically.
+    /// Sets the type of the queue (`x-queue-type`). Quorum queues and streams must be durable, and must not be
+    /// exclusive or auto-delete.
     pub fn queue_type(self, kind: QueueType) -> Self {
         self.argument(short!("x-queue-type"), kind.as_str())
     }
 
-    /// How long messages may wait before they expire (`x-message-ttl`, in whole milliseconds, at most ten years). With
-    /// 0 a message expires unless it can be delivered at once.
+    /// Sets how long messages may stay in the queue before they expire (`x-message-ttl`, in whole milliseconds, at most
+    /// ten years). If `ttl` is zero, a message expires unless it can be delivered immediately.
     pub fn message_ttl(self, ttl: Duration) -> Self {
-        self.checked(short!("x-message-ttl"), millis(ttl))
+        self.checked_argument(short!("x-message-ttl"), millis(ttl))
     }
 
-    /// The queue is deleted after this time without a consumer, declaration or get (`x-expires`, in whole milliseconds,
-    /// from one millisecond to ten years).
+    /// Makes the broker delete the queue after it has been unused for the given time (`x-expires`, in whole
+    /// milliseconds, from one millisecond to ten years). A consumer, a declaration and a basic.get each count as use.
     pub fn expires(self, unused: Duration) -> Self {
         let millis = millis(unused).filter(|millis| *millis > 0);
-        self.checked(short!("x-expires"), millis)
+        self.checked_argument(short!("x-expires"), millis)
     }
 
-    /// The largest number of ready messages (`x-max-length`). [`overflow`](Self::overflow) sets what happens beyond it.
+    /// Limits the number of ready messages (`x-max-length`). [`overflow`](Self::overflow) sets what happens when the
+    /// queue is full.
     pub fn max_length(self, messages: u64) -> Self {
-        self.checked(short!("x-max-length"), length(messages))
+        self.checked_argument(short!("x-max-length"), length(messages))
     }
 
     /// Limits the total body size of the ready messages, in bytes (`x-max-length-bytes`). For a stream, limits the size
     /// on disk.
     pub fn max_length_bytes(self, bytes: u64) -> Self {
-        self.checked(short!("x-max-length-bytes"), length(bytes))
+        self.checked_argument(short!("x-max-length-bytes"), length(bytes))
     }
 
-    /// What happens when the queue is full (`x-overflow`).
+    /// Sets what happens when the queue is full (`x-overflow`).
     pub fn overflow(self, overflow: QueueOverflow) -> Self {
         self.argument(short!("x-overflow"), overflow.as_str())
     }
 
-    /// The exchange for messages that are rejected, expire or do not fit (`x-dead-letter-exchange`). The empty name is
-    /// the default exchange. While the exchange does not exist, these messages are dropped.
+    /// Sets the exchange that receives messages that are rejected, expire, or exceed the queue's length limit
+    /// (`x-dead-letter-exchange`). An empty name refers to the default exchange. If the exchange does not exist, these
+    /// messages are dropped.
     pub fn dead_letter_exchange<'a>(
         mut self,
         exchange: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>,
     ) -> Self {
-        let exchange = self.refused.name("exchange", exchange);
+        let exchange = self.first_error.name("exchange", exchange);
         self.argument(short!("x-dead-letter-exchange"), exchange)
     }
 
-    /// The routing key for dead-lettered messages, instead of their own (`x-dead-letter-routing-key`).
+    /// Sets the routing key for dead-lettered messages, which replaces their original key
+    /// (`x-dead-letter-routing-key`).
     pub fn dead_letter_routing_key<'a>(
         mut self,
         routing_key: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>,
     ) -> Self {
-        let routing_key = self.refused.name("routing key", routing_key);
+        let routing_key = self.first_error.name("routing key", routing_key);
         self.argument(short!("x-dead-letter-routing-key"), routing_key)
     }
 
-    /// Whether messages may be lost while they are dead-lettered (`x-dead-letter-strategy`; quorum queues).
+    /// Sets whether messages may be lost while they are dead-lettered (`x-dead-letter-strategy`; quorum queues).
     pub fn dead_letter_strategy(self, strategy: DeadLetterStrategy) -> Self {
         self.argument(short!("x-dead-letter-strategy"), strategy.as_str())
     }
 
-    /// The highest priority in the queue, from 1 to 255 (`x-max-priority`; classic queues). Values above 10 cost
-    /// performance.
+    /// Sets the highest message priority that the queue supports, from 1 to 255 (`x-max-priority`; classic queues).
+    /// Values above 10 reduce performance.
     pub fn max_priority(self, highest: u8) -> Self {
         let highest = Some(highest).filter(|highest| *highest > 0);
-        self.checked(short!("x-max-priority"), highest)
+        self.checked_argument(short!("x-max-priority"), highest)
     }
 
-    /// Only one consumer at a time gets messages, so that they stay in order (`x-single-active-consumer`). If it is
-    /// cancelled, the next consumer takes over.
+    /// Makes the queue deliver to only one consumer at a time, so that messages stay in order
+    /// (`x-single-active-consumer`). If the active consumer is cancelled, the next consumer takes over.
     pub fn single_active_consumer(self) -> Self {
         self.argument(short!("x-single-active-consumer"), true)
     }
 
-    /// How many times a message may be requeued before it is dropped or dead-lettered (`x-delivery-limit`; quorum
-    /// queues). The default of RabbitMQ 4 is 20.
+    /// Sets how many times a message may be requeued before it is dropped or dead-lettered (`x-delivery-limit`; quorum
+    /// queues). The default in RabbitMQ 4 is 20.
     pub fn delivery_limit(self, deliveries: u32) -> Self {
         self.argument(short!("x-delivery-limit"), i64::from(deliveries))
     }
 
-    /// How long a delivery may stay unsettled (`x-consumer-timeout`, in whole milliseconds; RabbitMQ since 3.12).
+    /// Sets how long a delivery may stay unsettled (`x-consumer-timeout`, in whole milliseconds; RabbitMQ 3.12 and
+    /// later).
     pub fn consumer_timeout(self, timeout: Duration) -> Self {
-        self.checked(short!("x-consumer-timeout"), millis(timeout))
+        self.checked_argument(short!("x-consumer-timeout"), millis(timeout))
     }
 
-    /// Keeps messages on disk rather than in memory (`x-queue-mode`). For classic queues before RabbitMQ 3.12. Later
-    /// versions always do this.
+    /// Keeps messages on disk rather than in memory (`x-queue-mode`). This option only affects classic queues before
+    /// RabbitMQ 3.12. Later versions always behave this way.
     pub fn lazy(self) -> Self {
         self.argument(short!("x-queue-mode"), "lazy")
     }
 
-    /// The node of a cluster on which the queue's leader starts (`x-queue-leader-locator`).
+    /// Sets the cluster node on which the queue's leader is first placed (`x-queue-leader-locator`).
     pub fn leader_locator(self, locator: LeaderLocator) -> Self {
         self.argument(short!("x-queue-leader-locator"), locator.as_str())
     }
 
-    /// The largest age of the messages in a stream (`x-max-age`, in whole seconds, at least one).
+    /// Sets the maximum age of the messages in a stream (`x-max-age`, in whole seconds, at least one second).
     pub fn max_age(self, age: Duration) -> Self {
         let age = Some(age.as_secs()).filter(|seconds| *seconds > 0);
-        self.checked(
+        self.checked_argument(
             short!("x-max-age"),
             age.map(|seconds| format!("{seconds}s")),
         )
@@ -189,15 +198,19 @@ impl QueueDeclare {
 
     argument_setters!();
 
-    fn checked<'v>(mut self, name: ShortStr<'static>, value: Option<impl Into<Value<'v>>>) -> Self {
-        self.refused
+    fn checked_argument<'v>(
+        mut self,
+        name: ShortStr<'static>,
+        value: Option<impl Into<Value<'v>>>,
+    ) -> Self {
+        self.first_error
             .set_checked(&mut self.method.arguments, name, value);
         self
     }
 
-    /// The method, or the error for an invalid value.
+    /// Returns the queue.declare method. Fails if the builder was given an invalid value.
     pub(in crate::api) fn method(&self) -> Result<&queue::Declare<'static>, UsageError> {
-        self.refused.check()?;
+        self.first_error.check()?;
         Ok(&self.method)
     }
 }
@@ -206,7 +219,7 @@ impl QueueDeclare {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QueueInfo {
-    /// The name of the queue. The server may have chosen it.
+    /// The name of the queue. If the declaration had an empty name, this is the name that the server chose.
     pub name: ShortStr<'static>,
     /// The number of ready messages. Unacked messages are not included.
     pub message_count: u32,
@@ -214,23 +227,27 @@ pub struct QueueInfo {
     pub consumer_count: u32,
 }
 
-/// A queue to delete (queue.delete). By default it is deleted with its messages and consumers.
+/// A queue to delete (queue.delete). By default the queue is deleted even if it has messages or consumers.
 #[derive(Debug, Clone, Default)]
 #[must_use]
 pub struct QueueDelete {
     method: queue::Delete<'static>,
-    refused: FirstError,
+    first_error: FirstError,
 }
 
 impl QueueDelete {
-    /// The queue with this name. The empty name is the queue that was last declared on the channel.
+    /// Creates a request to delete the queue `name`. An empty name refers to the queue that was last declared on the
+    /// channel.
     pub fn new<'a>(name: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>) -> Self {
-        let mut refused = FirstError::default();
+        let mut first_error = FirstError::default();
         let method = queue::Delete {
-            queue: refused.name("queue", name),
+            queue: first_error.name("queue", name),
             ..Default::default()
         };
-        QueueDelete { method, refused }
+        QueueDelete {
+            method,
+            first_error,
+        }
     }
 
     /// Deletes the queue only if it has no consumers.
@@ -245,9 +262,9 @@ impl QueueDelete {
         self
     }
 
-    /// The method, or the error for an invalid value.
+    /// Returns the queue.delete method. Fails if the builder was given an invalid value.
     pub(in crate::api) fn method(&self) -> Result<&queue::Delete<'static>, UsageError> {
-        self.refused.check()?;
+        self.first_error.check()?;
         Ok(&self.method)
     }
 }

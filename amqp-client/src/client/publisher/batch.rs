@@ -9,8 +9,8 @@ use crate::outcome::{Outcome, UnknownReason};
 
 /// A list of messages, which [`commit`](Self::commit) publishes in order. Returned by [`Publisher::batch`].
 ///
-/// A batch is not atomic: some of its messages may be confirmed and others not. Each message is published only once, so
-/// that their order stays the same.
+/// A batch is not atomic, so some of its messages may be confirmed while others fail. Failed messages are not retried,
+/// because a retry would change the order.
 ///
 /// ```no_run
 /// # async fn example(client: amqp_client::Client) {
@@ -38,7 +38,7 @@ impl Batch {
         }
     }
 
-    /// Adds a message. If it is invalid, [`commit`](Self::commit) reports that.
+    /// Adds a message to the batch. If the message is invalid, [`commit`](Self::commit) reports the error.
     pub fn add<'e, 'k, E, K>(&mut self, exchange: E, routing_key: K, message: Message)
     where
         E: TryInto<ShortStr<'e>>,
@@ -50,11 +50,11 @@ impl Batch {
     }
 
     /// Publishes the messages on a new channel, and returns their results in the same order. The
-    /// [deadline](Publisher::deadline) of the publisher is for all of them together.
+    /// publisher's [deadline](Publisher::deadline) applies to the batch as a whole.
     ///
     /// # Cancel safety
-    /// After the first poll messages may already be sent. Dropping the future loses their outcomes, and the other
-    /// messages are not published.
+    /// Messages may be sent as soon as the future is first polled. Dropping the future discards the outcomes of the
+    /// sent messages, and the remaining messages are not published.
     #[must_use = "only its result says whether a message was confirmed"]
     pub async fn commit(self) -> Vec<Result<Published, PublishFailure>> {
         let Batch {

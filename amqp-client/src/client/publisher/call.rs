@@ -1,4 +1,4 @@
-//! One call of a publisher, with all its attempts.
+//! The retry loop for a single call of [`Publisher::publish`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,8 +20,9 @@ pub const POSSIBLE_DUPLICATE: &str = "x-possible-duplicate";
 pub(super) struct Call<'p> {
     publisher: &'p Publisher,
     until: Instant,
-    /// Set once an attempt has had an unknown outcome. A later ack resolves the doubt, but a later nack does not: the
-    /// deduplication plugin, for example, nacks a message that the broker already has.
+    /// The reason for the most recent unknown outcome, if any attempt had such an outcome. A later nack does not clear
+    /// this field, because a nack does not prove that the earlier attempt failed. For example, the deduplication plugin
+    /// nacks a message that the broker already has.
     unknown: Option<UnknownReason>,
     /// Whether an attempt was nacked. If the message was routed to several queues, some of them may have it.
     nacked: bool,
@@ -44,8 +45,8 @@ impl<'p> Call<'p> {
         }
     }
 
-    /// Publishes until the message is confirmed, the deadline passes, or another attempt would not help. `first` is the
-    /// result of the first attempt, with its channel.
+    /// Publishes until the message is confirmed, the deadline passes, or another attempt would not help. If the caller
+    /// has already made an attempt, `first` holds the channel and the result of that attempt.
     pub(super) async fn finish(
         mut self,
         mut unsent: Unsent,
@@ -59,7 +60,7 @@ impl<'p> Call<'p> {
             }
             (None, None) => (unsent.take(), None),
             (None, Some((channel, Ok(outcome)))) => {
-                let reason = self.judge(&outcome, &channel);
+                let reason = self.record_outcome(&outcome, &channel);
                 (
                     outcome.into_publication().unwrap_or_else(empty_publication),
                     Some(reason),
@@ -109,33 +110,37 @@ impl<'p> Call<'p> {
         let confirm = publisher.send(&channel, copy, until).await?;
         match timeout_at(until, confirm).await {
             Ok(Outcome::Acked) => Ok(()),
-            Ok(outcome) => Err(self.judge(&outcome, &channel)),
+            Ok(outcome) => Err(self.record_outcome(&outcome, &channel)),
             Err(_) => Err(self.record_unknown(UnknownReason::TimedOut)),
         }
     }
 
-    /// Returns the failure reason for an outcome other than `Acked`. Gives up the channel if the next attempt needs a
-    /// new one.
-    fn judge(&mut self, outcome: &Outcome, channel: &Arc<ConfirmChannel>) -> FailureReason {
+    /// Records an outcome other than `Acked`, and returns its failure reason. If the next attempt needs a new channel,
+    /// removes `channel` from the shared channels.
+    fn record_outcome(
+        &mut self,
+        outcome: &Outcome,
+        channel: &Arc<ConfirmChannel>,
+    ) -> FailureReason {
         self.nacked |= matches!(outcome, Outcome::Nacked(_));
         let channels = &self.publisher.channels;
         match outcome {
             Outcome::Nacked(_) if self.publisher.options.new_channel_after_nack => {
-                channels.give_up(channel);
+                channels.remove(channel);
             }
             Outcome::Unknown { reason, .. } => {
                 if reason.closed().is_some() {
-                    channels.give_up(channel);
+                    channels.remove(channel);
                 }
                 match reason {
-                    // The message itself is invalid, so no earlier attempt has succeeded.
+                    // The message itself is invalid, so no earlier attempt can have succeeded.
                     UnknownReason::Refused(closed)
                         if closed.code == ReplyCode::PRECONDITION_FAILED =>
                     {
                         self.unknown = None;
                     }
                     UnknownReason::ChannelClosed(closed) => {
-                        self.dedicated = is_about_a_publish(closed);
+                        self.dedicated = is_caused_by_publish(closed);
                     }
                     _ => {}
                 }
@@ -153,8 +158,8 @@ impl<'p> Call<'p> {
         FailureReason::Unknown(reason)
     }
 
-    /// Changes the address of an unroutable message, if the application wants that. A message is rerouted at most once,
-    /// to prevent a loop. Returns `Ok` if the address was changed.
+    /// Changes the exchange and routing key of an unroutable message, if the `on_unroutable` callback asks for a
+    /// reroute. A message is rerouted at most once, to prevent a loop. Returns `Ok` if the message was rerouted.
     fn reroute(
         &mut self,
         reason: FailureReason,
@@ -206,7 +211,8 @@ impl<'p> Call<'p> {
                 tracing::debug!(last = %Chain(&last), "a publish whose outcome is unknown failed again");
                 FailureReason::Unknown(reason)
             }
-            // Any other reason would say that no queue has the message.
+            // A nacked message may have reached some of its queues. Reporting `last` could wrongly tell the caller that
+            // no queue has the message.
             None if self.nacked => {
                 tracing::debug!(last = %Chain(&last), "a publish that was nacked has failed");
                 FailureReason::Rejected
@@ -217,7 +223,8 @@ impl<'p> Call<'p> {
     }
 }
 
-/// An empty placeholder that is never used: every outcome except `Acked` contains its publication.
+/// Returns a placeholder for an outcome that has no publication. This case does not occur, because every outcome except
+/// `Acked` contains its publication.
 fn empty_publication() -> Publication {
     Publication {
         exchange: ShortStr::EMPTY,
@@ -227,6 +234,6 @@ fn empty_publication() -> Publication {
 }
 
 /// Whether the broker closed the channel because of a publish.
-fn is_about_a_publish(closed: &Closed) -> bool {
+fn is_caused_by_publish(closed: &Closed) -> bool {
     closed.initiator == Initiator::Server && closed.method == Some(MethodId::BASIC_PUBLISH)
 }

@@ -1,4 +1,4 @@
-//! Many messages as a sink, and their outcomes as a stream.
+//! A `Sink` and `Stream` adapter for a publisher.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -18,10 +18,10 @@ use crate::message::Publication;
 
 /// A sink that publishes messages, and a stream of their outcomes. Made by [`Publisher::sink`].
 ///
-/// Sending waits while the sink has as many messages in flight as [`Publisher::sink`] allows. Flushing and closing wait until all
-/// messages have an outcome. These operations never fail. The sink buffers the outcomes, so no operation waits for the
-/// program to read them. A successful flush does not mean that a queue has the messages: check the outcome of each
-/// message.
+/// Sending waits while the sink has as many messages in flight as [`Publisher::sink`] allows. Flushing and closing wait
+/// until all messages have an outcome. These operations never fail. The sink buffers the outcomes, so no operation
+/// waits for the program to read them. A successful flush does not mean that the messages have reached a queue, so
+/// check the outcome of each message.
 ///
 /// ```no_run
 /// use amqp_client::{Client, Message, Publication};
@@ -42,8 +42,9 @@ use crate::message::Publication;
 /// # }
 /// ```
 ///
-/// Each unread failure keeps its message in memory. For an endless stream of messages, read the outcomes while you send
-/// (`split`). If sending should wait for the reader, use `buffer_unordered` as [`Publisher`] shows.
+/// Each unread failure keeps its message in memory. For an endless stream of messages, use `StreamExt::split` and read
+/// the outcomes while you send. If publishing should pause while outcomes are unread, use `buffer_unordered` instead of
+/// a sink, as shown in the documentation of [`Publisher`].
 ///
 /// The messages may arrive in any order.
 #[must_use = "a sink publishes only the messages that are sent into it"]
@@ -53,21 +54,22 @@ pub struct PublishSink {
     running: JoinSet<Result<Published, PublishFailure>>,
     /// The outcomes that the program has not read.
     outcomes: VecDeque<Result<Published, PublishFailure>>,
-    waiting: Arc<Waiting>,
+    wakers: Arc<Wakers>,
     is_closed: bool,
 }
 
-/// The tasks that wait for the end of a publish.
+/// The wakers to notify when a publish completes. The sender is the task that polls the `Sink`, and the reader is the
+/// task that polls the `Stream`.
 #[derive(Default)]
-struct Waiting {
+struct Wakers {
     sender: Mutex<Option<Waker>>,
     reader: Mutex<Option<Waker>>,
 }
 
-impl Wake for Waiting {
+impl Wake for Wakers {
     fn wake(self: Arc<Self>) {
-        for waiting in [&self.sender, &self.reader] {
-            let waker = waiting.lock().take();
+        for stored_waker in [&self.sender, &self.reader] {
+            let waker = stored_waker.lock().take();
             if let Some(waker) = waker {
                 waker.wake();
             }
@@ -76,10 +78,10 @@ impl Wake for Waiting {
 }
 
 /// Stores the waker. Cloning or dropping a waker can run user code, so both happen outside the lock.
-fn store_waker(waiting: &Mutex<Option<Waker>>, waker: &Waker) {
+fn store_waker(stored_waker: &Mutex<Option<Waker>>, waker: &Waker) {
     let waker = waker.clone();
-    let before = waiting.lock().replace(waker);
-    drop(before);
+    let old_waker = stored_waker.lock().replace(waker);
+    drop(old_waker);
 }
 
 impl PublishSink {
@@ -89,15 +91,16 @@ impl PublishSink {
             at_once: at_once.max(1),
             running: JoinSet::new(),
             outcomes: VecDeque::new(),
-            waiting: Arc::default(),
+            wakers: Arc::default(),
             is_closed: false,
         }
     }
 
-    /// Takes the outcomes of the publishes that have ended. The next publish that ends wakes the sender and the reader.
+    /// Moves the results of completed publishes to `outcomes`. Also registers a waker, so that the sender and the
+    /// reader are woken when the next publish completes.
     fn collect(&mut self) {
-        let both = Waker::from(self.waiting.clone());
-        let mut cx = Context::from_waker(&both);
+        let waker = Waker::from(self.wakers.clone());
+        let mut cx = Context::from_waker(&waker);
         while let Poll::Ready(Some(ended)) = self.running.poll_join_next(&mut cx) {
             match ended {
                 Ok(outcome) => self.outcomes.push_back(outcome),
@@ -115,7 +118,7 @@ impl PublishSink {
         fewer_than: usize,
         cx: &Context<'_>,
     ) -> Poll<Result<(), Infallible>> {
-        store_waker(&self.waiting.sender, cx.waker());
+        store_waker(&self.wakers.sender, cx.waker());
         self.collect();
         match self.running.len() < fewer_than {
             true => Poll::Ready(Ok(())),
@@ -137,13 +140,13 @@ impl Sink<Publication> for PublishSink {
         let publish = async move { publisher.publish_again(publication).await };
         self.running.spawn(publish.in_current_span());
         let unread = self.outcomes.len();
-        // The reader may have polled while the `JoinSet` was empty. Polling again ensures that the new publish wakes
-        // the reader.
+        // If the reader last polled while the `JoinSet` was empty, no waker may be registered. `collect` registers the
+        // waker, so that the reader is woken when the new publish completes.
         self.collect();
         // The publish may have ended on another thread before `collect` registered the waker. In that case nothing has
         // woken the reader yet.
         if self.outcomes.len() > unread {
-            self.waiting.wake_by_ref();
+            self.wakers.wake_by_ref();
         }
         Ok(())
     }
@@ -154,7 +157,7 @@ impl Sink<Publication> for PublishSink {
 
     fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         if !std::mem::replace(&mut self.is_closed, true) {
-            self.waiting.clone().wake();
+            self.wakers.clone().wake();
         }
         self.poll_running(1, cx)
     }
@@ -163,9 +166,9 @@ impl Sink<Publication> for PublishSink {
 impl Stream for PublishSink {
     type Item = Result<Published, PublishFailure>;
 
-    /// `None` after the sink was closed and all outcomes were read.
+    /// Returns the next outcome, or `None` once the sink is closed and all outcomes have been read.
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        store_waker(&self.waiting.reader, cx.waker());
+        store_waker(&self.wakers.reader, cx.waker());
         self.collect();
         match self.outcomes.pop_front() {
             Some(outcome) => Poll::Ready(Some(outcome)),

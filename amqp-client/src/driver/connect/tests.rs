@@ -8,8 +8,8 @@ use tokio::net::TcpListener;
 use super::*;
 use crate::error::{ErrorKind, Step};
 
-/// A server that ends the stream after the client's first bytes.
-async fn ending() -> SocketAddr {
+/// Starts a server that closes the stream after the client's first bytes, and returns its address.
+async fn closing_server() -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
@@ -21,17 +21,17 @@ async fn ending() -> SocketAddr {
     address
 }
 
-async fn refusing() -> SocketAddr {
+async fn refusing_address() -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     listener.local_addr().unwrap()
 }
 
-async fn failing(
+async fn connect_error(
     options: ConnectOptions,
     resolve: impl Fn(&str) -> io::Result<Vec<SocketAddr>>,
 ) -> Error {
     let resolve = |host: String, _| std::future::ready(resolve(&host));
-    match connect_by(options, resolve).await {
+    match connect_with_resolver(options, resolve).await {
         Ok(_) => panic!("nobody there speaks AMQP"),
         Err(error) => error,
     }
@@ -39,12 +39,16 @@ async fn failing(
 
 #[tokio::test]
 async fn each_address_of_a_name_is_tried() {
-    let addresses = [refusing().await, ending().await, refusing().await];
+    let addresses = [
+        refusing_address().await,
+        closing_server().await,
+        refusing_address().await,
+    ];
     let options = ConnectOptions::new()
         .address("several", 1)
         .address("none", 2);
     let options = options.address("unknown", 3).address("::1", 4);
-    let error = failing(options, |host| match host {
+    let error = connect_error(options, |host| match host {
         "several" => Ok(addresses.to_vec()),
         "none" => Ok(Vec::new()),
         "unknown" => Err(io::ErrorKind::NotFound.into()),
@@ -125,7 +129,7 @@ async fn an_address_is_shown_once() {
 /// the deadline.
 #[tokio::test(start_paused = true)]
 async fn a_slow_resolver_has_only_a_part_of_the_deadline() {
-    let refused = refusing().await;
+    let refused = refusing_address().await;
     let options = ConnectOptions::new().address("slow", 1).address("quick", 2);
     let options = options.connect_deadline(Duration::from_secs(10));
     let resolve = |host: String, _| async move {
@@ -135,7 +139,10 @@ async fn a_slow_resolver_has_only_a_part_of_the_deadline() {
         Ok(vec![refused])
     };
     let began = Instant::now();
-    let connect = tokio::time::timeout(Duration::from_secs(60), connect_by(options, resolve));
+    let connect = tokio::time::timeout(
+        Duration::from_secs(60),
+        connect_with_resolver(options, resolve),
+    );
     let error = connect.await.unwrap().err().unwrap();
     let took = began.elapsed();
     assert!(
@@ -155,26 +162,26 @@ async fn a_slow_resolver_has_only_a_part_of_the_deadline() {
     }
 }
 
-/// A deadline of zero, and one that an `Instant` cannot express.
+/// Tests a deadline of zero, and a deadline that would overflow an `Instant`.
 #[tokio::test]
 async fn extreme_deadlines() {
-    let there = || ConnectOptions::new().address("there", 1);
-    let address = ending().await;
-    let options = there().connect_deadline(Duration::ZERO);
-    let error = failing(options, |_| Ok(vec![address])).await;
+    let base_options = || ConnectOptions::new().address("there", 1);
+    let address = closing_server().await;
+    let options = base_options().connect_deadline(Duration::ZERO);
+    let error = connect_error(options, |_| Ok(vec![address])).await;
     assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
     let never = Duration::MAX;
-    let options = there()
+    let options = base_options()
         .connect_deadline(never)
         .handshake_deadline(never)
         .rpc_deadline(never)
         .close_deadline(never)
         .confirm_deadline(never);
-    let error = failing(options, |_| Ok(vec![address])).await;
+    let error = connect_error(options, |_| Ok(vec![address])).await;
     assert_eq!(error.kind(), ErrorKind::Handshake, "{error}");
 }
 
-/// Reading a pipe blocks until somebody writes to it.
+/// The PEM file is a named pipe, so reading the file blocks until the test writes to it.
 #[cfg(all(unix, feature = "rustls"))]
 #[tokio::test]
 async fn a_pem_file_that_cannot_be_read_does_not_outlast_the_deadline() {

@@ -1,4 +1,7 @@
-//! The deliveries that wait for their consumers.
+//! Buffers the deliveries of each consumer until the program reads them.
+//!
+//! A consumer's *budget* is the limit of its buffer in bytes. A consumer *stalls* the connection if it keeps the
+//! connection's task from reading the socket, because its buffer exceeds the budget.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,11 +15,11 @@ use crate::driver::later::Wakeup;
 use crate::error::{CloseCause, Closed};
 use crate::proto::{ChannelId, ConsumerId, Delivery};
 
-/// The memory that a waiting delivery takes in addition to its bytes: its place in the queue and the overhead of an
-/// allocation. Without it small messages could take several times the budget.
+/// The memory that a buffered delivery needs for its queue entry and for allocator overhead. If this memory were not
+/// counted, small messages could occupy several times the budget.
 const DELIVERY_OVERHEAD: usize = size_of::<Delivery>() + 16;
 
-fn size_of_waiting(delivery: &Delivery) -> usize {
+fn buffered_size(delivery: &Delivery) -> usize {
     delivery.size() + DELIVERY_OVERHEAD
 }
 
@@ -31,19 +34,20 @@ impl Taken {
     }
 }
 
+/// The buffer and the state of one consumer.
 #[derive(Default)]
 pub(super) struct ConsumerSlot {
     pub(super) channel: usize,
     pub(super) queue: VecDeque<Delivery>,
     pub(super) taken: Taken,
-    /// The memory of the deliveries in `queue`.
+    /// The memory that the deliveries in `queue` occupy, in bytes.
     pub(super) buffered: usize,
     /// The prefetch limit, or 0 if there is none. `queue` may hold this many deliveries even if they exceed `budget`.
     pub(super) prefetch: usize,
     /// The limit for `buffered`, in bytes. It applies only while `queue` holds more than `prefetch` deliveries.
     pub(super) budget: usize,
     /// Whether the budget was raised because the consumer is about to end.
-    pub(super) lifted: bool,
+    pub(super) budget_raised: bool,
     pub(super) overflow: Overflow,
     /// Whether the consumer is counted in [`State::stalled`].
     pub(super) stalls: bool,
@@ -51,7 +55,7 @@ pub(super) struct ConsumerSlot {
     pub(super) end: Option<ConsumerEnd>,
 }
 
-/// What happens when the deliveries that wait for a consumer exceed its budget.
+/// What happens when a consumer's unread deliveries exceed its memory limit (its budget).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Overflow {
@@ -61,13 +65,13 @@ pub enum Overflow {
     #[default]
     CloseChannel,
     /// Stops reading from the socket until the program takes the buffered deliveries. All channels have to wait. The
-    /// client does not see heartbeats meanwhile, so the connection ends after two heartbeat intervals.
+    /// client does not see heartbeats meanwhile, so the connection ends if the stall lasts two heartbeat intervals.
     StallConnection,
 }
 
-/// The limits for the deliveries that wait for a consumer.
+/// The limits of a consumer's delivery buffer.
 pub(crate) struct Bounds {
-    /// The prefetch limit, which the broker observes.
+    /// The prefetch limit, which the broker enforces.
     pub(crate) prefetch: Option<u16>,
     /// The budget in bytes; `None` means `Limits::undelivered_bytes`.
     pub(crate) budget: Option<usize>,
@@ -83,7 +87,8 @@ pub(crate) enum ConsumerEnd {
 }
 
 impl State {
-    /// Registers a consumer before it is started, because its first message may come with the reply.
+    /// Registers a consumer before its consume-ok arrives, because the first delivery may arrive together with that
+    /// reply.
     pub(in crate::driver) fn add_consumer(
         &mut self,
         slot: usize,
@@ -91,12 +96,12 @@ impl State {
         bounds: &Bounds,
         taken: &Taken,
     ) {
-        let of_connection = self.conn.limits().undelivered_bytes;
+        let default_budget = self.conn.limits().undelivered_bytes;
         let new = ConsumerSlot {
             channel: slot,
             taken: taken.clone(),
             prefetch: bounds.prefetch.unwrap_or(0).into(),
-            budget: bounds.budget.unwrap_or(of_connection),
+            budget: bounds.budget.unwrap_or(default_budget),
             overflow: bounds.overflow,
             ..ConsumerSlot::default()
         };
@@ -116,11 +121,11 @@ impl State {
         let mut delivered = std::mem::take(&mut self.delivered);
         while let Some((consumer, _)) = delivered.front() {
             let consumer = *consumer;
-            let of_consumer = std::iter::from_fn(|| match delivered.front() {
+            let batch = std::iter::from_fn(|| match delivered.front() {
                 Some((other, _)) if *other == consumer => delivered.pop_front(),
                 Some(_) | None => None,
             });
-            self.delivered(consumer, of_consumer.map(|(_, delivery)| delivery));
+            self.delivered(consumer, batch.map(|(_, delivery)| delivery));
         }
         self.delivered = delivered;
     }
@@ -132,7 +137,7 @@ impl State {
         deliveries: impl IntoIterator<Item = Delivery>,
     ) {
         let Some(slot) = self.consumers.get_mut(&consumer) else {
-            // The consumer was dropped, and its cancel is not answered yet.
+            // The consumer was dropped, and its cancel-ok has not arrived yet.
             for delivery in deliveries {
                 if let Ok(mut view) = self.conn.channel(delivery.tag().channel()) {
                     view.requeue_dropped(&delivery);
@@ -141,7 +146,7 @@ impl State {
             return;
         };
         for delivery in deliveries {
-            slot.buffered += size_of_waiting(&delivery);
+            slot.buffered += buffered_size(&delivery);
             slot.queue.push_back(delivery);
         }
         self.later.wake(slot.waker.take());
@@ -167,7 +172,7 @@ impl State {
         }
     }
 
-    /// Drops the deliveries with these tags that the program has not read yet. The broker delivers them again.
+    /// Drops each unread delivery whose tag is in `tags`, which must be sorted. The broker redelivers these messages.
     #[cold]
     pub(super) fn drop_unread(&mut self, channel: ChannelId, tags: &[u64]) {
         let Some(slot) = self.slot_of(channel) else {
@@ -177,11 +182,11 @@ impl State {
             let Some(slot) = self.consumers.get_mut(&consumer) else {
                 continue;
             };
-            let comes_again = |delivery: &Delivery| tags.binary_search(&delivery.tag().number());
+            let find_tag = |delivery: &Delivery| tags.binary_search(&delivery.tag().number());
             for unread in [&mut slot.queue, &mut *slot.taken.0.lock()] {
-                unread.retain(|delivery| comes_again(delivery).is_err());
+                unread.retain(|delivery| find_tag(delivery).is_err());
             }
-            slot.buffered = slot.queue.iter().map(size_of_waiting).sum();
+            slot.buffered = slot.queue.iter().map(buffered_size).sum();
             if slot.buffered <= slot.budget {
                 self.unstall(consumer);
             }
@@ -198,15 +203,15 @@ impl State {
         }
     }
 
-    /// Adds `Limits::undelivered_bytes` to the budget of a consumer that is about to end. Deliveries may still arrive
-    /// before cancel-ok or close-ok. From then on an overflow always closes the channel, because a stalled connection
-    /// would never read that reply.
+    /// Adds `Limits::undelivered_bytes` to the budget of a consumer that is about to end, because deliveries may still
+    /// arrive before cancel-ok or close-ok. After this call an overflow always closes the channel, because a stalled
+    /// connection would never read the cancel-ok or close-ok.
     pub(super) fn raise_consumer_budget(&mut self, consumer: ConsumerId) {
-        let more = self.conn.limits().undelivered_bytes;
+        let extra_bytes = self.conn.limits().undelivered_bytes;
         if let Some(slot) = self.consumers.get_mut(&consumer)
-            && !std::mem::replace(&mut slot.lifted, true)
+            && !std::mem::replace(&mut slot.budget_raised, true)
         {
-            slot.budget = slot.budget.saturating_add(more);
+            slot.budget = slot.budget.saturating_add(extra_bytes);
             slot.overflow = Overflow::CloseChannel;
         }
         self.unstall(consumer);
@@ -227,14 +232,14 @@ impl State {
         }
     }
 
-    /// Whether the consumer has not ended.
+    /// Returns whether the consumer is still active.
     #[cfg(feature = "client")]
     pub(in crate::driver) fn delivers_to(&self, consumer: ConsumerId) -> bool {
         let slot = self.consumers.get(&consumer);
         slot.is_some_and(|slot| slot.end.is_none())
     }
 
-    /// Whether the consumer was cancelled, by either side.
+    /// Returns whether the client or the server has cancelled the consumer.
     pub(in crate::driver) fn is_cancelled(&self, consumer: ConsumerId) -> bool {
         use ConsumerEnd::{Cancelled, CancelledByServer};
         let slot = self.consumers.get(&consumer);
@@ -249,8 +254,8 @@ impl State {
         }
     }
 
-    /// Returns the next delivery, and moves the later ones to the consumer's [`Taken`], which must be empty. Fails if
-    /// no delivery is buffered and the consumer has ended.
+    /// Returns the next delivery, and moves all other buffered deliveries to the consumer's [`Taken`] buffer, which
+    /// must be empty. Fails if no delivery is buffered and the consumer has ended.
     pub(in crate::driver) fn poll_deliveries(
         &mut self,
         consumer: ConsumerId,
@@ -272,14 +277,14 @@ impl State {
         Poll::Pending
     }
 
-    /// Removes a consumer whose handle has reported its end.
+    /// Removes a consumer after its handle has told the program that the consumer has ended.
     pub(in crate::driver) fn forget_consumer(&mut self, consumer: ConsumerId) {
         if let Some(consumer) = self.consumers.remove(&consumer) {
             self.later.drop(consumer.waker);
         }
     }
 
-    /// The consumer was dropped. Cancels it, and requeues the deliveries that it has not passed to the program.
+    /// Cancels a consumer whose handle was dropped, and requeues the deliveries that the program has not read.
     pub(in crate::driver) fn drop_consumer(&mut self, consumer: ConsumerId) {
         self.unstall(consumer);
         let Some(mut dropped) = self.consumers.remove(&consumer) else {

@@ -1,4 +1,4 @@
-//! The events that wait for subscribers.
+//! Buffers the events of a connection until subscribers read them.
 
 use std::collections::VecDeque;
 use std::task::{Poll, Waker};
@@ -8,17 +8,17 @@ use slab::Slab;
 use crate::driver::event::Event;
 use crate::driver::later::{Later, Wakeup};
 
-/// The last events of a connection, and its subscribers.
+/// The most recent events of a connection, and the subscribers that read them.
 pub(in crate::driver) struct Events {
     events: VecDeque<Event>,
-    /// The number of the first event in `events`. Events are numbered in order.
+    /// The sequence number of the first event in `events`.
     first: u64,
     capacity: usize,
     watchers: Slab<Watcher>,
 }
 
 struct Watcher {
-    /// The number of the next event to read.
+    /// The sequence number of the next event that this subscriber will read.
     next: u64,
     waker: Option<Waker>,
 }

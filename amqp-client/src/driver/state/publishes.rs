@@ -23,7 +23,7 @@ impl PublishData for OutcomeWaker {
 }
 
 impl State {
-    /// Publishes a message if there is room.
+    /// Publishes a message if that is possible without waiting. `slot` is the index of the channel in `channels`.
     #[inline]
     pub(in crate::driver) fn publish(
         &mut self,
@@ -49,7 +49,7 @@ impl State {
         }
     }
 
-    /// Takes the outcome of a publish.
+    /// Polls for the outcome of a publish, and removes the outcome from the state once it is ready.
     #[inline]
     pub(in crate::driver) fn poll_outcome(
         &mut self,
@@ -59,24 +59,24 @@ impl State {
     ) -> Poll<Outcome> {
         match self.conn.publish_state(channel, seq) {
             PublishState::Settled(outcome) => Poll::Ready(outcome),
-            PublishState::Open(waiting) => {
-                wakeup.keep(&mut waiting.0, &mut self.later);
+            PublishState::Open(waker) => {
+                wakeup.keep(&mut waker.0, &mut self.later);
                 Poll::Pending
             }
             PublishState::Missing => Poll::Ready(untracked()),
         }
     }
 
-    /// Gives up the outcome of a publish whose `Confirm` was dropped. If the broker returns the message, it goes to the
-    /// returns of the channel.
+    /// Discards the outcome of a publish whose `Confirm` was dropped. If the broker returns the message, the message
+    /// goes to the channel's `Returns` stream.
     pub(in crate::driver) fn forget_publish(&mut self, id: PublishId) {
-        let waiting = self.conn.forget(id);
-        self.later.drop(waiting.0);
+        let waker = self.conn.forget(id);
+        self.later.drop(waker.0);
     }
 }
 
-/// Returns the outcome for a publish without a record. Unreachable: each publish has a single handle, which takes the
-/// outcome once.
+/// Returns a fallback outcome for a publish that the state machine does not know. This function should be unreachable,
+/// because each publish has a single handle, which takes the outcome only once.
 #[cold]
 fn untracked() -> Outcome {
     debug_assert!(false, "a publish without a record");

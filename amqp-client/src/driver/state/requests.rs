@@ -15,13 +15,14 @@ use crate::proto::{ChannelId, ConsumerId, Reply, RequestError, RequestId};
 pub(super) struct RequestSlot {
     answer: Option<Result<Reply, RequestError>>,
     waker: Option<Waker>,
-    /// When the caller gives up, and whether that deadline has passed.
+    /// The time at which the request times out.
     deadline: Option<Instant>,
+    /// Whether the request has timed out.
     expired: bool,
 }
 
 impl RequestSlot {
-    /// Keeps the reply for the caller. Returns the caller's waker.
+    /// Stores the reply for the caller. Returns the caller's waker.
     pub(super) fn answer(&mut self, answer: Result<Reply, RequestError>) -> Option<Waker> {
         self.answer = Some(answer);
         self.waker.take()
@@ -43,8 +44,8 @@ impl State {
         sent.map(|sent| (request, sent))
     }
 
-    /// Sets the deadline of a request. The task enforces the deadline, because only the task knows whether a reply has
-    /// arrived but is still unread.
+    /// Sets the deadline of a request. The connection's task enforces the deadline, because only that task knows
+    /// whether a reply has arrived but is still unread.
     pub(in crate::driver) fn set_request_deadline(
         &mut self,
         request: RequestId,
@@ -56,7 +57,7 @@ impl State {
         }
     }
 
-    /// The reply to a request, or `None` if its deadline has passed.
+    /// Polls for the reply to a request. Returns `Ready(None)` if the request has timed out.
     pub(in crate::driver) fn poll_request(
         &mut self,
         request: RequestId,
@@ -84,10 +85,10 @@ impl State {
         Some(slot)
     }
 
-    /// The earliest deadline, of the connection or of a request.
+    /// Returns the earliest deadline among the connection's own timers and all requests.
     pub(in crate::driver) fn poll_timeout(&self) -> Option<Instant> {
-        let of_requests = self.request_deadlines.first().map(|(at, _)| *at);
-        let deadlines = [self.conn.poll_timeout(), of_requests];
+        let request_deadline = self.request_deadlines.first().map(|(at, _)| *at);
+        let deadlines = [self.conn.poll_timeout(), request_deadline];
         deadlines.into_iter().flatten().min()
     }
 
@@ -136,7 +137,7 @@ impl State {
                 }
             }
         }
-        // If it was a consume, cancels the consumer and requeues its deliveries.
+        // If the request was a basic.consume, this call cancels the consumer and requeues its deliveries.
         self.drop_consumer(ConsumerId(request));
     }
 }

@@ -1,4 +1,4 @@
-//! Returned messages for which no `Confirm` waits.
+//! Buffers the returned messages (basic.return) that no `Confirm` is waiting to report.
 
 use std::collections::VecDeque;
 use std::task::Poll;
@@ -25,20 +25,25 @@ pub(super) struct ReturnTotals {
 pub(super) struct ReturnsQueue {
     queue: VecDeque<Returned>,
     bytes: usize,
+    /// The number of dropped messages that the program has not been told about yet.
     missed: u64,
     /// Whether the program has begun to read the returned messages.
-    wanted: bool,
+    has_reader: bool,
     /// The streams that wait for the next message.
     pub(super) waiting: Queue<()>,
 }
 
 impl State {
-    /// The broker returned a message for which no `Confirm` waits.
+    /// Handles a returned message that no `Confirm` waits for. Emits an event, and buffers the message on its channel.
     pub(super) fn returned(&mut self, channel: ChannelId, returned: Returned) {
         let slot = self.slot_of(channel);
-        let is_read = slot.is_some_and(|slot| self.channels[slot].returns.wanted);
-        // If the program does not read returns, it learns of them only from the log.
-        let level = if is_read { Level::DEBUG } else { Level::WARN };
+        let has_reader = slot.is_some_and(|slot| self.channels[slot].returns.has_reader);
+        // Logs a warning if the program does not read returns, because the return could otherwise go unnoticed.
+        let level = if has_reader {
+            Level::DEBUG
+        } else {
+            Level::WARN
+        };
         self.emit_event(level, event(channel, &returned));
         let Some(slot) = slot else {
             return self.discard(returned);
@@ -46,17 +51,17 @@ impl State {
         self.return_totals.messages += 1;
         self.return_totals.bytes += size(&returned);
         self.channels[slot].returns.push(returned, &mut self.later);
-        while self.keeps_too_much() && self.evict_returned() {}
+        while self.returns_exceed_limits() && self.evict_returned() {}
     }
 
-    /// Drops a returned message. The body is dropped after the state is unlocked, because its destructor may be code of
-    /// the program.
+    /// Drops a returned message. The body is dropped after the state is unlocked, because its destructor may run
+    /// application code.
     fn discard(&mut self, returned: Returned) {
         self.conn
             .defer_drop(returned.publication.message.into_body());
     }
 
-    /// Drops the messages that wait on a channel whose handles were dropped.
+    /// Drops the buffered returns of a channel whose handles were dropped.
     pub(super) fn drop_returns(&mut self, returns: ReturnsQueue) {
         self.return_totals.messages -= returns.queue.len();
         self.return_totals.bytes -= returns.bytes;
@@ -65,35 +70,38 @@ impl State {
         }
     }
 
-    fn keeps_too_much(&self) -> bool {
+    fn returns_exceed_limits(&self) -> bool {
         let limits = self.conn.limits();
         let ReturnTotals { messages, bytes } = self.return_totals;
         messages > limits.returned_messages || (bytes > limits.returned_bytes && messages > 1)
     }
 
-    /// Drops the oldest return of the channel that buffers most. This protects the channels whose returns the program
-    /// reads. Returns whether a message was dropped.
+    /// Drops the oldest message from the largest buffer of returns. Choosing the largest buffer spares the channels on
+    /// which the program keeps reading. Returns whether a message was dropped.
     fn evict_returned(&mut self) -> bool {
         let too_many = self.return_totals.messages > self.conn.limits().returned_messages;
-        let share = |returns: &&mut ReturnsQueue| match too_many {
+        let usage = |returns: &&mut ReturnsQueue| match too_many {
             true => returns.queue.len(),
             false => returns.bytes,
         };
         let channels = self.channels.iter_mut();
-        let most = channels
+        let largest = channels
             .map(|(_, channel)| &mut channel.returns)
-            .max_by_key(share);
-        let Some(most) = most else { return false };
-        let Some(oldest) = most.pop(&mut self.return_totals) else {
+            .max_by_key(usage);
+        let Some(largest) = largest else {
             return false;
         };
-        most.missed += 1;
+        let Some(oldest) = largest.pop(&mut self.return_totals) else {
+            return false;
+        };
+        largest.missed += 1;
         self.discard(oldest);
         true
     }
 
-    /// The next returned message, or the number of messages that were dropped before it. `None` after the last one.
-    /// `key` identifies the stream until [`forget_returns`](Self::forget_returns).
+    /// Polls for the next returned message. `Err(n)` reports that `n` messages were dropped. `None` means that the
+    /// channel has closed and no messages are left. `key` identifies the caller's stored waker, which
+    /// [`forget_returns`](Self::forget_returns) removes.
     pub(in crate::driver) fn poll_returned(
         &mut self,
         slot: usize,
@@ -102,7 +110,7 @@ impl State {
     ) -> Poll<Option<Result<Returned, u64>>> {
         let channel = &mut self.channels[slot];
         let returns = &mut channel.returns;
-        returns.wanted = true;
+        returns.has_reader = true;
         if returns.missed > 0 {
             return Poll::Ready(Some(Err(std::mem::take(&mut returns.missed))));
         }
@@ -139,15 +147,15 @@ fn event(channel: ChannelId, returned: &Returned) -> Event {
     }
 }
 
-/// The bytes of a returned message.
+/// Returns the size of a returned message in bytes.
 fn size(returned: &Returned) -> usize {
     let Publication {
         exchange,
         routing_key,
         message,
     } = &returned.publication;
-    let address = exchange.len() + routing_key.len() + returned.text.len();
-    address + message.body().len() + message.properties().encoded_len()
+    let method_bytes = exchange.len() + routing_key.len() + returned.text.len();
+    method_bytes + message.body().len() + message.properties().encoded_len()
 }
 
 impl ReturnsQueue {

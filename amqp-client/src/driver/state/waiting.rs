@@ -1,4 +1,7 @@
 //! Queues of futures that wait for room to publish, for confirms, or for the end of a channel.
+//!
+//! A channel has *room* for a message if the message fits within the in-flight limits and the outgoing buffer, and the
+//! broker does not block publishing. A channel's *slot* is its index in `State::channels`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +12,8 @@ use crate::driver::later::{Later, Wakeup};
 use crate::error::{Closed, NotSent};
 use crate::proto::{ChannelId, ConfirmStatus, Connection, PublishSeq, RoomNeeded};
 
-/// The futures that wait for something on one channel, in the order of their calls.
+/// The futures that wait on one channel, in the order in which they began to wait. `T` describes what a future waits
+/// for.
 pub(super) struct Queue<T> {
     waiting: BTreeMap<u64, (T, Option<Waker>)>,
     next: u64,
@@ -25,11 +29,11 @@ impl<T> Default for Queue<T> {
 }
 
 impl<T> Queue<T> {
-    /// Adds a future. If it is already in the queue, it keeps its place.
+    /// Adds a future, and assigns its `key` on the first call. A future that already has a key keeps its position.
     pub(super) fn add(
         &mut self,
         key: &mut Option<u64>,
-        wants: T,
+        condition: T,
         wakeup: &mut Wakeup<'_>,
         later: &mut Later,
     ) {
@@ -37,7 +41,7 @@ impl<T> Queue<T> {
             self.next += 1;
             self.next
         });
-        let (_, waker) = self.waiting.entry(key).or_insert((wants, None));
+        let (_, waker) = self.waiting.entry(key).or_insert((condition, None));
         wakeup.keep(waker, later);
     }
 
@@ -53,19 +57,20 @@ impl<T> Queue<T> {
     }
 }
 
-/// Publishes that wait for room: they would exceed the limits of publishes in flight, or the outgoing buffer.
+/// The publishes that wait for room.
 ///
-/// Room is not reserved for a woken future, because that future might never be polled again. The first publish that
-/// finds the room takes it. The task therefore wakes the futures in waves of growing size, until the room is taken.
+/// Room is not reserved for a woken future, because that future might never be polled again. Whichever publish runs
+/// first uses the room. The connection's task therefore wakes the futures in groups (*waves*) of growing size, until
+/// the room is used up.
 #[derive(Default)]
 pub(super) struct RoomWaiters {
     queue: Queue<RoomNeeded>,
-    /// The number of futures that earlier waves have woken. The next wave wakes as many, and at least `FIRST_WAVE`.
-    /// Reset to 0 when a wave finds no more futures that can publish.
+    /// The number of futures that earlier waves have woken. This number is also the size of the next wave, unless
+    /// `FIRST_WAVE` is larger. It is reset to 0 when a wave finds no more futures that can publish.
     woken: usize,
 }
 
-/// The number of futures that are woken first.
+/// The number of futures that the first wave wakes.
 const FIRST_WAVE: usize = 8;
 
 impl RoomWaiters {
@@ -74,7 +79,7 @@ impl RoomWaiters {
     }
 }
 
-/// Calls that wait until all publishes up to a certain one are settled.
+/// Calls that wait until all publishes up to a given sequence number have an outcome.
 #[derive(Default)]
 pub(super) struct SettleWaiters(Queue<PublishSeq>);
 
@@ -96,7 +101,8 @@ impl EndWaiters {
 
 impl State {
     /// Returns `Ready` when the channel has room for the message, or when the publish can never succeed. On `Pending`,
-    /// sets `reason` to the cause of the wait. `key` identifies the future until [`forget_room`](Self::forget_room).
+    /// sets `reason` to the cause of the wait. `key` identifies the future's queue entry, which
+    /// [`forget_room`](Self::forget_room) removes.
     pub(in crate::driver) fn poll_room(
         &mut self,
         slot: usize,
@@ -120,8 +126,8 @@ impl State {
         room.remove(key, &mut self.later);
     }
 
-    /// Waits until every publish up to `seq` has its outcome. `key` identifies the future until
-    /// [`forget_settled`](Self::forget_settled).
+    /// Returns `Ready` when every publish up to `seq` has an outcome. `key` identifies the future's queue entry, which
+    /// [`forget_settled`](Self::forget_settled) removes.
     pub(in crate::driver) fn poll_settled(
         &mut self,
         slot: usize,
@@ -143,7 +149,8 @@ impl State {
         settling.remove(key, &mut self.later);
     }
 
-    /// Waits for the end of the channel. `key` identifies the future until [`forget_end`](Self::forget_end).
+    /// Returns `Ready` when the channel has ended. `key` identifies the future's queue entry, which
+    /// [`forget_end`](Self::forget_end) removes.
     pub(in crate::driver) fn poll_end(
         &mut self,
         slot: usize,
@@ -163,7 +170,7 @@ impl State {
         ending.remove(key, &mut self.later);
     }
 
-    /// The state of the publishes of a channel in confirm mode.
+    /// Returns the status of the publishes on a channel in confirm mode.
     pub(in crate::driver) fn confirm_status(&self, slot: usize) -> ConfirmStatus {
         let channel = &self.channels[slot];
         if channel.closed.is_some() {
@@ -181,21 +188,21 @@ impl State {
         }
     }
 
-    /// Wakes futures that wait for room, if there is some, and futures whose confirms have arrived. Returns whether
-    /// there is still room and more futures wait for it. The caller then has to call this again, after the woken
-    /// futures were polled.
+    /// Wakes one wave of publishes on each channel that has room, and wakes the futures whose confirms have arrived.
+    /// Returns `true` if more waiting publishes may fit. In that case, the caller must call this method again after the
+    /// woken futures have been polled.
     pub(in crate::driver) fn wake_awaited(&mut self) -> bool {
-        let mut more = false;
+        let mut has_more_to_wake = false;
         let mut awaited = std::mem::take(&mut self.awaited);
         awaited.retain(|slot| {
-            more |= self.wake_for_room(*slot);
+            has_more_to_wake |= self.wake_for_room(*slot);
             self.wake_settled(*slot);
             let channel = &self.channels[*slot];
             let waiting = &channel.room.queue.waiting;
             !(waiting.is_empty() && channel.settling.0.waiting.is_empty())
         });
         self.awaited = awaited;
-        more
+        has_more_to_wake
     }
 
     fn wake_for_room(&mut self, slot: usize) -> bool {
@@ -274,7 +281,7 @@ fn next_with_room<'a>(
     if has_to_wait(not_mandatory) {
         return None;
     }
-    // All mandatory messages wait for the same confirm.
+    // Skips the other mandatory messages, because they all wait for the same confirm.
     let (key, (need, _)) = waiting.find(|(_, (need, _))| !need.mandatory)?;
     (!has_to_wait(*need)).then_some(*key)
 }

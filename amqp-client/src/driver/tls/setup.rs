@@ -1,4 +1,4 @@
-//! Makes a rustls configuration from the options.
+//! Builds a rustls configuration from the TLS options.
 
 use std::fs;
 use std::sync::atomic::AtomicBool;
@@ -52,8 +52,8 @@ pub(super) fn connector(tls: &Tls) -> Result<Connector, TlsConfigError> {
     })
 }
 
-/// The cryptography provider that the program has installed for rustls, or else the provider of the Cargo feature
-/// `aws-lc` or `ring`.
+/// Returns the cryptography provider that the program has installed for rustls. Falls back to the provider of the Cargo
+/// feature `aws-lc` or `ring`.
 fn provider() -> Result<Arc<CryptoProvider>, TlsConfigError> {
     let installed = CryptoProvider::get_default().cloned();
     installed
@@ -100,20 +100,20 @@ fn client_config(
             tracing::warn!(
                 "the server's certificate is not verified: an attacker can impersonate the server"
             );
-            let verifier = Arc::new(AnyServer(provider));
+            let verifier = Arc::new(AcceptAnyCertificate(provider));
             builder
                 .dangerous()
                 .with_custom_certificate_verifier(verifier)
         }
     };
     let mut config = builder.with_client_cert_resolver(request);
-    // Each connection has its own configuration, so that renewed certificates and keys are read. There is never a
-    // session to resume, and the default cache for sessions is large.
+    // Each connection builds its own configuration in order to pick up renewed certificates and keys, so there is never
+    // a TLS session to resume. Disabling resumption saves the memory of the large default session cache.
     config.resumption = Resumption::disabled();
     Ok(config)
 }
 
-// ----- authorities -----
+// ----- root certificates -----
 
 fn roots(tls: &Tls) -> Result<Arc<RootCertStore>, TlsConfigError> {
     if tls.roots.is_empty() {
@@ -130,23 +130,24 @@ fn roots(tls: &Tls) -> Result<Arc<RootCertStore>, TlsConfigError> {
     Ok(Arc::new(roots))
 }
 
-/// Shared between connections, because the list takes about a hundred kilobytes.
+/// Returns the platform's root certificates. Connections share a cached copy, because the certificates take about a
+/// hundred kilobytes.
 fn platform_roots() -> Result<Arc<RootCertStore>, TlsConfigError> {
     static ROOTS: Mutex<Option<(Instant, Arc<RootCertStore>)>> = Mutex::new(None);
-    let mut known = ROOTS.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some((since, roots)) = &*known
-        && since.elapsed() < ROOTS_MAX_AGE
+    let mut cache = ROOTS.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some((loaded_at, roots)) = &*cache
+        && loaded_at.elapsed() < ROOTS_MAX_AGE
     {
         return Ok(roots.clone());
     }
     let found = rustls_native_certs::load_native_certs();
     let mut roots = RootCertStore::empty();
-    // Some platform certificates cannot be read by rustls. They are not trusted.
+    // Skips the platform certificates that rustls cannot parse.
     let (_, unusable) = roots.add_parsable_certificates(found.certs);
     let roots = Arc::new(roots);
-    *known = (!roots.is_empty()).then(|| (Instant::now(), roots.clone()));
-    // Unlocks before logging: the program's `tracing` subscriber may open a connection, which needs this lock.
-    drop(known);
+    *cache = (!roots.is_empty()).then(|| (Instant::now(), roots.clone()));
+    // Unlocks before logging, because the program's `tracing` subscriber may open a connection and need this lock.
+    drop(cache);
     let errors = found.errors;
     if unusable > 0 || !errors.is_empty() {
         tracing::debug!(
@@ -188,7 +189,7 @@ fn client_certificate(
 fn certificates(pem: &Pem) -> Result<Vec<CertificateDer<'static>>, TlsConfigError> {
     let bytes = read(pem)?;
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(bytes.reveal()).collect();
-    let certificates = certificates.map_err(|error| malformed(pem, pem_fault(&error)))?;
+    let certificates = certificates.map_err(|error| malformed(pem, describe_pem_error(&error)))?;
     if certificates.is_empty() {
         return Err(TlsConfigError::NoCertificate {
             origin: pem.to_string(),
@@ -203,7 +204,7 @@ fn private_key(pem: &Pem) -> Result<PrivateKeyDer<'static>, TlsConfigError> {
         pem::Error::NoItemsFound => TlsConfigError::NoKey {
             origin: pem.to_string(),
         },
-        error => malformed(pem, pem_fault(&error)),
+        error => malformed(pem, describe_pem_error(&error)),
     })
 }
 
@@ -228,8 +229,8 @@ fn malformed(pem: &Pem, error: impl std::fmt::Display) -> TlsConfigError {
     }
 }
 
-/// The text of a PEM error. The text contains none of the input, because the input may be a private key.
-fn pem_fault(error: &pem::Error) -> &'static str {
+/// Describes a PEM error. The description never quotes the input, because the input may be a private key.
+fn describe_pem_error(error: &pem::Error) -> &'static str {
     match error {
         pem::Error::MissingSectionEnd { .. } => "a section does not end",
         pem::Error::IllegalSectionStart { .. } => "the BEGIN line of a section is malformed",
@@ -238,13 +239,13 @@ fn pem_fault(error: &pem::Error) -> &'static str {
     }
 }
 
-// ----- verifying nothing -----
+// ----- disabled certificate verification -----
 
-/// Accepts any certificate, if the server has its private key.
+/// A verifier that accepts any certificate. The server must still prove that it has the certificate's private key.
 #[derive(Debug)]
-struct AnyServer(Arc<CryptoProvider>);
+struct AcceptAnyCertificate(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for AnyServer {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,
@@ -286,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_cryptography_the_error_says_so() {
+    fn a_missing_crypto_provider_is_reported() {
         assert_eq!(provider().unwrap_err(), TlsConfigError::NoProvider);
     }
 }

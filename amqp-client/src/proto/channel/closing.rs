@@ -1,4 +1,4 @@
-//! The end of a channel.
+//! Closes a channel, and fails its pending requests and publishes.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use crate::proto::ids::RequestId;
 use crate::proto::publishes::PublishData;
 
 impl<P: PublishData> Channel<P> {
-    /// Closes the channel at once, or when every publish has its outcome. After a close the broker sends no acks, even
-    /// for messages that are in their queues.
+    /// Closes the channel. Unless `at_once` is set, defers the close until every publish has an outcome. The reason is
+    /// that the broker sends no acks after channel.close, even for messages that have reached their queues.
     pub(in crate::proto) fn close(
         &mut self,
         request: Option<RequestId>,
@@ -50,7 +50,7 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
-    /// Sends channel.close. Requests and publishes that are still open fail.
+    /// Sends channel.close, and fails all pending requests and publishes.
     pub(super) fn start_close(
         &mut self,
         code: ReplyCode,
@@ -60,7 +60,7 @@ impl<P: PublishData> Channel<P> {
         self.close_with(Arc::new(Closed::by_client(code, text)), shared);
     }
 
-    /// Closes the channel because the server broke the protocol on it.
+    /// Closes the channel because the server violated the protocol on this channel.
     pub(in crate::proto) fn close_for_violation(
         &mut self,
         violation: Violation,
@@ -69,7 +69,7 @@ impl<P: PublishData> Channel<P> {
         self.close_with(Arc::new(Closed::by_violation(violation)), shared);
     }
 
-    /// Closes the channel because of an error on this side.
+    /// Closes the channel because of a client-side error.
     pub(in crate::proto) fn close_because(
         &mut self,
         code: ReplyCode,
@@ -88,8 +88,8 @@ impl<P: PublishData> Channel<P> {
             reply_text: closed.text.as_borrowed(),
             ..Default::default()
         };
-        // RabbitMQ accepts a close while a commit is unanswered. Frames that the transaction buffered during the commit
-        // are dropped.
+        // Sends the close even while a commit is unanswered, which RabbitMQ allows. Frames that were buffered to be
+        // sent after the commit-ok are dropped.
         shared
             .outgoing
             .frames(&mut self.backlog, |buf| encode(number, &close, buf));
@@ -100,7 +100,7 @@ impl<P: PublishData> Channel<P> {
         self.end(&closed, shared);
     }
 
-    /// The server closed the channel. Pending close requests of the application succeed.
+    /// Ends the channel after the server has closed it. The application's pending close requests succeed.
     pub(super) fn closed_by_server(&mut self, closed: &Arc<Closed>, shared: &mut Shared<P>) {
         self.reply_to_close(shared);
         self.end(closed, shared);
@@ -113,14 +113,14 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
-    /// Ends the channel. All requests fail, except those to close it.
+    /// Ends the channel. Fails all pending requests except close requests.
     fn end(&mut self, closed: &Arc<Closed>, shared: &mut Shared<P>) {
         self.incoming.reset();
         self.release_assembly(shared);
         if let Mode::Confirm(publishes) = &mut self.mode {
             let alone = publishes.in_flight() == 1;
-            let lost = |_| UnknownReason::ChannelClosed(closed.clone());
-            publishes.end(closed, alone, lost, &mut shared.report(self.id));
+            let unknown_reason = |_| UnknownReason::ChannelClosed(closed.clone());
+            publishes.end(closed, alone, unknown_reason, &mut shared.report(self.id));
         }
         for (request, method) in self.rpcs.fail_all() {
             let error = RequestError::ChannelClosed {
@@ -132,9 +132,11 @@ impl<P: PublishData> Channel<P> {
         self.report_end(closed.clone(), shared);
     }
 
-    /// Ends the channel because the connection ended. `written`: how many bytes of the outgoing stream may have reached
-    /// the broker. `alone`: exactly one publish was in flight on the whole connection, so that publish may have caused
-    /// the close.
+    /// Ends the channel because the connection ended.
+    ///
+    /// `written` is the number of bytes of the outgoing stream that may have reached the broker. `alone` is true if
+    /// exactly one publish was in flight on the whole connection. If the broker blames a publish for the close, that
+    /// single publish must be the cause.
     pub(in crate::proto) fn connection_closed(
         &mut self,
         connection: &Arc<Closed>,
@@ -143,11 +145,16 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) {
         if let Mode::Confirm(publishes) = &mut self.mode {
-            let lost = |start| UnknownReason::ConnectionClosed {
+            let unknown_reason = |start| UnknownReason::ConnectionClosed {
                 closed: connection.clone(),
                 written: start < written,
             };
-            publishes.end(connection, alone, lost, &mut shared.report(self.id));
+            publishes.end(
+                connection,
+                alone,
+                unknown_reason,
+                &mut shared.report(self.id),
+            );
         }
         let closes = self.close_requests.drain(..);
         let closes = closes.map(|request| (request, MethodId::CHANNEL_CLOSE));
@@ -162,7 +169,7 @@ impl<P: PublishData> Channel<P> {
             State::Opening | State::Open => {
                 self.report_end(Arc::new(Closed::with_connection(connection)), shared);
             }
-            // The end was reported when the close was sent.
+            // `Event::ChannelClosed` was already emitted when channel.close was sent.
             State::Closing { .. } => {}
         }
         shared

@@ -1,4 +1,4 @@
-//! Consumers, their prefetch, and settling deliveries.
+//! Starts and cancels consumers, sets their prefetch, and settles (acks, nacks or rejects) deliveries.
 
 use amqp_codec::{MethodId, ShortStr, basic};
 
@@ -9,8 +9,8 @@ use crate::proto::publishes::PublishData;
 use crate::proto::rpc::Rpc;
 
 impl<P: PublishData> Channel<P> {
-    /// Starts a consumer. basic.qos and basic.consume are sent together, because RabbitMQ gives each consumer the
-    /// prefetch of the last basic.qos before it.
+    /// Starts a consumer. basic.qos and basic.consume are sent together, because RabbitMQ gives a new consumer the
+    /// prefetch count of the most recent basic.qos.
     pub(in crate::proto) fn consume(
         &mut self,
         request: RequestId,
@@ -25,7 +25,7 @@ impl<P: PublishData> Channel<P> {
         self.send_next_rpc(shared);
     }
 
-    /// Starts a consumer without a reply. Messages for it can arrive from now on.
+    /// Starts a consumer with no-wait. The server sends no consume-ok, so the consumer is registered immediately.
     pub(in crate::proto) fn consume_no_wait(
         &mut self,
         id: ConsumerId,
@@ -46,29 +46,32 @@ impl<P: PublishData> Channel<P> {
         deliveries: u16,
         shared: &mut Shared<P>,
     ) {
-        let mut rpc = self.rpc(Some(request), &prefetch_of(deliveries, true), false);
+        let mut rpc = self.rpc(Some(request), &basic_qos(deliveries, true), false);
         rpc.prefetch = Some(deliveries);
         self.rpcs.push(rpc);
         self.send_next_rpc(shared);
     }
 
-    /// Sends the prefetch for the next consumer, if it differs from the last one. RabbitMQ then drops the limit of the
-    /// whole channel, so that limit is sent again.
+    /// Sends basic.qos for the next consumer, unless the server already has this prefetch count. A per-consumer
+    /// basic.qos makes RabbitMQ drop the channel-wide limit, so this function also resends the channel-wide limit.
     pub(super) fn set_prefetch(&mut self, prefetch: Option<u16>, shared: &mut Shared<P>) {
         let Some(prefetch) = prefetch.filter(|_| prefetch != self.prefetch) else {
             return;
         };
         self.prefetch = Some(prefetch);
-        let of_channel = self.shared_prefetch;
-        let of_channel = (of_channel > 0).then(|| prefetch_of(of_channel, true));
-        for qos in [prefetch_of(prefetch, false)].into_iter().chain(of_channel) {
+        let channel_limit = self.shared_prefetch;
+        let channel_limit = (channel_limit > 0).then(|| basic_qos(channel_limit, true));
+        for qos in [basic_qos(prefetch, false)]
+            .into_iter()
+            .chain(channel_limit)
+        {
             self.rpcs.prefetch_sent();
             self.send(&qos, shared);
         }
     }
 
-    /// Whether the tag is still in use when the server receives a new basic.consume. `after_queued_methods` is true if
-    /// that consume waits behind the queued methods, and false if it is sent at once.
+    /// Whether `tag` will still be in use when the server receives a new basic.consume. `after_queued_methods` is true
+    /// if the new basic.consume waits behind the queued methods, and false if it is sent immediately.
     pub(in crate::proto) fn has_consumer(
         &self,
         tag: &ShortStr<'_>,
@@ -106,14 +109,14 @@ impl<P: PublishData> Channel<P> {
         self.send_next_rpc(shared);
     }
 
-    /// Cancels a consumer that the program has dropped. Messages that arrive for it meanwhile are requeued.
+    /// Cancels a consumer that the program has dropped. Deliveries that arrive before the cancel-ok are requeued.
     pub(in crate::proto) fn forget_consumer(&mut self, id: ConsumerId, shared: &mut Shared<P>) {
         let tag = self.consumers.forget(id);
         if let Some(head) = self.incoming.method_mut() {
             head.forget_consumer(id);
         }
-        // If a cancel for this tag is already queued, a new consumer with the tag may be queued behind it. A second
-        // cancel would end that one.
+        // Does not queue a second cancel for the same tag. A new consumer with that tag may be queued behind the first
+        // cancel, and a second cancel would end the new consumer.
         if let Some(tag) = tag.filter(|tag| !self.rpcs.cancels(tag)) {
             let cancel = self.cancel_rpc(None, tag);
             self.rpcs.push(cancel);
@@ -192,8 +195,9 @@ impl<P: PublishData> Channel<P> {
     }
 }
 
-/// basic.qos for the whole channel (`global`), or for each consumer that is started after it.
-fn prefetch_of(prefetch_count: u16, global: bool) -> basic::Qos {
+/// Builds a basic.qos. With `global`, the limit applies to the whole channel. Otherwise it applies to each consumer
+/// that is started afterwards.
+fn basic_qos(prefetch_count: u16, global: bool) -> basic::Qos {
     basic::Qos {
         prefetch_count,
         global,

@@ -1,4 +1,6 @@
-//! Messages from the server: deliveries, messages from basic.get, and returns.
+//! Assembles and handles messages from the server: deliveries, replies to basic.get, and returned messages.
+//!
+//! The bytes of a partly received message are charged to (counted against) the connection's `assembly_bytes` limit.
 
 use amqp_codec::content::{Announced, Content, SmallContent};
 use amqp_codec::{Limits, MethodId, ReplyCode, ShortStr, basic};
@@ -13,7 +15,7 @@ use crate::proto::event::{Event, Reply};
 use crate::proto::ids::ConsumerId;
 use crate::proto::publishes::{IncomingReturn, PublishData, ReturnOf};
 
-/// Headers up to this size are not charged to `assembly_bytes`.
+/// Content headers up to this size are not charged to `assembly_bytes`.
 const SMALL_HEADER: usize = 1024;
 
 impl<P: PublishData> Channel<P> {
@@ -59,7 +61,7 @@ impl<P: PublishData> Channel<P> {
             channel: self.id,
             tag: deliver.delivery_tag,
         };
-        let content = Content::from_small((), &strings_of(deliver), content);
+        let content = Content::from_small((), &delivery_strings(deliver), content);
         let delivery = Delivery::new(tag, deliver.redelivered, content);
         self.deliver(consumer, delivery, shared)?;
         Ok(Next::Stays)
@@ -71,7 +73,7 @@ impl<P: PublishData> Channel<P> {
             redelivered: deliver.redelivered,
             origin: Origin::Consumer(self.consumers.recv_deliver(deliver)?),
         };
-        Ok(self.incoming.start(head, &strings_of(deliver))?)
+        Ok(self.incoming.start(head, &delivery_strings(deliver))?)
     }
 
     pub(super) fn recv_get_ok(&mut self, ok: &basic::GetOk<'_>) -> Result<(), Violation> {
@@ -105,7 +107,7 @@ impl<P: PublishData> Channel<P> {
         match content {
             Some(content) => self.recv_content(content, shared)?,
             None => {
-                self.missing = announced.body_size;
+                self.missing_body_bytes = announced.body_size;
                 if payload.len() > SMALL_HEADER {
                     self.charge_assembly(payload.len(), shared)?;
                 }
@@ -121,13 +123,13 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) -> Result<Next, Violation> {
         // The last body frame is not charged to `assembly_bytes`, because it completes the message.
-        let missing = self.missing.saturating_sub(payload.len() as u64);
-        if missing > 0 {
+        let missing_body_bytes = self.missing_body_bytes.saturating_sub(payload.len() as u64);
+        if missing_body_bytes > 0 {
             self.charge_assembly(payload.len(), shared)?;
-            self.missing = missing;
+            self.missing_body_bytes = missing_body_bytes;
         }
         if let Some(content) = self.incoming.body(payload, source)? {
-            self.missing = 0;
+            self.missing_body_bytes = 0;
             if self.assembling > 0 {
                 self.release_assembly(shared);
             }
@@ -136,7 +138,7 @@ impl<P: PublishData> Channel<P> {
         Ok(Next::Stays)
     }
 
-    /// Counts bytes of an incomplete message.
+    /// Charges `bytes` of an incomplete message to `assembly_bytes`. Fails if the limit would be exceeded.
     #[cold]
     fn charge_assembly(&mut self, bytes: usize, shared: &mut Shared<P>) -> Result<(), Violation> {
         let max = shared.bounds.limits.assembly_bytes;
@@ -151,9 +153,9 @@ impl<P: PublishData> Channel<P> {
 
     /// Stops charging the current message to `assembly_bytes`, because the message is complete or discarded.
     pub(super) fn release_assembly(&mut self, shared: &mut Shared<P>) {
-        self.missing = 0;
-        let given_back = std::mem::take(&mut self.assembling);
-        shared.bounds.assembling = shared.bounds.assembling.saturating_sub(given_back);
+        self.missing_body_bytes = 0;
+        let released_bytes = std::mem::take(&mut self.assembling);
+        shared.bounds.assembling = shared.bounds.assembling.saturating_sub(released_bytes);
     }
 
     /// Handles a complete message.
@@ -164,10 +166,10 @@ impl<P: PublishData> Channel<P> {
     ) -> Result<(), Violation> {
         match content.method.origin {
             Origin::Consumer(consumer) => {
-                let delivery = Delivery::of_content(self.id, content);
+                let delivery = Delivery::from_content(self.id, content);
                 self.deliver(consumer, delivery, shared)
             }
-            Origin::Get { message_count } => self.recv_got(content, message_count, shared),
+            Origin::Get { message_count } => self.recv_get_content(content, message_count, shared),
             Origin::Return { code, next_seq } => {
                 self.recv_return(code, next_seq, content, shared);
                 self.close_if_settled(shared);
@@ -176,7 +178,7 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
-    /// Passes a message to its consumer, or requeues it if there is none.
+    /// Passes a delivery to its consumer. Requeues the delivery if `consumer` is `None`.
     #[inline]
     fn deliver(
         &mut self,
@@ -205,8 +207,9 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
-    /// Requeues a message that the program has dropped, if it is unsettled. A stream queue keeps its messages anyway,
-    /// so a delivery from a stream is only marked as settled locally. Returns whether a nack was sent.
+    /// Requeues a delivery that the program has dropped, unless the delivery is already settled. A stream queue keeps
+    /// its messages after delivery, so a delivery from a stream is only marked as settled locally. Returns whether a
+    /// nack was sent.
     pub(in crate::proto) fn requeue_dropped(
         &mut self,
         delivery: &Delivery,
@@ -217,16 +220,16 @@ impl<P: PublishData> Channel<P> {
             return false;
         }
         self.consumers.settle(tag, false, |_| {});
-        // RabbitMQ before 4.0 ends the connection (540) for a nack of a stream's message.
-        let requeues = !delivery.has_stream_offset();
-        if requeues {
+        // RabbitMQ before 4.0 closes the connection (540) if the client nacks a message from a stream.
+        let should_requeue = !delivery.has_stream_offset();
+        if should_requeue {
             self.requeue(tag, shared);
         }
-        requeues
+        should_requeue
     }
 
-    /// Requeues a message that the program has dropped. A rollback undoes the nack, so a transaction records the tag,
-    /// and the client repeats the nack after a rollback.
+    /// Sends a nack to requeue a delivery that the program has dropped. In a transaction, also records the tag, because
+    /// a rollback undoes the nack and the client must send it again.
     pub(super) fn requeue(&mut self, tag: u64, shared: &mut Shared<P>) {
         if let Mode::Tx(transaction) = &mut self.mode {
             transaction.requeued(tag);
@@ -234,7 +237,7 @@ impl<P: PublishData> Channel<P> {
         self.send_settle(tag, false, Settle::Nack { requeue: true }, shared);
     }
 
-    fn recv_got(
+    fn recv_get_content(
         &mut self,
         content: Content<DeliveryHead>,
         message_count: u32,
@@ -245,12 +248,12 @@ impl<P: PublishData> Channel<P> {
         };
         match rpc.request {
             Some(request) => {
-                let delivery = Delivery::of_content(self.id, content);
+                let delivery = Delivery::from_content(self.id, content);
                 let got = Reply::Got(Some((delivery, message_count)));
                 shared.events.push_back(Event::Reply(request, Ok(got)));
             }
             None => {
-                self.requeue_dropped(&Delivery::of_content(self.id, content), shared);
+                self.requeue_dropped(&Delivery::from_content(self.id, content), shared);
             }
         }
         self.send_next_rpc(shared);
@@ -269,7 +272,7 @@ impl<P: PublishData> Channel<P> {
             let incoming = IncomingReturn {
                 code,
                 text: short(content.string(2)).into_owned(),
-                number: number_of(&content, &shared.bounds.decoding),
+                number: return_number(&content, &shared.bounds.decoding),
                 next_seq,
             };
             number = match publishes.recv_return(incoming, &mut shared.report(self.id)) {
@@ -292,19 +295,21 @@ impl<P: PublishData> Channel<P> {
 
 /// Returns the exchange and the routing key, which are stored with the delivery.
 #[inline]
-fn strings_of<'a>(deliver: &'a basic::Deliver<'_>) -> [&'a [u8]; 2] {
+fn delivery_strings<'a>(deliver: &'a basic::Deliver<'_>) -> [&'a [u8]; 2] {
     [deliver.exchange.as_bytes(), deliver.routing_key.as_bytes()]
 }
 
-/// The publish number in the headers of a returned message. `None` if it is missing, or if a header before it is malformed.
-fn number_of(content: &Content<DeliveryHead>, limits: &Limits) -> Option<u64> {
+/// Returns the publish sequence number from the [`RETURN_NUMBER`] header of a returned message. Returns `None` if that
+/// header is missing, or if an earlier header is malformed.
+fn return_number(content: &Content<DeliveryHead>, limits: &Limits) -> Option<u64> {
     let number = content
         .raw_properties()
         .header(RETURN_NUMBER.as_bytes(), limits);
     number?.as_u64()
 }
 
-/// A return that belongs to no publish in flight, with the message as the broker sent it.
+/// Builds the [`Returned`] for a basic.return that matches no publish in flight. The result contains the message as the
+/// broker sent it.
 fn unclaimed_return(
     code: ReplyCode,
     number: Option<u64>,

@@ -1,4 +1,7 @@
-//! Handles the frames of one channel.
+//! Handles the incoming frames of one channel.
+//!
+//! While a commit or rollback is unanswered, the channel buffers its outgoing frames instead of sending them. These
+//! buffered frames are called *held* frames.
 
 use std::sync::Arc;
 
@@ -74,16 +77,18 @@ impl<P: PublishData> Channel<P> {
         Ok(Next::Stays)
     }
 
-    /// Specification, channel.close: all other methods are ignored until close-ok.
+    /// Handles a method that arrives after the client has sent channel.close. The specification requires the client to
+    /// ignore every method except close and close-ok.
     fn recv_method_while_closing(
         &mut self,
         method: &Method<'_>,
         shared: &mut Shared<P>,
     ) -> Result<Next, Violation> {
         if let Method::ChannelClose(_) = method {
-            self.recv_crossing_close(shared);
+            self.recv_simultaneous_close(shared);
         } else if let Method::ChannelCloseOk(_) = method {
-            // The client's close is still in the backlog. This close-ok cannot be the reply to it.
+            // If the channel still has unsent frames in `backlog`, the client's channel.close has not been sent yet, so
+            // this close-ok cannot be the reply.
             if !self.backlog.is_empty() {
                 return Err(self.unexpected(method.id()));
             }
@@ -93,9 +98,9 @@ impl<P: PublishData> Channel<P> {
         Ok(Next::Stays)
     }
 
-    /// Both sides closed at the same time. Answers the server's close once: RabbitMQ may repeat it until it is
-    /// answered, but treats a second close-ok as an error.
-    fn recv_crossing_close(&mut self, shared: &mut Shared<P>) {
+    /// Handles a channel.close from the server while the client is also closing the channel. Sends close-ok only once,
+    /// because RabbitMQ may repeat its close but treats a second close-ok as an error.
+    fn recv_simultaneous_close(&mut self, shared: &mut Shared<P>) {
         if let State::Closing {
             close_ok_sent: sent @ false,
             ..
@@ -143,7 +148,7 @@ impl<P: PublishData> Channel<P> {
             Method::BasicGetEmpty(_) => self.recv_get_empty(method, shared)?,
             Method::BasicQosOk(_) if self.rpcs.recv_prefetch_ok() => {}
             plain_replies!() => self.recv_plain_reply(method, shared)?,
-            // Methods that only clients send, methods that belong on channel 0, and a close-ok without a close.
+            // The server must not send a client-only method, a channel 0 method, or an unrequested close-ok.
             sent_by_clients!() | of_connection!() | Method::ChannelCloseOk(_) => {
                 return Err(self.unexpected(method.id()));
             }
@@ -179,7 +184,7 @@ impl<P: PublishData> Channel<P> {
 
     // ----- replies -----
 
-    /// Returns the method that this reply answers.
+    /// Removes and returns the pending RPC that `reply` answers.
     fn take_answered_rpc(&mut self, reply: &Method<'_>) -> Result<Rpc, Violation> {
         let rpc = self.rpcs.recv_reply(reply.id());
         rpc.ok_or_else(|| self.unexpected(reply.id()))
@@ -266,14 +271,16 @@ impl<P: PublishData> Channel<P> {
         } = self.end_transaction();
         for delivery in settled {
             match &mut self.mode {
-                // A held ack or nack settles the delivery again, in the next transaction.
+                // The rollback has made this delivery unsettled, but a held ack or nack with `multiple` covers it. The
+                // delivery therefore counts as settled in the next transaction.
                 Mode::Tx(next) if Some(delivery) <= held_through => next.settled(delivery, true),
                 Mode::Tx(_) | Mode::Plain | Mode::Selecting(_) | Mode::Confirm(_) => {
                     self.consumers.restore(delivery)
                 }
             }
         }
-        // The requeues go first. Otherwise a held ack with `multiple` would ack these deliveries.
+        // The rollback has undone these requeues, so they are sent again. They must precede the held frames. Otherwise
+        // a held ack with `multiple` would ack these deliveries.
         for delivery in requeued {
             self.requeue(delivery, shared);
         }
@@ -302,7 +309,7 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
         let tag = ok.consumer_tag.clone().into_owned();
-        // The tag of a consumer whose cancel is queued can be used again.
+        // A tag may be reused if a cancel is already queued for the consumer that had the tag.
         let is_taken = self.consumers.has(tag.as_bytes()) && !self.rpcs.cancels(&tag);
         if is_taken || self.is_wrong_tag(&tag) {
             return Err(self.unexpected(method.id()));
@@ -318,10 +325,10 @@ impl<P: PublishData> Channel<P> {
         Ok(())
     }
 
-    /// Whether the reply names another consumer than the request.
+    /// Whether the consumer tag in a reply differs from the tag that the pending request named.
     fn is_wrong_tag(&self, tag: &ShortStr<'_>) -> bool {
-        let asked = self.rpcs.awaited().map(|rpc| &rpc.consumer_tag);
-        asked.is_some_and(|asked| !asked.is_empty() && asked != tag)
+        let requested_tag = self.rpcs.awaited().map(|rpc| &rpc.consumer_tag);
+        requested_tag.is_some_and(|requested_tag| !requested_tag.is_empty() && requested_tag != tag)
     }
 
     fn recv_cancel_ok(
@@ -362,9 +369,9 @@ impl<P: PublishData> Channel<P> {
 
     // ----- methods that the server initiates -----
 
-    /// While a commit or rollback is pending, the client buffers its replies to the server. Counts `answer` against the
-    /// limit `held_reply_bytes` in that case. The limit stops a server that would make the held frames grow without
-    /// end.
+    /// Counts `answer`, a reply to the server, against the `held_reply_bytes` limit if a commit or rollback is pending.
+    /// The client buffers its replies during that time. Without the limit, a server could make the buffer grow
+    /// indefinitely.
     pub(super) fn charge_held_reply(
         &mut self,
         answer: &impl MethodFields,
@@ -388,8 +395,8 @@ impl<P: PublishData> Channel<P> {
     ) -> Result<(), Violation> {
         let tag = cancel.consumer_tag.as_bytes();
         let consumer = match cancel.no_wait {
-            // After a consumer timeout RabbitMQ 4.3 keeps the consumer, and delivers to it, until the client cancels it
-            // too.
+            // Keeps the consumer registered, so that `forget_consumer` below sends basic.cancel. After a consumer
+            // timeout, RabbitMQ 4.3 keeps delivering to the consumer until the client also cancels it.
             true => self.consumers.id_of(tag),
             false => self.consumers.end(tag),
         };

@@ -1,4 +1,4 @@
-//! The end of a connection.
+//! Closes a connection, either gracefully or after an error.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -13,9 +13,9 @@ use crate::proto::handshake::Handshake;
 use crate::proto::publishes::PublishData;
 
 impl<P: PublishData> Connection<P> {
-    /// Closes the connection. Waits for outstanding confirms, for at most half of the close deadline. Then
-    /// connection.close is sent, and the server has the rest of the deadline to reply. Ends with [`Event::Closed`]. A
-    /// second call has no effect.
+    /// Starts to close the connection. The connection first waits for outstanding confirms, for at most half of the
+    /// close deadline. It then sends connection.close, and the server has the remaining time to reply.
+    /// [`Event::Closed`] reports that the close is complete. A second call has no effect.
     pub fn close(&mut self, now: Instant, code: ReplyCode, text: ShortStr<'static>) {
         let closed = Arc::new(Closed::by_client(code, text));
         #[expect(clippy::arithmetic_side_effects, reason = "two is not zero")]
@@ -62,13 +62,13 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// The peer broke the protocol. Closes the connection with the code of the violation.
+    /// Handles a protocol violation by the peer. Closes the connection with the violation's reply code.
     pub(super) fn fail(&mut self, now: Instant, violation: Violation) {
         let closed = Arc::new(Closed::by_violation(violation));
         match &self.state {
             State::Handshake { step, .. } => {
-                // Specification, 2.2.4: after an error before connection.open, the socket is closed without sending
-                // anything. In the step `OpenOk`, connection.open has been sent.
+                // If an error occurs before connection.open, the socket must be closed without sending anything
+                // (specification, section 2.2.4). connection.open has been sent only in the `OpenOk` step.
                 if let Handshake::OpenOk { .. } = step {
                     self.send_close(&closed);
                 }
@@ -76,12 +76,12 @@ impl<P: PublishData> Connection<P> {
                 self.fail_handshake(error);
             }
             State::Open | State::Draining { .. } | State::Closing { sent: false, .. } => {
-                // Frames that the transport has not taken are discarded, so that their publishes are known to be
-                // unsent.
+                // Discards the frames that the transport has not taken yet. The publishes in those frames can therefore
+                // be reported as never written.
                 self.close_channels(&closed, self.shared.outgoing.handed_out());
                 self.shared.outgoing.discard();
                 self.send_close(&closed);
-                // A violation does not extend a close that has begun.
+                // If the connection is already closing, the original deadline still applies.
                 let deadline = match self.state {
                     State::Draining { deadline, .. } | State::Closing { deadline, .. } => deadline,
                     State::Handshake { .. } | State::Open | State::Closed(_) => {
@@ -94,7 +94,7 @@ impl<P: PublishData> Connection<P> {
                     deadline,
                 };
             }
-            // The server has been sent a close already.
+            // The client has already sent connection.close, so it ends the connection without sending another.
             State::Closing {
                 closed, sent: true, ..
             } => {
@@ -131,7 +131,8 @@ impl<P: PublishData> Connection<P> {
         self.terminate_after(self.shared.outgoing.handed_out(), closed);
     }
 
-    /// Ends the connection after `written` bytes of the outgoing stream. The rest is discarded.
+    /// Ends the connection and discards all buffered output. Only the first `written` bytes of the outgoing stream
+    /// count as written.
     pub(super) fn terminate_after(&mut self, written: u64, closed: Arc<Closed>) {
         self.shared.outgoing.discard();
         match &self.state {
@@ -148,7 +149,8 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// Sends connection.close. Afterwards only a close-ok can be sent: channels still receive, but do not reply.
+    /// Sends connection.close. After this call, connection.close-ok is the only method that can be sent. Channels still
+    /// handle incoming frames, but their replies are dropped.
     pub(super) fn send_close(&mut self, closed: &Closed) {
         let reply_text = closed.text.as_borrowed();
         self.send(&connection::Close {

@@ -75,7 +75,8 @@ impl<P: PublishData> Connection<P> {
         Ok(())
     }
 
-    /// A challenge that the program has to answer with [`log_in`](Self::log_in) before more input is handled.
+    /// Takes the server's pending authentication challenge, if any. The caller must answer the challenge with
+    /// [`log_in`](Self::log_in) before it passes in more input.
     pub fn take_challenge(&mut self) -> Option<Challenge> {
         match &mut self.state {
             State::Handshake {
@@ -121,7 +122,7 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// Sends a method of the login. Returns the size of its frame.
+    /// Sends connection.start-ok or connection.secure-ok. Returns the size of the frame.
     fn send_login(&mut self, method: &impl MethodFields) -> Result<usize, HandshakeError> {
         let size = handshake::login_len(method)?;
         self.send(method);

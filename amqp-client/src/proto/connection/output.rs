@@ -1,4 +1,4 @@
-//! What the owner of a connection takes out: bytes to send, events, and message bodies that are no longer needed.
+//! The output of a connection: bytes to send, events, and *spent* message bodies (bodies that are no longer needed).
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -25,10 +25,10 @@ impl<P: PublishData> Connection<P> {
         } = &mut self.state
             && self.shared.outgoing.backlogs_are_empty()
         {
-            // Further replies to the server must not delay the close.
+            // Drops all further replies to the server, so that they cannot delay the close.
             self.shared.outgoing.seal();
-            // Sends connection.close only after all earlier batches are written. `sent` then implies that the transport
-            // has accepted all publishes.
+            // Sends connection.close only after all earlier batches are written. As a result, `sent == true` implies
+            // that the transport has accepted all publishes.
             if self.shared.outgoing.is_empty() {
                 *sent = true;
                 let closed = closed.clone();
@@ -43,19 +43,20 @@ impl<P: PublishData> Connection<P> {
         true
     }
 
-    /// Stops output because the transport accepts no more bytes. Received input is still handled, because it may tell
-    /// why the server closed the connection. The client sends no replies to this input.
+    /// Stops producing output. Call this method when the transport can no longer be written to. The connection still
+    /// handles input, which may reveal why the server closed the connection, but sends no replies.
     pub fn stop_sending(&mut self) {
         self.shared.outgoing.seal();
     }
 
-    /// Whether a connection that has ended still has a frame to send: the reply to the peer's close, or a close of its
-    /// own that needs no reply.
+    /// Whether the connection has ended but still has a frame to send. That frame is either a close-ok for the peer's
+    /// close, or a connection.close for which the client awaits no reply.
     pub fn has_final_frames(&self) -> bool {
         self.closed().is_some() && !self.shared.outgoing.is_empty()
     }
 
-    /// Moves frames from the backlogs of the channels to the outgoing buffer.
+    /// Moves frames from each channel's backlog to the outgoing buffer. A backlog holds the unsent part of a large
+    /// message body, and all later frames of the same channel.
     fn pump(&mut self) {
         let mut turn = self.shared.outgoing.first_turn();
         while let Some(number) = turn {
@@ -71,8 +72,8 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// Returns the next event. [`Event::Settled`] moves the outcome out of the connection, so
-    /// [`publish_state`](Self::publish_state) then returns [`PublishState::Missing`] for that publish.
+    /// Returns the next event. An [`Event::Settled`] moves the outcome out of the connection, so later calls to
+    /// [`publish_state`](Self::publish_state) return [`PublishState::Missing`] for that publish.
     pub fn poll_event(&mut self) -> Option<Event<P>> {
         while let Some((id, data)) = self.shared.events.next_settled() {
             if let PublishState::Settled(outcome) = self.publish_state(&id.channel, id.seq) {
@@ -82,7 +83,8 @@ impl<P: PublishData> Connection<P> {
         self.poll_other_event()
     }
 
-    /// The next event that is not a settled publish. [`take_settled`](Self::take_settled) has those.
+    /// Returns the next event other than [`Event::Settled`]. Use [`take_settled`](Self::take_settled) to get the
+    /// settled publishes.
     #[inline]
     pub fn poll_other_event(&mut self) -> Option<Event<P>> {
         self.shared.events.pop_front()
@@ -93,9 +95,9 @@ impl<P: PublishData> Connection<P> {
         !self.shared.events.is_empty()
     }
 
-    /// Swaps the list of settled publishes with `taken`, which must be empty. Get their outcomes from
-    /// [`publish_state`](Self::publish_state). Alternatively, [`poll_event`](Self::poll_event) returns each publish with its
-    /// outcome.
+    /// Moves the settled publishes (the publishes that have an outcome) into `taken`, which must be empty. Get each
+    /// outcome from [`publish_state`](Self::publish_state). Alternatively, [`poll_event`](Self::poll_event) returns
+    /// each publish with its outcome.
     pub fn take_settled(&mut self, taken: &mut VecDeque<(PublishId, P)>) {
         self.shared.events.take_settled(taken);
     }
@@ -106,21 +108,22 @@ impl<P: PublishData> Connection<P> {
         self.shared.outgoing.has_spent_bodies()
     }
 
-    /// Swaps the list of message bodies that are no longer needed with `taken`, which must be empty. Dropping a body
-    /// can run code of the program, so the owner must not hold a lock then.
+    /// Moves the message bodies that are no longer needed into `taken`, which must be empty. Do not hold a lock while
+    /// dropping the bodies, because dropping a body can run application code.
     #[inline]
     pub fn take_spent_bodies(&mut self, taken: &mut Vec<Bytes>) {
         debug_assert!(taken.is_empty(), "`taken` must be empty");
         std::mem::swap(self.shared.outgoing.spent(), taken);
     }
 
-    /// Stores a body that the owner no longer needs. [`take_spent_bodies`](Self::take_spent_bodies) returns it for dropping.
+    /// Stores a body that the caller no longer needs, so that the body can be dropped later without holding a lock.
+    /// [`take_spent_bodies`](Self::take_spent_bodies) returns the stored bodies.
     pub fn defer_drop(&mut self, body: Bytes) {
         self.shared.outgoing.spent().push(body);
     }
 
-    /// Swaps the list of messages for consumers with `taken`, which must be empty. [`poll_event`](Self::poll_event)
-    /// returns the same messages one by one, as [`Event::Delivered`], at a higher cost.
+    /// Moves the pending deliveries into `taken`, which must be empty. This method is faster than getting each delivery
+    /// from [`poll_event`](Self::poll_event) as an [`Event::Delivered`].
     pub fn take_delivered(&mut self, taken: &mut VecDeque<(ConsumerId, Delivery)>) {
         self.shared.events.take_delivered(taken);
     }

@@ -18,7 +18,7 @@ use crate::proto::methods::{plain_replies, sent_by_clients, sent_by_servers};
 use crate::proto::publishes::PublishData;
 
 impl<P: PublishData> Connection<P> {
-    /// Handles all input that was received up to `now`. Even a part of a frame shows that the peer is alive.
+    /// Handles all input that was received up to `now`. Any input resets the heartbeat timeout, even a partial frame.
     pub fn handle_input(
         &mut self,
         now: Instant,
@@ -32,16 +32,17 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// Like [`handle_input`](Self::handle_input), but handles at most `frames` frames. The frames of a small delivery
-    /// may count as one if they have all arrived. The connection's owner can release its lock between calls. Returns
-    /// whether there may be more. Before the next call, the owner answers the [challenge](Self::take_challenge) if
-    /// there is one.
+    /// Like [`handle_input`](Self::handle_input), but handles at most `frames` frames, so that a caller that holds a
+    /// lock can release it between calls. A small delivery that has arrived completely may count as a single frame.
+    ///
+    /// Returns whether more frames may be waiting. Before the next call, the caller must answer any pending
+    /// authentication [challenge](Self::take_challenge).
     pub fn handle_some_input(&mut self, now: Instant, input: &mut Input, frames: usize) -> bool {
         self.heartbeat.received(now);
         self.shared.now = now;
         let input = &mut input.0;
         let frames = match self.state {
-            // One frame at a time, because the owner must answer a challenge before the next frame.
+            // Handles one frame at a time, because the caller must answer a challenge before the next frame.
             State::Handshake { .. } => frames.min(1),
             State::Open | State::Draining { .. } | State::Closing { .. } | State::Closed(_) => {
                 frames
@@ -60,7 +61,7 @@ impl<P: PublishData> Connection<P> {
         more
     }
 
-    /// Limits what the server can send before the connection is open.
+    /// Fails the handshake if the server has sent more than `handshake_bytes` before the connection is open.
     fn check_handshake(&mut self, now: Instant, received: u64) {
         let max = self.shared.bounds.limits.handshake_bytes;
         if let State::Handshake { .. } = &self.state
@@ -92,13 +93,14 @@ impl<P: PublishData> Connection<P> {
                 self.fail(now, error.into());
                 self.end_without_close_ok();
             }
-            // Only the first bytes of a connection are checked for a protocol header and for TLS.
+            // The other errors cannot occur after the handshake, because only the first bytes of a connection are
+            // checked for a protocol header and for TLS.
             (_, _) => {}
         }
     }
 
     /// Ends the connection without waiting for close-ok, because no frame can be decoded after malformed input. The
-    /// client's connection.close stays in the outgoing buffer for the owner to send.
+    /// client's connection.close stays in the outgoing buffer, so `poll_transmit` still returns it.
     fn end_without_close_ok(&mut self) {
         if let State::Closing { closed, .. } = &self.state {
             let closed = closed.clone();
@@ -107,13 +109,15 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// The peer ended the stream, or the transport failed. The transport had accepted `written` bytes in all.
+    /// Ends the connection because the peer ended the stream or the transport failed. `written` is the total number of
+    /// bytes that the transport accepted.
     pub fn handle_transport_end(&mut self, written: u64, cause: CloseCause) {
         let is_clean =
             cause == CloseCause::EndOfStream && written >= self.shared.outgoing.handed_out();
         let closed = match &self.state {
-            // The server may end the stream instead of sending close-ok. After a reset, it may not have read the last
-            // frames. A close because of an error keeps that error.
+            // The server may end the stream instead of sending close-ok, so a clean end of stream completes the
+            // client's close. A reset is reported as a transport failure, because the server may not have read the last
+            // frames. However, if the client was closing because of an error, that error remains the reason.
             State::Closing {
                 closed, sent: true, ..
             } if is_clean || closed.cause.is_some() => closed.clone(),
@@ -145,7 +149,7 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// A method on channel 0 after the handshake.
+    /// Handles a method that arrives on channel 0 after the handshake.
     fn recv_method(&mut self, method: &Method<'_>) -> Result<(), Violation> {
         match method {
             Method::ConnectionClose(close) => self.recv_close(close),
@@ -201,7 +205,7 @@ impl<P: PublishData> Connection<P> {
         };
         let header_sent = self.shared.outgoing.handed_out() > 0;
         self.terminate(closed);
-        // The server expects the protocol header before any frame.
+        // Sends close-ok only if the protocol header has been sent, because no frame may precede that header.
         if header_sent {
             self.send(&connection::CloseOk {});
         }
@@ -233,9 +237,11 @@ impl<P: PublishData> Connection<P> {
         let slot = self.channels.get_mut(index(number));
         let was_open = slot.is_some();
         let Some(channel) = slot.and_then(Option::as_deref_mut) else {
-            // The peer sent these frames before it received the client's close.
+            // A closing connection ignores the frame, because the peer may have sent it before it received the client's
+            // connection.close.
             let closing = matches!(self.state, State::Closing { .. });
-            // RabbitMQ may repeat channel.close until it receives close-ok. It expects a single close-ok.
+            // RabbitMQ may repeat channel.close until it receives close-ok. A repeated close is ignored, because
+            // RabbitMQ expects only one close-ok.
             let repeated = was_open && is_channel_close(input);
             return if closing || repeated {
                 Ok(())
@@ -260,7 +266,7 @@ impl<P: PublishData> Connection<P> {
                 self.free_channel(number);
                 Ok(())
             }
-            // What the specification calls a soft error closes only the channel.
+            // A "soft error" (the specification's term) closes only the channel.
             Err(violation) if violation.code().is_soft() => {
                 channel.close_for_violation(violation, &mut self.shared);
                 Ok(())

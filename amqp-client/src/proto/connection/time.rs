@@ -1,4 +1,4 @@
-//! The deadlines of the handshake, of confirms and of closes, and the heartbeat.
+//! Handles heartbeats, and the deadlines for the handshake, for confirms and for closing.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -11,8 +11,8 @@ use crate::proto::channel::Mode;
 use crate::proto::publishes::PublishData;
 
 impl<P: PublishData> Connection<P> {
-    /// Starts the confirm timeout of all publishes since the last call. [`poll_transmit`](Self::poll_transmit) does
-    /// this too, so the owner needs `start_confirm_timeouts` only while the transport is not writable.
+    /// Starts the confirm timeout for every publish made since the last call. [`poll_transmit`](Self::poll_transmit)
+    /// calls this method, so a direct call is needed only while the transport is not writable.
     pub fn start_confirm_timeouts(&mut self, now: Instant) {
         while let Some(number) = self.shared.needs_deadlines.pop() {
             if let Some(Some(channel)) = self.channels.get_mut(index(number)) {
@@ -25,36 +25,36 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// Sets the timer of a channel to the next deadline of its publishes.
+    /// Sets a channel's timer to the channel's next publish deadline, unless the timer already fires earlier.
     pub(super) fn set_timer(&mut self, number: u16) {
         if let Some(Some(channel)) = self.channels.get_mut(index(number))
             && let Mode::Confirm(publishes) = &channel.mode
             && let Some(at) = publishes.next_deadline()
             && channel.timer.is_none_or(|timer| at < timer)
         {
-            if let Some(later) = channel.timer.replace(at) {
-                self.timers.remove(&(later, number));
+            if let Some(old_deadline) = channel.timer.replace(at) {
+                self.timers.remove(&(old_deadline, number));
             }
             self.timers.insert((at, number));
         }
     }
 
-    /// The time at which [`handle_timeout`](Self::handle_timeout) has to be called.
+    /// Returns the time at which [`handle_timeout`](Self::handle_timeout) must be called next.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        let of_state = match &self.state {
+        let state_deadline = match &self.state {
             State::Handshake { deadline, .. } | State::Closing { deadline, .. } => Some(*deadline),
             State::Draining { drain_deadline, .. } => Some(*drain_deadline),
             State::Open => None,
             State::Closed(_) => return None,
         };
-        let of_confirms = self.timers.first().map(|(at, _)| *at);
-        [of_state, of_confirms, self.heartbeat.next()]
+        let confirm_deadline = self.timers.first().map(|(at, _)| *at);
+        [state_deadline, confirm_deadline, self.heartbeat.next()]
             .into_iter()
             .flatten()
             .min()
     }
 
-    /// Handles the deadlines up to `now`.
+    /// Handles all deadlines that have expired by `now`.
     pub fn handle_timeout(&mut self, now: Instant) {
         if let State::Closed(_) = self.state {
             return;
@@ -81,13 +81,14 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// Sends a heartbeat if one is due. Does not check for a silent peer, so the owner can call this while it still has
-    /// unhandled input.
+    /// Sends a heartbeat if one is due. This method does not check whether the peer has been silent for too long, so it
+    /// is safe to call while received input is still waiting to be handled.
     pub fn send_heartbeat(&mut self, now: Instant) {
         if !self.heartbeat.is_due(now) {
             return;
         }
-        // Bytes that already wait to be sent serve as a heartbeat.
+        // If other bytes are waiting to be sent, no heartbeat frame is needed, because any traffic counts as a
+        // heartbeat.
         if self.shared.outgoing.is_empty() {
             #[expect(clippy::expect_used, reason = "independent of the peer")]
             self.shared.outgoing.write_even_if_sealed(|buf| {

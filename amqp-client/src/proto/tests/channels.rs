@@ -60,7 +60,7 @@ fn a_channel_error_leaves_unconfirmed_publishes_unknown() {
     assert_ne!(again, id);
     assert!(
         session.conn.channel(id).is_err(),
-        "an old id is not the new channel"
+        "the old id must not refer to the new channel"
     );
     session.publish(again, plain("x"));
     session.feed(wire().ack(2, 1, false));
@@ -68,7 +68,7 @@ fn a_channel_error_leaves_unconfirmed_publishes_unknown() {
 }
 
 #[test]
-fn thousands_of_channel_errors_keep_no_memory() {
+fn thousands_of_channel_errors_leak_no_memory() {
     let mut session = Session::open();
     let mut settled = 0;
     let mut baseline = None;
@@ -89,7 +89,7 @@ fn thousands_of_channel_errors_keep_no_memory() {
             .filter(|event| matches!(event, Event::Settled(_, _, Outcome::Unknown { .. })))
             .count();
         let footprint = session.conn.footprint();
-        // The first rounds use new channel numbers.
+        // Skip the first rounds, because they still allocate new channel numbers.
         if round >= 100 {
             assert_eq!(*baseline.get_or_insert(footprint), footprint);
         }
@@ -131,7 +131,7 @@ fn channels_up_to_the_limit() {
     assert_eq!(
         full,
         Err(UsageError::TooManyChannels { max: 2 }),
-        "not before close-ok"
+        "the number is in use until close-ok"
     );
     session.feed(wire().method(2, channel::CloseOk {}));
     session.events();
@@ -139,7 +139,7 @@ fn channels_up_to_the_limit() {
 }
 
 #[test]
-fn a_close_that_crosses_is_answered_before_the_number_is_used_again() {
+fn a_simultaneous_close_is_answered_before_the_channel_number_is_reused() {
     let mut session = Session::with_channels(1);
     let id = session.channel();
     let request = session.conn.next_request();
@@ -223,13 +223,13 @@ fn a_close_waits_for_the_confirms_of_the_channel() {
 }
 
 #[test]
-fn a_close_that_waits_ends_with_the_confirm_timeout() {
+fn a_deferred_close_is_sent_after_the_confirm_timeout() {
     let mut session = Session::open();
     let id = session.confirm_channel(ConfirmOptions::default().timeout(seconds(5)));
     session.publish(id, plain("x"));
     session.view(id).close_when_settled(None);
     session.sent();
-    session.pass(seconds(5));
+    session.advance(seconds(5));
     assert_eq!(session.sent(), ["1 channel.close 200"]);
 }
 
@@ -261,7 +261,7 @@ fn each_call_to_close_gets_a_reply() {
         .collect();
     assert_eq!(answered, [requests[0], requests[2], requests[3]]);
 
-    // The server's close comes first, or the connection ends.
+    // A close request also gets a reply if the server closes the channel first, or if the connection ends.
     for server_closes in [true, false] {
         let id = session.confirm_channel(ConfirmOptions::default());
         session.publish(id, plain("x"));
@@ -282,7 +282,7 @@ fn each_call_to_close_gets_a_reply() {
 }
 
 #[test]
-fn a_close_before_open_ok_waits_for_it() {
+fn closing_an_opening_channel_waits_for_open_ok() {
     let mut session = Session::open();
     let open = session.conn.next_request();
     let id = session.conn.open_channel(open).expect("free");
@@ -413,7 +413,7 @@ fn misordered_content_is_505_and_excess_body_is_501() {
 }
 
 #[test]
-fn contents_of_channels_may_interleave() {
+fn content_frames_of_different_channels_may_interleave() {
     let mut session = Session::open();
     session.channel();
     session.channel();
@@ -440,7 +440,7 @@ fn contents_of_channels_may_interleave() {
 }
 
 #[test]
-fn parts_of_messages_are_bounded_on_all_channels_together() {
+fn incomplete_messages_on_all_channels_share_one_limit() {
     let limits = crate::Limits {
         assembly_bytes: 10,
         ..crate::Limits::default()
@@ -448,11 +448,11 @@ fn parts_of_messages_are_bounded_on_all_channels_together() {
     let mut session = Session::open_with(options().limits(limits), tune());
     session.channel();
     session.channel();
-    let begin = |on| {
+    let begin = |channel| {
         wire()
-            .method(on, returned_method())
-            .raw(frame::HEADER, on, &header(100, 60))
-            .raw(frame::BODY, on, b"12345")
+            .method(channel, returned_method())
+            .raw(frame::HEADER, channel, &header(100, 60))
+            .raw(frame::BODY, channel, b"12345")
     };
     session.feed(begin(1));
     session.feed(begin(2));
@@ -466,19 +466,19 @@ fn parts_of_messages_are_bounded_on_all_channels_together() {
     let events = session.events();
     let whole = |event: &Event<u64>| matches!(event, Event::Returned(_, returned) if returned.publication.message.body().len() == 100);
     assert!(events.iter().any(whole), "{events:?}");
-    // A complete message releases all of its bytes.
+    // Once a message is complete, its bytes no longer count against `assembly_bytes`.
     session.feed(begin(1));
     session.feed(wire().raw(frame::BODY, 1, &[b'6'; 5]));
     assert!(session.sent().is_empty());
 }
 
 #[test]
-fn a_large_header_counts_as_a_part_of_its_message() {
+fn a_large_header_counts_against_assembly_bytes() {
     let limits = crate::Limits {
         assembly_bytes: 2_000,
         ..crate::Limits::default()
     };
-    let with_header = |on, len: usize| {
+    let with_header = |channel, len: usize| {
         // The table gets the bytes that remain after class, weight, body size, flags and the table's length field.
         let table = vec![0; len - (2 + 2 + 8 + 2 + 4)];
         let header = content::ContentHeader {
@@ -493,8 +493,8 @@ fn a_large_header_counts_as_a_part_of_its_message() {
         header.encode(&mut payload).expect("a vector has room");
         assert_eq!(payload.len(), len);
         wire()
-            .method(on, returned_method())
-            .raw(frame::HEADER, on, &payload)
+            .method(channel, returned_method())
+            .raw(frame::HEADER, channel, &payload)
     };
     for (len, refused) in [(1024, false), (1025, true), (1100, true)] {
         let mut session = Session::open_with(options().limits(limits), tune());

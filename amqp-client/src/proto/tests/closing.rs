@@ -21,7 +21,7 @@ fn a_close_waits_for_confirms_then_for_close_ok() {
     close(&mut session);
     close(&mut session);
     assert!(session.sent().is_empty());
-    // New requests are refused, and waiting for room would not help.
+    // New publishes and requests are refused with a permanent error.
     let refused = session.try_publish(id, plain("y"));
     assert!(matches!(
         refused,
@@ -42,7 +42,7 @@ fn a_close_waits_for_confirms_then_for_close_ok() {
         [Event::ChannelClosed(..), Event::Closed(_)]
     ));
     assert_eq!(closed(&events).initiator, Initiator::Client);
-    session.assert_over();
+    session.assert_ended();
 }
 
 #[test]
@@ -65,30 +65,30 @@ fn a_close_fails_if_the_server_may_not_have_read_it() {
 fn a_close_waits_for_confirms_for_half_of_its_deadline() {
     let (mut session, _) = with_publish();
     close(&mut session);
-    session.pass(seconds(14));
+    session.advance(seconds(14));
     assert!(session.sent().is_empty());
-    session.pass(seconds(1));
+    session.advance(seconds(1));
     assert_eq!(session.sent(), ["0 connection.close 200"]);
     // A confirm that arrives between connection.close and close-ok still settles its publish.
     session.feed(wire().ack(1, 1, false));
     assert_eq!(session.outcomes(), [(1, "acked")]);
-    session.pass(seconds(14));
+    session.advance(seconds(14));
     assert!(session.events().is_empty());
-    session.pass(seconds(1));
+    session.advance(seconds(1));
     let events = session.events();
     let closed = closed(&events);
     assert_eq!(
         (closed.initiator, &closed.cause),
         (Initiator::Client, &Some(CloseCause::CloseTimeout))
     );
-    session.assert_over();
+    session.assert_ended();
 }
 
 #[test]
 fn a_publish_unconfirmed_at_close_has_an_unknown_outcome() {
     let (mut session, _) = with_publish();
     close(&mut session);
-    session.pass(seconds(30));
+    session.advance(seconds(30));
     assert!(matches!(
         &session.events()[..],
         [
@@ -104,7 +104,7 @@ fn a_publish_unconfirmed_at_close_has_an_unknown_outcome() {
             Event::Closed(_)
         ]
     ));
-    session.assert_over();
+    session.assert_ended();
 }
 
 #[test]
@@ -118,11 +118,11 @@ fn the_end_of_the_stream_replaces_close_ok() {
         (closed(&events).initiator, &closed(&events).cause),
         (Initiator::Client, &None)
     );
-    session.assert_over();
+    session.assert_ended();
 }
 
 #[test]
-fn closes_that_cross_are_both_answered() {
+fn simultaneous_closes_are_both_answered() {
     let mut session = Session::open();
     session.channel();
     close(&mut session);
@@ -131,10 +131,10 @@ fn closes_that_cross_are_both_answered() {
     assert_eq!(session.sent(), ["0 connection.close-ok"]);
     let events = session.events();
     assert_eq!(closed(&events).initiator, Initiator::Client);
-    session.assert_over();
+    session.assert_ended();
     session.feed(wire().method(0, connection::CloseOk {}));
     session.cut();
-    session.assert_over();
+    session.assert_ended();
     assert!(session.sent().is_empty());
 }
 
@@ -192,7 +192,7 @@ fn the_servers_close_is_reported_with_code_text_and_method() {
         (Initiator::Server, &b"node goes down"[..])
     );
     assert_eq!(closed.method, Some(MethodId::BASIC_PUBLISH));
-    session.assert_over();
+    session.assert_ended();
 }
 
 #[test]
@@ -215,7 +215,7 @@ fn texts_may_be_anything() {
     session.feed(wire().method(0, close));
     assert_eq!(closed(&session.events()).text, not_utf8);
 
-    // Texts of the client are cut to the length of a short string, between characters.
+    // The client truncates its own reply texts to 255 bytes, at a character boundary.
     let long = format!("a{}", "é".repeat(200));
     assert_eq!(
         crate::error::short_text(&long).as_bytes(),
@@ -240,7 +240,7 @@ fn acks_before_the_servers_close_settle_publishes() {
     let events = session.events();
     assert!(matches!(events[0], Event::Settled(_, 1, Outcome::Acked)));
     session.sent();
-    session.assert_over();
+    session.assert_ended();
 }
 
 #[test]
@@ -271,13 +271,13 @@ fn after_a_violation_buffered_frames_are_not_sent() {
     );
     // Further input is ignored, even if it is malformed too.
     session.feed(wire().ack(1, 1, false).raw(frame::HEADER, 1, &[0; 14]));
-    session.pass(seconds(30));
+    session.advance(seconds(30));
     let events = session.events();
     assert_eq!(closed(&events).code, ReplyCode::UNEXPECTED_FRAME);
-    session.assert_over();
+    session.assert_ended();
 }
 
-/// Feeds these bytes, then malformed ones. Returns the offset in the error.
+/// Feeds the valid frames in `before`, followed by malformed bytes. Returns the stream offset that the error reports.
 fn offset_of_garbage(before: Wire) -> u64 {
     let mut session = Session::open();
     session.channel();
@@ -288,7 +288,7 @@ fn offset_of_garbage(before: Wire) -> u64 {
     assert_eq!(session.sent(), ["0 connection.close 501"]);
     let events = session.events();
     let cause = closed(&events).cause.clone();
-    session.assert_over();
+    session.assert_ended();
     match cause {
         Some(CloseCause::Violation(Violation::Decode(error))) => error.offset,
         other => panic!("{other:?}"),
@@ -319,11 +319,11 @@ fn garbage_ends_the_connection_and_the_error_has_its_offset() {
 }
 
 #[test]
-fn nothing_happens_after_the_end() {
+fn a_closed_connection_produces_no_output_or_events() {
     let (mut session, id) = with_publish();
     session.cut();
     session.events();
-    session.assert_over();
+    session.assert_ended();
     session.feed(
         wire()
             .ack(1, 1, false)
@@ -342,7 +342,7 @@ fn nothing_happens_after_the_end() {
             .update_secret(request, b"secret", text("why"))
             .is_err()
     );
-    session.assert_over();
+    session.assert_ended();
     assert!(session.sent().is_empty());
     session.feed_bytes(b"more of the kind");
     assert!(session.input.buffer().is_empty(), "the input is dropped");
@@ -370,8 +370,8 @@ fn a_large_message_goes_out_before_the_close() {
 
 #[test]
 fn after_a_close_only_close_ok_is_sent() {
-    let provocations = [
-        // An error on a channel would close the channel.
+    let server_inputs = [
+        // On an open connection, this invalid ack would make the client close the channel.
         wire().ack(1, 7, false),
         wire().channel_close(1, ReplyCode::NOT_FOUND, "no"),
         wire().method(
@@ -388,12 +388,12 @@ fn after_a_close_only_close_ok_is_sent() {
                 ..Default::default()
             },
         ),
-        // A message for a dropped consumer would be requeued.
+        // On an open connection, the client would requeue this message, because it has no consumer.
         wire().deliver(1, "nobody", 1),
-        // This reply would make the client send the second, queued basic.qos.
+        // On an open connection, this reply would make the client send the second, queued basic.qos.
         wire().method(1, basic::QosOk {}),
     ];
-    for provocation in provocations {
+    for server_input in server_inputs {
         let mut session = Session::open();
         let id = session.channel();
         for _ in 0..2 {
@@ -404,16 +404,16 @@ fn after_a_close_only_close_ok_is_sent() {
         assert_eq!(session.sent(), ["1 basic.qos"]);
         close(&mut session);
         assert_eq!(session.sent(), ["0 connection.close 200"]);
-        session.feed(provocation);
+        session.feed(server_input);
         assert!(session.sent().is_empty());
         session.feed(wire().connection_close(ReplyCode::CONNECTION_FORCED, "too"));
         assert_eq!(session.sent(), ["0 connection.close-ok"]);
         session.events();
-        session.assert_over();
+        session.assert_ended();
     }
 }
 
-/// The program has closed the connection, and a publish without confirms is still buffered.
+/// Returns a connection that the program has closed while a publish outside confirm mode is still buffered.
 fn closing_with_buffered_publish() -> Session {
     let mut session = Session::open();
     let id = session.channel();
@@ -468,7 +468,7 @@ fn a_violation_does_not_extend_the_close_deadline() {
         close(&mut session);
         session.now += seconds(10);
         session.feed(wire().raw(frame::BODY, 1, b"x"));
-        session.pass(seconds(20));
+        session.advance(seconds(20));
         assert_eq!(closed(&session.events()).code, ReplyCode::UNEXPECTED_FRAME);
     }
 }

@@ -24,11 +24,11 @@ fn each_option_is_kept() {
         return_wait: Some(seconds(9)),
     };
     assert_eq!(options, expected);
-    // With 0 the channel could never publish.
+    // A limit of 0 is raised to 1. Otherwise the channel could never publish.
     assert_eq!(ConfirmOptions::default().max_in_flight(0).max_in_flight, 1);
 }
 
-/// A channel with this number of unconfirmed publishes.
+/// Opens a channel in confirm mode, and publishes `count` messages without confirming them.
 fn with_publishes(count: u64) -> (Session, ChannelId) {
     let mut session = Session::open();
     let id = session.confirm_channel(ConfirmOptions::default());
@@ -40,7 +40,7 @@ fn with_publishes(count: u64) -> (Session, ChannelId) {
 }
 
 #[test]
-fn one_by_one_in_any_order() {
+fn single_confirms_may_arrive_in_any_order() {
     let (mut session, id) = with_publishes(4);
     session.feed(wire().ack(1, 3, false).nack(1, 1, false).ack(1, 4, false));
     assert_eq!(
@@ -94,7 +94,7 @@ fn the_first_ack_or_nack_for_a_tag_is_final() {
 }
 
 #[test]
-fn a_single_ack_overtakes_a_multiple_one() {
+fn a_single_ack_may_precede_a_multiple_ack_for_earlier_tags() {
     let (mut session, _) = with_publishes(6);
     session.feed(wire().ack(1, 6, false).ack(1, 5, true));
     assert_eq!(session.outcomes()[0], (6, "acked"));
@@ -119,7 +119,7 @@ fn tag_0_with_multiple_is_everything() {
     session.feed(wire().ack(1, 0, true));
     assert_eq!(session.outcomes(), seqs(1..=3, "acked"));
     session.feed(wire().ack(1, 0, true));
-    assert!(session.events().is_empty(), "fine with none outstanding");
+    assert!(session.events().is_empty(), "nothing is left to confirm");
     session.publish(id, plain("x"));
     session.feed(wire().nack(1, 0, true));
     assert_eq!(session.outcomes(), [(4, "nacked")]);
@@ -217,7 +217,7 @@ fn one_open_publish_does_not_keep_later_publishes_in_memory() {
     let kept = session.view(id).tracker_footprint();
     assert!(kept <= 1000, "{kept} entries for one open publish");
     assert_eq!(session.status(id).in_flight, 1);
-    session.pass(seconds(30));
+    session.advance(seconds(30));
     assert_eq!(session.outcomes(), [(1, "unknown")]);
 }
 
@@ -231,15 +231,15 @@ fn an_unconfirmed_publish_times_out_and_stays_in_flight() {
     let id = session.confirm_channel(options);
     let body = Bytes::from_static(b"12345678");
     session.publish(id, plain(body.clone()));
-    session.pass(seconds(3));
+    session.advance(seconds(3));
     assert_eq!(
         session.try_publish(id, plain(body.clone())),
         Err(NotSent::Full),
-        "by bytes"
+        "`max_bytes` would be exceeded"
     );
-    session.pass(Duration::from_millis(1999));
+    session.advance(Duration::from_millis(1999));
     assert!(session.events().is_empty());
-    session.pass(Duration::from_millis(1));
+    session.advance(Duration::from_millis(1));
     match session.settled().remove(0) {
         (
             1,
@@ -266,14 +266,14 @@ fn an_unconfirmed_publish_times_out_and_stays_in_flight() {
     assert_eq!(
         session.try_publish(id, plain("")),
         Err(NotSent::Full),
-        "by count"
+        "`max_in_flight` is reached"
     );
     session.transmit();
-    session.pass(seconds(5));
+    session.advance(seconds(5));
     assert_eq!(session.outcomes(), [(2, "unknown")]);
     assert_eq!(session.conn.poll_timeout(), None);
 
-    // Late confirms are only counted.
+    // Late confirms cause no events, but they are counted.
     session.feed(wire().ack(1, 2, true));
     assert!(session.events().is_empty());
     let status = session.status(id);
@@ -291,14 +291,14 @@ fn each_publish_has_its_own_deadline() {
     for _ in 0..3 {
         session.publish(id, plain("x"));
         session.publish(id, plain("x"));
-        session.pass(seconds(4));
+        session.advance(seconds(4));
     }
     // 12 seconds have passed since the first two publishes.
     assert_eq!(session.outcomes(), [(1, "unknown"), (2, "unknown")]);
     session.feed(wire().ack(1, 4, false));
-    session.pass(seconds(2));
+    session.advance(seconds(2));
     assert_eq!(session.outcomes(), [(4, "acked"), (3, "unknown")]);
-    session.pass(seconds(4));
+    session.advance(seconds(4));
     assert_eq!(session.outcomes(), [(5, "unknown"), (6, "unknown")]);
 }
 
@@ -307,7 +307,7 @@ fn without_a_timeout_a_publish_waits() {
     let mut session = Session::open();
     let id = session.confirm_channel(ConfirmOptions::default().timeout(None));
     session.publish(id, plain("x"));
-    session.pass(seconds(1_000_000));
+    session.advance(seconds(1_000_000));
     assert!(session.events().is_empty());
     session.feed(wire().ack(1, 1, false));
     assert_eq!(session.outcomes(), [(1, "acked")]);
@@ -333,7 +333,7 @@ fn publishes_in_flight_are_bounded() {
     session.feed(wire().ack(1, 5, true));
     assert_eq!(session.status(id).in_flight, 0);
 
-    // A message above the limit is sent when no other is in flight.
+    // A message larger than `max_bytes` is accepted only when no other bytes are in flight.
     session.publish(id, plain("x"));
     assert_eq!(
         session.try_publish(id, plain(vec![0; 101])),
@@ -384,7 +384,7 @@ fn every_outcome_except_acked_contains_the_message() {
         }
     }
     assert_eq!(came_back, (1..).zip(sent).collect::<Vec<_>>());
-    session.assert_over();
+    session.assert_ended();
 }
 
 #[test]
@@ -402,18 +402,21 @@ fn settled_through_covers_all_earlier_publishes() {
 /// The server closes the connection because of a publish, but does not say which publish. An unconfirmed publish counts
 /// as refused only if no other publish can be the cause.
 #[test]
-fn a_publish_outside_confirm_mode_may_be_the_refused_one() {
+fn a_publish_outside_confirm_mode_may_have_caused_the_close() {
     for other in ["none", "plain", "transaction"] {
         let mut session = Session::open();
         let confirming = session.confirm_channel(ConfirmOptions::default());
-        let without = session.channel();
+        let other_channel = session.channel();
         if other == "transaction" {
             let request = session.conn.next_request();
-            session.view(without).select_tx(request).expect("plain");
-            session.feed(wire().method(without.number, amqp_codec::tx::SelectOk {}));
+            session
+                .view(other_channel)
+                .select_tx(request)
+                .expect("plain");
+            session.feed(wire().method(other_channel.number, amqp_codec::tx::SelectOk {}));
         }
         if other != "none" {
-            session.publish(without, plain("without a confirm"));
+            session.publish(other_channel, plain("without a confirm"));
         }
         session.events();
         session.publish(confirming, plain("with a confirm"));

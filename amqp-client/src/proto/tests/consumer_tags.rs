@@ -20,13 +20,13 @@ impl Session {
         self.view(id).cancel(request, text(tag)).expect("open");
     }
 
-    /// The server replies to a consume.
-    fn started(&mut self, tag: &str) {
+    /// Feeds a basic.consume-ok with this tag.
+    fn feed_consume_ok(&mut self, tag: &str) {
         let consumer_tag = text(tag);
         self.feed(wire().method(1, basic::ConsumeOk { consumer_tag }));
     }
 
-    fn cancelled(&mut self, tag: &str) {
+    fn feed_cancel_ok(&mut self, tag: &str) {
         let consumer_tag = text(tag);
         self.feed(wire().method(1, basic::CancelOk { consumer_tag }));
     }
@@ -47,7 +47,7 @@ fn in_use<T>(tag: &str) -> Result<T, UsageError> {
 fn a_no_wait_consumer_gets_its_messages() {
     let mut session = Session::open();
     let id = session.channel();
-    // The consumer is not delayed by a call that waits for its reply, nor by a queued one.
+    // A no-wait consume is sent at once, even if earlier methods are unanswered or still queued.
     session.consume(id, "first").expect("open");
     session.consume(id, "second").expect("open");
     let consumer = session.consume_no_wait(id, "c").expect("a tag of its own");
@@ -57,19 +57,19 @@ fn a_no_wait_consumer_gets_its_messages() {
     );
     session.feed(wire().deliver(1, "c", 1));
     match &session.events()[..] {
-        [Event::Delivered(of, delivery)] if *of == consumer => {
+        [Event::Delivered(recipient, delivery)] if *recipient == consumer => {
             assert_eq!(delivery.tag().number(), 1)
         }
         other => panic!("{other:?}"),
     }
-    session.started("first");
+    session.feed_consume_ok("first");
     assert_eq!(session.sent(), ["1 basic.consume"]);
     assert!(matches!(session.events()[..], [Event::Reply(_, Ok(_))]));
 
     session.cancel(id, "c");
-    session.started("second");
+    session.feed_consume_ok("second");
     assert_eq!(session.sent(), ["1 basic.cancel c"]);
-    session.cancelled("c");
+    session.feed_cancel_ok("c");
     session.feed(wire().deliver(1, "c", 2));
     assert_eq!(session.sent(), ["1 basic.nack 2 requeue"]);
 }
@@ -102,53 +102,57 @@ fn a_tag_has_one_consumer() {
     let mut session = Session::open();
     let (id, other) = (session.channel(), session.channel());
     session.consume(id, "c").expect("open");
-    // The first consumer waits for its reply.
+    // The tag is in use while the first consumer waits for consume-ok.
     assert_eq!(session.consume(id, "c"), in_use("c"));
     assert_eq!(session.consume_no_wait(id, "c"), in_use("c"));
-    session.started("c");
-    // The first consumer is started.
+    session.feed_consume_ok("c");
+    // The tag stays in use after the first consumer has started.
     assert_eq!(session.consume(id, "c"), in_use("c"));
     assert_eq!(session.consume_no_wait(id, "c"), in_use("c"));
     session.consume_no_wait(id, "d").expect("another tag");
     assert_eq!(session.consume(id, "d"), in_use("d"));
     assert_eq!(session.sent().len(), 2, "refused consumes are not sent");
     // Tags chosen by the server are not checked.
-    session.consume(id, "").expect("any number of them");
-    session.consume(id, "").expect("any number of them");
+    session.consume(id, "").expect("an empty tag is allowed");
+    session.consume(id, "").expect("an empty tag is allowed");
     session
         .consume(other, "c")
         .expect("a tag of another channel");
 
-    // A queued consume is sent after the cancel. A no-wait consume could be sent before it.
-    session.started("made-1");
-    session.started("made-2");
+    // While a cancel is pending, a normal consume may reuse the tag, because it is queued behind the cancel. A no-wait
+    // consume is refused, because it could overtake the cancel.
+    session.feed_consume_ok("made-1");
+    session.feed_consume_ok("made-2");
     session.cancel(id, "c");
     session.sent();
     assert_eq!(session.consume_no_wait(id, "c"), in_use("c"));
-    session.consume(id, "c").expect("free by then");
+    session.consume(id, "c").expect("behind the cancel");
     assert_eq!(session.consume(id, "c"), in_use("c"));
     assert!(session.sent().is_empty(), "the cancel is unanswered");
-    session.cancelled("c");
+    session.feed_cancel_ok("c");
     assert_eq!(session.sent(), ["1 basic.consume"]);
 }
 
-/// The consumer is dropped while its cancel is unanswered, and a consumer with the same tag is queued.
+/// The program drops a consumer while its cancel is unanswered and a new consumer with the same tag is queued. A second
+/// cancel would stop the new consumer.
 #[test]
 fn a_cancelled_consumer_is_not_cancelled_again() {
     let mut session = Session::open();
     let id = session.channel();
     let first = session.consume(id, "c").expect("open");
-    session.started("c");
+    session.feed_consume_ok("c");
     session.cancel(id, "c");
     let second = session.consume(id, "c").expect("behind the cancel");
     session.view(id).forget_consumer(first);
     session.sent();
-    session.cancelled("c");
-    session.started("c");
+    session.feed_cancel_ok("c");
+    session.feed_consume_ok("c");
     assert_eq!(session.sent(), ["1 basic.consume"]);
     session.events();
     session.feed(wire().deliver(1, "c", 1));
-    assert!(matches!(session.events()[..], [Event::Delivered(of, _)] if of == second));
+    assert!(
+        matches!(session.events()[..], [Event::Delivered(recipient, _)] if recipient == second)
+    );
 }
 
 /// RabbitMQ before 4.0 ends the connection if a stream's message is nacked. A stream keeps its messages anyway.
@@ -187,10 +191,10 @@ fn a_queued_cancel_is_sent_although_it_is_abandoned() {
     session.consume(id, "c").expect("behind the cancel");
     session.view(id).abandon(request);
     session.sent();
-    session.started("other");
+    session.feed_consume_ok("other");
     assert_eq!(session.sent(), ["1 basic.cancel c"]);
     session.events();
-    session.cancelled("c");
+    session.feed_cancel_ok("c");
     assert!(session.events().is_empty());
     assert_eq!(session.sent(), ["1 basic.consume"]);
 }

@@ -5,7 +5,7 @@ impl Session {
         let request = self.conn.next_request();
         let consume = basic::Consume {
             no_ack,
-            // `consume` clears this, because it waits for the reply.
+            // `consume` clears this flag, because it always waits for the reply.
             no_wait: true,
             ..Default::default()
         };
@@ -58,8 +58,8 @@ fn each_delivery_is_settled_once() {
     let tags: Vec<_> = session
         .deliveries()
         .into_iter()
-        .map(|(of, tag)| {
-            assert_eq!(of, consumer);
+        .map(|(recipient, tag)| {
+            assert_eq!(recipient, consumer);
             tag
         })
         .collect();
@@ -127,10 +127,10 @@ fn a_tag_of_another_connection_is_foreign() {
     one.feed(wire().deliver(1, "c", 1));
     let (_, mut tag) = one.deliveries().remove(0);
     tag.channel.connection = 8;
-    let of_two = two.channel();
-    two.consumer(of_two, "c", false);
+    let second_id = two.channel();
+    two.consumer(second_id, "c", false);
     two.feed(wire().deliver(1, "c", 1));
-    let refused = two.view(of_two).settle(tag, Settle::Ack);
+    let refused = two.view(second_id).settle(tag, Settle::Ack);
     assert_eq!(refused, Err(UsageError::ForeignDeliveryTag));
 }
 
@@ -163,7 +163,7 @@ fn no_ack_deliveries_cannot_be_acked() {
     let id = session.channel();
     session.consumer(id, "quiet", true);
     session.consumer(id, "c", false);
-    // These deliveries use up tags too.
+    // `no_ack` deliveries take delivery tags from the same sequence as other deliveries.
     session.feed(
         wire()
             .deliver(1, "quiet", 1)
@@ -257,17 +257,17 @@ fn the_server_cancels_a_consumer() {
         .expect("acking afterwards works");
     // After an ack timeout, RabbitMQ 4.3 sends basic.cancel but keeps the consumer until the client also cancels it.
     assert_eq!(session.sent(), ["1 basic.cancel c", "1 basic.ack 1"]);
-    // Until then the server delivers to the consumer.
+    // The server may keep delivering to the consumer until it receives the client's cancel.
     session.feed(wire().deliver(1, "c", 2));
     assert_eq!(session.sent(), ["1 basic.nack 2 requeue"]);
-    // The next consumer with the tag starts after the cancel.
+    // A new consumer with the same tag starts only after cancel-ok.
     let request = session.conn.next_request();
     let again = basic::Consume {
         consumer_tag: text("c"),
         ..Default::default()
     };
     let started = session.view(id).consume(request, &again, None);
-    started.expect("the tag is free by then");
+    started.expect("the cancel frees the tag first");
     assert!(session.sent().is_empty());
     let cancel_ok = basic::CancelOk {
         consumer_tag: text("c"),
@@ -282,7 +282,7 @@ fn the_server_cancels_a_consumer() {
     assert!(
         matches!(&events[..], [Event::Delivered(consumer, _), Event::Reply(..)] if consumer.0 == request)
     );
-    // Without `no_wait`, the broker has removed the consumer and waits for cancel-ok.
+    // If the broker's basic.cancel does not set `no_wait`, the broker has removed the consumer and expects cancel-ok.
     let cancel = basic::Cancel {
         no_wait: false,
         ..cancel
@@ -322,9 +322,12 @@ fn a_cancelled_consumer_gets_messages_until_the_reply() {
 fn the_prefetch_is_sent_with_consume() {
     let mut session = Session::open();
     let id = session.channel();
-    let ask = session.conn.next_request();
+    let declare_request = session.conn.next_request();
     let declare = amqp_codec::queue::Declare::default();
-    session.view(id).call(ask, &declare).expect("open");
+    session
+        .view(id)
+        .call(declare_request, &declare)
+        .expect("open");
     session.sent();
     let (first, second) = (session.conn.next_request(), session.conn.next_request());
     let consume = basic::Consume::default();
@@ -332,7 +335,7 @@ fn the_prefetch_is_sent_with_consume() {
         let started = session.view(id).consume(request, &consume, Some(100));
         started.expect("open");
     }
-    assert!(session.sent().is_empty(), "they wait for their turn");
+    assert!(session.sent().is_empty(), "both consumes are queued");
     session.feed(wire().method(1, amqp_codec::queue::DeclareOk::default()));
     assert_eq!(session.sent(), ["1 basic.qos", "1 basic.consume"]);
     // The server still answers an abandoned consume. The client then cancels that consumer.
@@ -348,7 +351,7 @@ fn the_prefetch_is_sent_with_consume() {
     };
     session.feed(wire().method(1, cancel_ok));
     assert_eq!(session.sent(), ["1 basic.consume"], "the same prefetch");
-    // A no-wait consume has no reply, but the basic.qos before it has one.
+    // The server does not answer a no-wait consume, but it does answer the preceding basic.qos.
     let tagged = basic::Consume {
         consumer_tag: text("3"),
         ..Default::default()
@@ -369,14 +372,16 @@ fn the_prefetch_is_sent_with_consume() {
 fn the_channel_prefetch_is_sent_again_after_a_consumer_prefetch() {
     let mut session = Session::open();
     let id = session.channel();
-    let (share, start) = (session.conn.next_request(), session.conn.next_request());
+    let (qos_request, start) = (session.conn.next_request(), session.conn.next_request());
     session
         .view(id)
-        .set_shared_prefetch(share, 3)
+        .set_shared_prefetch(qos_request, 3)
         .expect("open");
     assert_eq!(session.sent(), ["1 basic.qos"]);
     session.feed(wire().method(1, basic::QosOk {}));
-    assert!(matches!(&session.events()[..], [Event::Reply(request, Ok(_))] if *request == share));
+    assert!(
+        matches!(&session.events()[..], [Event::Reply(request, Ok(_))] if *request == qos_request)
+    );
     let consume = basic::Consume::default();
     let started = session.view(id).consume(start, &consume, Some(100));
     started.expect("open");
@@ -390,7 +395,7 @@ fn the_channel_prefetch_is_sent_again_after_a_consumer_prefetch() {
     let answers = wire().method(1, basic::QosOk {}).method(1, basic::QosOk {});
     session.feed(answers.method(1, ok));
     assert!(matches!(&session.events()[..], [Event::Reply(request, Ok(_))] if *request == start));
-    // An unchanged prefetch is not sent again. A basic.qos would drop the channel's limit for a moment.
+    // An unchanged prefetch is not sent again, because another basic.qos would briefly drop the channel's limit.
     let second = session.conn.next_request();
     let started = session.view(id).consume(second, &consume, Some(100));
     started.expect("open");
@@ -404,12 +409,12 @@ fn an_abandoned_channel_prefetch_is_not_sent_with_a_consumer_prefetch() {
     let first = session.conn.next_request();
     let call = session.view(id).call(first, &basic::Recover::default());
     call.expect("open");
-    let (share, start) = (session.conn.next_request(), session.conn.next_request());
+    let (qos_request, start) = (session.conn.next_request(), session.conn.next_request());
     session
         .view(id)
-        .set_shared_prefetch(share, 3)
+        .set_shared_prefetch(qos_request, 3)
         .expect("open");
-    session.view(id).abandon(share);
+    session.view(id).abandon(qos_request);
     let consume = basic::Consume::default();
     let started = session.view(id).consume(start, &consume, Some(100));
     started.expect("open");
@@ -440,7 +445,8 @@ fn recover_invalidates_all_tags() {
     assert!(
         matches!(&session.events()[..], [Event::Recovering(channel, tags)] if *channel == id && *tags == [1])
     );
-    // The server sent this delivery before it received recover. It is requeued too, and delivered again.
+    // The server sent this delivery before it received basic.recover. The server will requeue and redeliver the
+    // message, so the client ignores this delivery.
     session.feed(wire().deliver(1, "c", 2));
     assert!(session.events().is_empty() && session.sent().is_empty());
     let crossing = DeliveryTag { tag: 2, ..before };
@@ -463,7 +469,7 @@ fn recover_invalidates_all_tags() {
 }
 
 #[test]
-fn the_parts_of_a_delivery() {
+fn a_delivery_exposes_its_fields_properties_and_body() {
     let mut session = Session::open();
     let id = session.channel();
     session.consumer(id, "c", false);
@@ -487,7 +493,8 @@ fn the_parts_of_a_delivery() {
             assert_eq!(delivery.exchange().as_bytes(), b"\xff\xfe");
             assert_eq!(delivery.routing_key().as_bytes(), b"key");
             assert_eq!(delivery.properties(), properties);
-            // Two strings, the flags of the properties, and one short string with its length.
+            // The size counts the exchange, the routing key, the property flags, the message id with its length byte,
+            // and the body.
             assert_eq!(delivery.size(), 2 + 3 + 2 + 4 + 20_000);
             let shown = format!("{delivery:?}");
             assert!(shown.contains(r#"routing_key: "key""#), "{shown}");
@@ -503,8 +510,8 @@ fn the_parts_of_a_delivery() {
     }
 }
 
-/// basic.deliver on `channel`, then a frame of type `kind` on `second_channel`. The payload of the second frame is a
-/// content header that announces `body_size`.
+/// Builds a basic.deliver on `channel`, followed by a frame of type `kind` on `second_channel`. The payload of the
+/// second frame is a content header that announces `body_size`.
 fn head(channel: u16, (kind, second_channel): (u8, u16), body_size: u64) -> Wire {
     let deliver = basic::Deliver {
         consumer_tag: text("c"),
@@ -523,8 +530,8 @@ fn head(channel: u16, (kind, second_channel): (u8, u16), body_size: u64) -> Wire
     wire.raw(kind, second_channel, &payload)
 }
 
-/// Feeds these bytes in pieces that end at these offsets, then a delivery and a heartbeat. Returns the events, and the
-/// frames that the client has sent.
+/// Feeds `bytes`, split at the offsets in `cuts`, and then feeds a delivery and a heartbeat. Returns the events, and
+/// the frames that the client has sent.
 fn effects_of(bytes: &[u8], cuts: &[usize]) -> (Vec<String>, Vec<String>) {
     let mut session = Session::open();
     let (id, other) = (session.channel(), session.channel());
@@ -539,7 +546,7 @@ fn effects_of(bytes: &[u8], cuts: &[usize]) -> (Vec<String>, Vec<String>) {
         from = to;
     }
     session.feed(wire().deliver(1, "c", 100).raw(frame::HEARTBEAT, 0, &[]));
-    let told = |event| match event {
+    let describe_event = |event| match event {
         Event::Delivered(consumer, delivery) => format!(
             "{consumer:?} {delivery:?} {:?} {:?}",
             delivery.properties(),
@@ -547,13 +554,13 @@ fn effects_of(bytes: &[u8], cuts: &[usize]) -> (Vec<String>, Vec<String>) {
         ),
         other => format!("{other:?}"),
     };
-    let events = session.events().into_iter().map(told).collect();
+    let events = session.events().into_iter().map(describe_event).collect();
     (events, session.sent())
 }
 
 /// A delivery has the same effect whether its frames are handled together or one by one.
 #[test]
-fn a_whole_delivery_has_the_same_effect_as_its_frames() {
+fn splitting_the_input_does_not_change_the_effect_of_a_delivery() {
     let body = |len| vec![b'x'; len];
     let rich = Properties {
         message_id: Some(text("01J")),
@@ -682,8 +689,8 @@ fn a_whole_delivery_has_the_same_effect_as_its_frames() {
     ];
     for (case, Wire(bytes)) in cases {
         let at_once = effects_of(&bytes, &[]);
-        let singly: Vec<usize> = (1..bytes.len()).collect();
-        assert_eq!(effects_of(&bytes, &singly), at_once, "{case}");
+        let every_offset: Vec<usize> = (1..bytes.len()).collect();
+        assert_eq!(effects_of(&bytes, &every_offset), at_once, "{case}");
         for cut in (1..bytes.len()).take(200) {
             assert_eq!(effects_of(&bytes, &[cut]), at_once, "{case}, cut at {cut}");
         }
@@ -709,7 +716,7 @@ fn an_incomplete_delivery_is_requeued_when_its_consumer_is_dropped() {
 
 /// Malformed headers cause an error only when the program reads them. The message is delivered and can be settled.
 #[test]
-fn headers_of_a_delivery() {
+fn malformed_headers_fail_only_when_read() {
     let mut session = Session::open();
     let id = session.channel();
     session.consumer(id, "c", false);

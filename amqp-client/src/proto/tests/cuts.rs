@@ -1,19 +1,20 @@
-//! Repeats a session of 50 publishes, and cuts the connection at each byte offset of each direction.
+//! Runs a scenario with 50 publishes many times. Each run cuts the connection at a different byte offset, in either the
+//! client's or the server's stream.
 
 use super::*;
 use amqp_codec::Method;
 
 const PUBLISHES: u64 = 50;
 
-/// A broker with one channel. The number of a publish determines whether it is returned, nacked or acked.
+/// A fake broker with one channel. It returns, nacks or acks each publish, depending on the sequence number.
 #[derive(Default)]
 struct Broker {
     input: Vec<u8>,
     output: Vec<u8>,
     header_seen: bool,
-    /// The messages that arrived completely.
+    /// The number of messages that have arrived completely.
     received: u64,
-    /// The publish whose content is incomplete, and the bytes that it lacks.
+    /// The publish that is being received, and the number of body bytes that are still missing.
     current: Option<(basic::Publish<'static>, Option<u64>)>,
 }
 
@@ -93,7 +94,7 @@ impl Broker {
         let answer = match verdict(tag) {
             "returned" => wire().returned(1, &nth(tag), tag),
             "nacked" => wire().nack(1, tag, false),
-            // The other publishes are confirmed in bursts, together with those that were returned.
+            // Every fifth publish triggers an ack with `multiple`, which also confirms the returned publishes.
             _ if tag.is_multiple_of(5) => wire().ack(1, tag, true),
             _ => wire(),
         };
@@ -105,12 +106,13 @@ impl Broker {
 #[derive(Debug, Clone, Copy)]
 enum Cut {
     Never,
-    /// The transport accepts this many bytes of the client. The server's answer to them can still arrive.
+    /// The transport accepts the first `at` bytes from the client. If `answered` is set, the server's answer to those
+    /// bytes still arrives.
     Client {
         at: u64,
         answered: bool,
     },
-    /// This many bytes of the server arrive.
+    /// The client receives the first `at` bytes from the server.
     Server {
         at: usize,
     },
@@ -126,8 +128,8 @@ struct Report {
     published: u64,
 }
 
-/// Plays the session until the connection has ended.
-fn play(cut: Cut) -> Report {
+/// Runs the scenario until the connection has ended.
+fn run_scenario(cut: Cut) -> Report {
     let mut report = Report {
         session: Session::new(options()),
         broker: Broker::default(),
@@ -192,7 +194,7 @@ impl Report {
         match event {
             Event::Opened => {
                 let request = session.conn.next_request();
-                // The input that opened the connection may also have been the last input before the cut.
+                // Opening the channel fails if the connection was cut right after open-ok.
                 let _ = session.conn.open_channel(request);
             }
             Event::Reply(_, Ok(Reply::Channel(opened))) => {
@@ -238,7 +240,7 @@ impl Report {
 
     /// Checks that each publish has one outcome, and that the outcome is right.
     fn check(&mut self, cut: Cut, starts: &[u64], ends: &[u64]) {
-        self.session.assert_over();
+        self.session.assert_ended();
         let mut outcomes: Vec<Option<Outcome>> = vec![None; PUBLISHES as usize];
         for (publish_number, outcome) in std::mem::take(&mut self.outcomes) {
             let slot = &mut outcomes[publish_number as usize - 1];
@@ -297,8 +299,8 @@ fn publish_offsets(sent: &[u8]) -> (Vec<u64>, Vec<u64>) {
 
 /// Publishes a large and a small message, then ends the transport. Returns the `written` flag of both outcomes.
 ///
-/// The closure receives the length of the first batch and of all batches. It returns the number of bytes that the
-/// transport has accepted.
+/// The closure `written` receives the length of the first output batch and the total length of all batches. It returns
+/// the number of bytes that the transport has accepted.
 fn written_flags(written: impl FnOnce(u64, u64) -> u64) -> Vec<bool> {
     let tune = connection::Tune {
         frame_max: 4096,
@@ -381,8 +383,8 @@ fn a_close_by_the_server_drops_frames_behind_a_large_body() {
 }
 
 #[test]
-fn at_every_byte_each_publish_ends_in_one_outcome() {
-    let mut whole = play(Cut::Never);
+fn each_publish_has_one_outcome_wherever_the_connection_is_cut() {
+    let mut whole = run_scenario(Cut::Never);
     let (starts, ends) = publish_offsets(&whole.sent);
     assert_eq!((starts.len(), ends.len()), (50, 50));
     for (publish_number, outcome) in &whole.outcomes {
@@ -393,11 +395,11 @@ fn at_every_byte_each_publish_ends_in_one_outcome() {
     for at in 0..client_bytes {
         for answered in [false, true] {
             let cut = Cut::Client { at, answered };
-            play(cut).check(cut, &starts, &ends);
+            run_scenario(cut).check(cut, &starts, &ends);
         }
     }
     for at in 0..server_bytes {
         let cut = Cut::Server { at };
-        play(cut).check(cut, &starts, &ends);
+        run_scenario(cut).check(cut, &starts, &ends);
     }
 }

@@ -1,4 +1,4 @@
-//! Heartbeats, and all reasons for which a publish waits or is refused.
+//! Tests of heartbeats, and of the conditions that make a publish wait or fail.
 
 use super::*;
 use crate::error::Initiator;
@@ -19,43 +19,43 @@ fn with_heartbeat(heartbeat: u16) -> Session {
 fn a_heartbeat_is_sent_after_half_the_interval_of_silence() {
     let mut session = with_heartbeat(10);
     let start = session.now;
-    let mut at = Vec::new();
+    let mut heartbeat_times = Vec::new();
     for second in 1..=12u64 {
         session.feed_bytes(&[8, 0, 0, 0, 0, 0, 0, 0xce]);
-        session.pass(seconds(1));
+        session.advance(seconds(1));
         if session.sent() == ["heartbeat"] {
-            at.push(second);
+            heartbeat_times.push(second);
         }
     }
-    assert_eq!(at, [5, 10]);
+    assert_eq!(heartbeat_times, [5, 10]);
     // Every sent frame postpones the next heartbeat.
     let id = session.channel();
     let opened = session.now - start;
     assert_eq!(opened, seconds(12));
-    session.pass(seconds(4));
+    session.advance(seconds(4));
     session.publish(id, plain("x"));
     assert_eq!(session.sent().len(), 3);
-    session.pass(seconds(4));
+    session.advance(seconds(4));
     assert!(session.sent().is_empty());
-    session.pass(seconds(1));
+    session.advance(seconds(1));
     assert_eq!(session.sent(), ["heartbeat"]);
 }
 
 #[test]
-fn a_peer_that_is_silent_for_two_intervals_is_gone() {
+fn the_connection_ends_if_the_peer_is_silent_for_two_intervals() {
     let mut session = with_heartbeat(10);
     let id = session.confirm_channel(ConfirmOptions::default());
     session.publish(id, plain("x"));
-    session.pass(seconds(19));
+    session.advance(seconds(19));
     session.feed_bytes(&[8]);
-    session.pass(seconds(19));
+    session.advance(seconds(19));
     // Even a part of a frame shows that the peer is alive.
     session.feed_bytes(&[0, 0, 0]);
-    session.pass(seconds(11));
-    assert_eq!(session.outcomes().len(), 1, "the confirm's timeout");
-    session.pass(seconds(8));
+    session.advance(seconds(11));
+    assert_eq!(session.outcomes().len(), 1, "the publish timed out");
+    session.advance(seconds(8));
     assert!(session.conn.closed().is_none());
-    session.pass(seconds(1));
+    session.advance(seconds(1));
     let events = session.events();
     let closed = closed(&events);
     assert_eq!(closed.initiator, Initiator::Transport);
@@ -64,7 +64,7 @@ fn a_peer_that_is_silent_for_two_intervals_is_gone() {
         Some(CloseCause::HeartbeatTimeout(seconds(20)))
     );
     session.client_bytes.clear();
-    session.assert_over();
+    session.assert_ended();
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn a_silent_peer_cannot_hold_up_a_close() {
     session
         .conn
         .close(session.now, ReplyCode::REPLY_SUCCESS, text(""));
-    session.pass(seconds(2));
+    session.advance(seconds(2));
     let events = session.events();
     let closed = closed(&events);
     assert_eq!(closed.initiator, Initiator::Client);
@@ -84,7 +84,7 @@ fn a_silent_peer_cannot_hold_up_a_close() {
 fn without_heartbeats_silence_is_fine() {
     let mut session = with_heartbeat(0);
     assert_eq!(session.conn.poll_timeout(), None);
-    session.pass(seconds(1_000_000));
+    session.advance(seconds(1_000_000));
     assert!(session.conn.is_open() && session.sent().is_empty());
 }
 
@@ -125,12 +125,13 @@ fn a_blocked_connection_refuses_only_publishes() {
     session.feed(wire().method(0, connection::Unblocked {}));
     assert!(matches!(session.events()[..], [Event::Unblocked]));
     session.publish(id, plain("x"));
-    // A close ends by its deadline, even if the server blocks the connection and never reads connection.close.
+    // Closing finishes by the close deadline, even if the server blocks the connection and never reads
+    // connection.close.
     session.feed(wire().method(0, connection::Blocked { reason }));
     session
         .conn
         .close(session.now, ReplyCode::REPLY_SUCCESS, text(""));
-    session.pass(seconds(30));
+    session.advance(seconds(30));
     assert!(session.conn.closed().is_some());
 }
 
@@ -216,7 +217,7 @@ fn large_bodies_of_several_channels_take_turns() {
 fn only_publishes_wait_for_room_in_the_buffer() {
     let mut session = Session::open_with(options().outgoing_buffer(1000), tune());
     let id = session.channel();
-    // A message above the limit is sent when nothing else waits.
+    // A message larger than the outgoing buffer is accepted if the buffer is empty.
     session.publish(id, plain(vec![0; 5000]));
     assert_eq!(session.try_publish(id, plain("x")), Err(NotSent::Full));
     session
@@ -247,17 +248,17 @@ fn the_client_stops_reading_while_the_peer_reads_no_replies() {
         active: true,
         ..Default::default()
     };
-    let mut owed = 0;
+    let mut unsent_replies = 0;
     while !session.conn.has_too_many_replies() {
         session.feed(wire().method(1, flow));
-        owed += 1;
-        assert!(owed < 1000, "no bound");
+        unsent_replies += 1;
+        assert!(unsent_replies < 1000, "replies accumulate without limit");
     }
     session.transmit();
     assert!(!session.conn.has_too_many_replies());
-    // The same while a large body is being sent.
+    // The limit also applies to replies that are queued behind a large body.
     session.publish(id, plain(vec![0; 10_000_000]));
-    for _ in 0..owed {
+    for _ in 0..unsent_replies {
         session.feed(wire().method(1, flow));
     }
     assert!(session.conn.has_too_many_replies());
@@ -335,9 +336,10 @@ fn the_return_number_header_must_fit_the_frame_too() {
     };
     let header =
         |len: usize| Message::new("x").header("big", Value::LongStr("x".repeat(len).into()));
-    // Frame overhead 8, class, weight and body size 12, flags 2, table length 4, key 1 + 3, value type and length 5.
+    // Subtract the frame overhead (8), the class, weight and body size (12), the flags (2), the table length (4), the
+    // key (1 + 3), and the value's type and length (5).
     let exact = 4096 - (8 + 12 + 2) - 4 - 4 - 5;
-    // 1 + 15 bytes for the key, 1 + 8 for the value.
+    // The `x-return-number` header takes 1 + 15 bytes for the key and 1 + 8 bytes for the value.
     let numbered = exact - 25;
     for (message, fits) in [
         (header(exact), true),

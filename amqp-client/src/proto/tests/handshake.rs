@@ -2,7 +2,7 @@ use super::*;
 use crate::auth::{AuthError, Credentials, Login, Mechanism, Secret};
 use crate::error::{HandshakeError, Initiator, Step, TuneError, Violation};
 
-/// A session in which the client has reached this step.
+/// Returns a client whose handshake has reached `step`.
 fn at_step(step: Step) -> Session {
     let mut session = Session::new(options());
     match step {
@@ -53,7 +53,7 @@ fn a_successful_handshake() {
     session.feed(wire().method(0, connection::OpenOk::default()));
     assert!(matches!(session.events()[..], [Event::Opened]));
     assert!(session.conn.is_open());
-    session.pass(seconds(3600));
+    session.advance(seconds(3600));
     assert!(
         session.events().is_empty(),
         "no deadline is left from the handshake"
@@ -61,12 +61,12 @@ fn a_successful_handshake() {
 }
 
 #[test]
-fn silence_ends_at_the_deadline() {
+fn the_handshake_times_out_if_the_server_is_silent() {
     for step in STEPS {
         let mut session = at_step(step);
-        session.pass(seconds(9));
+        session.advance(seconds(9));
         assert!(session.events().is_empty());
-        session.pass(seconds(1));
+        session.advance(seconds(1));
         match failure(&mut session) {
             HandshakeError::Closed {
                 step: reached,
@@ -98,7 +98,7 @@ fn the_error_has_the_step_at_which_the_stream_ended() {
             (step, other) => panic!("{step}: {other:?}"),
         }
         session.cut();
-        session.assert_over();
+        session.assert_ended();
     }
 }
 
@@ -184,7 +184,8 @@ fn a_server_that_expects_tls_is_recognised_by_its_alert() {
     }
 }
 
-/// The client's frames after an error. Specification, 2.2.4: before open is sent, an error only ends the stream.
+/// Returns the frames that the client should send after an error at `step`. Before connection.open, a peer that detects
+/// an error closes the socket without sending anything (specification, 2.2.4).
 fn close_frames(step: Step, code: u16) -> Vec<String> {
     match step {
         Step::Start | Step::Credentials => Vec::new(),
@@ -203,7 +204,8 @@ fn garbage_is_a_violation() {
         for step in STEPS {
             let mut session = at_step(step);
             session.feed_bytes(bytes);
-            // A peer that does not begin with a frame would not understand a close.
+            // If the peer's first bytes are not an AMQP frame, the client sends no close, because the peer would not
+            // understand it.
             if (bytes[0], step) == (b'H', Step::Start) {
                 assert!(session.sent().is_empty());
                 assert!(matches!(failure(&mut session), HandshakeError::NotAmqp(_)));
@@ -261,9 +263,9 @@ fn a_handshake_that_is_too_long_fails() {
     let mut session = Session::new(options().limits(limits));
     session.feed(wire().method(0, start()));
     session.sent();
-    let said = wire().method(0, start()).0.len();
+    let start_len = wire().method(0, start()).0.len();
     // Uses up the remaining `handshake_bytes`: half with heartbeats, half with an incomplete frame.
-    let left = FRAME_MIN_SIZE as usize - said;
+    let left = FRAME_MIN_SIZE as usize - start_len;
     let frames = left / 16;
     session.feed_bytes(&[8, 0, 0, 0, 0, 0, 0, frame::FRAME_END].repeat(frames));
     let mut long = vec![0; left - 8 * frames];
@@ -298,7 +300,7 @@ fn the_error_names_an_unsupported_version() {
     assert!(session.sent().is_empty());
 }
 
-/// A session after connection.start, with a login of about this many bytes.
+/// Returns a client that has received connection.start, and whose start-ok is about `size` bytes long.
 fn with_login_of(size: usize) -> Session {
     let properties = Table::try_from_iter([("big", "x".repeat(size).as_str())]).expect("short key");
     let mut session = Session::new(options().client_properties(properties));
@@ -318,7 +320,7 @@ fn a_login_has_8192_bytes_at_most() {
     };
     assert!(error.to_string().contains(&size.to_string()), "{error}");
 
-    // The largest login.
+    // Shrink the login to exactly 8,192 bytes, which is the largest size that the client sends.
     let mut session = with_login_of(8192 - (size - 8192));
     assert_eq!(session.sent(), ["0 connection.start-ok"]);
     session.cut();
@@ -331,7 +333,7 @@ fn a_login_has_8192_bytes_at_most() {
 }
 
 #[test]
-fn the_end_of_the_stream_after_a_small_frame_max() {
+fn a_disconnect_after_a_small_frame_max_is_reported_as_a_probable_refusal() {
     for (frame_max, is_small) in [(4096, true), (8191, true), (8192, false)] {
         let mut session = Session::new(options().frame_max(frame_max));
         session.feed(wire().method(0, start()).method(0, tune()));
@@ -367,7 +369,7 @@ fn the_error_names_the_mechanisms_of_both_sides() {
     }
 }
 
-/// Answers this many challenges. Each answer is the challenge reversed.
+/// A mechanism that answers the given number of challenges. Each answer is the challenge reversed.
 #[derive(Debug)]
 struct Rounds(u32);
 
@@ -437,7 +439,7 @@ fn the_mechanism_decides_how_many_challenges_are_answered() {
     );
 }
 
-/// The negotiated limits. Checks that tune-ok has the same.
+/// Returns the negotiated limits, after checking that the client sent the same values in tune-ok.
 fn negotiated(options: ConnectOptions, tune: connection::Tune) -> connection::TuneOk {
     let mut session = Session::new(options);
     session.feed(wire().method(0, start()));
@@ -459,7 +461,7 @@ fn negotiated(options: ConnectOptions, tune: connection::Tune) -> connection::Tu
 }
 
 #[test]
-fn zeros_in_tune_are_no_limits() {
+fn zero_in_tune_means_no_limit() {
     let none = connection::Tune {
         channel_max: 0,
         frame_max: 0,
@@ -529,5 +531,5 @@ fn nothing_is_sent_before_the_protocol_header() {
         HandshakeError::Closed { .. }
     ));
     assert!(session.sent().is_empty(), "an answer without the header");
-    session.assert_over();
+    session.assert_ended();
 }

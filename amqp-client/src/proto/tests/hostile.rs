@@ -1,4 +1,4 @@
-//! Malicious peers, and options with extreme values.
+//! Tests with malicious peers, and with extreme option values.
 
 use super::*;
 use amqp_codec::tx;
@@ -50,12 +50,12 @@ fn huge_deadlines_never_pass() {
     let mut session = Session::open_with(options, tune());
     let id = session.confirm_channel(ConfirmOptions::default().timeout(forever));
     session.publish(id, plain("x"));
-    session.pass(seconds(1_000_000));
+    session.advance(seconds(1_000_000));
     assert!(session.events().is_empty());
     session
         .conn
         .close(session.now, ReplyCode::REPLY_SUCCESS, text("bye"));
-    session.pass(seconds(1_000_000));
+    session.advance(seconds(1_000_000));
     assert!(session.conn.closed().is_none());
 }
 
@@ -66,9 +66,9 @@ fn a_transaction_keeps_no_more_returns_than_it_published() {
     session.publish(id, plain("not mandatory"));
     session.publish(id, sent.clone());
     session.publish(id, sent.clone());
-    let request = session.commit_it(id);
-    // Two mandatory messages with 6 bytes in total were published. The second return exceeds these bytes, and the
-    // fourth return exceeds the count.
+    let request = session.request_commit(id);
+    // The transaction published two mandatory messages with 6 bytes in total. The second return exceeds the byte total,
+    // and the fourth return exceeds the message count, so these two returns are reported as events.
     session.feed(wire().returned(1, &sent, 1));
     session.feed(wire().returned(1, &mandatory("abcd"), 1));
     session.feed(wire().returned(1, &sent, 1));
@@ -85,13 +85,13 @@ fn a_transaction_keeps_no_more_returns_than_it_published() {
         }
         other => panic!("{other:?}"),
     }
-    // Nothing was published in the next transaction.
+    // The next transaction has published nothing, so a further return is reported as an event.
     session.feed(wire().returned(1, &sent, 1));
     assert!(matches!(session.events()[..], [Event::Returned(..)]));
 }
 
 impl Session {
-    fn commit_it(&mut self, id: ChannelId) -> RequestId {
+    fn request_commit(&mut self, id: ChannelId) -> RequestId {
         let request = self.conn.next_request();
         self.view(id).commit(request).expect("in tx mode");
         request
@@ -101,16 +101,16 @@ impl Session {
 #[test]
 fn a_peer_that_withholds_commit_ok_cannot_make_replies_accumulate() {
     let (mut session, id) = tx_channel();
-    session.commit_it(id);
+    session.request_commit(id);
     session.sent();
     let flow = channel::Flow {
         active: true,
         ..Default::default()
     };
-    let thousand = (0..1000).fold(wire(), |wire, _| wire.method(1, flow));
+    let thousand_flows = (0..1000).fold(wire(), |wire, _| wire.method(1, flow));
     let mut fed = 0;
     while session.conn.footprint().channels == 1 && fed < 1000 {
-        session.feed_bytes(&thousand.0);
+        session.feed_bytes(&thousand_flows.0);
         fed += 1;
     }
     assert_closes_with(&mut session, ReplyCode::RESOURCE_ERROR);
@@ -119,13 +119,13 @@ fn a_peer_that_withholds_commit_ok_cannot_make_replies_accumulate() {
 
 #[test]
 fn replies_accumulate_up_to_the_limit() {
-    // Two flow-oks, each with the frame's overhead, the method and one byte.
+    // The limit allows two flow-ok frames. Each has 8 bytes of overhead, a 4-byte method id and a 1-byte argument.
     let limits = crate::Limits {
         held_reply_bytes: 2 * (8 + 4 + 1),
         ..crate::Limits::default()
     };
     let (mut session, id) = tx_channel_with(options().limits(limits));
-    session.commit_it(id);
+    session.request_commit(id);
     session.sent();
     for _ in 0..2 {
         session.feed(wire().method(1, channel::Flow::default()));

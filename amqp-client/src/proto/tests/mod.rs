@@ -34,10 +34,10 @@ mod returns;
 mod rpcs;
 mod transactions;
 
-/// Tests keep a number with each publish. `Event::Settled` returns that number with the outcome.
+/// Tests attach a number to each publish. `Event::Settled` returns that number with the outcome.
 impl PublishData for u64 {}
 
-/// A client connection. The test is its transport, server and clock.
+/// A client connection under test. The test acts as its transport, server and clock.
 struct Session {
     conn: Connection<u64>,
     input: Input,
@@ -45,14 +45,14 @@ struct Session {
     now: Instant,
     /// Bytes that the client has sent and the test has not checked.
     client_bytes: Vec<u8>,
-    /// Bytes that the transport has accepted.
+    /// The number of bytes that the transport has accepted.
     written: u64,
     /// Events that the test has not checked.
     events: Vec<Event<u64>>,
     published: u64,
 }
 
-/// Bytes from the server.
+/// A builder for the bytes that the server sends.
 #[derive(Default)]
 struct Wire(Vec<u8>);
 
@@ -106,7 +106,7 @@ impl Wire {
         self.method(channel, nack)
     }
 
-    /// The broker returns the message as it was published, with this number in its headers.
+    /// Appends a basic.return for the publication, with `number` in the `x-return-number` header.
     fn returned(self, channel: u16, publication: &Publication, number: u64) -> Self {
         let message = &publication.message;
         let headers = numbered_headers(message, number);
@@ -117,14 +117,19 @@ impl Wire {
         self.returned_with(channel, publication, &properties)
     }
 
-    fn returned_with(self, channel: u16, of: &Publication, properties: &Properties<'_>) -> Self {
+    fn returned_with(
+        self,
+        channel: u16,
+        publication: &Publication,
+        properties: &Properties<'_>,
+    ) -> Self {
         let returned = basic::Return {
             reply_code: ReplyCode::NO_ROUTE,
             reply_text: ShortStr::from_static("NO_ROUTE"),
-            exchange: of.exchange.clone(),
-            routing_key: of.routing_key.clone(),
+            exchange: publication.exchange.clone(),
+            routing_key: publication.routing_key.clone(),
         };
-        self.content(channel, returned, properties, of.message.body())
+        self.content(channel, returned, properties, publication.message.body())
     }
 
     fn deliver(self, channel: u16, consumer_tag: &'static str, delivery_tag: u64) -> Self {
@@ -175,7 +180,8 @@ fn start() -> connection::Start<'static> {
     }
 }
 
-/// The values that RabbitMQ proposes, but without heartbeats, so that time can pass in a test.
+/// Returns the values that RabbitMQ proposes. Heartbeats are disabled, so that a test can advance the clock without a
+/// heartbeat timeout.
 fn tune() -> connection::Tune {
     connection::Tune {
         channel_max: 2047,
@@ -196,7 +202,7 @@ fn text(text: &str) -> ShortStr<'static> {
     ShortStr::try_from(text.to_owned()).expect("short")
 }
 
-/// A publication whose address does not matter.
+/// Returns a publication with an arbitrary exchange and routing key.
 fn publication(message: Message) -> Publication {
     Publication {
         exchange: text("ex"),
@@ -214,7 +220,7 @@ fn plain(body: impl Into<Bytes>) -> Publication {
 }
 
 impl Session {
-    /// A new client that has not read or written anything.
+    /// Creates a client that has not read or written anything.
     fn new(options: ConnectOptions) -> Self {
         let now = Instant::now();
         let input = Input::new(&options.limits);
@@ -230,7 +236,7 @@ impl Session {
         }
     }
 
-    /// A session after the handshake.
+    /// Creates a client that has completed the handshake.
     fn open() -> Self {
         Session::open_with(options(), tune())
     }
@@ -246,7 +252,7 @@ impl Session {
         session
     }
 
-    /// The server allows this many channels, so that their numbers are soon used again.
+    /// Like `open`, but the server allows only `channel_max` channels, so that channel numbers are reused early.
     fn with_channels(channel_max: u16) -> Self {
         let tune = connection::Tune {
             channel_max,
@@ -290,7 +296,7 @@ impl Session {
         self.conn.channel(id).expect("the channel is there")
     }
 
-    /// Publishes a message. Publishes are numbered from 1 on in each session.
+    /// Publishes a message, and returns its number. The numbers start at 1 and count the publishes on all channels.
     fn publish(&mut self, id: ChannelId, publication: Publication) -> u64 {
         self.try_publish(id, publication).expect("admitted")
     }
@@ -305,7 +311,7 @@ impl Session {
         Ok(publish_number)
     }
 
-    /// Bytes arrive from the server.
+    /// Passes bytes from the server to the client.
     fn feed(&mut self, wire: Wire) {
         self.feed_bytes(&wire.0);
     }
@@ -316,14 +322,14 @@ impl Session {
             .handle_input(self.now, &mut self.input, &mut self.authenticator);
     }
 
-    /// The stream ends after all transmitted bytes.
+    /// Simulates the end of the stream. All bytes transmitted so far count as written.
     fn cut(&mut self) {
         self.conn
             .handle_transport_end(self.written, CloseCause::EndOfStream);
     }
 
     /// Advances the clock, and calls `handle_timeout` at each deadline that passes.
-    fn pass(&mut self, time: Duration) {
+    fn advance(&mut self, time: Duration) {
         let end = self.now + time;
         let mut turns = 0;
         self.transmit();
@@ -337,7 +343,7 @@ impl Session {
         self.now = end;
     }
 
-    /// The transport accepts all waiting bytes.
+    /// Moves all of the client's pending output to `client_bytes`.
     fn transmit(&mut self) {
         let mut batch = Batch::new();
         while self.conn.poll_transmit(self.now, &mut batch) {
@@ -351,21 +357,21 @@ impl Session {
         }
     }
 
-    /// The frames that the client has sent since the last call, one on each line.
+    /// Returns a description of each frame that the client has sent since the last call.
     fn sent(&mut self) -> Vec<String> {
         self.transmit();
         let bytes = std::mem::take(&mut self.client_bytes);
         describe(&bytes)
     }
 
-    /// The events since the last call.
+    /// Returns the events that have occurred since the last call.
     fn events(&mut self) -> Vec<Event<u64>> {
         self.events
             .extend(std::iter::from_fn(|| self.conn.poll_event()));
         std::mem::take(&mut self.events)
     }
 
-    /// The publishes that were settled since the last call. There must be no other events.
+    /// Returns the publishes that were settled since the last call. Panics if there is any other event.
     fn settled(&mut self) -> Vec<(u64, Outcome)> {
         let settled = |event| match event {
             Event::Settled(_, publish_number, outcome) => (publish_number, outcome),
@@ -386,11 +392,14 @@ impl Session {
         self.view(id).confirm_status().expect("in confirm mode")
     }
 
-    /// Checks that the connection has ended, and keeps nothing in memory.
-    fn assert_over(&mut self) {
+    /// Checks that the connection has ended and has released its channels, timers and pending output.
+    fn assert_ended(&mut self) {
         assert!(self.conn.closed().is_some());
         assert_eq!(self.conn.poll_timeout(), None);
-        assert!(self.events().is_empty(), "an event after the last");
+        assert!(
+            self.events().is_empty(),
+            "an event follows the end of the connection"
+        );
         let footprint = self.conn.footprint();
         assert_eq!((footprint.channels, footprint.timers), (0, 0));
         assert_eq!((footprint.waiting, footprint.needs_deadlines), (0, 0));
@@ -459,7 +468,7 @@ fn describe_frame(frame: &Frame<'_>) -> String {
     }
 }
 
-/// The last event, which must be the end of the connection.
+/// Returns the close reason from the last event, which must be `Event::Closed`.
 fn closed(events: &[Event<u64>]) -> &Arc<Closed> {
     match events.last() {
         Some(Event::Closed(closed)) => closed,
@@ -478,5 +487,5 @@ fn assert_closes_with(session: &mut Session, code: ReplyCode) {
     let closed = closed(&events);
     assert_eq!(closed.code, code);
     assert_eq!(closed.initiator, crate::error::Initiator::Library);
-    session.assert_over();
+    session.assert_ended();
 }

@@ -1,4 +1,4 @@
-//! Random operations in any order, and input in pieces of any size.
+//! Property tests that run random operations in random order, and split the input into pieces of random size.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,16 +11,16 @@ enum Step {
     Publish {
         mandatory: bool,
         len: usize,
-        same: bool,
+        same_body: bool,
     },
-    /// One of the unconfirmed publishes, by its position.
+    /// Acks or nacks the unconfirmed publish at `index`.
     Confirm {
-        place: prop::sample::Index,
+        index: prop::sample::Index,
         multiple: bool,
         ack: bool,
     },
     Return {
-        place: prop::sample::Index,
+        index: prop::sample::Index,
     },
     Pass {
         seconds: u64,
@@ -31,13 +31,13 @@ enum Step {
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    let place = any::<prop::sample::Index>;
+    let index = any::<prop::sample::Index>;
     let step = prop_oneof![
         12 => (any::<bool>(), 0..40usize, any::<bool>())
-            .prop_map(|(mandatory, len, same)| Step::Publish { mandatory, len, same }),
-        8 => (place(), any::<bool>(), any::<bool>())
-            .prop_map(|(place, multiple, ack)| Step::Confirm { place, multiple, ack }),
-        4 => place().prop_map(|place| Step::Return { place }),
+            .prop_map(|(mandatory, len, same_body)| Step::Publish { mandatory, len, same_body }),
+        8 => (index(), any::<bool>(), any::<bool>())
+            .prop_map(|(index, multiple, ack)| Step::Confirm { index, multiple, ack }),
+        4 => index().prop_map(|index| Step::Return { index }),
         2 => (1..8u64).prop_map(|seconds| Step::Pass { seconds }),
         2 => Just(Step::Transmit),
         1 => Just(Step::CloseChannel),
@@ -55,7 +55,7 @@ struct Sent {
     settled: bool,
 }
 
-/// A simple model of one channel in confirm mode, with all publishes by their tags.
+/// A simple model of one channel in confirm mode. It stores every publish under its tag.
 #[derive(Default)]
 struct Model {
     sent: BTreeMap<u64, Sent>,
@@ -120,7 +120,7 @@ impl Model {
 }
 
 impl Session {
-    /// Bytes arrive from the server in pieces of these sizes.
+    /// Passes bytes from the server to the client, in pieces of the given sizes.
     fn feed_in_pieces(&mut self, wire: Wire, sizes: &mut impl Iterator<Item = usize>) {
         let mut rest = &wire.0[..];
         while !rest.is_empty() {
@@ -154,8 +154,8 @@ proptest! {
 
         for step in steps {
             match step {
-                Step::Publish { mandatory, len, same } => {
-                    let body = match same {
+                Step::Publish { mandatory, len, same_body } => {
+                    let body = match same_body {
                         true => "same".to_owned(),
                         false => format!("{:0len$}", session.published),
                     };
@@ -180,10 +180,10 @@ proptest! {
                         }
                     }
                 }
-                Step::Confirm { place, multiple, ack } => {
+                Step::Confirm { index, multiple, ack } => {
                     let tags: Vec<_> = model.unconfirmed.iter().copied().collect();
                     if !tags.is_empty() {
-                        let tag = *place.get(&tags);
+                        let tag = *index.get(&tags);
                         let (server, name) = match ack {
                             true => (wire().ack(id.number, tag, multiple), "acked"),
                             false => (wire().nack(id.number, tag, multiple), "nacked"),
@@ -192,22 +192,22 @@ proptest! {
                         session.feed_in_pieces(server, &mut sizes);
                     }
                 }
-                Step::Return { place } => {
+                Step::Return { index } => {
                     let can_return = |tag: &&u64| {
                         let sent = &model.sent[*tag];
                         sent.publication.message.is_mandatory() && !sent.returned && !sent.settled
                     };
                     let tags: Vec<_> = model.unconfirmed.iter().filter(can_return).copied().collect();
                     if !tags.is_empty() {
-                        let tag = *place.get(&tags);
+                        let tag = *index.get(&tags);
                         let sent = model.sent.get_mut(&tag).expect("published");
                         sent.returned = true;
                         let server = wire().returned(id.number, &sent.publication, tag);
                         session.feed_in_pieces(server, &mut sizes);
                     }
                 }
-                Step::Pass { seconds: by } => {
-                    session.pass(seconds(by));
+                Step::Pass { seconds: elapsed } => {
+                    session.advance(seconds(elapsed));
                     model.expire(session.now);
                 }
                 Step::Transmit => session.transmit(),
@@ -247,14 +247,14 @@ proptest! {
                 prop_assert!(outcomes.insert(publish_number, outcome).is_none(), "{} settled twice", publish_number);
             }
         }
-        session.assert_over();
+        session.assert_ended();
         prop_assert_eq!(outcomes.len() as u64, session.published);
         let names: BTreeMap<_, _> = outcomes.iter().map(|(publish_number, outcome)| (*publish_number, name(outcome))).collect();
         prop_assert_eq!(names, model.expected);
     }
 }
 
-/// Frames of a server, some of them invalid in every state.
+/// Generates frames from a server. Some of the frames are invalid in every state of the connection.
 fn server_frames() -> impl Strategy<Value = Vec<u8>> {
     let tag = || prop_oneof![0..12u64, any::<u64>()];
     let channel = || 0..4u16;
@@ -271,9 +271,9 @@ fn server_frames() -> impl Strategy<Value = Vec<u8>> {
         prop::collection::vec(any::<u8>(), 0..40),
     )
         .prop_map(|(channel, tag, kind, body)| {
-            let of = publication(Message::new(body).mandatory());
+            let published = publication(Message::new(body).mandatory());
             match kind {
-                0 => wire().returned(channel, &of, tag).0,
+                0 => wire().returned(channel, &published, tag).0,
                 1 => wire().deliver(channel, "c", tag).0,
                 _ => {
                     let ok = basic::GetOk {
@@ -336,7 +336,8 @@ fn server_frames() -> impl Strategy<Value = Vec<u8>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
-    /// For any input there is no panic, each publish and request has one result, and nothing follows the end.
+    /// No input causes a panic. Each publish and each request has exactly one result, and no event follows the end of
+    /// the connection.
     #[test]
     fn no_input_breaks_the_bookkeeping(
         frames in prop::collection::vec(server_frames(), 0..30),
@@ -367,33 +368,33 @@ proptest! {
             }
         }
         let mut settled = BTreeMap::new();
-        let mut over = false;
+        let mut has_ended = false;
         for frame in frames {
             session.transmit();
             session.feed_in_pieces(Wire(frame), &mut sizes);
         }
-        session.pass(seconds(200));
+        session.advance(seconds(200));
         session.cut();
         for event in session.events() {
-            prop_assert!(!over, "after the end: {:?}", event);
+            prop_assert!(!has_ended, "after the end: {:?}", event);
             match event {
                 Event::Settled(_, publish_number, _) => *settled.entry(publish_number).or_insert(0) += 1,
                 Event::Reply(request, _) => *requests.entry(request).or_insert(0) += 1,
-                Event::Closed(_) | Event::HandshakeFailed(_) => over = true,
+                Event::Closed(_) | Event::HandshakeFailed(_) => has_ended = true,
                 _ => {}
             }
         }
-        prop_assert!(over);
+        prop_assert!(has_ended);
         prop_assert_eq!(settled.len() as u64, session.published);
         prop_assert!(settled.values().chain(requests.values()).all(|count| *count == 1));
-        session.assert_over_except_for_a_close();
+        session.transmit_and_assert_ended();
     }
 }
 
 impl Session {
-    /// Like `assert_over`, but a close or close-ok may still have to be written.
-    fn assert_over_except_for_a_close(&mut self) {
+    /// Like `assert_ended`, but first transmits any pending close or close-ok.
+    fn transmit_and_assert_ended(&mut self) {
         self.transmit();
-        self.assert_over();
+        self.assert_ended();
     }
 }

@@ -1,4 +1,4 @@
-//! The publishes of a channel, without a connection.
+//! Tests of `Publishes`, which tracks a channel's confirms. These tests use no connection.
 
 use std::collections::VecDeque;
 
@@ -23,7 +23,7 @@ const CHANNEL: ChannelId = ChannelId {
     number: 1,
 };
 
-/// Publishes of one byte each, numbered from 1. Every third one gets an event.
+/// A tracker with one-byte publishes, numbered from 1. In `new`, every third publish asks for an event.
 struct Fixture {
     publishes: publishes::Publishes<WantsEvent>,
     events: Events<WantsEvent>,
@@ -52,7 +52,7 @@ impl Fixture {
         assert_eq!(seq, PublishSeq(number));
     }
 
-    fn with<R>(
+    fn with_report<R>(
         &mut self,
         act: impl FnOnce(&mut publishes::Publishes<WantsEvent>, &mut Report<'_, WantsEvent>) -> R,
     ) -> R {
@@ -66,8 +66,10 @@ impl Fixture {
 
     fn confirm(&mut self, tag: u64, multiple: bool, verdict: Verdict) {
         let now = self.now;
-        self.with(|publishes, report| publishes.recv_confirm(tag, multiple, verdict, now, report))
-            .expect("a publish has this number");
+        self.with_report(|publishes, report| {
+            publishes.recv_confirm(tag, multiple, verdict, now, report)
+        })
+        .expect("a publish has this number");
     }
 
     fn ack(&mut self, tag: u64, multiple: bool) {
@@ -91,19 +93,20 @@ impl Fixture {
             number: Some(number),
             next_seq: u64::MAX,
         };
-        self.with(|publishes, report| publishes.recv_return(returned, report));
+        self.with_report(|publishes, report| publishes.recv_return(returned, report));
     }
 
-    /// Checks the events, outcomes and counts. `report` lists the publishes that caused an event. `outcomes` starts at
-    /// publish 1. Reading an outcome removes it, so the next call sees "missing".
+    /// Checks the events, outcomes and counts. `report` lists the publishes that should have caused an event.
+    /// `outcomes` lists the expected state of each publish, starting at publish 1. Reading an outcome removes it, so
+    /// the next call sees "missing" for that publish.
     fn expect(&mut self, report: &[u64], outcomes: &[&str], counts: Counts) {
         let mut events = VecDeque::new();
         self.events.take_settled(&mut events);
-        let of = |(id, wants_event): (PublishId, WantsEvent)| {
+        let to_seq = |(id, wants_event): (PublishId, WantsEvent)| {
             assert_eq!((id.channel, wants_event), (CHANNEL, WantsEvent(true)));
             id.seq.0
         };
-        assert_eq!(events.into_iter().map(of).collect::<Vec<_>>(), report);
+        assert_eq!(events.into_iter().map(to_seq).collect::<Vec<_>>(), report);
         let mut open = 0;
         let taken: Vec<_> = (1..=outcomes.len() as u64)
             .map(
@@ -192,22 +195,22 @@ fn a_return_affects_only_its_own_publish() {
 #[test]
 fn publish_data_can_be_changed_until_the_outcome() {
     let mut fixture = Fixture::new(2);
-    let PublishState::Open(kept) = fixture.publishes.publish_state(PublishSeq(1)) else {
+    let PublishState::Open(data) = fixture.publishes.publish_state(PublishSeq(1)) else {
         panic!("it is open");
     };
-    *kept = WantsEvent(true);
+    *data = WantsEvent(true);
     fixture.ack(2, true);
     fixture.expect(&[1], &["acked", "acked", "missing"], counts(2, 0, 0));
 }
 
-/// Confirms that arrive after their publishes have timed out.
+/// A confirm is late if it arrives after its publish has timed out.
 #[test]
 fn late_confirms_are_counted() {
     for (tag, multiple, late) in [(2, false, 1), (2, true, 2), (3, true, 3)] {
         let mut fixture = Fixture::new(3);
         let now = fixture.now;
         fixture.publishes.start_confirm_timeouts(now);
-        fixture.with(|publishes, report| publishes.expire(now + seconds(30), report));
+        fixture.with_report(|publishes, report| publishes.expire(now + seconds(30), report));
         assert_eq!(
             (fixture.publishes.unsettled(), fixture.publishes.in_flight()),
             (0, 3)
@@ -230,7 +233,7 @@ fn late_confirms_are_counted() {
 
 /// The deadlines of settled publishes are freed, even while an earlier publish stays unsettled.
 #[test]
-fn deadlines_are_tidied_up() {
+fn deadlines_of_settled_publishes_are_freed() {
     let start = Instant::now();
     let at = |milliseconds| start + Duration::from_millis(milliseconds);
     let mut fixture = Fixture::new(1);
@@ -250,7 +253,7 @@ fn deadlines_are_tidied_up() {
 
     let mut expired = |milliseconds| {
         let before = fixture.publishes.counts().unknown;
-        fixture.with(|publishes, report| publishes.expire(at(milliseconds), report));
+        fixture.with_report(|publishes, report| publishes.expire(at(milliseconds), report));
         let expired = fixture.publishes.counts().unknown - before;
         (expired, fixture.publishes.next_deadline())
     };
@@ -269,7 +272,7 @@ fn a_return_frees_its_wait_for_returns_deadline() {
     for number in 1..=10_000 {
         fixture.publish(number, false);
         fixture.ack(number, false);
-        // The first one goes on waiting.
+        // The first publish is never returned, so its deadline stays at the front of the list.
         if number > 1 {
             fixture.returned(number);
             let state = fixture.publishes.publish_state(PublishSeq(number));
@@ -302,9 +305,9 @@ fn a_settled_publish_has_no_deadline() {
     }
 }
 
-/// Like `deadlines_are_tidied_up`, after many publishes were open at once.
+/// Like `deadlines_of_settled_publishes_are_freed`, but many publishes are unconfirmed at the start.
 #[test]
-fn deadlines_of_a_burst_are_tidied_up() {
+fn deadlines_are_freed_after_a_burst() {
     let now = Instant::now();
     let mut fixture = Fixture::new(0);
     for number in 1..=1_000 {

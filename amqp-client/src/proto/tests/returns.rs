@@ -1,4 +1,5 @@
-//! Returned messages, and the publishes to which they belong.
+//! Tests of how the client matches returned messages to publishes. A message's "number" is its publish sequence number,
+//! which the client sends in the `x-return-number` header.
 
 use amqp_codec::RawTable;
 
@@ -22,16 +23,20 @@ fn publish_all(session: &mut Session, id: ChannelId, publications: &[Publication
     session.transmit();
 }
 
-/// The number of each returned publish, and whether it was also acked or nacked.
+/// Lists the sequence number of each returned publish, and the confirm that followed the return.
 fn returns(session: &mut Session) -> Vec<(u64, FollowedBy)> {
-    let of = |(seq, outcome)| match outcome {
+    let as_return = |(seq, outcome)| match outcome {
         Outcome::Returned(returned) => Some((seq, returned.followed_by)),
         Outcome::Acked | Outcome::Nacked(_) | Outcome::Unknown { .. } => None,
     };
-    session.settled().into_iter().filter_map(of).collect()
+    session
+        .settled()
+        .into_iter()
+        .filter_map(as_return)
+        .collect()
 }
 
-/// The outcomes of the publishes, and the numbers of the messages that were returned later.
+/// Collects the outcomes of the publishes, and the number of each return that was reported as a separate event.
 fn outcomes_and_late_returns(
     session: &mut Session,
 ) -> (Vec<(u64, &'static str)>, Vec<Option<u64>>) {
@@ -89,7 +94,7 @@ fn several_returns_before_one_ack_multiple() {
 }
 
 #[test]
-fn a_return_followed_by_a_nack_says_so() {
+fn the_outcome_records_a_nack_that_follows_the_return() {
     let (mut session, id) = confirm_session();
     let same = mandatory("same");
     publish_all(&mut session, id, &vec![same.clone(); 2]);
@@ -107,7 +112,7 @@ fn the_outcome_is_returned_even_if_no_confirm_follows_the_return() {
     let same = mandatory("same");
     publish_all(&mut session, id, std::slice::from_ref(&same));
     session.feed(wire().returned(1, &same, 1));
-    session.pass(seconds(30));
+    session.advance(seconds(30));
     assert_eq!(returns(&mut session), [(1, FollowedBy::Nothing)]);
     assert_eq!(session.status(id).counts.returned, 1);
     publish_all(&mut session, id, std::slice::from_ref(&same));
@@ -122,8 +127,8 @@ fn the_outcome_is_returned_even_if_no_confirm_follows_the_return() {
     );
 }
 
-/// Brokers change messages before they return them. RabbitMQ replaces the reply address of direct reply-to, removes
-/// `BCC`, and its interceptors add headers.
+/// A broker may change a message before returning it. RabbitMQ replaces the direct reply-to address and removes `BCC`.
+/// Its interceptors may also add headers.
 #[test]
 fn a_changed_message_is_returned_as_it_was_published() {
     let (mut session, id) = confirm_session();
@@ -150,7 +155,7 @@ fn a_changed_message_is_returned_as_it_was_published() {
     );
 }
 
-/// The frames of a publish, with its number in the headers.
+/// Encodes the frames of a publish, with `number` in the `x-return-number` header.
 fn numbered(publication: &Publication, number: u64) -> Vec<u8> {
     let publish = basic::Publish {
         exchange: publication.exchange.clone(),
@@ -197,7 +202,7 @@ fn only_mandatory_messages_are_numbered() {
 
 /// A forwarded message still has the `x-return-number` header that its first publisher set.
 #[test]
-fn a_number_from_elsewhere_is_replaced() {
+fn a_return_number_from_another_publisher_is_replaced() {
     let (mut session, id) = confirm_session();
     let headers = numbered_headers(&Message::new("x").header("a", 1), 99);
     let properties = Properties {
@@ -264,7 +269,7 @@ fn a_return_without_a_known_number_leaves_mandatory_publishes_unknown() {
     }
 }
 
-/// If a return comes in pieces, it belongs to a publish from before the first piece.
+/// A return that arrives in pieces can belong only to a publish that was made before the first piece arrived.
 #[test]
 fn a_return_never_matches_a_publish_made_after_its_first_frame() {
     let (mut session, id) = confirm_session();
@@ -301,7 +306,7 @@ fn a_return_after_the_outcome_names_the_publish() {
         outcomes_and_late_returns(&mut session),
         (vec![(2, "returned")], vec![Some(2)])
     );
-    session.pass(seconds(30));
+    session.advance(seconds(30));
     session.feed(wire().returned(1, &same, 3));
     assert_eq!(
         outcomes_and_late_returns(&mut session),
@@ -310,7 +315,7 @@ fn a_return_after_the_outcome_names_the_publish() {
     assert_eq!(session.status(id).counts.late_returns, 3);
 }
 
-/// RobustMQ sends the ack before the return.
+/// The RobustMQ broker sends the ack before the return.
 #[test]
 fn an_acked_publish_may_wait_for_its_return() {
     let wait = seconds(1);
@@ -332,12 +337,12 @@ fn an_acked_publish_may_wait_for_its_return() {
     // Publish 3 was acked, so the later nack is ignored. The return then settles the publish.
     session.feed(wire().nack(1, 3, true).returned(1, &same, 3));
     assert_eq!(returns(&mut session), [(3, FollowedBy::Ack)]);
-    session.pass(wait / 2);
+    session.advance(wait / 2);
     session.feed(wire().ack(1, 5, false));
     assert!(session.events().is_empty());
-    session.pass(wait / 2);
+    session.advance(wait / 2);
     assert_eq!(session.outcomes(), [(1, "acked")]);
-    session.pass(wait / 2);
+    session.advance(wait / 2);
     assert_eq!(session.outcomes(), [(5, "acked")]);
     assert!(session.conn.settled_through(id, PublishSeq(5)));
     assert_eq!(session.status(id).in_flight, 0);
@@ -368,7 +373,8 @@ fn a_channel_closes_when_the_last_return_has_come() {
     assert_eq!(session.sent(), ["1 channel.close 200"]);
 }
 
-/// The broker closes the channel because of the exchange, after it has acked a publish to that exchange.
+/// The broker acks one publish to an exchange, and then closes the channel because that exchange no longer exists. Only
+/// the unacked publish counts as refused.
 #[test]
 fn an_acked_publish_is_never_refused() {
     let options = ConfirmOptions::default().wait_for_returns(seconds(9));
@@ -408,7 +414,7 @@ fn without_numbers_one_mandatory_publish_is_in_flight_at_a_time() {
 
     // A publish that timed out can still be returned. That return must not be assigned to the next publish.
     session.publish(id, same.clone());
-    session.pass(seconds(30));
+    session.advance(seconds(30));
     assert_eq!(session.outcomes(), [(3, "unknown")]);
     let timed_out = 1;
     assert_eq!(
@@ -465,7 +471,7 @@ fn the_outcome_of_a_dropped_confirm_is_not_kept() {
             .ack(1, 3, true)
             .nack(1, 4, false),
     );
-    // The returned message is still reported.
+    // Publish 2 was forgotten, but its returned message is still reported.
     assert_eq!(
         outcomes_and_late_returns(&mut session),
         (vec![(3, "acked"), (4, "nacked")], vec![Some(2)])
@@ -476,7 +482,7 @@ fn the_outcome_of_a_dropped_confirm_is_not_kept() {
     ));
 }
 
-/// A wrong rule: a return belongs to the publish that is confirmed next.
+/// Applies the naive, incorrect rule that a return belongs to the publish that is confirmed next.
 fn attach_to_the_next_confirm(frames: &[Frame<'_>]) -> Vec<u64> {
     let mut waiting = 0;
     let mut returned = Vec::new();
@@ -501,14 +507,14 @@ fn attach_to_the_next_confirm(frames: &[Frame<'_>]) -> Vec<u64> {
 
 #[test]
 fn returns_are_matched_by_number_not_by_the_next_confirm() {
-    // Of 200 publishes every 7th is returned. The broker acks in bursts, sometimes with other tags between a return and
-    // its own ack.
+    // The broker returns every 7th of 200 publishes. It acks in bursts, so acks for other publishes sometimes arrive
+    // between a return and the ack for the returned publish.
     let sent: Vec<_> = (1..=200u64).map(|n| mandatory(format!("{n}"))).collect();
     let unroutable: Vec<u64> = (1..=200).filter(|n| n % 7 == 0).collect();
     let mut server = wire();
     for burst in (1..=200u64).collect::<Vec<_>>().chunks(10) {
-        let comes_back = burst.iter().filter(|tag| *tag % 7 == 0);
-        for tag in comes_back {
+        let returned_tags = burst.iter().filter(|tag| *tag % 7 == 0);
+        for tag in returned_tags {
             server = server.returned(1, &sent[*tag as usize - 1], *tag);
             if tag % 2 == 0 {
                 server = server.ack(1, *tag, false);

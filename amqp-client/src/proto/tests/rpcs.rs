@@ -95,7 +95,7 @@ fn a_wrong_reply_is_a_violation() {
 }
 
 #[test]
-fn all_requests_fail_with_their_channel() {
+fn all_requests_fail_when_their_channel_closes() {
     let mut session = Session::open();
     let id = session.channel();
     let requests = [
@@ -204,7 +204,7 @@ fn an_abandoned_consumer_is_cancelled_before_the_next_one_starts() {
             consumer_tag: consumer_tag(),
         },
     ));
-    // RabbitMQ ends the connection for a second consumer with the same tag.
+    // The cancel must be sent first, because RabbitMQ ends the connection if a second consumer uses the same tag.
     assert_eq!(session.sent(), ["1 basic.cancel ctag"]);
     session.feed(wire().method(
         1,
@@ -293,7 +293,7 @@ fn a_get_is_answered_by_get_ok_or_get_empty() {
         }
         other => panic!("{other:?}"),
     }
-    // A get-ok without a get.
+    // A get-ok without a pending get is a protocol violation.
     session.feed(wire().content(1, basic::GetOk::default(), &Properties::EMPTY, b""));
     assert_eq!(session.sent(), ["0 connection.close 503"]);
 }
@@ -402,7 +402,7 @@ fn a_method_that_does_not_fit_a_frame_is_refused() {
 }
 
 #[test]
-fn a_new_secret() {
+fn secret_updates_are_sent_one_at_a_time() {
     let mut session = Session::open();
     let requests = [session.conn.next_request(), session.conn.next_request()];
     for request in requests {
@@ -420,5 +420,5 @@ fn a_new_secret() {
         Event::Reply(answered, Err(RequestError::ConnectionClosed { .. })),
         Event::Closed(_)
     ] if *answered == requests[1]));
-    session.assert_over();
+    session.assert_ended();
 }

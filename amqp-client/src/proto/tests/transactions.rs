@@ -121,7 +121,7 @@ fn a_rollback_makes_acked_deliveries_unsettled_again() {
     for tag in &tags[..2] {
         session.ack(id, *tag, false).expect("outstanding again");
     }
-    // This ack was sent after the rollback, and belongs to the next transaction.
+    // The ack for delivery 3 was sent after the rollback, so the rollback did not undo it.
     assert_eq!(
         session.ack(id, tags[2], false),
         Err(UsageError::UnknownDeliveryTag(3))
@@ -156,7 +156,7 @@ fn deliveries_without_a_consumer_are_requeued_again_after_each_rollback() {
 }
 
 #[test]
-fn a_held_multiple_ack_covers_what_the_rollback_made_unsettled() {
+fn a_multiple_ack_during_a_rollback_also_settles_rolled_back_deliveries() {
     let (mut session, id) = tx_channel();
     let tags = session.deliver_to_consumer(id, 1..=3);
     session.ack(id, tags[0], false).expect("outstanding");
@@ -177,7 +177,7 @@ fn a_held_multiple_ack_covers_what_the_rollback_made_unsettled() {
 }
 
 #[test]
-fn a_held_multiple_ack_follows_the_repeated_requeues() {
+fn a_multiple_ack_during_a_rollback_is_sent_after_the_repeated_requeues() {
     let (mut session, id) = tx_channel();
     session.feed(wire().deliver(1, "nobody", 1));
     session.sent();
@@ -236,7 +236,7 @@ fn a_refused_commit_reports_its_reason_and_returned_messages() {
 }
 
 #[test]
-fn a_cut_before_commit_ok_fails_the_commit() {
+fn a_disconnect_before_commit_ok_fails_the_commit() {
     let (mut session, id) = tx_channel();
     session.publish(id, plain("a"));
     let request = session.commit(id);
@@ -250,7 +250,7 @@ fn a_cut_before_commit_ok_fails_the_commit() {
         ] => assert_eq!((*answered, *method), (request, MethodId::TX_COMMIT)),
         other => panic!("{other:?}"),
     }
-    session.assert_over();
+    session.assert_ended();
 }
 
 #[test]

@@ -4,20 +4,20 @@ use std::vec::Vec;
 use super::*;
 use crate::basic;
 
-/// A client's input.
+/// Creates an `Input` that is configured for a client.
 fn input() -> Input {
     Input::new(Limits::default(), MethodId::BASIC_DELIVER)
 }
 
-/// Receives body frames with payloads of these lengths. Returns for each whether a message may share its memory.
-/// Reserves `reserved` bytes before each frame.
-fn shared(reserved: usize, payloads: &[usize]) -> Vec<bool> {
+/// Receives body frames with the given payload lengths, and reserves `reserved` bytes before each frame. Returns a flag
+/// for each frame, which is true if the payload may share the memory of the read buffer.
+fn shares_buffer(reserved: usize, payloads: &[usize]) -> Vec<bool> {
     let each: Vec<_> = payloads.iter().map(|len| (reserved, *len)).collect();
-    shared_each(&each)
+    shares_buffer_with_reservations(&each)
 }
 
-/// Like [`shared`], with the bytes to reserve and the length of the payload for each frame.
-fn shared_each(frames: &[(usize, usize)]) -> Vec<bool> {
+/// Like [`shares_buffer`], but takes a pair for each frame: the number of bytes to reserve, and the payload length.
+fn shares_buffer_with_reservations(frames: &[(usize, usize)]) -> Vec<bool> {
     let mut input = input();
     let mut shared = Vec::new();
     for (reserved, len) in frames {
@@ -32,31 +32,32 @@ fn shared_each(frames: &[(usize, usize)]) -> Vec<bool> {
 }
 
 #[test]
-fn a_message_does_not_keep_much_more_memory_than_its_own() {
-    // Shared: the payload is more than half of its memory block.
-    assert_eq!(shared(20_008, &[20_000]), [true]);
-    assert_eq!(shared(39_000, &[20_000]), [true]);
-    assert_eq!(shared(128 * 1024, &[100_000; 3]), [true; 3]);
-    // Copied: the payload is a small part of its memory block.
-    assert_eq!(shared(128 * 1024, &[20_000; 3]), [false; 3]);
+fn a_payload_does_not_keep_a_much_larger_allocation_alive() {
+    // A payload is shared if it fills more than half of the buffer's allocation.
+    assert_eq!(shares_buffer(20_008, &[20_000]), [true]);
+    assert_eq!(shares_buffer(39_000, &[20_000]), [true]);
+    assert_eq!(shares_buffer(128 * 1024, &[100_000; 3]), [true; 3]);
+    // A payload is copied if it fills only a small part of the allocation.
+    assert_eq!(shares_buffer(128 * 1024, &[20_000; 3]), [false; 3]);
     // Payloads of up to 8 KiB are always copied.
-    assert_eq!(shared(8_008, &[8_000]), [false]);
-    assert_eq!(shared(8_200, &[8_192]), [false]);
-    assert_eq!(shared(8_201, &[8_193]), [true]);
-    // The second call of `reserve` finds enough room, so the memory block stays the same.
+    assert_eq!(shares_buffer(8_008, &[8_000]), [false]);
+    assert_eq!(shares_buffer(8_200, &[8_192]), [false]);
+    assert_eq!(shares_buffer(8_201, &[8_193]), [true]);
+    // The second call to `reserve` finds enough capacity, so the second payload is compared with the whole original
+    // allocation.
     assert_eq!(
-        shared_each(&[(100_008, 20_000), (80_000, 45_000)]),
+        shares_buffer_with_reservations(&[(100_008, 20_000), (80_000, 45_000)]),
         [false; 2]
     );
 }
 
-/// Decodes a method frame with this payload, and passes the result to `see`.
+/// Decodes a method frame with this payload, and passes the decoded frame to `inspect`.
 fn decode(
     channel: u16,
     payload: &[u8],
-    see: impl FnMut(InputFrame<'_>),
+    inspect: impl FnMut(InputFrame<'_>),
 ) -> Result<bool, InputError> {
-    let mut see = see;
+    let mut inspect = inspect;
     let mut input = input();
     let frame = RawFrame {
         kind: frame::METHOD,
@@ -64,7 +65,7 @@ fn decode(
         payload,
     };
     frame.encode(input.buffer()).expect("a vector has room");
-    input.decode(usize::MAX, |frame, _| see(frame))
+    input.decode(usize::MAX, |frame, _| inspect(frame))
 }
 
 #[test]
@@ -102,8 +103,8 @@ fn a_complete_delivery_is_passed_on_as_one_content() {
     let len = input.buffer.len();
     input.buffer().truncate(len - 1);
     let mut seen = Vec::new();
-    let mut see = |most| {
-        input.decode(most, |frame, _| {
+    let mut decode_up_to = |max_frames| {
+        input.decode(max_frames, |frame, _| {
             seen.push(match frame {
                 InputFrame::Content { content, .. } => content.body().to_vec(),
                 InputFrame::Method { .. } => b"method".to_vec(),
@@ -112,7 +113,7 @@ fn a_complete_delivery_is_passed_on_as_one_content() {
             });
         })
     };
-    assert_eq!((see(1), see(9)), (Ok(true), Ok(false)));
+    assert_eq!((decode_up_to(1), decode_up_to(9)), (Ok(true), Ok(false)));
     assert_eq!(seen, [&b"one"[..], b"two", b"method", b"header"]);
 }
 
@@ -154,7 +155,7 @@ fn resume_skips_an_invalid_frame_if_its_end_is_known() {
     assert_eq!(input.decode(9, |_, _| frames += 1), Ok(false));
     assert_eq!(frames, 2);
 
-    // After a wrong frame-end, nobody knows where the next frame begins.
+    // After an invalid frame-end octet, the start of the next frame is unknown.
     input.buffer().extend_from_slice(&flow[..12]);
     input.buffer().extend_from_slice(&flow);
     assert!(input.decode(9, |_, _| frames += 1).is_err());
@@ -175,7 +176,7 @@ fn bytes_after_an_error_count_as_received() {
     }
 }
 
-/// An input that has failed on a complete frame with an unknown method.
+/// Returns an `Input` that has failed on a complete frame with an unknown method.
 fn after_unknown_method() -> Input {
     let mut input = input();
     let unknown = [1, 0, 1, 0, 0, 0, 4, 0, 20, 0, 99, frame::FRAME_END];

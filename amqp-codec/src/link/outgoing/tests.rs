@@ -5,7 +5,7 @@ use super::*;
 use crate::frame::RawFrame;
 use crate::{Limits, basic, content};
 
-/// Takes the batch apart in pieces of `step` bytes, as a slow transport would.
+/// Returns the bytes of the next batch. Reads at most `step` bytes at a time, as a slow transport would.
 fn drain(outgoing: &mut Outgoing, step: usize) -> Vec<u8> {
     let mut batch = Batch::new();
     outgoing.hand_out(&mut batch);
@@ -25,8 +25,9 @@ fn drain(outgoing: &mut Outgoing, step: usize) -> Vec<u8> {
     taken
 }
 
-/// The bytes of a publish to the default exchange with an empty key and no properties, before its body.
-const HEAD: usize = (4 + 5) + 14 + 2 * FRAME_OVERHEAD;
+/// The combined size of the method frame and header frame of a publish with an empty exchange name, an empty routing
+/// key and no properties.
+const HEAD_LEN: usize = (4 + 5) + 14 + 2 * FRAME_OVERHEAD;
 
 fn publish(
     outgoing: &mut Outgoing,
@@ -55,7 +56,7 @@ fn frames(mut bytes: &[u8]) -> Vec<(u16, Vec<u8>)> {
 }
 
 #[test]
-fn large_bodies_take_turns() {
+fn large_bodies_of_two_channels_are_interleaved() {
     let mut outgoing = Outgoing::new(1 << 20, 1 << 20);
     outgoing.set_frame_max(5008);
     let (mut one, mut two) = (Backlog::default(), Backlog::default());
@@ -63,10 +64,10 @@ fn large_bodies_take_turns() {
         Bytes::from(vec![1u8; 12_000]),
         Bytes::from(vec![2u8; 7_000]),
     ];
-    let [of_one, of_two] = &bodies;
-    assert_eq!(publish(&mut outgoing, 1, &mut one, Some(1), of_one), 0);
-    let start = HEAD as u64;
-    assert_eq!(publish(&mut outgoing, 2, &mut two, Some(1), of_two), start);
+    let [body_1, body_2] = &bodies;
+    assert_eq!(publish(&mut outgoing, 1, &mut one, Some(1), body_1), 0);
+    let start = HEAD_LEN as u64;
+    assert_eq!(publish(&mut outgoing, 2, &mut two, Some(1), body_2), start);
     let small = Bytes::from_static(b"x");
     assert_eq!(
         publish(&mut outgoing, 1, &mut one, Some(7), &small),
@@ -100,30 +101,31 @@ fn large_bodies_take_turns() {
             (1, 1)
         ]
     );
-    let before = 2 * HEAD + 12_000 + 7_000 + 5 * FRAME_OVERHEAD;
+    let before = 2 * HEAD_LEN + 12_000 + 7_000 + 5 * FRAME_OVERHEAD;
     assert_eq!(started, [(7, before as u64)]);
     assert!(outgoing.is_empty() && one.is_empty() && two.is_empty());
     assert_eq!(outgoing.backlogged, 0);
 }
 
 #[test]
-fn small_messages_pass_a_large_one_and_do_not_stop_it() {
+fn small_messages_overtake_a_large_message_without_starving_it() {
     let mut outgoing = Outgoing::new(10_000, 10_000);
     outgoing.set_frame_max(5008);
     let (mut large, mut small) = (Backlog::default(), Backlog::default());
     let body = Bytes::from(vec![1u8; PUMP_TARGET]);
     assert!(outgoing.has_room(&large, body.len()));
     publish(&mut outgoing, 1, &mut large, None, &body);
-    // The channel of the large message has no room. Other channels only have room for bodies that fit one frame.
+    // The channel that sends the large message cannot add another message. Other channels can only add a message whose
+    // body fits in one frame.
     assert!(!outgoing.has_room(&large, 1));
     assert!(!outgoing.has_room(&small, 5_001));
     assert!(outgoing.has_room(&small, 5_000));
     while outgoing.has_room(&small, 1_000) {
         publish(&mut outgoing, 2, &mut small, None, &body.slice(..1_000));
     }
-    assert!(outgoing.waiting() - large.bytes < 10_000 + HEAD + 1_008);
+    assert!(outgoing.waiting() - large.bytes < 10_000 + HEAD_LEN + 1_008);
 
-    // The large message has one turn in each batch, even if small messages have filled the batch.
+    // Each batch takes one frame of the large message, even if small messages have already filled the batch.
     while outgoing.batch.remaining() < PUMP_TARGET {
         publish(&mut outgoing, 2, &mut small, None, &body.slice(..4_000));
     }
@@ -148,6 +150,7 @@ fn an_empty_body_has_no_frame() {
     assert_eq!(sizes, [9, 14]);
 }
 
+/// After `seal`, the output drops new frames, so further input cannot make replies pile up.
 #[test]
 fn a_sealed_output_does_not_pause_reading() {
     let mut outgoing = Outgoing::new(3, 3);

@@ -2,21 +2,21 @@ use std::string::ToString as _;
 
 use super::*;
 
-/// What RabbitMQ 3.10, 4.0 and 4.3 propose by default.
+/// The values that RabbitMQ 3.10, 4.0 and 4.3 propose by default.
 const RABBITMQ: Tune = Tune {
     channel_max: 2047,
     frame_max: 131_072,
     heartbeat: 60,
 };
 
-fn agreed(server: Tune, ours: Wanted) -> TuneOk {
+fn negotiate(server: Tune, ours: Wanted) -> TuneOk {
     choose(server, ours).expect("both sides are within the protocol")
 }
 
 #[test]
 fn the_servers_values_apply_by_default() {
     assert_eq!(
-        agreed(RABBITMQ, Wanted::default()),
+        negotiate(RABBITMQ, Wanted::default()),
         TuneOk {
             channel_max: 2047,
             frame_max: 131_072,
@@ -45,7 +45,7 @@ fn channel_max_is_the_smaller_limit_and_zero_is_no_limit() {
             ..Default::default()
         };
         assert_eq!(
-            agreed(server, ours).channel_max,
+            negotiate(server, ours).channel_max,
             expected,
             "{server:?} {ours:?}"
         );
@@ -76,7 +76,7 @@ fn frame_max_is_the_smaller_limit_and_zero_is_no_limit() {
             ..Default::default()
         };
         assert_eq!(
-            agreed(server, ours).frame_max,
+            negotiate(server, ours).frame_max,
             expected,
             "{server:?} {ours:?}"
         );
@@ -131,7 +131,7 @@ fn the_clients_heartbeat_applies_unless_the_servers_is_shorter() {
             ..Default::default()
         };
         assert_eq!(
-            agreed(server, ours).heartbeat,
+            negotiate(server, ours).heartbeat,
             expected,
             "{server:?} {ours:?}"
         );
