@@ -193,6 +193,7 @@ macro_rules! byte_string {
             ///
             /// # Errors
             /// The bytes are not UTF-8.
+            #[inline]
             pub fn as_str(&self) -> Result<&str, Utf8Error> {
                 core::str::from_utf8(self.as_bytes())
             }
@@ -374,6 +375,7 @@ impl<'a> ByteStr<'a> {
     }
 
     /// Copies the bytes. Does not allocate if they fit inline.
+    #[inline]
     fn copy_of(bytes: &[u8]) -> ByteStr<'static> {
         let mut inline = [0; INLINE_CAPACITY];
         match inline.get_mut(..bytes.len()) {

@@ -165,8 +165,12 @@ fn unlock(mut state: MutexGuard<'_, State>, wake_task: bool) {
         true => state.take_waker_if_asleep(),
         false => None,
     };
-    let mut later = std::mem::take(&mut state.later);
-    state.conn.take_spent_bodies(&mut later.bodies);
+    let mut later = Later::default();
+    // Empty buffers stay in the state, so that their allocations are reused.
+    if state.has_deferred_work() {
+        std::mem::swap(&mut later, &mut state.later);
+        state.conn.take_spent_bodies(&mut later.bodies);
+    }
     drop(state);
     if let Some(task) = task {
         task.wake();

@@ -202,27 +202,16 @@ impl<P: PublishData> Connection<P> {
     /// returns `false`, call [`publish_state`](Self::publish_state) to get the state of the publish.
     #[inline]
     pub fn take_acked(&mut self, id: &ChannelId, seq: PublishSeq) -> bool {
-        let slot = self.channels.get_mut(index(id.number));
-        let Some(Some(channel)) = slot else {
-            return false;
-        };
-        match &mut channel.mode {
-            Mode::Confirm(publishes) if channel.id == *id => publishes.take_acked(seq),
-            Mode::Plain | Mode::Selecting(_) | Mode::Confirm(_) | Mode::Tx(_) => false,
-        }
+        find_publishes(&mut self.channels, id).is_some_and(|publishes| publishes.take_acked(seq))
     }
 
     /// Returns the state of a publish in confirm mode. An outcome is returned only once. Later calls for the same
     /// publish return [`PublishState::Missing`].
     pub fn publish_state(&mut self, id: &ChannelId, seq: PublishSeq) -> PublishState<'_, P> {
-        let slot = self.channels.get_mut(index(id.number));
-        if let Some(Some(channel)) = slot
-            && channel.id == *id
-            && let Mode::Confirm(publishes) = &mut channel.mode
-        {
-            return publishes.publish_state(seq);
+        match find_publishes(&mut self.channels, id) {
+            Some(publishes) => publishes.publish_state(seq),
+            None => take_ended_outcome(&mut self.ended, id, seq),
         }
-        take_ended_outcome(&mut self.ended, id, seq)
     }
 
     /// Discards the outcome of a publish, and returns the `P` that the owner attached. If the broker returns the
@@ -230,11 +219,7 @@ impl<P: PublishData> Connection<P> {
     pub fn forget(&mut self, id: PublishId) -> P {
         let PublishId { channel, seq } = id;
         let report = &mut self.shared.report(channel);
-        let slot = self.channels.get_mut(index(channel.number));
-        if let Some(Some(open)) = slot
-            && open.id == channel
-            && let Mode::Confirm(publishes) = &mut open.mode
-        {
+        if let Some(publishes) = find_publishes(&mut self.channels, &channel) {
             return publishes.forget(seq, report);
         }
         if let Some(publishes) = self.ended.get_mut(&channel.incarnation) {
@@ -321,11 +306,7 @@ impl<P: PublishData> Connection<P> {
         } else {
             Self::access_while_not_open(&self.state)?
         };
-        let slot = self.channels.get_mut(index(id.number));
-        match slot
-            .and_then(Option::as_deref_mut)
-            .filter(|channel| channel.id == id)
-        {
+        match find_channel(&mut self.channels, &id) {
             Some(channel) => Ok(ChannelView {
                 channel,
                 shared: &mut self.shared,
@@ -412,6 +393,30 @@ impl<P: PublishData> Connection<P> {
             waiting: self.shared.outgoing.waiting(),
             events: self.shared.events.len(),
         }
+    }
+}
+
+/// Returns the channel with this id, even if the channel is not open.
+#[inline]
+fn find_channel<'a, P>(
+    channels: &'a mut [Option<Box<Channel<P>>>],
+    id: &ChannelId,
+) -> Option<&'a mut Channel<P>> {
+    let channel = channels.get_mut(index(id.number))?.as_deref_mut()?;
+    let is_same =
+        channel.id.incarnation == id.incarnation && channel.id.connection == id.connection;
+    is_same.then_some(channel)
+}
+
+/// Returns the publishes of the channel with this id, if the channel is in confirm mode.
+#[inline]
+fn find_publishes<'a, P>(
+    channels: &'a mut [Option<Box<Channel<P>>>],
+    id: &ChannelId,
+) -> Option<&'a mut Publishes<P>> {
+    match &mut find_channel(channels, id)?.mode {
+        Mode::Confirm(publishes) => Some(publishes),
+        Mode::Plain | Mode::Selecting(_) | Mode::Tx(_) => None,
     }
 }
 

@@ -183,7 +183,7 @@ impl<P: PublishData> Publishes<P> {
     pub(crate) fn has_room(&self, need: RoomNeeded) -> bool {
         let bytes = self.outcomes.bytes.saturating_add(need.body_len);
         self.in_flight() < self.options.max_in_flight
-            && (self.outcomes.bytes == 0 || bytes <= self.options.max_bytes)
+            && (bytes <= self.options.max_bytes || self.outcomes.bytes == 0)
             && (self.options.adds_return_number
                 || !need.mandatory
                 || !self.last_mandatory_may_be_returned())

@@ -189,13 +189,15 @@ impl<T> TagRing<T> {
         }
         let count = (tag + 1).saturating_sub(self.base);
         let count = usize::try_from(count).unwrap_or(usize::MAX);
+        let mut current = self.base;
         self.ring.drop_front(count, |entry| {
             if entry.is_some() {
-                visit(self.base, entry);
+                visit(current, entry);
                 self.live -= 1;
             }
-            self.base += 1;
+            current += 1;
         });
+        self.base = current;
         self.trim_front();
         self.compact();
     }

@@ -280,6 +280,7 @@ macro_rules! encoded_table {
 
             /// Returns a table that borrows its bytes from `self`.
             #[must_use]
+            #[inline]
             pub fn as_borrowed(&self) -> $name<'_> {
                 $name(self.0.as_borrowed())
             }
@@ -360,6 +361,7 @@ impl<'a> TableIter<'a> {
 impl<'a> Iterator for TableIter<'a> {
     type Item = (ShortStr<'a>, Value<'a>);
 
+    #[inline]
     fn next(&mut self) -> Option<(ShortStr<'a>, Value<'a>)> {
         // The table has been validated, so parsing fails only when no entries are left.
         let (rest, entry) = entry(self.rest).ok()?;

@@ -98,6 +98,7 @@ impl Value<'_> {
     }
 
     /// The text, if the value is a [`LongStr`](Self::LongStr) in UTF-8.
+    #[inline]
     pub fn as_str(&self) -> Option<&str> {
         match self {
             Self::LongStr(value) => value.as_str().ok(),

@@ -1215,6 +1215,7 @@ impl<'a> Properties<'a> {
 
     /// The length of the encoded properties in bytes, including the flags.
     #[must_use]
+    #[inline]
     pub fn encoded_len(&self) -> usize {
         let mut len = 2;
         if let Some(value) = &self.content_type {

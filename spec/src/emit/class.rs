@@ -327,6 +327,7 @@ fn properties(spec: &Specification, layer: &Layer, class: &Class) -> Vec<TokenSt
 
             /// The length of the encoded properties in bytes, including the flags.
             #[must_use]
+            #[inline]
             pub fn encoded_len(&self) -> usize {
                 let mut len = 2;
                 #(#lens)*
