@@ -149,7 +149,8 @@ impl<'a> RawFrame<'a> {
     /// # Errors
     /// The payload has more than `u32::MAX` bytes, or `buf` has no room for the frame. Nothing has been written.
     pub fn encode(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
-        let prefix = prefix(self.kind, self.channel, self.payload.len(), buf)?;
+        let size = checked_size(self.payload.len(), buf)?;
+        let prefix = prefix_bytes(self.kind, self.channel, size);
         buf.put_slice(&prefix);
         buf.put_slice(self.payload);
         buf.put_u8(FRAME_END);
@@ -346,7 +347,8 @@ impl Frame<'_> {
     pub fn encode(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
         match self {
             Self::Method { channel, method } => {
-                let prefix = prefix(METHOD, *channel, method.payload_len(), buf)?;
+                let size = checked_size(method.payload_len(), buf)?;
+                let prefix = prefix_bytes(METHOD, *channel, size);
                 buf.put_slice(&prefix);
                 method.encode(buf)?;
                 buf.put_u8(FRAME_END);
@@ -399,37 +401,32 @@ pub fn encode_method<M: MethodFields>(
     method: &M,
     buf: &mut impl BufMut,
 ) -> Result<(), EncodeError> {
-    #[expect(
-        clippy::arithmetic_side_effects,
-        reason = "an in-memory length plus four bytes cannot overflow"
-    )]
-    let len = 4 + method.fields_len();
-    // This call only checks that the frame fits. The returned frame header is unused, because `put_method` writes it.
-    prefix(METHOD, channel, len, buf)?;
-    put_method(channel, method, len, buf)?;
+    put_method(channel, method, buf)?;
     buf.put_u8(FRAME_END);
     Ok(())
 }
 
-/// Writes a method frame with a payload of `len` bytes, but not the frame-end octet.
+/// Writes a method frame without its frame-end octet.
 #[inline]
 pub(crate) fn put_method<M: MethodFields>(
     channel: u16,
     method: &M,
-    len: usize,
     buf: &mut impl BufMut,
 ) -> Result<(), EncodeError> {
-    #[expect(
-        clippy::cast_possible_truncation,
-        reason = "the caller checks the frame's size"
-    )]
-    let [kind, c0, c1, s0, s1, s2, s3] = prefix_bytes(METHOD, channel, len as u32);
-    let [class, id] = [M::ID.class.to_be_bytes(), M::ID.method.to_be_bytes()];
-    // The bytes are combined into one write, because each write to a `Vec` costs a capacity check.
-    buf.put_slice(&[
-        kind, c0, c1, s0, s1, s2, s3, class[0], class[1], id[0], id[1],
-    ]);
-    method.encode_fields(buf)
+    method.encode_with_prefix(buf, |fields_len, buf| {
+        #[expect(
+            clippy::arithmetic_side_effects,
+            reason = "an in-memory length plus four bytes cannot overflow"
+        )]
+        let size = checked_size(4 + fields_len, buf)?;
+        let [kind, c0, c1, s0, s1, s2, s3] = prefix_bytes(METHOD, channel, size);
+        let [class, id] = [M::ID.class.to_be_bytes(), M::ID.method.to_be_bytes()];
+        // The bytes are combined into one write, because each write to a `Vec` costs a capacity check.
+        buf.put_slice(&[
+            kind, c0, c1, s0, s1, s2, s3, class[0], class[1], id[0], id[1],
+        ]);
+        Ok(())
+    })
 }
 
 /// Writes a content header frame.
@@ -441,7 +438,8 @@ pub fn encode_header(
     header: &ContentHeader<'_>,
     buf: &mut impl BufMut,
 ) -> Result<(), EncodeError> {
-    let prefix = prefix(HEADER, channel, header.encoded_len(), buf)?;
+    let size = checked_size(header.encoded_len(), buf)?;
+    let prefix = prefix_bytes(HEADER, channel, size);
     buf.put_slice(&prefix);
     header.encode(buf)?;
     buf.put_u8(FRAME_END);
@@ -486,20 +484,15 @@ pub(crate) const fn prefix_bytes(kind: u8, channel: u16, len: u32) -> [u8; PREFI
     [kind, c0, c1, s0, s1, s2, s3]
 }
 
-/// Returns the frame header for a payload of `len` bytes. Fails if the length does not fit into 32 bits, or if the
+/// Returns the size field for a payload of `len` bytes. Fails if the length does not fit into 32 bits, or if the
 /// whole frame does not fit into `buf`.
-pub(crate) fn prefix(
-    kind: u8,
-    channel: u16,
-    len: usize,
-    buf: &impl BufMut,
-) -> Result<[u8; PREFIX], EncodeError> {
+fn checked_size(len: usize, buf: &impl BufMut) -> Result<u32, EncodeError> {
     let size = u32::try_from(len).map_err(|_| EncodeError::TooLong { len: len as u64 })?;
     let (needed, room) = (len.saturating_add(FRAME_OVERHEAD), buf.remaining_mut());
     if needed > room {
         return Err(EncodeError::NoRoom { needed, room });
     }
-    Ok(prefix_bytes(kind, channel, size))
+    Ok(size)
 }
 
 /// The eight bytes that a client sends first, to request a protocol version. A server that does not support the

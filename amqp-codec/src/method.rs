@@ -26,5 +26,19 @@ pub trait MethodFields {
     ///
     /// # Errors
     /// A long string or table has more than `u32::MAX` bytes. The preceding fields have already been written to `buf`.
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError>;
+    #[inline]
+    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+        self.encode_with_prefix(buf, |_, _| Ok(()))
+    }
+
+    /// Calls `write_prefix` with the length of the fields in bytes, and then writes the fields. This is faster than
+    /// calling [`fields_len`](Self::fields_len) and [`encode_fields`](Self::encode_fields).
+    ///
+    /// # Errors
+    /// `write_prefix` fails, or a long string or table has more than `u32::MAX` bytes.
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError>;
 }

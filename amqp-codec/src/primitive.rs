@@ -98,3 +98,14 @@ pub(crate) fn put_long(bytes: &[u8], buf: &mut impl BufMut) -> Result<(), Encode
     buf.put_slice(bytes);
     Ok(())
 }
+
+/// Writes the bytes of a short string, preceded by their length.
+#[inline]
+pub(crate) fn put_short(bytes: &[u8], buf: &mut impl BufMut) {
+    #[expect(
+        clippy::cast_possible_truncation,
+        reason = "a short string has at most 255 bytes"
+    )]
+    buf.put_u8(bytes.len() as u8);
+    buf.put_slice(bytes);
+}

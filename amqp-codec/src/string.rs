@@ -13,7 +13,7 @@ use bytes::BufMut;
 use thiserror::Error;
 
 use crate::EncodeError;
-use crate::primitive::{Parsed, be_u8, long_bytes, put_long, take};
+use crate::primitive::{Parsed, be_u8, long_bytes, put_long, put_short, take};
 
 /// A string of up to 255 bytes, usually UTF-8. Names, routing keys, table keys and most properties have this type.
 ///
@@ -127,14 +127,7 @@ impl<'a> ShortStr<'a> {
     /// small.
     #[inline]
     pub fn encode(&self, buf: &mut impl BufMut) {
-        let bytes = self.as_bytes();
-        #[expect(
-            clippy::cast_possible_truncation,
-            reason = "every constructor checks the length"
-        )]
-        let len = bytes.len() as u8;
-        buf.put_u8(len);
-        buf.put_slice(bytes);
+        put_short(self.as_bytes(), buf);
     }
 }
 

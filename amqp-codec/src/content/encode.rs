@@ -52,7 +52,7 @@ pub fn encode<M: MethodFields>(
         return Err(EncodeError::NoRoom { needed, room });
     }
 
-    frame::put_method(channel, method, sizes.method - FRAME_OVERHEAD, buf)?;
+    frame::put_method(channel, method, buf)?;
     let header_len = sizes.header - FRAME_OVERHEAD;
     buf.put_slice(&header_start(M::ID, channel, header_len, body.len() as u64));
     properties.encode(buf)?;
@@ -92,7 +92,7 @@ pub fn encode_head<M: MethodFields>(
     if needed > room {
         return Err(EncodeError::NoRoom { needed, room });
     }
-    frame::put_method(channel, method, method_len, buf)?;
+    frame::put_method(channel, method, buf)?;
     buf.put_slice(&header_start(M::ID, channel, header_len, body_len));
     properties.encode(buf)?;
     buf.put_u8(FRAME_END);
@@ -127,7 +127,7 @@ pub fn relay_head<M: MethodFields>(
     if needed > room {
         return Err(EncodeError::NoRoom { needed, room });
     }
-    frame::put_method(channel, method, method_len, buf)?;
+    frame::put_method(channel, method, buf)?;
     let properties = properties.as_bytes();
     let header_len = FIXED_FIELDS_LEN + properties.len();
     buf.put_slice(&header_start(M::ID, channel, header_len, body_len));

@@ -73,8 +73,14 @@ impl MethodFields for Request<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
-        self.realm.encode(buf);
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let realm = self.realm.as_bytes();
+        write_prefix(1 + 1 + realm.len(), buf)?;
+        crate::primitive::put_short(realm, buf);
         buf.put_u8(
             u8::from(self.exclusive) | (u8::from(self.passive) << 1)
                 | (u8::from(self.active) << 2) | (u8::from(self.write) << 3)
@@ -111,7 +117,12 @@ impl MethodFields for RequestOk {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(2, buf)?;
         buf.put_u16(self.ticket);
         Ok(())
     }

@@ -57,7 +57,12 @@ impl MethodFields for Qos {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(7, buf)?;
         buf.put_u32(self.prefetch_size);
         buf.put_u16(self.prefetch_count);
         buf.put_u8(u8::from(self.global) | (self.undefined_bits & 0xfe));
@@ -88,7 +93,12 @@ impl MethodFields for QosOk {
     }
 
     #[inline]
-    fn encode_fields(&self, _buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(0, buf)?;
         Ok(())
     }
 }
@@ -185,10 +195,20 @@ impl MethodFields for Consume<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let queue = self.queue.as_bytes();
+        let consumer_tag = self.consumer_tag.as_bytes();
+        write_prefix(
+            3 + 1 + queue.len() + 1 + consumer_tag.len() + self.arguments.encoded_len(),
+            buf,
+        )?;
         buf.put_u16(self.reserved_1);
-        self.queue.encode(buf);
-        self.consumer_tag.encode(buf);
+        crate::primitive::put_short(queue, buf);
+        crate::primitive::put_short(consumer_tag, buf);
         buf.put_u8(
             u8::from(self.no_local) | (u8::from(self.no_ack) << 1)
                 | (u8::from(self.exclusive) << 2) | (u8::from(self.no_wait) << 3)
@@ -234,8 +254,14 @@ impl MethodFields for ConsumeOk<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
-        self.consumer_tag.encode(buf);
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let consumer_tag = self.consumer_tag.as_bytes();
+        write_prefix(1 + consumer_tag.len(), buf)?;
+        crate::primitive::put_short(consumer_tag, buf);
         Ok(())
     }
 }
@@ -291,8 +317,14 @@ impl MethodFields for Cancel<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
-        self.consumer_tag.encode(buf);
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let consumer_tag = self.consumer_tag.as_bytes();
+        write_prefix(1 + 1 + consumer_tag.len(), buf)?;
+        crate::primitive::put_short(consumer_tag, buf);
         buf.put_u8(u8::from(self.no_wait) | (self.undefined_bits & 0xfe));
         Ok(())
     }
@@ -333,8 +365,14 @@ impl MethodFields for CancelOk<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
-        self.consumer_tag.encode(buf);
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let consumer_tag = self.consumer_tag.as_bytes();
+        write_prefix(1 + consumer_tag.len(), buf)?;
+        crate::primitive::put_short(consumer_tag, buf);
         Ok(())
     }
 }
@@ -404,10 +442,17 @@ impl MethodFields for Publish<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let exchange = self.exchange.as_bytes();
+        let routing_key = self.routing_key.as_bytes();
+        write_prefix(3 + 1 + exchange.len() + 1 + routing_key.len(), buf)?;
         buf.put_u16(self.reserved_1);
-        self.exchange.encode(buf);
-        self.routing_key.encode(buf);
+        crate::primitive::put_short(exchange, buf);
+        crate::primitive::put_short(routing_key, buf);
         buf.put_u8(
             u8::from(self.mandatory) | (u8::from(self.immediate) << 1)
                 | (self.undefined_bits & 0xfc),
@@ -473,11 +518,22 @@ impl MethodFields for Return<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let reply_text = self.reply_text.as_bytes();
+        let exchange = self.exchange.as_bytes();
+        let routing_key = self.routing_key.as_bytes();
+        write_prefix(
+            2 + 1 + reply_text.len() + 1 + exchange.len() + 1 + routing_key.len(),
+            buf,
+        )?;
         buf.put_u16(self.reply_code.0);
-        self.reply_text.encode(buf);
-        self.exchange.encode(buf);
-        self.routing_key.encode(buf);
+        crate::primitive::put_short(reply_text, buf);
+        crate::primitive::put_short(exchange, buf);
+        crate::primitive::put_short(routing_key, buf);
         Ok(())
     }
 }
@@ -549,12 +605,23 @@ impl MethodFields for Deliver<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
-        self.consumer_tag.encode(buf);
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let consumer_tag = self.consumer_tag.as_bytes();
+        let exchange = self.exchange.as_bytes();
+        let routing_key = self.routing_key.as_bytes();
+        write_prefix(
+            9 + 1 + consumer_tag.len() + 1 + exchange.len() + 1 + routing_key.len(),
+            buf,
+        )?;
+        crate::primitive::put_short(consumer_tag, buf);
         buf.put_u64(self.delivery_tag);
         buf.put_u8(u8::from(self.redelivered) | (self.undefined_bits & 0xfe));
-        self.exchange.encode(buf);
-        self.routing_key.encode(buf);
+        crate::primitive::put_short(exchange, buf);
+        crate::primitive::put_short(routing_key, buf);
         Ok(())
     }
 }
@@ -615,9 +682,15 @@ impl MethodFields for Get<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let queue = self.queue.as_bytes();
+        write_prefix(3 + 1 + queue.len(), buf)?;
         buf.put_u16(self.reserved_1);
-        self.queue.encode(buf);
+        crate::primitive::put_short(queue, buf);
         buf.put_u8(u8::from(self.no_ack) | (self.undefined_bits & 0xfe));
         Ok(())
     }
@@ -689,11 +762,18 @@ impl MethodFields for GetOk<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let exchange = self.exchange.as_bytes();
+        let routing_key = self.routing_key.as_bytes();
+        write_prefix(13 + 1 + exchange.len() + 1 + routing_key.len(), buf)?;
         buf.put_u64(self.delivery_tag);
         buf.put_u8(u8::from(self.redelivered) | (self.undefined_bits & 0xfe));
-        self.exchange.encode(buf);
-        self.routing_key.encode(buf);
+        crate::primitive::put_short(exchange, buf);
+        crate::primitive::put_short(routing_key, buf);
         buf.put_u32(self.message_count);
         Ok(())
     }
@@ -734,8 +814,14 @@ impl MethodFields for GetEmpty<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
-        self.reserved_1.encode(buf);
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let reserved_1 = self.reserved_1.as_bytes();
+        write_prefix(1 + reserved_1.len(), buf)?;
+        crate::primitive::put_short(reserved_1, buf);
         Ok(())
     }
 }
@@ -780,7 +866,12 @@ impl MethodFields for Ack {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(9, buf)?;
         buf.put_u64(self.delivery_tag);
         buf.put_u8(u8::from(self.multiple) | (self.undefined_bits & 0xfe));
         Ok(())
@@ -827,7 +918,12 @@ impl MethodFields for Reject {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(9, buf)?;
         buf.put_u64(self.delivery_tag);
         buf.put_u8(u8::from(self.requeue) | (self.undefined_bits & 0xfe));
         Ok(())
@@ -872,7 +968,12 @@ impl MethodFields for RecoverAsync {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(1, buf)?;
         buf.put_u8(u8::from(self.requeue) | (self.undefined_bits & 0xfe));
         Ok(())
     }
@@ -915,7 +1016,12 @@ impl MethodFields for Recover {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(1, buf)?;
         buf.put_u8(u8::from(self.requeue) | (self.undefined_bits & 0xfe));
         Ok(())
     }
@@ -944,7 +1050,12 @@ impl MethodFields for RecoverOk {
     }
 
     #[inline]
-    fn encode_fields(&self, _buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(0, buf)?;
         Ok(())
     }
 }
@@ -993,7 +1104,12 @@ impl MethodFields for Nack {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(9, buf)?;
         buf.put_u64(self.delivery_tag);
         buf.put_u8(
             u8::from(self.multiple) | (u8::from(self.requeue) << 1)

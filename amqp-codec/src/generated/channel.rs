@@ -42,8 +42,14 @@ impl MethodFields for Open<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
-        self.reserved_1.encode(buf);
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let reserved_1 = self.reserved_1.as_bytes();
+        write_prefix(1 + reserved_1.len(), buf)?;
+        crate::primitive::put_short(reserved_1, buf);
         Ok(())
     }
 }
@@ -83,7 +89,12 @@ impl MethodFields for OpenOk<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(self.reserved_1.encoded_len(), buf)?;
         self.reserved_1.encode(buf)?;
         Ok(())
     }
@@ -125,7 +136,12 @@ impl MethodFields for Flow {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(1, buf)?;
         buf.put_u8(u8::from(self.active) | (self.undefined_bits & 0xfe));
         Ok(())
     }
@@ -167,7 +183,12 @@ impl MethodFields for FlowOk {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(1, buf)?;
         buf.put_u8(u8::from(self.active) | (self.undefined_bits & 0xfe));
         Ok(())
     }
@@ -229,9 +250,15 @@ impl MethodFields for Close<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let reply_text = self.reply_text.as_bytes();
+        write_prefix(6 + 1 + reply_text.len(), buf)?;
         buf.put_u16(self.reply_code.0);
-        self.reply_text.encode(buf);
+        crate::primitive::put_short(reply_text, buf);
         buf.put_u16(self.class_id);
         buf.put_u16(self.method_id);
         Ok(())
@@ -261,7 +288,12 @@ impl MethodFields for CloseOk {
     }
 
     #[inline]
-    fn encode_fields(&self, _buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(0, buf)?;
         Ok(())
     }
 }

@@ -44,7 +44,12 @@ impl MethodFields for Select {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(1, buf)?;
         buf.put_u8(u8::from(self.no_wait) | (self.undefined_bits & 0xfe));
         Ok(())
     }
@@ -73,7 +78,12 @@ impl MethodFields for SelectOk {
     }
 
     #[inline]
-    fn encode_fields(&self, _buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(0, buf)?;
         Ok(())
     }
 }

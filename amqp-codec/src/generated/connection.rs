@@ -73,7 +73,16 @@ impl MethodFields for Start<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(
+            2 + self.server_properties.encoded_len() + self.mechanisms.encoded_len()
+                + self.locales.encoded_len(),
+            buf,
+        )?;
         buf.put_u8(self.version_major);
         buf.put_u8(self.version_minor);
         self.server_properties.encode(buf)?;
@@ -152,11 +161,22 @@ impl MethodFields for StartOk<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let mechanism = self.mechanism.as_bytes();
+        let locale = self.locale.as_bytes();
+        write_prefix(
+            self.client_properties.encoded_len() + 1 + mechanism.len()
+                + self.response.encoded_len() + 1 + locale.len(),
+            buf,
+        )?;
         self.client_properties.encode(buf)?;
-        self.mechanism.encode(buf);
+        crate::primitive::put_short(mechanism, buf);
         self.response.encode(buf)?;
-        self.locale.encode(buf);
+        crate::primitive::put_short(locale, buf);
         Ok(())
     }
 }
@@ -196,7 +216,12 @@ impl MethodFields for Secure<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(self.challenge.encoded_len(), buf)?;
         self.challenge.encode(buf)?;
         Ok(())
     }
@@ -247,7 +272,12 @@ impl MethodFields for SecureOk<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(self.response.encoded_len(), buf)?;
         self.response.encode(buf)?;
         Ok(())
     }
@@ -295,7 +325,12 @@ impl MethodFields for Tune {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(8, buf)?;
         buf.put_u16(self.channel_max);
         buf.put_u32(self.frame_max);
         buf.put_u16(self.heartbeat);
@@ -347,7 +382,12 @@ impl MethodFields for TuneOk {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(8, buf)?;
         buf.put_u16(self.channel_max);
         buf.put_u32(self.frame_max);
         buf.put_u16(self.heartbeat);
@@ -411,9 +451,16 @@ impl MethodFields for Open<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
-        self.virtual_host.encode(buf);
-        self.reserved_1.encode(buf);
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let virtual_host = self.virtual_host.as_bytes();
+        let reserved_1 = self.reserved_1.as_bytes();
+        write_prefix(1 + 1 + virtual_host.len() + 1 + reserved_1.len(), buf)?;
+        crate::primitive::put_short(virtual_host, buf);
+        crate::primitive::put_short(reserved_1, buf);
         buf.put_u8(u8::from(self.reserved_2) | (self.undefined_bits & 0xfe));
         Ok(())
     }
@@ -454,8 +501,14 @@ impl MethodFields for OpenOk<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
-        self.reserved_1.encode(buf);
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let reserved_1 = self.reserved_1.as_bytes();
+        write_prefix(1 + reserved_1.len(), buf)?;
+        crate::primitive::put_short(reserved_1, buf);
         Ok(())
     }
 }
@@ -516,9 +569,15 @@ impl MethodFields for Close<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let reply_text = self.reply_text.as_bytes();
+        write_prefix(6 + 1 + reply_text.len(), buf)?;
         buf.put_u16(self.reply_code.0);
-        self.reply_text.encode(buf);
+        crate::primitive::put_short(reply_text, buf);
         buf.put_u16(self.class_id);
         buf.put_u16(self.method_id);
         Ok(())
@@ -548,7 +607,12 @@ impl MethodFields for CloseOk {
     }
 
     #[inline]
-    fn encode_fields(&self, _buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(0, buf)?;
         Ok(())
     }
 }
@@ -588,8 +652,14 @@ impl MethodFields for Blocked<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
-        self.reason.encode(buf);
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let reason = self.reason.as_bytes();
+        write_prefix(1 + reason.len(), buf)?;
+        crate::primitive::put_short(reason, buf);
         Ok(())
     }
 }
@@ -617,7 +687,12 @@ impl MethodFields for Unblocked {
     }
 
     #[inline]
-    fn encode_fields(&self, _buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(0, buf)?;
         Ok(())
     }
 }
@@ -672,9 +747,15 @@ impl MethodFields for UpdateSecret<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let reason = self.reason.as_bytes();
+        write_prefix(self.new_secret.encoded_len() + 1 + reason.len(), buf)?;
         self.new_secret.encode(buf)?;
-        self.reason.encode(buf);
+        crate::primitive::put_short(reason, buf);
         Ok(())
     }
 }
@@ -703,7 +784,12 @@ impl MethodFields for UpdateSecretOk {
     }
 
     #[inline]
-    fn encode_fields(&self, _buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(0, buf)?;
         Ok(())
     }
 }

@@ -103,10 +103,20 @@ impl MethodFields for Declare<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let exchange = self.exchange.as_bytes();
+        let kind = self.kind.as_bytes();
+        write_prefix(
+            3 + 1 + exchange.len() + 1 + kind.len() + self.arguments.encoded_len(),
+            buf,
+        )?;
         buf.put_u16(self.reserved_1);
-        self.exchange.encode(buf);
-        self.kind.encode(buf);
+        crate::primitive::put_short(exchange, buf);
+        crate::primitive::put_short(kind, buf);
         buf.put_u8(
             u8::from(self.passive) | (u8::from(self.durable) << 1)
                 | (u8::from(self.auto_delete) << 2) | (u8::from(self.internal) << 3)
@@ -140,7 +150,12 @@ impl MethodFields for DeclareOk {
     }
 
     #[inline]
-    fn encode_fields(&self, _buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(0, buf)?;
         Ok(())
     }
 }
@@ -205,9 +220,15 @@ impl MethodFields for Delete<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let exchange = self.exchange.as_bytes();
+        write_prefix(3 + 1 + exchange.len(), buf)?;
         buf.put_u16(self.reserved_1);
-        self.exchange.encode(buf);
+        crate::primitive::put_short(exchange, buf);
         buf.put_u8(
             u8::from(self.if_unused) | (u8::from(self.no_wait) << 1)
                 | (self.undefined_bits & 0xfc),
@@ -239,7 +260,12 @@ impl MethodFields for DeleteOk {
     }
 
     #[inline]
-    fn encode_fields(&self, _buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(0, buf)?;
         Ok(())
     }
 }
@@ -322,11 +348,23 @@ impl MethodFields for Bind<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let destination = self.destination.as_bytes();
+        let source = self.source.as_bytes();
+        let routing_key = self.routing_key.as_bytes();
+        write_prefix(
+            3 + 1 + destination.len() + 1 + source.len() + 1 + routing_key.len()
+                + self.arguments.encoded_len(),
+            buf,
+        )?;
         buf.put_u16(self.reserved_1);
-        self.destination.encode(buf);
-        self.source.encode(buf);
-        self.routing_key.encode(buf);
+        crate::primitive::put_short(destination, buf);
+        crate::primitive::put_short(source, buf);
+        crate::primitive::put_short(routing_key, buf);
         buf.put_u8(u8::from(self.no_wait) | (self.undefined_bits & 0xfe));
         self.arguments.encode(buf)?;
         Ok(())
@@ -356,7 +394,12 @@ impl MethodFields for BindOk {
     }
 
     #[inline]
-    fn encode_fields(&self, _buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(0, buf)?;
         Ok(())
     }
 }
@@ -434,11 +477,23 @@ impl MethodFields for Unbind<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let destination = self.destination.as_bytes();
+        let source = self.source.as_bytes();
+        let routing_key = self.routing_key.as_bytes();
+        write_prefix(
+            3 + 1 + destination.len() + 1 + source.len() + 1 + routing_key.len()
+                + self.arguments.encoded_len(),
+            buf,
+        )?;
         buf.put_u16(self.reserved_1);
-        self.destination.encode(buf);
-        self.source.encode(buf);
-        self.routing_key.encode(buf);
+        crate::primitive::put_short(destination, buf);
+        crate::primitive::put_short(source, buf);
+        crate::primitive::put_short(routing_key, buf);
         buf.put_u8(u8::from(self.no_wait) | (self.undefined_bits & 0xfe));
         self.arguments.encode(buf)?;
         Ok(())
@@ -468,7 +523,12 @@ impl MethodFields for UnbindOk {
     }
 
     #[inline]
-    fn encode_fields(&self, _buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(0, buf)?;
         Ok(())
     }
 }

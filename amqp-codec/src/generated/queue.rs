@@ -132,9 +132,15 @@ impl MethodFields for Declare<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let queue = self.queue.as_bytes();
+        write_prefix(3 + 1 + queue.len() + self.arguments.encoded_len(), buf)?;
         buf.put_u16(self.reserved_1);
-        self.queue.encode(buf);
+        crate::primitive::put_short(queue, buf);
         buf.put_u8(
             u8::from(self.passive) | (u8::from(self.durable) << 1)
                 | (u8::from(self.exclusive) << 2) | (u8::from(self.auto_delete) << 3)
@@ -196,8 +202,14 @@ impl MethodFields for DeclareOk<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
-        self.queue.encode(buf);
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let queue = self.queue.as_bytes();
+        write_prefix(8 + 1 + queue.len(), buf)?;
+        crate::primitive::put_short(queue, buf);
         buf.put_u32(self.message_count);
         buf.put_u32(self.consumer_count);
         Ok(())
@@ -282,11 +294,23 @@ impl MethodFields for Bind<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let queue = self.queue.as_bytes();
+        let exchange = self.exchange.as_bytes();
+        let routing_key = self.routing_key.as_bytes();
+        write_prefix(
+            3 + 1 + queue.len() + 1 + exchange.len() + 1 + routing_key.len()
+                + self.arguments.encoded_len(),
+            buf,
+        )?;
         buf.put_u16(self.reserved_1);
-        self.queue.encode(buf);
-        self.exchange.encode(buf);
-        self.routing_key.encode(buf);
+        crate::primitive::put_short(queue, buf);
+        crate::primitive::put_short(exchange, buf);
+        crate::primitive::put_short(routing_key, buf);
         buf.put_u8(u8::from(self.no_wait) | (self.undefined_bits & 0xfe));
         self.arguments.encode(buf)?;
         Ok(())
@@ -316,7 +340,12 @@ impl MethodFields for BindOk {
     }
 
     #[inline]
-    fn encode_fields(&self, _buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(0, buf)?;
         Ok(())
     }
 }
@@ -385,11 +414,23 @@ impl MethodFields for Unbind<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let queue = self.queue.as_bytes();
+        let exchange = self.exchange.as_bytes();
+        let routing_key = self.routing_key.as_bytes();
+        write_prefix(
+            2 + 1 + queue.len() + 1 + exchange.len() + 1 + routing_key.len()
+                + self.arguments.encoded_len(),
+            buf,
+        )?;
         buf.put_u16(self.reserved_1);
-        self.queue.encode(buf);
-        self.exchange.encode(buf);
-        self.routing_key.encode(buf);
+        crate::primitive::put_short(queue, buf);
+        crate::primitive::put_short(exchange, buf);
+        crate::primitive::put_short(routing_key, buf);
         self.arguments.encode(buf)?;
         Ok(())
     }
@@ -418,7 +459,12 @@ impl MethodFields for UnbindOk {
     }
 
     #[inline]
-    fn encode_fields(&self, _buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(0, buf)?;
         Ok(())
     }
 }
@@ -480,9 +526,15 @@ impl MethodFields for Purge<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let queue = self.queue.as_bytes();
+        write_prefix(3 + 1 + queue.len(), buf)?;
         buf.put_u16(self.reserved_1);
-        self.queue.encode(buf);
+        crate::primitive::put_short(queue, buf);
         buf.put_u8(u8::from(self.no_wait) | (self.undefined_bits & 0xfe));
         Ok(())
     }
@@ -515,7 +567,12 @@ impl MethodFields for PurgeOk {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(4, buf)?;
         buf.put_u32(self.message_count);
         Ok(())
     }
@@ -586,9 +643,15 @@ impl MethodFields for Delete<'_> {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        let queue = self.queue.as_bytes();
+        write_prefix(3 + 1 + queue.len(), buf)?;
         buf.put_u16(self.reserved_1);
-        self.queue.encode(buf);
+        crate::primitive::put_short(queue, buf);
         buf.put_u8(
             u8::from(self.if_unused) | (u8::from(self.if_empty) << 1)
                 | (u8::from(self.no_wait) << 2) | (self.undefined_bits & 0xf8),
@@ -624,7 +687,12 @@ impl MethodFields for DeleteOk {
     }
 
     #[inline]
-    fn encode_fields(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(4, buf)?;
         buf.put_u32(self.message_count);
         Ok(())
     }

@@ -30,7 +30,12 @@ impl MethodFields for Select {
     }
 
     #[inline]
-    fn encode_fields(&self, _buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(0, buf)?;
         Ok(())
     }
 }
@@ -58,7 +63,12 @@ impl MethodFields for SelectOk {
     }
 
     #[inline]
-    fn encode_fields(&self, _buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(0, buf)?;
         Ok(())
     }
 }
@@ -88,7 +98,12 @@ impl MethodFields for Commit {
     }
 
     #[inline]
-    fn encode_fields(&self, _buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(0, buf)?;
         Ok(())
     }
 }
@@ -116,7 +131,12 @@ impl MethodFields for CommitOk {
     }
 
     #[inline]
-    fn encode_fields(&self, _buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(0, buf)?;
         Ok(())
     }
 }
@@ -144,7 +164,12 @@ impl MethodFields for Rollback {
     }
 
     #[inline]
-    fn encode_fields(&self, _buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(0, buf)?;
         Ok(())
     }
 }
@@ -172,7 +197,12 @@ impl MethodFields for RollbackOk {
     }
 
     #[inline]
-    fn encode_fields(&self, _buf: &mut impl BufMut) -> Result<(), EncodeError> {
+    fn encode_with_prefix<B: BufMut>(
+        &self,
+        buf: &mut B,
+        write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        write_prefix(0, buf)?;
         Ok(())
     }
 }

@@ -140,11 +140,6 @@ fn method_items(
 
     let len = wire::len(fields);
     let encode = wire::encode(fields);
-    let buf = if fields.is_empty() {
-        format_ident!("_buf")
-    } else {
-        format_ident!("buf")
-    };
     let method_fields = quote! {
         impl MethodFields for #ident #elided {
             const ID: MethodId = MethodId::#id;
@@ -155,7 +150,11 @@ fn method_items(
             }
 
             #[inline]
-            fn encode_fields(&self, #buf: &mut impl BufMut) -> Result<(), EncodeError> {
+            fn encode_with_prefix<B: BufMut>(
+                &self,
+                buf: &mut B,
+                write_prefix: impl FnOnce(usize, &mut B) -> Result<(), EncodeError>,
+            ) -> Result<(), EncodeError> {
                 #encode
                 Ok(())
             }

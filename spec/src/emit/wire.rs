@@ -37,6 +37,10 @@ impl<'a> Typed<'a> {
         self.kind == Type::Table
     }
 
+    fn is_short_string(&self) -> bool {
+        self.kind == Type::Shortstr
+    }
+
     fn is_bit(&self) -> bool {
         self.kind == Type::Bit
     }
@@ -162,30 +166,51 @@ pub(super) fn decode(fields: &[Typed<'_>]) -> (TokenStream, TokenStream) {
 
 /// The expression for the length of the fields of `self`.
 pub(super) fn len(fields: &[Typed<'_>]) -> TokenStream {
+    sum_of_lengths(
+        fields,
+        |Typed { ident, .. }| quote!(self.#ident.encoded_len()),
+    )
+}
+
+/// The expression for the length of the fields. `len_of` makes the term for a field of variable length.
+fn sum_of_lengths(fields: &[Typed<'_>], len_of: fn(&Typed<'_>) -> TokenStream) -> TokenStream {
     let octets = usize::from(fields.iter().any(Typed::is_bit));
     let fixed: usize = octets + fields.iter().filter_map(Typed::fixed_len).sum::<usize>();
     let variable: Vec<_> = fields
         .iter()
         .filter(|field| field.borrows())
-        .map(|f| &f.ident)
+        .map(len_of)
         .collect();
     let fixed = (fixed > 0 || variable.is_empty()).then(|| Literal::usize_unsuffixed(fixed));
     let terms = fixed.into_iter().map(|fixed| quote!(#fixed));
-    let terms = terms.chain(
-        variable
-            .iter()
-            .map(|ident| quote!(self.#ident.encoded_len())),
-    );
+    let terms = terms.chain(variable);
     quote!(#(#terms)+*)
 }
 
-/// The statements that write the fields of `self`.
+/// The statements that call `write_prefix` and then write the fields of `self`.
 pub(super) fn encode(fields: &[Typed<'_>]) -> TokenStream {
-    let mut statements = TokenStream::new();
+    // `as_bytes` checks how a string is stored, so the code calls it only once for each short string.
+    let strings = fields
+        .iter()
+        .filter(|field| field.is_short_string())
+        .map(|field| &field.ident);
+    let len = sum_of_lengths(fields, |field @ Typed { ident, .. }| {
+        match field.is_short_string() {
+            true => quote!(1 + #ident.len()),
+            false => quote!(self.#ident.encoded_len()),
+        }
+    });
+    let mut statements = quote! {
+        #(let #strings = self.#strings.as_bytes();)*
+        write_prefix(#len, buf)?;
+    };
     for run in runs(fields) {
         if !run[0].is_bit() {
             let ident = &run[0].ident;
-            statements.extend(run[0].put(&quote!(self.#ident)));
+            statements.extend(match run[0].is_short_string() {
+                true => quote!(crate::primitive::put_short(#ident, buf);),
+                false => run[0].put(&quote!(self.#ident)),
+            });
             continue;
         }
         let bits = run.iter().enumerate().map(|(place, field)| {
