@@ -1,7 +1,7 @@
 //! Instructions and allocations of amqp-codec for each frame, with targets.
 //!
-//! `cargo bench -p amqp-benches --bench codec_cost -- --check` fails when a target is missed. Without `--bench`, which
-//! `cargo bench` adds, everything runs once and briefly, to test the program itself.
+//! `cargo bench -p amqp-benches --bench codec_cost -- --check` fails when a target or a regression limit is missed.
+//! Without `--bench`, which `cargo bench` adds, everything runs once and briefly, to test the program itself.
 
 #![expect(clippy::print_stdout, reason = "its output is its answer")]
 
@@ -15,7 +15,7 @@ use clap::{Parser, ValueEnum};
 /// Measures the cost of a frame.
 #[derive(Parser)]
 struct Options {
-    /// Fail when a target is missed.
+    /// Fail when a target or a regression limit is missed.
     #[arg(long)]
     check: bool,
     /// Frames in the shorter of the two runs that are compared. A multiple of 3,000, because each pass has this many.
@@ -26,14 +26,33 @@ struct Options {
     bench: bool,
 }
 
+/// The most instructions for a frame: about 5 % above the present cost.
+fn regression_limit(work: Work) -> f64 {
+    match work {
+        Work::DecodeDeliver => 390.0,
+        Work::DecodePublish => 355.0,
+        Work::DecodeAck => 285.0,
+        Work::DecodePlainHeader => 480.0,
+        Work::DecodeRichHeader => 520.0,
+        Work::ReadRichHeader => 2_540.0,
+        Work::DecodeBody => 180.0,
+        Work::DecodePlainStream => 350.0,
+        Work::DecodeRichStream => 365.0,
+        Work::ReadRichStream => 1_180.0,
+        Work::EncodePublish => 135.0,
+        Work::EncodeDeliver => 205.0,
+        Work::EncodeRichHeader => 570.0,
+    }
+}
+
 fn main() -> Result<ExitCode, Failure> {
     let mut options = Options::parse();
     if !options.bench {
         options.counted = 3_000;
     }
     measure::find_valgrind()?;
-    println!("| for each frame | instructions | target | allocations | target |");
-    println!("|---|---|---|---|---|");
+    println!("| for each frame | instructions | target | regression limit | allocations | target |");
+    println!("|---|---|---|---|---|---|");
     let mut fine = true;
     for work in Work::value_variants() {
         let load = Load {
@@ -50,15 +69,17 @@ fn main() -> Result<ExitCode, Failure> {
         let allocations = load.run(count)?.allocations;
         let limit = work.max_instructions();
         fine &= allocations == 0 && limit.is_none_or(|limit| instructions <= limit);
+        let regression_limit = regression_limit(*work);
+        fine &= instructions <= regression_limit;
         println!(
-            "| {} | {instructions:.0} | {} | {} | 0 |",
+            "| {} | {instructions:.0} | {} | {regression_limit:.0} | {} | 0 |",
             work.name(),
             limit.map_or(String::new(), |limit| format!("{limit:.0}")),
             allocations as f64 / count as f64,
         );
     }
     if !fine {
-        println!("\nnot every target is reached");
+        println!("\nover a target or a regression limit");
     }
     Ok(if fine || !options.check {
         ExitCode::SUCCESS

@@ -127,8 +127,8 @@ const CONFIRMS: [(Kind, u64, Limits); 6] = [
     ),
     (Kind::Traced, 1, Limits::new(1.05, Some(2_600.0), 2_160.0)),
     (Kind::Traced, 100, Limits::new(1.05, Some(2_200.0), 1_800.0)),
-    (Kind::Empty, 1, Limits::new(0.05, Some(1_250.0), 1_220.0)),
-    (Kind::Empty, 100, Limits::new(0.05, Some(850.0), 850.0)),
+    (Kind::Empty, 1, Limits::new(0.05, Some(1_250.0), 1_200.0)),
+    (Kind::Empty, 100, Limits::new(0.05, Some(850.0), 825.0)),
 ];
 /// How the client acks deliveries, and the limits for amqp-client. A delivery needs one allocation.
 const ACKS: [(u64, Limits); 2] = [
