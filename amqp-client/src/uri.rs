@@ -28,7 +28,7 @@ pub use parameters::Parameters;
 
 /// A parsed `amqp://` or `amqps://` URI. A part that the URI does not have is `None`.
 ///
-/// `Display` and `Debug` never show the password. Use [`Uri::with_password`] to get a string that includes it.
+/// `Display` and `Debug` never show the password. Use [`Uri::to_string_with_password`] to get a string that includes it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Uri {
     scheme: Scheme,
@@ -87,7 +87,7 @@ impl Uri {
     }
 
     /// Returns the whole URI as a string, including the password. Parsing the string gives an equal `Uri`.
-    pub fn with_password(&self) -> String {
+    pub fn to_string_with_password(&self) -> String {
         let password = self
             .password
             .as_ref()

@@ -51,7 +51,9 @@ fn main() -> Result<ExitCode, Failure> {
         options.counted = 3_000;
     }
     measure::find_valgrind()?;
-    println!("| for each frame | instructions | target | regression limit | allocations | target |");
+    println!(
+        "| for each frame | instructions | target | regression limit | allocations | target |"
+    );
     println!("|---|---|---|---|---|---|");
     let mut fine = true;
     for work in Work::value_variants() {

@@ -18,21 +18,24 @@ pub fn uri(data: &[u8]) {
 }
 
 fn check_accepted(uri: &Uri) {
-    let whole = uri.with_password();
+    let whole = uri.to_string_with_password();
     let again: Uri = whole.parse().expect("its own text");
     assert_eq!(again, *uri);
-    assert_eq!(again.with_password(), whole);
+    assert_eq!(again.to_string_with_password(), whole);
     assert!(whole.is_ascii());
     assert!(uri.vhost().is_none_or(|vhost| vhost.len() <= 255));
     assert_ne!(uri.port(), Some(0));
 
     // What is shown depends on everything but what the password is. A `*` of any other part is escaped.
     let shown = uri.to_string();
-    let with_password = |password| -> Uri {
+    let to_string_with_password = |password| -> Uri {
         let text = shown.replacen(":***@", password, 1);
         text.parse().expect("its text with another password")
     };
-    let (one, two) = (with_password(":first@"), with_password(":second@"));
+    let (one, two) = (
+        to_string_with_password(":first@"),
+        to_string_with_password(":second@"),
+    );
     assert_eq!(uri.password().is_some(), one != two);
     assert_eq!(one.to_string(), shown);
     assert_eq!(two.to_string(), shown);

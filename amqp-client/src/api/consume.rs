@@ -11,7 +11,9 @@ use super::Delivery;
 use super::checked::check_finite;
 use super::declare::{FirstError, StreamOffset, argument_setters};
 use super::delivery::OnDrop;
-use crate::driver::{Bounds, Call, ChannelCore, ConsumerEnd, Overflow, Taken, View, process_span};
+use crate::driver::{
+    Bounds, Call, ChannelCore, ConsumerEnd, DeliveryBatch, Overflow, View, process_span,
+};
 use crate::error::{Error, UsageError};
 use crate::proto::{ConsumerId, STREAM_OFFSET};
 
@@ -195,7 +197,7 @@ pub struct Consumer {
     tag: ShortStr<'static>,
     queue: ShortStr<'static>,
     /// Deliveries that were moved out of the connection's shared state, and that `poll_next` has not returned yet.
-    taken: Taken,
+    taken: DeliveryBatch,
     cancelled_by_server: bool,
     on_drop: OnDrop,
 }
@@ -206,7 +208,7 @@ impl Consumer {
         let bounds = consume.bounds();
         let prefetch = bounds.prefetch;
         let send = |view: &mut View<'_>, request| view.consume(request, method, prefetch);
-        let taken = Taken::default();
+        let taken = DeliveryBatch::default();
         let (id, call) = core.start_consumer(send, &bounds, &taken)?;
         let mut consumer = Consumer {
             core: core.clone(),
@@ -231,7 +233,7 @@ impl Consumer {
         let bounds = consume.bounds();
         let prefetch = bounds.prefetch;
         let send = |view: &mut View<'_>, id| view.consume_no_wait(id, method, prefetch);
-        let taken = Taken::default();
+        let taken = DeliveryBatch::default();
         let id = core.start_consumer_no_wait(send, &bounds, &taken)?;
         Ok(Consumer {
             core: core.clone(),

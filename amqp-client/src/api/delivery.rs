@@ -122,7 +122,7 @@ impl Delivery {
 
     /// Whether the channel of the delivery is open, so that the delivery can be settled.
     #[cfg(feature = "client")]
-    pub(crate) fn has_channel(&self) -> bool {
+    pub(crate) fn is_channel_open(&self) -> bool {
         self.core.closed().is_none()
     }
 
@@ -154,7 +154,7 @@ impl Drop for Delivery {
     fn drop(&mut self) {
         if !*self.settled.get_mut() && self.on_drop != OnDrop::Nothing {
             let requeue = self.on_drop == OnDrop::Requeue;
-            self.core.dropped_unsettled(&self.message, requeue);
+            self.core.handle_unsettled_drop(&self.message, requeue);
         }
     }
 }

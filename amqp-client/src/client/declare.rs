@@ -28,7 +28,7 @@ use crate::message::{Message, Publication};
 
 /// The topology to declare on each new connection, and the queue names that the server chose.
 #[derive(Default)]
-pub(super) struct Declared {
+pub(super) struct RecordedTopology {
     inner: Mutex<Inner>,
     /// Whether a server-named queue has ever been declared.
     any_server_named: AtomicBool,
@@ -48,7 +48,7 @@ struct Inner {
     not_restored: Vec<Item>,
     /// The items of `not_restored` whose declaration made the broker close the connection. They are not tried again.
     refused: Vec<Item>,
-    /// The item that [`Declared::restore`] is declaring now.
+    /// The item that [`RecordedTopology::restore`] is declaring now.
     restoring: Option<Item>,
 }
 
@@ -56,7 +56,7 @@ struct Inner {
 /// it notices that the old connection is lost.
 const LOCKED_RETRY_TIME: Duration = Duration::from_secs(5);
 
-impl Declared {
+impl RecordedTopology {
     /// Returns the name of a queue at the broker. Only for a server-named queue does it differ from the local name.
     ///
     /// # Errors
@@ -385,7 +385,7 @@ impl Declared {
 
     /// Removes `queue` from the topology if it is an auto-delete queue. Called when the application has cancelled its
     /// last consumer of the queue. The broker deletes the queue at that point, so the client must not restore it.
-    pub(super) fn last_consumer_gone(&self, queue: &ShortStr<'_>) {
+    pub(super) fn forget_if_auto_delete(&self, queue: &ShortStr<'_>) {
         let mut inner = self.inner.lock();
         let is_auto_deleted = |item: &&Item| match item {
             Item::Queue { local, declare } => local == queue && declare.method.auto_delete,
@@ -409,9 +409,9 @@ impl Change {
     }
 }
 
-/// A guard that removes its [`Change`] from `Declared::changes` when dropped.
+/// A guard that removes its [`Change`] from `RecordedTopology::changes` when dropped.
 struct ChangeGuard<'d> {
-    declared: &'d Declared,
+    declared: &'d RecordedTopology,
     items: Arc<[Item]>,
 }
 
@@ -482,7 +482,7 @@ impl Inner {
         self.refused.retain(|other| !other.is_same(item));
     }
 
-    /// Returns the items that [`Declared::repair`] should declare.
+    /// Returns the items that [`RecordedTopology::repair`] should declare.
     fn to_repair(&self) -> VecDeque<Item> {
         let is_refused = |item: &Item| self.refused.iter().any(|other| other.is_same(item));
         let items = self.not_restored.iter().filter(|item| !is_refused(item));
@@ -541,7 +541,7 @@ impl Inner {
 
 /// Declares items on a connection, one after the other.
 struct Declarer<'d> {
-    declared: &'d Declared,
+    declared: &'d RecordedTopology,
     connection: &'d Connection,
     options: &'d ClientOptions,
     /// The channel for the next declaration, or `None` if a new channel must be opened. A channel is not reused after a
@@ -557,7 +557,7 @@ struct Declarer<'d> {
 
 impl<'d> Declarer<'d> {
     fn new(
-        declared: &'d Declared,
+        declared: &'d RecordedTopology,
         connection: &'d Connection,
         options: &'d ClientOptions,
         item_timeout: Duration,

@@ -8,7 +8,7 @@ use amqp_codec::ShortStr;
 
 use super::channels::Channels;
 use super::event::State;
-use super::shared::{Shared, Subscribed};
+use super::shared::{Shared, SubscriptionRecord};
 use crate::error::{OneLine, short_text};
 
 /// The health of a client, for example to answer a health check. Returned by [`Client::health`](super::Client::health).
@@ -83,7 +83,7 @@ impl Health {
         let open_error = channels.recent_open_error();
         causes.extend(open_error.map(|error| NotReady::Channel(format!("{error:#}"))));
         let subscriptions = client.subscriptions.lock().clone();
-        let has_ended = |it: &Subscribed| {
+        let has_ended = |it: &SubscriptionRecord| {
             let consumer = *it.consumer.lock();
             matches!((&state, consumer), (State::Ready(connection), Some(consumer)) if !connection.delivers_to(consumer))
         };

@@ -341,7 +341,7 @@ impl Client {
         let Shared {
             options,
             consuming,
-            busy,
+            unsettled_deliveries,
             state,
             ..
         } = &***self.handle;
@@ -349,7 +349,7 @@ impl Client {
         let mut state = state.subscribe();
         let settled = async {
             tokio::select! {
-                () = busy.closed() => {}
+                () = unsettled_deliveries.closed() => {}
                 // Deliveries cannot be settled without a connection, so the wait ends. The broker redelivers the
                 // messages.
                 _ = state.wait_for(|state| !state.is_ready()) => {}

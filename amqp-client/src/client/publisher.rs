@@ -469,7 +469,7 @@ impl Publisher {
         match timeout_at(until, channel.publish_again(publication)).await {
             Ok(Ok(confirm)) => Ok(confirm),
             Ok(Err(error)) => Err(self.not_sent(error.reason, channel)),
-            Err(_) => Err(FailureReason::NotSent(self.client.why_no_room())),
+            Err(_) => Err(FailureReason::NotSent(self.client.send_timeout_reason())),
         }
     }
 

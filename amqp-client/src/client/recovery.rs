@@ -130,7 +130,7 @@ async fn connect_again(options: &ClientOptions, backoff: &mut Backoff) -> Connec
             async move { Ok::<_, Infallible>(options.attempt().await) }
         };
         // A panic in the application's connect function counts as a failed attempt.
-        let attempt = user_code::result(attempt).await;
+        let attempt = user_code::run(attempt).await;
         let error = match attempt.unwrap_or_else(|panic| Err(Error::other(panic))) {
             Ok(connection) => return connection,
             Err(error) => error,

@@ -235,7 +235,8 @@ impl RequestChannel {
         let time_left = until.saturating_duration_since(Instant::now());
         request.message = request.message.ttl(time_left);
         let confirm = timeout_at(until, self.channel.publish_again(request)).await;
-        let confirm = confirm.map_err(|_| AskError::Failed(not_sent(client.why_no_room())))?;
+        let confirm =
+            confirm.map_err(|_| AskError::Failed(not_sent(client.send_timeout_reason())))?;
         let confirm = confirm.map_err(|error| match needs_new_channel(&error.reason) {
             true => AskError::NotSent,
             false => AskError::Failed(FailureReason::from(error.reason).into()),

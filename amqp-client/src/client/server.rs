@@ -112,7 +112,7 @@ where
     F: Future<Output = Result<Message, E>> + Send + 'static,
     E: Display + Send + 'static,
 {
-    let reply = user_code::result(handler_future)
+    let reply = user_code::run(handler_future)
         .await
         .unwrap_or_else(error_reply);
     let properties = request.properties();

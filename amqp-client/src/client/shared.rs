@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use super::declare::Declared;
+use super::declare::RecordedTopology;
 use super::event::{ClientEvent, State};
 use super::failure::NotSentReason;
 use super::options::ClientOptions;
@@ -26,15 +26,15 @@ pub(super) struct Shared {
     /// connection before the client becomes ready.
     pub(super) session: watch::Sender<Option<Session>>,
     /// The topology to declare on each new connection.
-    pub(super) declared: Declared,
-    pub(super) subscriptions: Mutex<Vec<Arc<Subscribed>>>,
+    pub(super) declared: RecordedTopology,
+    pub(super) subscriptions: Mutex<Vec<Arc<SubscriptionRecord>>>,
     /// Set to `false` to end all subscriptions.
     pub(super) consuming: watch::Sender<bool>,
     /// The connection that [`Client::close`](super::Client::close) closes.
     pub(super) closing: tokio::sync::Mutex<Option<Connection>>,
-    /// Tracks unsettled deliveries. Each delivery holds a receiver, so `busy.closed()` completes when all deliveries
+    /// Tracks unsettled deliveries. Each delivery holds a receiver, so `unsettled_deliveries.closed()` completes when all deliveries
     /// are settled or dropped.
-    pub(super) busy: watch::Sender<()>,
+    pub(super) unsettled_deliveries: watch::Sender<()>,
     pub(super) ids: Ids,
     /// The number of deliveries that were settled after their channel had closed.
     pub(super) late_settlements: AtomicU64,
@@ -49,7 +49,7 @@ pub(super) struct Session {
 }
 
 /// The client's record of a subscription.
-pub(super) struct Subscribed {
+pub(super) struct SubscriptionRecord {
     pub(super) queue: ShortStr<'static>,
     /// The number of the last session on which the subscription has tried to consume. After a reconnect, the recovery
     /// task waits until this value reaches the number of the new session. The value is `u64::MAX` before the first
@@ -71,11 +71,11 @@ impl Shared {
             options,
             state: watch::Sender::new(state),
             session: watch::Sender::new(None),
-            declared: Declared::default(),
+            declared: RecordedTopology::default(),
             subscriptions: Mutex::default(),
             consuming: watch::Sender::new(true),
             closing: tokio::sync::Mutex::default(),
-            busy: watch::Sender::new(()),
+            unsettled_deliveries: watch::Sender::new(()),
             ids: Ids::new(),
             late_settlements: AtomicU64::new(0),
             recorder: Recorder::new(),
@@ -186,7 +186,7 @@ impl Shared {
     }
 
     /// Returns why a publish was not sent, after the publish timed out waiting for its channel to accept more messages.
-    pub(super) fn why_no_room(&self) -> NotSentReason {
+    pub(super) fn send_timeout_reason(&self) -> NotSentReason {
         match &*self.state.borrow() {
             State::Ready(connection) if connection.blocked().is_some() => NotSentReason::Blocked,
             _ => NotSentReason::Full,

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::backoff::Backoff;
 use super::event::ClientEvent;
-use super::shared::{Handle, Session, Shared, Subscribed};
+use super::shared::{Handle, Session, Shared, SubscriptionRecord};
 use crate::api::{self, Connection, Consume, Consumer, StreamOffset};
 use crate::driver::{process_span, settle_span};
 use crate::error::{CloseCause, Closed, Error, ErrorKind, UsageError};
@@ -180,12 +180,12 @@ impl Feed {
 /// Keeps a subscription in `Shared::subscriptions` until dropped. Created before the first consumer starts.
 struct Entry {
     client: Arc<Handle>,
-    subscribed: Arc<Subscribed>,
+    subscribed: Arc<SubscriptionRecord>,
 }
 
 impl Entry {
     fn new(client: Arc<Handle>, queue: ShortStr<'static>) -> Self {
-        let subscribed = Arc::new(Subscribed {
+        let subscribed = Arc::new(SubscriptionRecord {
             queue,
             last_tried_session: watch::Sender::new(u64::MAX),
             consumes: AtomicBool::new(true),
@@ -199,7 +199,7 @@ impl Entry {
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        let Subscribed {
+        let SubscriptionRecord {
             queue, was_used, ..
         } = &*self.subscribed;
         let was_used = was_used.load(Ordering::Relaxed);
@@ -212,7 +212,7 @@ impl Drop for Entry {
             others.count() == 0
         };
         if is_last && was_used {
-            self.client.declared.last_consumer_gone(queue);
+            self.client.declared.forget_if_auto_delete(queue);
         }
     }
 }
@@ -374,7 +374,9 @@ impl Subscription {
             tracker: HoldTracker {
                 client: client.clone(),
                 since: Instant::now(),
-                busy: Mutex::new(needs_ack.then(|| client.busy.subscribe())),
+                unsettled_deliveries: Mutex::new(
+                    needs_ack.then(|| client.unsettled_deliveries.subscribe()),
+                ),
             },
             feed: self.feed.clone(),
         }
@@ -420,7 +422,7 @@ async fn start_consumer(
 struct RestartTask {
     shared: Arc<Shared>,
     feed: Arc<Feed>,
-    subscribed: Arc<Subscribed>,
+    subscribed: Arc<SubscriptionRecord>,
     /// The number of the last consumer that ended while its connection was open. Receiving fails after
     /// the subscription was dropped.
     lost: watch::Receiver<Option<u64>>,
@@ -562,13 +564,13 @@ struct HoldTracker {
     client: Arc<Shared>,
     since: Instant,
     /// `Client::close` waits for this receiver to be dropped. `None` if the delivery needs no ack any more.
-    busy: Mutex<Option<watch::Receiver<()>>>,
+    unsettled_deliveries: Mutex<Option<watch::Receiver<()>>>,
 }
 
 impl HoldTracker {
     fn settled(&self) {
-        let busy = self.busy.lock().take();
-        if busy.is_some() {
+        let unsettled_deliveries = self.unsettled_deliveries.lock().take();
+        if unsettled_deliveries.is_some() {
             self.client.recorder.settle(Some(self.since.elapsed()));
         }
     }
@@ -576,7 +578,7 @@ impl HoldTracker {
 
 impl Drop for HoldTracker {
     fn drop(&mut self) {
-        if self.busy.get_mut().is_some() {
+        if self.unsettled_deliveries.get_mut().is_some() {
             self.client.recorder.settle(None);
         }
     }
@@ -621,8 +623,8 @@ impl Delivery {
     }
 
     /// Returns whether the channel of the delivery has closed, in which case the broker redelivers the message.
-    pub(super) fn comes_again(&self) -> bool {
-        !self.message.has_channel()
+    pub(super) fn will_be_redelivered(&self) -> bool {
+        !self.message.is_channel_open()
     }
 
     /// Creates a span for processing the message. With the feature `opentelemetry`, the span belongs to the trace in

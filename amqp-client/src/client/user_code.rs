@@ -6,7 +6,7 @@ use tokio::task::JoinSet;
 use tracing::Instrument;
 
 /// Runs an application future in its own task. If the future fails or panics, returns the error as text.
-pub(super) async fn result<T, E>(
+pub(super) async fn run<T, E>(
     future: impl Future<Output = Result<T, E>> + Send + 'static,
 ) -> Result<T, String>
 where

@@ -157,7 +157,7 @@ where
     F: Future<Output = Result<(), E>> + Send + 'static,
     E: Display + Send + 'static,
 {
-    match user_code::result(handled).await {
+    match user_code::run(handled).await {
         Ok(()) => _ = delivery.ack(),
         Err(error) => failures.retry_or_park(&delivery, &error).await,
     }
@@ -234,7 +234,7 @@ impl Failures {
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
         // Stops if the channel of the delivery has closed. In that case the broker redelivers the message, so a copy
         // would be a duplicate.
-        while !delivery.comes_again()
+        while !delivery.will_be_redelivered()
             && let Err(failure) = self.publish_or_park(delivery, queue, &message, error).await
         {
             tracing::warn!(failure = %Chain(&failure), "cannot move a failed message to the retry or parked queue");

@@ -341,7 +341,7 @@ fn late_tls_error(error: &AttemptError, hints: tls::Hints) -> Option<crate::erro
         AttemptError::Handshake(HandshakeError::Closed {
             step: Step::Start,
             closed,
-        }) => tls::late_error(closed.cause.as_ref()?, hints),
+        }) => tls::post_handshake_error(closed.cause.as_ref()?, hints),
         _ => None,
     }
 }

@@ -6,7 +6,7 @@ use amqp_codec::ShortStr;
 
 use super::call::Call;
 use super::handle::{ChannelCore, View};
-use super::state::{Bounds, ConsumerEnd, State, Taken};
+use super::state::{Bounds, ConsumerEnd, DeliveryBatch, State};
 use crate::error::UsageError;
 use crate::proto::{ConsumerId, Delivery, RequestId};
 
@@ -17,7 +17,7 @@ impl ChannelCore {
         &self,
         send: impl FnOnce(&mut View<'_>, RequestId) -> Result<(), UsageError>,
         bounds: &Bounds,
-        taken: &Taken,
+        taken: &DeliveryBatch,
     ) -> Result<(ConsumerId, Call), UsageError> {
         let call = self.start_call(send, |state, request| {
             state.add_consumer(self.slot(), ConsumerId(request), bounds, taken);
@@ -30,7 +30,7 @@ impl ChannelCore {
         &self,
         send: impl FnOnce(&mut View<'_>, ConsumerId) -> Result<(), UsageError>,
         bounds: &Bounds,
-        taken: &Taken,
+        taken: &DeliveryBatch,
     ) -> Result<ConsumerId, UsageError> {
         self.shared().with(|state| {
             let id = ConsumerId(state.conn.next_request());
@@ -51,7 +51,7 @@ impl ChannelCore {
         consumer: ConsumerId,
         tag: ShortStr<'static>,
     ) -> Result<Option<Call>, UsageError> {
-        if self.shared().look(|state| state.is_cancelled(consumer)) {
+        if self.shared().read(|state| state.is_cancelled(consumer)) {
             return Ok(None);
         }
         let send = |view: &mut View<'_>, request| view.cancel(request, tag);
@@ -59,7 +59,7 @@ impl ChannelCore {
             .map(Some)
     }
 
-    /// Returns the next delivery, and moves all other buffered deliveries to the consumer's [`Taken`] buffer, which
+    /// Returns the next delivery, and moves all other buffered deliveries to the consumer's [`DeliveryBatch`] buffer, which
     /// must be empty.
     pub(crate) fn poll_deliveries(
         &self,

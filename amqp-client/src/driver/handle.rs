@@ -91,28 +91,28 @@ impl ConnectionCore {
     }
 
     pub(crate) fn is_open(&self) -> bool {
-        self.shared.look(|state| state.conn.is_open())
+        self.shared.read(|state| state.conn.is_open())
     }
 
     pub(crate) fn blocked(&self) -> Option<ShortStr<'static>> {
-        self.shared.look(|state| state.conn.blocked().cloned())
+        self.shared.read(|state| state.conn.blocked().cloned())
     }
 
     #[cfg(feature = "client")]
     pub(crate) fn delivers_to(&self, consumer: crate::proto::ConsumerId) -> bool {
-        self.shared.look(|state| state.delivers_to(consumer))
+        self.shared.read(|state| state.delivers_to(consumer))
     }
 
     pub(crate) fn server(&self) -> ServerInfo {
-        self.shared.look(|state| state.conn.server().clone())
+        self.shared.read(|state| state.conn.server().clone())
     }
 
     pub(crate) fn negotiated(&self) -> Option<TuneOk> {
-        self.shared.look(|state| state.conn.negotiated())
+        self.shared.read(|state| state.conn.negotiated())
     }
 
     pub(crate) fn open_channels(&self) -> usize {
-        self.shared.look(|state| state.conn.open_channels())
+        self.shared.read(|state| state.conn.open_channels())
     }
 
     /// Subscribes to the events of the connection. Returns `None` if the connection has ended.
@@ -263,7 +263,7 @@ impl ChannelCore {
     }
 
     pub(crate) fn closed(&self) -> Option<Arc<Closed>> {
-        self.shared().look(|state| state.closed(self.slot).cloned())
+        self.shared().read(|state| state.closed(self.slot).cloned())
     }
 
     // ----- publishing -----
@@ -305,7 +305,7 @@ impl ChannelCore {
     /// Handles a delivery that the program dropped without settling it. Requeues the delivery if `requeue` is set.
     /// Otherwise logs a warning, once per channel.
     #[cold]
-    pub(crate) fn dropped_unsettled(&self, delivery: &Delivery, requeue: bool) {
+    pub(crate) fn handle_unsettled_drop(&self, delivery: &Delivery, requeue: bool) {
         if requeue {
             // If the channel is not open, the broker has already requeued the delivery.
             let _ = self.with(|view| {
@@ -327,7 +327,7 @@ impl ChannelCore {
     }
 
     pub(crate) fn confirm_status(&self) -> ConfirmStatus {
-        self.shared().look(|state| state.confirm_status(self.slot))
+        self.shared().read(|state| state.confirm_status(self.slot))
     }
 
     /// Polls for the next returned message that no `Confirm` waits for. `Err(n)` reports that `n` such messages were

@@ -74,7 +74,7 @@ impl Wakeup<'_> {
     /// Stores the waker in `place`, and passes the previous waker to [`Later`] to be dropped. If the waker is not
     /// cloned yet, only sets `needs_clone`. [`poll`] then clones the waker and polls the state again.
     #[inline]
-    pub(super) fn keep(&mut self, place: &mut Option<Waker>, later: &mut Later) {
+    pub(super) fn store(&mut self, place: &mut Option<Waker>, later: &mut Later) {
         if place
             .as_ref()
             .is_some_and(|kept| kept.will_wake(self.waker))

@@ -26,7 +26,7 @@ pub(crate) use connect::{connect, open_over};
 pub use event::Event;
 pub(crate) use handle::{ChannelCore, ConnectionCore, View, Watcher};
 pub use state::Overflow;
-pub(crate) use state::{Bounds, ConsumerEnd, Taken};
+pub(crate) use state::{Bounds, ConsumerEnd, DeliveryBatch};
 #[cfg(feature = "client")]
 pub(crate) use trace::settle_span;
 pub(crate) use trace::{PublishSpan, process_span};

@@ -37,6 +37,6 @@ impl Connector {
     }
 }
 
-pub(super) fn late_error(_cause: &CloseCause, _hints: Hints) -> Option<TlsError> {
+pub(super) fn post_handshake_error(_cause: &CloseCause, _hints: Hints) -> Option<TlsError> {
     None
 }

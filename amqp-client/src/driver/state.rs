@@ -23,7 +23,7 @@ use tracing::Level;
 
 use self::consumers::ConsumerSlot;
 pub use self::consumers::Overflow;
-pub(crate) use self::consumers::{Bounds, ConsumerEnd, Taken};
+pub(crate) use self::consumers::{Bounds, ConsumerEnd, DeliveryBatch};
 use self::events::Events;
 pub(crate) use self::publishes::OutcomeWaker;
 use self::requests::RequestSlot;
@@ -117,8 +117,8 @@ impl Shared {
 
     /// Reads the state.
     #[inline]
-    pub(super) fn look<R>(&self, look: impl FnOnce(&State) -> R) -> R {
-        look(&self.state.lock())
+    pub(super) fn read<R>(&self, read: impl FnOnce(&State) -> R) -> R {
+        read(&self.state.lock())
     }
 
     /// Polls the state on behalf of a future. The future is woken when the result may have changed.
@@ -126,11 +126,11 @@ impl Shared {
     pub(super) fn poll<R>(
         &self,
         cx: &mut Context<'_>,
-        mut look: impl FnMut(&mut State, &mut Wakeup<'_>) -> Poll<R>,
+        mut read: impl FnMut(&mut State, &mut Wakeup<'_>) -> Poll<R>,
     ) -> Poll<R> {
         later::poll(cx.waker(), |wakeup| {
             let mut state = self.state.lock();
-            let polled = look(&mut state, wakeup);
+            let polled = read(&mut state, wakeup);
             if state.wake_to_read || state.has_deferred_work() {
                 let wake_task = std::mem::take(&mut state.wake_to_read);
                 unlock(state, wake_task);
@@ -387,7 +387,7 @@ impl State {
         match &self.handshake {
             Some(result) => Poll::Ready(result.clone()),
             None => {
-                wakeup.keep(&mut self.handshake_waker, &mut self.later);
+                wakeup.store(&mut self.handshake_waker, &mut self.later);
                 Poll::Pending
             }
         }

@@ -72,7 +72,7 @@ struct WriteFailure {
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
     pub(super) fn new(shared: Arc<Shared>, transport: T, authenticator: Authenticator) -> Self {
-        let input = shared.look(|state| Input::new(state.conn.limits()));
+        let input = shared.read(|state| Input::new(state.conn.limits()));
         Task {
             shared,
             transport,
@@ -209,7 +209,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
     /// Sets the deadline for writing the last frames after the connection has ended. Returns `Ready` if a write has
     /// failed, or if there are no frames to send.
     fn start_linger(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<()> {
-        if self.write_failure.is_none() && self.shared.look(|state| state.conn.has_final_frames()) {
+        if self.write_failure.is_none() && self.shared.read(|state| state.conn.has_final_frames()) {
             self.linger_until = Some(now + LINGER);
             return Poll::Pending;
         }
@@ -240,7 +240,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
 
     /// Reports how the connection ended to the futures that wait for its end.
     fn report_end(&self) {
-        if let Some(closed) = self.shared.look(|state| state.conn.closed().cloned()) {
+        if let Some(closed) = self.shared.read(|state| state.conn.closed().cloned()) {
             self.shared.end(closed);
         }
     }
@@ -349,7 +349,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
     /// Reads until the transport has no more input, at most [`READS_PER_ROUND`] times.
     fn read_some(&mut self, cx: &mut Context<'_>, now: Instant) -> Reading {
         for _ in 0..READS_PER_ROUND {
-            if !self.shared.look(State::may_read) {
+            if !self.shared.read(State::may_read) {
                 return Reading::Paused;
             }
             if !self.read(cx, now) {
@@ -390,7 +390,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Future for Task<T> {
         this.read_in_turn = 0;
         for _ in 0..ROUNDS_PER_TURN {
             if this.linger_until.is_none()
-                && this.shared.look(|state| state.conn.closed().is_some())
+                && this.shared.read(|state| state.conn.closed().is_some())
                 && this.start_linger(cx, now).is_ready()
             {
                 return Poll::Ready(());

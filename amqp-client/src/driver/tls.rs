@@ -41,7 +41,7 @@ pub(super) struct Connector {
     request: Arc<CertificateRequest>,
 }
 
-/// A TLS stream, with the hints that [`late_error`] needs if the connection fails right after the TLS handshake.
+/// A TLS stream, with the hints that [`post_handshake_error`] needs if the connection fails right after the TLS handshake.
 pub(super) struct Secured<S> {
     pub(super) stream: TlsStream<FirstBytes<S>>,
     pub(super) hints: Hints,
@@ -113,7 +113,7 @@ impl Connector {
 /// Returns the TLS error, if any, that ended the connection between the TLS handshake and the server's first frame.
 /// Such an error is possible because a TLS 1.3 server checks the client's certificate only after the client has
 /// completed the handshake.
-pub(super) fn late_error(cause: &CloseCause, hints: Hints) -> Option<TlsError> {
+pub(super) fn post_handshake_error(cause: &CloseCause, hints: Hints) -> Option<TlsError> {
     let error = match cause {
         CloseCause::Io(error) => clone_io_error(error.inner()),
         CloseCause::EndOfStream => io::Error::from(io::ErrorKind::UnexpectedEof),

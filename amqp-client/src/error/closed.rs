@@ -291,7 +291,7 @@ impl fmt::Display for Closed {
 impl Closed {
     /// Whether the server closed the channel or connection because of a publish with the exchange and routing key of
     /// `publication`. `alone` is true if no other publish was in flight.
-    pub(crate) fn refuses(&self, publication: &Publication, alone: bool) -> bool {
+    pub(crate) fn was_caused_by(&self, publication: &Publication, alone: bool) -> bool {
         let caused_by_publish = self.method == Some(MethodId::BASIC_PUBLISH);
         let is_destination_error =
             matches!(self.code, ReplyCode::NOT_FOUND | ReplyCode::ACCESS_REFUSED);

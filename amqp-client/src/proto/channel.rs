@@ -175,7 +175,7 @@ impl<P: PublishData> Channel<P> {
 
     /// Returns the error for a call on a channel that is not open.
     #[cold]
-    pub(super) fn not_open(&self) -> UsageError {
+    pub(super) fn not_open_error(&self) -> UsageError {
         match &self.state {
             State::Closing { closed, .. } => UsageError::ChannelClosed(closed.clone()),
             State::Open | State::Opening => UsageError::NoChannel,

@@ -73,7 +73,7 @@ macro_rules! sent_by_servers {
 }
 
 /// Methods of the connection class, which are sent on channel 0.
-macro_rules! of_connection {
+macro_rules! connection_methods {
     () => {
         Method::ConnectionStart(_)
             | Method::ConnectionStartOk(_)
@@ -92,4 +92,4 @@ macro_rules! of_connection {
     };
 }
 
-pub(super) use {of_connection, plain_replies, sent_by_clients, sent_by_servers};
+pub(super) use {connection_methods, plain_replies, sent_by_clients, sent_by_servers};

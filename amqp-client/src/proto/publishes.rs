@@ -560,7 +560,7 @@ impl<P: PublishData> Publishes<P> {
             outcomes.settle(seq, open, Ending::Lost(reason), report);
         }
         open.remove_all(|seq, open| {
-            let reason = match closed.refuses(&open.publication, is_only_publish) {
+            let reason = match closed.was_caused_by(&open.publication, is_only_publish) {
                 true => UnknownReason::Refused(closed.clone()),
                 false => unknown_reason(open.start),
             };

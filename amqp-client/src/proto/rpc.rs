@@ -110,7 +110,7 @@ impl RpcQueue {
     }
 
     /// The last queued method that starts or cancels the consumer with this tag.
-    pub(super) fn last_of_consumer(&self, consumer_tag: &ShortStr<'_>) -> Option<&Rpc> {
+    pub(super) fn last_for_consumer(&self, consumer_tag: &ShortStr<'_>) -> Option<&Rpc> {
         let has_tag = |rpc: &&Rpc| rpc.consumer_tag == *consumer_tag;
         self.queue.iter().rev().find(has_tag)
     }

@@ -98,7 +98,7 @@ impl<P: PublishData> ChannelView<'_, P> {
     pub(crate) fn check_open(&self) -> Result<(), UsageError> {
         match self.channel.is_open() {
             true => Ok(()),
-            false => Err(self.channel.not_open()),
+            false => Err(self.channel.not_open_error()),
         }
     }
 

@@ -439,7 +439,10 @@ fn the_password_is_masked_unless_asked_for() {
     let masked = "amqps://user:***@[::1]:1234/%2F?verify=verify_none&auth_mechanism=plain";
     assert_eq!(uri.to_string(), masked);
     assert_eq!(format!("{uri:?}"), format!("Uri({masked})"));
-    assert_eq!(uri.with_password(), masked.replace("***", "hunter22"));
+    assert_eq!(
+        uri.to_string_with_password(),
+        masked.replace("***", "hunter22")
+    );
 }
 
 /// Every URI parser splits a password at an unescaped `/`, `?` or `#`. Errors must not show either part.
@@ -563,7 +566,7 @@ prop_compose! {
 proptest! {
     #[test]
     fn any_uri_round_trips_through_text(uri in any_uri()) {
-        let text = uri.with_password();
+        let text = uri.to_string_with_password();
         prop_assert_eq!(text.parse::<Uri>(), Ok(uri), "{}", text);
     }
 
@@ -585,7 +588,7 @@ proptest! {
         text in "amqps?://([a-z0-9%@:/?#\\[\\].&=]|heartbeat=|verify=|\\PC){0,24}"
     ) {
         if let Ok(uri) = text.parse::<Uri>() {
-            let again = uri.with_password();
+            let again = uri.to_string_with_password();
             prop_assert_eq!(again.parse::<Uri>(), Ok(uri), "{}", again);
         }
     }

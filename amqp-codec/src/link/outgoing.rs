@@ -20,7 +20,7 @@ use crate::frame::{self, FRAME_END, FRAME_OVERHEAD};
 /// Bodies of at least this many bytes are sent without being copied. Smaller bodies are copied into the frame buffer.
 const MIN_SPLICE_LEN: usize = 4096;
 /// A batch of this many bytes counts as full, so `next_turn` stops selecting backlogs to move into it.
-const PUMP_TARGET: usize = 256 * 1024;
+const FULL_BATCH_LEN: usize = 256 * 1024;
 /// The maximum capacity in bytes that a frame buffer keeps after its batch has been sent.
 const MAX_RETAINED_CAPACITY: usize = 1 << 20;
 
@@ -456,7 +456,7 @@ impl Outgoing {
     /// Returns the next channel that may [`pump`](Self::pump) its backlog. Returns `None` if all backlogs are empty or
     /// the batch is full.
     pub fn next_turn(&mut self) -> Option<u16> {
-        match self.batch.remaining() < PUMP_TARGET {
+        match self.batch.remaining() < FULL_BATCH_LEN {
             true => self.turns.pop_front(),
             false => None,
         }

@@ -15,7 +15,7 @@ use crate::support::{
 
 on_each_broker!(
     commit_shows_all_and_rollback_none,
-    returns_come_with_the_commit,
+    the_commit_reply_contains_the_returned_messages,
     a_refused_publish_fails_the_commit,
     a_missing_exchange_fails_the_transaction,
     acks_belong_to_the_transaction,
@@ -73,7 +73,7 @@ async fn commit_shows_all_and_rollback_none(broker: &'static Broker) {
     connection.close().await.unwrap();
 }
 
-async fn returns_come_with_the_commit(broker: &'static Broker) {
+async fn the_commit_reply_contains_the_returned_messages(broker: &'static Broker) {
     let vhost = broker.vhost("tx").await;
     let connection = connect(&vhost.uri).await;
     declare(&connection, "q").await;

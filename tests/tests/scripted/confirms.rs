@@ -169,7 +169,7 @@ async fn acks_of_others_between_a_return_and_its_own() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn several_returns_before_one_ack_multiple() {
+async fn one_multiple_ack_settles_several_returned_publishes() {
     let (mut peer, _connection, channel, on) = confirming().await;
     let (confirms, publishes) = publish(&mut peer, &channel, &["1", "2", "3", "4", "5"]).await;
     for index in [0, 2, 3] {

@@ -73,7 +73,9 @@ impl Batch {
                 (None, Ok(channel)) if Instant::now() < until => {
                     publisher.send(channel, publication.clone(), until).await
                 }
-                (None, Ok(_)) => Err(FailureReason::NotSent(publisher.client.why_no_room())),
+                (None, Ok(_)) => Err(FailureReason::NotSent(
+                    publisher.client.send_timeout_reason(),
+                )),
             };
             sent.push((id, record, publication, confirm));
         }

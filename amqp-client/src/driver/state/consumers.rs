@@ -25,9 +25,9 @@ fn buffered_size(delivery: &Delivery) -> usize {
 
 /// A batch of deliveries taken from a consumer's buffer. The consumer yields them without locking the state.
 #[derive(Default, Clone)]
-pub(crate) struct Taken(Arc<Mutex<VecDeque<Delivery>>>);
+pub(crate) struct DeliveryBatch(Arc<Mutex<VecDeque<Delivery>>>);
 
-impl Taken {
+impl DeliveryBatch {
     #[inline]
     pub(crate) fn pop(&self) -> Option<Delivery> {
         self.0.lock().pop_front()
@@ -39,7 +39,7 @@ impl Taken {
 pub(super) struct ConsumerSlot {
     pub(super) channel: usize,
     pub(super) queue: VecDeque<Delivery>,
-    pub(super) taken: Taken,
+    pub(super) taken: DeliveryBatch,
     /// The memory that the deliveries in `queue` occupy, in bytes.
     pub(super) buffered: usize,
     /// The prefetch limit, or 0 if there is none. `queue` may hold this many deliveries even if they exceed `budget`.
@@ -94,7 +94,7 @@ impl State {
         slot: usize,
         consumer: ConsumerId,
         bounds: &Bounds,
-        taken: &Taken,
+        taken: &DeliveryBatch,
     ) {
         let default_budget = self.conn.limits().undelivered_bytes;
         let new = ConsumerSlot {
@@ -254,7 +254,7 @@ impl State {
         }
     }
 
-    /// Returns the next delivery, and moves all other buffered deliveries to the consumer's [`Taken`] buffer, which
+    /// Returns the next delivery, and moves all other buffered deliveries to the consumer's [`DeliveryBatch`] buffer, which
     /// must be empty. Fails if no delivery is buffered and the consumer has ended.
     pub(in crate::driver) fn poll_deliveries(
         &mut self,
@@ -273,7 +273,7 @@ impl State {
         if let Some(end) = &slot.end {
             return Poll::Ready(Err(end.clone()));
         }
-        wakeup.keep(&mut slot.waker, &mut self.later);
+        wakeup.store(&mut slot.waker, &mut self.later);
         Poll::Pending
     }
 

@@ -83,7 +83,7 @@ impl Events {
                 Poll::Ready(event.clone())
             }
             None => {
-                wakeup.keep(&mut watcher.waker, later);
+                wakeup.store(&mut watcher.waker, later);
                 Poll::Pending
             }
         }

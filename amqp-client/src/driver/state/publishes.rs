@@ -60,7 +60,7 @@ impl State {
         match self.conn.publish_state(channel, seq) {
             PublishState::Settled(outcome) => Poll::Ready(outcome),
             PublishState::Open(waker) => {
-                wakeup.keep(&mut waker.0, &mut self.later);
+                wakeup.store(&mut waker.0, &mut self.later);
                 Poll::Pending
             }
             PublishState::Missing => Poll::Ready(untracked()),

@@ -73,7 +73,7 @@ impl State {
         if slot.expired {
             return Poll::Ready(None);
         }
-        wakeup.keep(&mut slot.waker, &mut self.later);
+        wakeup.store(&mut slot.waker, &mut self.later);
         Poll::Pending
     }
 

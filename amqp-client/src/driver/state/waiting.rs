@@ -42,7 +42,7 @@ impl<T> Queue<T> {
             self.next
         });
         let (_, waker) = self.waiting.entry(key).or_insert((condition, None));
-        wakeup.keep(waker, later);
+        wakeup.store(waker, later);
     }
 
     pub(super) fn remove(&mut self, key: u64, later: &mut Later) {

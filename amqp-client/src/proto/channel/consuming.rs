@@ -77,7 +77,7 @@ impl<P: PublishData> Channel<P> {
         tag: &ShortStr<'_>,
         after_queued_methods: bool,
     ) -> bool {
-        match self.rpcs.last_of_consumer(tag) {
+        match self.rpcs.last_for_consumer(tag) {
             _ if tag.is_empty() => false,
             Some(_) if !after_queued_methods => true,
             // If `request` is `None`, the caller has abandoned the consume. The client then cancels that consumer

@@ -13,7 +13,7 @@ use super::{Channel, Mode, Next, Select, Shared, State, encode};
 use crate::error::{Closed, Violation};
 use crate::proto::event::{Event, Reply};
 use crate::proto::ids::ConsumerId;
-use crate::proto::methods::{of_connection, plain_replies, sent_by_clients};
+use crate::proto::methods::{connection_methods, plain_replies, sent_by_clients};
 use crate::proto::publishes::{PublishData, Publishes, Verdict};
 use crate::proto::rpc::Rpc;
 use crate::proto::transaction::{Ended, Transaction};
@@ -149,7 +149,7 @@ impl<P: PublishData> Channel<P> {
             Method::BasicQosOk(_) if self.rpcs.recv_prefetch_ok() => {}
             plain_replies!() => self.recv_plain_reply(method, shared)?,
             // The server must not send a client-only method, a channel 0 method, or an unrequested close-ok.
-            sent_by_clients!() | of_connection!() | Method::ChannelCloseOk(_) => {
+            sent_by_clients!() | connection_methods!() | Method::ChannelCloseOk(_) => {
                 return Err(self.unexpected(method.id()));
             }
         }

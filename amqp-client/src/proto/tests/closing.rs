@@ -196,7 +196,7 @@ fn the_servers_close_is_reported_with_code_text_and_method() {
 }
 
 #[test]
-fn texts_may_be_anything() {
+fn reply_texts_may_contain_any_bytes() {
     let mut session = Session::open();
     session.channel();
     let not_utf8 = ShortStr::try_from(&b"caf\xc3\n"[..]).expect("short");

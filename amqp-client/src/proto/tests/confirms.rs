@@ -114,7 +114,7 @@ fn only_bit_0_means_multiple() {
 }
 
 #[test]
-fn tag_0_with_multiple_is_everything() {
+fn tag_0_with_multiple_confirms_all_publishes() {
     let (mut session, id) = with_publishes(3);
     session.feed(wire().ack(1, 0, true));
     assert_eq!(session.outcomes(), seqs(1..=3, "acked"));
@@ -181,7 +181,7 @@ fn a_confirm_outside_confirm_mode_closes_only_the_channel() {
 }
 
 #[test]
-fn publishes_before_the_select_do_not_count() {
+fn publishes_before_confirm_select_get_no_sequence_number() {
     let mut session = Session::open();
     let id = session.channel();
     session.publish(id, plain("not confirmed"));

@@ -98,7 +98,7 @@ fn a_refused_consumer_closes_its_channel() {
 }
 
 #[test]
-fn a_tag_has_one_consumer() {
+fn a_consumer_tag_in_use_is_refused() {
     let mut session = Session::open();
     let (id, other) = (session.channel(), session.channel());
     session.consume(id, "c").expect("open");

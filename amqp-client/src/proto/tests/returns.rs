@@ -75,7 +75,7 @@ fn other_confirms_may_arrive_between_a_return_and_its_ack() {
 }
 
 #[test]
-fn several_returns_before_one_ack_multiple() {
+fn one_multiple_ack_settles_several_returned_publishes() {
     let (mut session, id) = confirm_session();
     let same = mandatory("same");
     publish_all(&mut session, id, &vec![same.clone(); 6]);

@@ -55,7 +55,7 @@ impl Session {
 }
 
 #[test]
-fn returns_come_with_the_commit() {
+fn the_commit_reply_contains_the_returned_messages() {
     let (mut session, id) = tx_channel();
     let sent = [mandatory("a"), mandatory("b")];
     for publication in &sent {

@@ -112,7 +112,7 @@ fn small_messages_overtake_a_large_message_without_starving_it() {
     let mut outgoing = Outgoing::new(10_000, 10_000);
     outgoing.set_frame_max(5008);
     let (mut large, mut small) = (Backlog::default(), Backlog::default());
-    let body = Bytes::from(vec![1u8; PUMP_TARGET]);
+    let body = Bytes::from(vec![1u8; FULL_BATCH_LEN]);
     assert!(outgoing.has_room(&large, body.len()));
     publish(&mut outgoing, 1, &mut large, None, &body);
     // The channel that sends the large message cannot add another message. Other channels can only add a message whose
@@ -126,13 +126,13 @@ fn small_messages_overtake_a_large_message_without_starving_it() {
     assert!(outgoing.waiting() - large.bytes < 10_000 + HEAD_LEN + 1_008);
 
     // Each batch takes one frame of the large message, even if small messages have already filled the batch.
-    while outgoing.batch.remaining() < PUMP_TARGET {
+    while outgoing.batch.remaining() < FULL_BATCH_LEN {
         publish(&mut outgoing, 2, &mut small, None, &body.slice(..4_000));
     }
     assert_eq!(outgoing.next_turn(), None);
     assert_eq!(outgoing.first_turn(), Some(1));
     outgoing.pump(1, &mut large, |_, _| {});
-    assert_eq!(large.bytes, PUMP_TARGET - 5_000);
+    assert_eq!(large.bytes, FULL_BATCH_LEN - 5_000);
 }
 
 #[test]
