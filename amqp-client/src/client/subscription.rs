@@ -134,15 +134,17 @@ impl Feed {
         }
     }
 
-    /// Records the stream offset of the message as unsettled, and returns the offset. Returns `None` if no offset is
-    /// tracked for the message.
+    /// Advances the stream position past the message, and returns the offset of the message. Returns `None` if no
+    /// offset is tracked for the message.
     fn deliver(&self, message: &proto::Delivery) -> Option<u64> {
         let position = self.position.as_ref()?;
         let offset = message.header(STREAM_OFFSET)?.as_i64()?;
         let offset = u64::try_from(offset).ok()?;
         let mut position = position.lock();
         position.next = Some(offset + 1);
-        position.unsettled.insert(offset);
+        if !self.consume.method.no_ack {
+            position.unsettled.insert(offset);
+        }
         Some(offset)
     }
 

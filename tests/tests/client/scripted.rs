@@ -11,7 +11,9 @@ use amqp_client::codec::{
     short,
 };
 use amqp_client::error::{Error, Operation};
-use amqp_client::{Binding, ConnectOptions, Connection, Consume, QueueDeclare, Topology};
+use amqp_client::{
+    Binding, ConnectOptions, Connection, Consume, QueueDeclare, StreamOffset, Topology, table,
+};
 use amqp_tests::Peer;
 use amqp_tests::peer::Greeting;
 use amqp_tests::wire::Event;
@@ -679,4 +681,30 @@ async fn queues_without_an_answer_do_not_prevent_the_repair_of_a_later_queue() {
     };
     peer.send(channel, ok).await;
     until("the repair", || client.health().not_ready().len() == 3).await;
+}
+
+/// RabbitMQ refuses `no_ack` for a stream, but the protocol allows it.
+#[tokio::test(start_paused = true)]
+async fn a_stream_without_acks_resumes_after_its_last_delivery() {
+    let (client, mut peer, mut servers) = connected().await;
+    let consume = Consume::new("log")
+        .no_ack()
+        .stream_offset(StreamOffset::First);
+    let server = async {
+        let (channel, _) = next_method::<basic::Consume>(&mut peer).await.unwrap();
+        peer.send(channel, consume_ok("c")).await;
+        let properties = basic::Properties {
+            headers: Some(table! { "x-stream-offset" => 7 }.into()),
+            ..basic::Properties::EMPTY
+        };
+        peer.send_deliver(channel, "c", 1, &properties, b"m").await;
+    };
+    let (subscription, ()) = tokio::join!(client.consume(consume), server);
+    let mut subscription = subscription.unwrap();
+    soon("a delivery", subscription.next()).await.unwrap();
+
+    drop(peer);
+    let mut peer = servers.accept().await;
+    let (_, consume) = next_method::<basic::Consume>(&mut peer).await.unwrap();
+    assert_eq!(consume.arguments.get_i64("x-stream-offset"), Some(8));
 }
