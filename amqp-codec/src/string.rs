@@ -258,7 +258,7 @@ macro_rules! byte_string {
         /// Writes the string as text, with U+FFFD in place of bytes that are not UTF-8.
         impl fmt::Display for $name<'_> {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                self.0.fmt_lossy(f)
+                f.pad(&self.to_string_lossy())
             }
         }
     };
@@ -424,16 +424,6 @@ impl<'a> ByteStr<'a> {
             }
         }
         f.write_char('"')
-    }
-
-    fn fmt_lossy(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for chunk in self.as_bytes().utf8_chunks() {
-            f.write_str(chunk.valid())?;
-            if !chunk.invalid().is_empty() {
-                f.write_char(char::REPLACEMENT_CHARACTER)?;
-            }
-        }
-        Ok(())
     }
 }
 

@@ -108,3 +108,8 @@ fn lengths_beyond_32_bits() {
     assert_eq!(frame::encode_body(1, &zeroes, &mut wire), too_long);
     assert!(wire.is_empty());
 }
+
+#[test]
+fn display_respects_width_and_precision() {
+    assert_eq!(format!("{:>5.3}", short!("orders")), "  ord");
+}
