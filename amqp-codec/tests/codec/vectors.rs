@@ -609,10 +609,10 @@ fn violations_within_methods() {
         ),
         (UnknownFieldType(b'U'), 20, 502)
     );
-    // The last entry of the table announces a length that extends past the end of the table.
+    // The last entry of the table announces a length that extends past the table, but not past the frame.
     assert_eq!(
         failure(
-            b"\x01\x00\x00\x00\x00\x00\x14\x00\x0a\x00\x0b\x00\x00\x00\x07\x01kS\0\0\0\x09\x00\x00\x00\x00\x00\xce"
+            b"\x01\x00\x00\x00\x00\x00\x14\x00\x0a\x00\x0b\x00\x00\x00\x07\x01kS\0\0\0\x05\x00\x00\x00\x00\x00\xce"
         ),
         (Truncated, 22, 502)
     );
