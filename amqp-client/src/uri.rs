@@ -28,7 +28,8 @@ pub use parameters::Parameters;
 
 /// A parsed `amqp://` or `amqps://` URI. A part that the URI does not have is `None`.
 ///
-/// `Display` and `Debug` never show the password. Use [`Uri::to_string_with_password`] to get a string that includes it.
+/// `Display` and `Debug` never show the password. Use [`Uri::to_string_with_password`] to get a string that includes
+/// it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Uri {
     scheme: Scheme,

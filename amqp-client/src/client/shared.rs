@@ -32,8 +32,8 @@ pub(super) struct Shared {
     pub(super) consuming: watch::Sender<bool>,
     /// The connection that [`Client::close`](super::Client::close) closes.
     pub(super) closing: tokio::sync::Mutex<Option<Connection>>,
-    /// Tracks unsettled deliveries. Each delivery holds a receiver, so `unsettled_deliveries.closed()` completes when all deliveries
-    /// are settled or dropped.
+    /// Tracks unsettled deliveries. Each delivery holds a receiver, so `unsettled_deliveries.closed()` completes when
+    /// all deliveries are settled or dropped.
     pub(super) unsettled_deliveries: watch::Sender<()>,
     pub(super) ids: Ids,
     /// The number of deliveries that were settled after their channel had closed.

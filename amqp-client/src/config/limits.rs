@@ -102,9 +102,9 @@ limits! {
         /// Default: 1,024. Beyond the limit, the channel that buffers most drops its oldest message. `Missed` counts
         /// the dropped messages.
         returned_messages: usize = 1024,
-        /// The total size in bytes of the buffered returned messages, counting bodies, properties, exchange names and
-        /// routing keys. Large bodies may occupy twice their size in memory. Default: 16 MiB. Beyond the limit,
-        /// messages are dropped as described for `returned_messages`.
+        /// The total size in bytes of the buffered returned messages, counting bodies, properties, exchange names,
+        /// routing keys and reply texts. Large bodies may occupy twice their size in memory. Default: 16 MiB. Beyond
+        /// the limit, messages are dropped as described for `returned_messages`. A single message may exceed the limit.
         returned_bytes: usize = 16 << 20,
         /// How many events may wait for a subscriber, from 1 to 65,536. Default: 256.
         /// Beyond the limit the oldest event is dropped, and counted in `Event::Lagged`.

@@ -59,8 +59,8 @@ impl ChannelCore {
             .map(Some)
     }
 
-    /// Returns the next delivery, and moves all other buffered deliveries to the consumer's [`DeliveryBatch`] buffer, which
-    /// must be empty.
+    /// Returns the next delivery, and moves all other buffered deliveries to the consumer's [`DeliveryBatch`] buffer,
+    /// which must be empty.
     pub(crate) fn poll_deliveries(
         &self,
         consumer: ConsumerId,

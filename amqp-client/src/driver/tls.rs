@@ -41,7 +41,8 @@ pub(super) struct Connector {
     request: Arc<CertificateRequest>,
 }
 
-/// A TLS stream, with the hints that [`post_handshake_error`] needs if the connection fails right after the TLS handshake.
+/// A TLS stream, with the hints that [`post_handshake_error`] needs if the connection fails right after the TLS
+/// handshake.
 pub(super) struct Secured<S> {
     pub(super) stream: TlsStream<FirstBytes<S>>,
     pub(super) hints: Hints,

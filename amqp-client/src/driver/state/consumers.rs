@@ -254,8 +254,8 @@ impl State {
         }
     }
 
-    /// Returns the next delivery, and moves all other buffered deliveries to the consumer's [`DeliveryBatch`] buffer, which
-    /// must be empty. Fails if no delivery is buffered and the consumer has ended.
+    /// Returns the next delivery, and moves all other buffered deliveries to the consumer's [`DeliveryBatch`] buffer,
+    /// which must be empty. Fails if no delivery is buffered and the consumer has ended.
     pub(in crate::driver) fn poll_deliveries(
         &mut self,
         consumer: ConsumerId,
