@@ -688,6 +688,7 @@ async fn queues_without_an_answer_do_not_prevent_the_repair_of_a_later_queue() {
 async fn a_stream_without_acks_resumes_after_its_last_delivery() {
     let (client, mut peer, mut servers) = connected().await;
     let consume = Consume::new("log")
+        .tag("c")
         .no_ack()
         .stream_offset(StreamOffset::First);
     let server = async {
@@ -701,7 +702,7 @@ async fn a_stream_without_acks_resumes_after_its_last_delivery() {
     };
     let (subscription, ()) = tokio::join!(client.consume(consume), server);
     let mut subscription = subscription.unwrap();
-    soon("a delivery", subscription.next()).await.unwrap();
+    let _delivery = soon("a delivery", subscription.next()).await.unwrap();
 
     drop(peer);
     let mut peer = servers.accept().await;
