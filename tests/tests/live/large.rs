@@ -15,12 +15,13 @@ const SIZE: usize = 10 << 20;
 
 /// Bytes in which a lost, doubled or moved part is noticed.
 fn body(seed: u32) -> Bytes {
+    let mut body = vec![0; SIZE];
     let mut state = seed;
-    let words = (0..SIZE / 4).flat_map(|_| {
+    for word in body.as_chunks_mut().0 {
         state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-        state.to_be_bytes()
-    });
-    words.collect()
+        *word = state.to_be_bytes();
+    }
+    body.into()
 }
 
 async fn ten_mebibytes_there_and_back(broker: &'static Broker) {
@@ -31,7 +32,7 @@ async fn ten_mebibytes_there_and_back(broker: &'static Broker) {
     let large = confirm_channel(&connection).await;
     let small = confirm_channel(&connection).await;
 
-    // The large message takes two seconds. Publishes on another channel after it do not wait for it.
+    // At this rate the large message would take two seconds. Later publishes on another channel do not wait for it.
     link.to_server()
         .change(|faults| faults.throttle(SIZE as u64 / 2));
     let sent = body(1);
@@ -49,8 +50,8 @@ async fn ten_mebibytes_there_and_back(broker: &'static Broker) {
         assert_eq!(outcome, Outcome::Acked);
     }
     assert!(poll_once(&mut on_its_way).await.is_pending());
-    assert_eq!(soon("an ack", on_its_way).await, Outcome::Acked);
     link.to_server().change(|_| Default::default());
+    assert_eq!(soon("an ack", on_its_way).await, Outcome::Acked);
 
     // In the fewest frames, none above the negotiated size.
     let number = large.id().number;

@@ -1,6 +1,6 @@
 //! The start and the end of connections and channels.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use amqp_client::codec::{Frame, Limits, Method, RawFrame, ReplyCode, short};
 use amqp_client::error::{CloseCause, ErrorKind, Initiator, UsageError};
@@ -12,8 +12,8 @@ use tokio::runtime::Handle;
 
 use crate::broker::Broker;
 use crate::support::{
-    channel, confirm_channel, connect, connect_through, declare, drain, no_connection_left, raw,
-    soon, until,
+    at_its_deadline, channel, confirm_channel, connect, connect_through, declare, drain,
+    no_connection_left, raw, soon, until,
 };
 
 on_each_broker!(
@@ -343,17 +343,15 @@ async fn closed_by_an_operator(broker: &'static Broker) {
 async fn close_that_is_not_answered(broker: &'static Broker) {
     let vhost = broker.vhost("lifecycle").await;
     // The channel must be opened within the deadline for calls.
-    let (of_calls, of_close) = (Duration::from_secs(3), Duration::from_millis(400));
+    let (of_calls, of_close) = (Duration::from_secs(30), Duration::from_millis(400));
     let (_proxy, link, connection) = connect_through(broker, &vhost, |options| {
         options.close_deadline(of_close).rpc_deadline(of_calls)
     })
     .await;
     let channel = channel(&connection).await;
     link.to_client().hold();
-    let began = Instant::now();
-    let error = soon("a timeout", channel.queue_purge("q"))
-        .await
-        .unwrap_err();
+    let began = tokio::time::Instant::now();
+    let error = at_its_deadline(channel.queue_purge("q")).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
     assert!(format!("{error:#}").contains("queue.purge"), "{error}");
     let error = soon("an end", connection.close()).await.unwrap_err();

@@ -46,6 +46,14 @@ pub(crate) async fn soon<F: Future>(what: &str, future: F) -> F::Output {
     }
 }
 
+/// Waits for a call that gets no answer. The clock of the test jumps to the deadline of the call.
+pub(crate) async fn at_its_deadline<F: Future>(call: F) -> F::Output {
+    tokio::time::pause();
+    let output = soon("a timeout", call).await;
+    tokio::time::resume();
+    output
+}
+
 /// Repeats a check until it succeeds, for changes without an event.
 pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     soon(what, async {
