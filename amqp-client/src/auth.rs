@@ -154,7 +154,9 @@ pub enum Sasl {
 #[non_exhaustive]
 pub enum AuthError {
     /// The server offers none of the configured mechanisms.
-    #[error("the server offers the authentication mechanisms {offered:?}, none of {wanted:?}")]
+    #[error(
+        "the server offers the authentication mechanisms {offered:?}, but the client is configured for {wanted:?}"
+    )]
     NoCommonMechanism {
         /// The configured mechanisms, in order of preference.
         wanted: Vec<String>,

@@ -89,7 +89,7 @@ struct Readme;
     clippy::cast_possible_truncation,
     clippy::expect_used,
     clippy::indexing_slicing,
-    reason = "the numbers are the client's own; input of the peer is checked in `proto`"
+    reason = "sizes and indexes come from the client; `proto` checks the peer's input"
 )]
 mod api;
 pub mod auth;
@@ -98,7 +98,7 @@ pub mod auth;
     clippy::arithmetic_side_effects,
     clippy::cast_possible_truncation,
     clippy::indexing_slicing,
-    reason = "the numbers are the client's own; input of the peer is checked in `proto`"
+    reason = "sizes and indexes come from the client; `proto` checks the peer's input"
 )]
 pub mod client;
 pub mod config;
@@ -107,7 +107,7 @@ mod counts;
 #[allow(
     clippy::arithmetic_side_effects,
     clippy::indexing_slicing,
-    reason = "the numbers are the client's own; input of the peer is checked in `proto`"
+    reason = "sizes and indexes come from the client; `proto` checks the peer's input"
 )]
 mod driver;
 pub mod error;

@@ -417,7 +417,9 @@ impl Unsent {
     /// Panics if [`take`](Self::take) has already been called.
     #[inline]
     pub fn publication(&self) -> &Publication {
-        self.0.as_ref().expect("the publication is not sent yet")
+        self.0
+            .as_ref()
+            .expect("the publication must not be used after `take`")
     }
 
     /// Moves the publication out of the wrapper. Call this method when the publication is sent or refused.
@@ -426,6 +428,8 @@ impl Unsent {
     /// Panics if the publication has already been taken.
     #[inline]
     pub fn take(&mut self) -> Publication {
-        self.0.take().expect("the publication is not sent yet")
+        self.0
+            .take()
+            .expect("the publication must not be used after `take`")
     }
 }

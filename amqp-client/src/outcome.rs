@@ -24,9 +24,9 @@ pub enum Outcome {
     /// The broker nacked the message, because of an internal failure or because a full queue rejects publishes. Retry
     /// after a delay. If the message was routed to several queues, some of those queues may have it.
     Nacked(Box<Publication>),
-    /// It is unknown whether the broker has the message. Retry with the same message id, because a retry can create a
-    /// duplicate. If the reason is [`UnknownReason::Refused`], correct the publish before you retry. If the channel or
-    /// connection ended, retry on a new channel or connection.
+    /// It is unknown whether the broker has the message. A retry can create a duplicate, so keep the same message id to
+    /// let consumers detect the duplicate. If the reason is [`UnknownReason::Refused`], correct the publish before you
+    /// retry. If the channel or connection ended, retry on a new channel or connection.
     Unknown {
         /// The message, with its exchange and routing key.
         publication: Box<Publication>,
@@ -60,7 +60,7 @@ impl std::error::Error for Outcome {
 }
 
 impl Outcome {
-    /// Returns how the channel or connection ended, if its end made the outcome unknown.
+    /// If the outcome is unknown because the channel or connection closed, returns the reason for the close.
     pub fn closed(&self) -> Option<&Closed> {
         match self {
             Outcome::Unknown { reason, .. } => reason.closed(),

@@ -184,7 +184,7 @@ impl FromStr for Uri {
             return Err(UriError::UnescapedUserInfo);
         }
         components.parse(scheme).map_err(|error| {
-            if components.may_hide_a_password() {
+            if components.may_have_split_password() {
                 UriError::UnescapedUserInfo
             } else {
                 error
@@ -238,7 +238,7 @@ impl<'a> Components<'a> {
 
     /// Whether an unescaped `/`, `?` or `#` may have split a password. If so, any component may hold a part of the
     /// password, and errors must not quote the URI.
-    fn may_hide_a_password(&self) -> bool {
+    fn may_have_split_password(&self) -> bool {
         self.path.contains('@') || self.query_and_fragment.contains('@')
     }
 

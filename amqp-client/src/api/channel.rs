@@ -159,8 +159,10 @@ impl Channel {
         }
     }
 
-    /// Puts the channel in confirm mode (confirm.select), so that every publish has an outcome. The confirm timeout is
-    /// the connection's confirm deadline. The other options are the defaults of [`ConfirmOptions`].
+    /// Puts the channel in confirm mode (confirm.select), so that every publish has an outcome.
+    /// [`ConfirmOptions::timeout`] is set to the connection's
+    /// [`confirm_deadline`](crate::ConnectOptions::confirm_deadline). The other options are the defaults of
+    /// [`ConfirmOptions`].
     ///
     /// # Errors
     /// The channel or connection ended, or there was no reply within the RPC deadline. The channel is closed after any

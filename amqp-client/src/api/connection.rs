@@ -91,7 +91,7 @@ impl Connection {
     /// Dropping the future closes the channel.
     pub async fn open_channel(&self) -> Result<Channel, Error> {
         let (channel, call) = self.core.open_channel()?;
-        call.within(self.core.deadlines().rpc, MethodId::CHANNEL_OPEN)
+        call.reply_or_timeout(self.core.deadlines().rpc, MethodId::CHANNEL_OPEN)
             .await?;
         Ok(Channel::new(channel))
     }
@@ -189,8 +189,8 @@ impl Connection {
 
     /// Whether the given consumer still receives deliveries.
     #[cfg(feature = "client")]
-    pub(crate) fn delivers_to(&self, consumer: crate::proto::ConsumerId) -> bool {
-        self.core.delivers_to(consumer)
+    pub(crate) fn is_consumer_active(&self, consumer: crate::proto::ConsumerId) -> bool {
+        self.core.is_consumer_active(consumer)
     }
 
     /// Returns the information that the server sent about itself during the handshake.

@@ -189,8 +189,10 @@ impl Consume {
 /// the stream ends.
 ///
 /// Dropping a `Consumer` cancels it in the background, and requeues its unread deliveries. Without acks, the unread
-/// deliveries are lost. Deliveries that the program has already read can still be settled. Deliveries from a stream
-/// queue can only be acked, because RabbitMQ before 4.0 ends the connection if such a delivery is requeued or rejected.
+/// deliveries are lost. Deliveries that the program has already read can still be settled.
+///
+/// Deliveries from a RabbitMQ stream queue can only be acked, because RabbitMQ before 4.0 ends the connection if such a
+/// delivery is requeued or rejected.
 pub struct Consumer {
     core: Arc<ChannelCore>,
     id: ConsumerId,

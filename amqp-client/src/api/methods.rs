@@ -249,9 +249,9 @@ impl<M> Channel<M> {
     /// value of 0 means no limit. [`Consume::prefetch`] limits each consumer separately. Neither limit applies to
     /// consumers without acks.
     ///
-    /// RabbitMQ 4.3 applies the shared limit to each consumer separately. With earlier versions, give all consumers of
-    /// the channel the same prefetch, because RabbitMQ briefly removes the shared limit whenever the per-consumer
-    /// prefetch changes.
+    /// RabbitMQ 4.3 does not share this limit: it applies the value to each consumer separately. In earlier versions,
+    /// this limit is briefly lifted when a consumer starts with a different prefetch than the previous consumer. To
+    /// avoid this, give all consumers of the channel the same prefetch.
     ///
     /// # Errors
     /// The channel or connection ended. RabbitMQ 3.10 and 4.0 close the connection (540) if a channel with a shared
@@ -330,7 +330,7 @@ impl<M> Channel<M> {
     async fn send_get(&self, get: basic::Get<'_>, on_drop: OnDrop) -> Result<Option<Got>, Error> {
         let call = self.core.send(|view, request| view.get(request, &get))?;
         let deadline = self.core.deadlines().rpc;
-        match call.within(deadline, MethodId::BASIC_GET).await? {
+        match call.reply_or_timeout(deadline, MethodId::BASIC_GET).await? {
             Reply::Got(Some((message, message_count))) => Ok(Some(Got {
                 delivery: Delivery::new(self.core.clone(), message, on_drop),
                 message_count,
@@ -367,8 +367,8 @@ impl<M> Channel<M> {
 
     // ----- returns -----
 
-    /// Creates a stream of the messages that the broker returns on this channel. The stream omits returns that a
-    /// [`Confirm`](super::Confirm) reports.
+    /// Creates a stream of the messages that the broker returns on this channel. If a [`Confirm`](super::Confirm)
+    /// reports a returned message, that message does not appear in the stream.
     pub fn returns(&self) -> Returns {
         Returns::new(self.core.clone())
     }

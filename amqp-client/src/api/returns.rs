@@ -14,9 +14,9 @@ use crate::outcome::Returned;
 #[error("{0} returned messages were dropped because they were not read in time")]
 pub struct Missed(pub u64);
 
-/// A stream of the messages that the broker returned on a channel and that no [`Confirm`](super::Confirm) reports. Such
-/// a message was published outside confirm mode, or its `Confirm` was dropped or has timed out. The stream ends when
-/// the channel closes.
+/// A stream of the messages that the broker returned on a channel and that no [`Confirm`](super::Confirm) reports. No
+/// `Confirm` reports a return if the channel is not in confirm mode, or if the `Confirm` was dropped or has timed out.
+/// The stream ends when the channel closes.
 ///
 /// [`Limits::returned_messages`](crate::Limits::returned_messages) and
 /// [`Limits::returned_bytes`](crate::Limits::returned_bytes) limit the unread messages. If a limit is exceeded, the

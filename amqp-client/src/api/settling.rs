@@ -15,8 +15,8 @@ impl ConfirmChannel {
     ///
     /// # Errors
     /// Fails with [`ErrorKind::NotAcked`](crate::error::ErrorKind::NotAcked) if some publishes were not acked.
-    /// [`Error::not_acked`] returns the count of each outcome. Fails with a timeout if the deadline passes first. After
-    /// a timeout, the next call reports the outcomes instead.
+    /// [`Error::not_acked`] returns the count of each outcome. Fails with a timeout if the deadline passes first. A
+    /// timeout loses no outcomes: the next call reports them.
     ///
     /// # Cancel safety
     /// This method is cancel safe. If the future is dropped, the next call reports the outcomes instead.

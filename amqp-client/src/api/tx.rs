@@ -59,7 +59,10 @@ impl TxChannel {
         let send = |view: &mut View<'_>, request| view.rollback(request);
         let call = self.core.send(send)?;
         let deadline = self.core.deadlines().rpc;
-        match call.within(deadline, MethodId::TX_ROLLBACK).await? {
+        match call
+            .reply_or_timeout(deadline, MethodId::TX_ROLLBACK)
+            .await?
+        {
             Reply::RolledBack(returned) => Ok(returned),
             _ => Ok(Vec::new()),
         }

@@ -57,7 +57,7 @@ struct Inner {
 const LOCKED_RETRY_TIME: Duration = Duration::from_secs(5);
 
 impl RecordedTopology {
-    /// Returns the name of a queue at the broker. Only for a server-named queue does it differ from the local name.
+    /// Returns the name of a queue at the broker. This name equals the local name unless the queue is server-named.
     ///
     /// # Errors
     /// Fails if the queue is server-named and not restored. The local name is not a safe fallback, because an unrelated
@@ -145,8 +145,8 @@ impl RecordedTopology {
         Ok(failures)
     }
 
-    /// Records an item that the application has declared. If the client had failed to restore the item,
-    /// [`repair`](Self::repair) will declare the item's bindings again.
+    /// Records an item that the application has declared. If the client had failed to restore the item, the item now
+    /// counts as repaired. Its bindings may still be missing, so [`repair`](Self::repair) declares them again.
     fn remember(&self, item: &Item) {
         let mut inner = self.inner.lock();
         inner.remember(item);
@@ -275,7 +275,7 @@ impl RecordedTopology {
         };
         self.changes.send_modify(|changes| changes.push(change));
         let guard = ChangeGuard {
-            declared: self,
+            topology: self,
             items: items.clone(),
         };
         let mut changes = self.changes.subscribe();
@@ -301,7 +301,7 @@ impl RecordedTopology {
             is_free
         });
         begins.then(|| ChangeGuard {
-            declared: self,
+            topology: self,
             items,
         })
     }
@@ -411,14 +411,14 @@ impl Change {
 
 /// A guard that removes its [`Change`] from `RecordedTopology::changes` when dropped.
 struct ChangeGuard<'d> {
-    declared: &'d RecordedTopology,
+    topology: &'d RecordedTopology,
     items: Arc<[Item]>,
 }
 
 impl Drop for ChangeGuard<'_> {
     fn drop(&mut self) {
         let is_other = |change: &Change| !Arc::ptr_eq(&change.items, &self.items);
-        (self.declared.changes).send_modify(|changes| changes.retain(is_other));
+        (self.topology.changes).send_modify(|changes| changes.retain(is_other));
     }
 }
 
@@ -541,7 +541,7 @@ impl Inner {
 
 /// Declares items on a connection, one after the other.
 struct Declarer<'d> {
-    declared: &'d RecordedTopology,
+    topology: &'d RecordedTopology,
     connection: &'d Connection,
     options: &'d ClientOptions,
     /// The channel for the next declaration, or `None` if a new channel must be opened. A channel is not reused after a
@@ -557,13 +557,13 @@ struct Declarer<'d> {
 
 impl<'d> Declarer<'d> {
     fn new(
-        declared: &'d RecordedTopology,
+        topology: &'d RecordedTopology,
         connection: &'d Connection,
         options: &'d ClientOptions,
         item_timeout: Duration,
     ) -> Self {
         Declarer {
-            declared,
+            topology,
             connection,
             options,
             channel: None,
@@ -595,7 +595,7 @@ impl<'d> Declarer<'d> {
                 Some(channel) => channel,
                 None => self.connection.open_channel().await?,
             };
-            let declare = self.declared.declare_one(&channel, item, self.options);
+            let declare = self.topology.declare_one(&channel, item, self.options);
             let declared = timeout(self.item_timeout, declare).await;
             let timeout_error = |_| {
                 Err(Error::timeout(
@@ -614,7 +614,7 @@ impl<'d> Declarer<'d> {
             if error.kind() == ErrorKind::Timeout {
                 self.item_timeout /= 2;
             }
-            if !(is_missing(&error) && self.declared.forget_name(item)) {
+            if !(is_missing(&error) && self.topology.forget_name(item)) {
                 return Ok(Err(error));
             }
         }

@@ -160,7 +160,8 @@ impl Facade {
         }
     }
 
-    /// Reports how the counters and gauges have changed since the last call. Returns the metrics that `read` returns.
+    /// Reports how the counters and gauges have changed since the last call. `read` takes a snapshot of the current
+    /// metrics. Returns that snapshot.
     pub(super) fn update(&self, read: impl FnOnce() -> Metrics) -> Metrics {
         // `read` runs under the lock, so that concurrent calls cannot replace newer metrics with older metrics.
         let (reported, metrics) = {

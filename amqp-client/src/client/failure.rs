@@ -53,8 +53,8 @@ pub enum FailureReason {
     },
     /// The broker refused the message (basic.nack), usually because a queue is full.
     ///
-    /// If the message was routed to several queues, the queues that did not refuse it may have a copy from each
-    /// attempt, all with the same id. Because such copies may exist, the reason stays `Rejected` even if a later
+    /// If the message was routed to several queues, some of them may have accepted it. Each retry can add another copy
+    /// to those queues, with the same id. Because such copies may exist, the reason stays `Rejected` even if a later
     /// attempt is unroutable, invalid or not sent.
     Rejected,
     /// The message may or may not have reached its queues. Publish it again with the same id, so that consumers can

@@ -11,8 +11,8 @@ use super::subscription::Delivery;
 use crate::api::Consume;
 use crate::error::Error;
 
-/// Consumes from `queue` and spawns a task for each delivery. At most `at_once` tasks run at the same time. When `stop`
-/// completes, stops taking deliveries and waits for the running tasks.
+/// Consumes from `queue` and spawns a task for each delivery. At most `concurrency` tasks run at the same time. When
+/// `stop` completes, stops taking deliveries and waits for the running tasks.
 ///
 /// # Errors
 /// Fails if the consumer cannot be started, or if the broker refuses to restart it for longer than
@@ -20,18 +20,18 @@ use crate::error::Error;
 pub(super) async fn each<F>(
     client: &Client,
     queue: &str,
-    at_once: u16,
+    concurrency: u16,
     handle: impl Fn(Arc<Delivery>) -> F,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Error>
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let consume = Consume::new(queue).prefetch(at_once);
+    let consume = Consume::new(queue).prefetch(concurrency);
     let mut subscription = client.consume(consume).await?;
     let mut running = JoinSet::new();
-    // This block drops `stop` before the tasks are joined. Dropping `stop` tells a worker's tasks to stop retrying
-    // refused publishes (see `Worker::run`). Without that signal, the join could wait for ever.
+    // A worker's tasks retry refused publishes until `stop` is dropped (see `Worker::run`). This block therefore drops
+    // `stop` before the tasks are joined. Otherwise the join could wait for ever.
     {
         let mut stop = pin!(stop);
         loop {
@@ -41,8 +41,8 @@ where
                 () = &mut stop => break,
                 Some(_) = running.join_next() => {}
                 // The prefetch alone does not limit the number of tasks, because old tasks may still be running when
-                // the broker delivers `at_once` more messages after a reconnect.
-                delivery = subscription.next(), if running.len() < at_once.into() => match delivery {
+                // the broker delivers `concurrency` more messages after a reconnect.
+                delivery = subscription.next(), if running.len() < concurrency.into() => match delivery {
                     Some(delivery) => {
                         let span = delivery.process_span();
                         let handled = span.in_scope(|| handle(Arc::new(delivery)));

@@ -30,7 +30,7 @@ use crate::error::{OneLine, short_text};
 /// # }
 /// ```
 #[derive(Debug, Clone)]
-#[must_use = "the health is only returned, and has no other effect"]
+#[must_use = "call `is_ready` to get the result of the checks"]
 pub struct Health {
     causes: Vec<NotReady>,
     in_flight: u64,
@@ -85,7 +85,7 @@ impl Health {
         let subscriptions = client.subscriptions.lock().clone();
         let has_ended = |it: &SubscriptionRecord| {
             let consumer = *it.consumer.lock();
-            matches!((&state, consumer), (State::Ready(connection), Some(consumer)) if !connection.delivers_to(consumer))
+            matches!((&state, consumer), (State::Ready(connection), Some(consumer)) if !connection.is_consumer_active(consumer))
         };
         let without_consumer = subscriptions
             .iter()

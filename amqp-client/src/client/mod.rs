@@ -29,7 +29,7 @@
 //! |---|---|---|---|
 //! | the broker nacks a publish | is repeated after a delay; fails with `Rejected` at the deadline | stays valid | continues |
 //! | the broker returns a publish | fails immediately with `Unroutable`, unless [`Publisher::on_unroutable`] reroutes it | stays valid | continues |
-//! | a confirm or an ack takes too long | fails with `Unknown` at the deadline | the broker closes the channel, or cancels the consumer (RabbitMQ 4.3): see the next two rows | see the next two rows |
+//! | a confirm or an ack takes too long | fails with `Unknown` at the deadline | if its ack is late, the broker closes the channel (RabbitMQ 4.3 cancels the consumer): see the next two rows | see the next two rows |
 //! | the broker closes a channel | is repeated with the same id, or fails with `Invalid` if it caused the close | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on a new channel |
 //! | the broker cancels a consumer | continues | stays valid | continues when the queue exists |
 //! | the connection is lost | is repeated with the same id on the next connection | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on the next connection |
@@ -66,9 +66,9 @@
 //!
 //! # Safe messages
 //! Once [`Publisher::publish`] has returned `Ok`, the message survives a broker restart, provided that its queue is
-//! durable. By default a publisher sends mandatory, persistent messages. The broker confirmed the message and did not
-//! return it, so the message has reached a queue. A durable queue keeps persistent messages across a restart. A message
-//! that is routed through an alternate exchange also counts as routed.
+//! durable. By default a publisher sends mandatory, persistent messages. `Ok` means that the broker confirmed the
+//! message and did not return it, so the message has reached a queue. A durable queue keeps persistent messages across
+//! a restart. A message that is routed through an alternate exchange also counts as routed.
 
 mod backoff;
 mod channels;

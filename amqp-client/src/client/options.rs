@@ -151,8 +151,8 @@ impl ClientOptions {
         self.give_up_consuming
     }
 
-    /// Returns how long a synchronous method may wait for its reply. The same limit applies separately to waiting for a
-    /// connection before the method is sent.
+    /// Returns how long a synchronous method may wait for its reply. If the client must first wait for a connection,
+    /// that wait has its own timeout of the same length.
     pub(super) fn call_deadline(&self) -> Duration {
         self.connect.deadlines.clamped().rpc
     }

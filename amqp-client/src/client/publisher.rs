@@ -358,10 +358,10 @@ impl Publisher {
         Batch::new(self.clone())
     }
 
-    /// Returns a sink that publishes messages, at most `at_once` at the same time. The sink is also a stream that
+    /// Returns a sink that publishes messages, at most `concurrency` at the same time. The sink is also a stream that
     /// yields the outcome of each message.
-    pub fn sink(&self, at_once: usize) -> PublishSink {
-        PublishSink::new(self.clone(), at_once)
+    pub fn sink(&self, concurrency: usize) -> PublishSink {
+        PublishSink::new(self.clone(), concurrency)
     }
 
     #[inline]

@@ -67,8 +67,8 @@ fn report_failure(options: &ClientOptions, error: Error, retry_in: Duration) {
     });
 }
 
-/// Keeps the client connected until it is closed. If the runtime shuts down and cancels this task, `shared` is dropped,
-/// which closes the client.
+/// Keeps the client connected until it is closed. `shared` is a guard that closes the client on drop, so the client
+/// also closes if a runtime shutdown cancels this task.
 pub(super) async fn run(shared: Handle, first: Option<Connection>) {
     tokio::select! {
         biased;

@@ -70,9 +70,9 @@ impl Requester {
 
     /// Sets how long [`request`](Self::request) may take, including the wait for a connection. Default: 30 seconds.
     ///
-    /// The client sets the time to live of each request to the time that remains until the deadline. The request may
-    /// then have to wait before it can be sent, and its time to live only starts when it reaches the queue. A request
-    /// that no server consumes may therefore expire later than the deadline.
+    /// The client sets the time to live of each request to the time that remains until the deadline. The time to live
+    /// starts only when the request reaches the queue. If sending is delayed, the request therefore expires after the
+    /// deadline.
     #[must_use]
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline.min(MAX_TTL);

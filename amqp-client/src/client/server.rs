@@ -49,11 +49,11 @@ const QUEUE_EXPIRES: Duration = Duration::from_secs(60);
 /// # }
 /// ```
 #[derive(Debug)]
-#[must_use = "nothing is answered until it runs"]
+#[must_use = "a server answers no requests until `run` is awaited"]
 pub struct Server {
     client: Client,
     queue: String,
-    at_once: u16,
+    concurrency: u16,
 }
 
 impl Client {
@@ -62,15 +62,15 @@ impl Client {
         Server {
             client: self.clone(),
             queue: queue.into(),
-            at_once: 10,
+            concurrency: 10,
         }
     }
 }
 
 impl Server {
     /// Sets the maximum number of requests that are handled at the same time. Default: 10.
-    pub fn at_once(mut self, requests: u16) -> Self {
-        self.at_once = requests.max(1);
+    pub fn concurrency(mut self, requests: u16) -> Self {
+        self.concurrency = requests.max(1);
         self
     }
 
@@ -103,7 +103,7 @@ impl Server {
             let handler_future = handling::start(&answer, &request);
             reply(request, handler_future, publisher.clone())
         };
-        handling::each(&self.client, &self.queue, self.at_once, handle, stop).await
+        handling::each(&self.client, &self.queue, self.concurrency, handle, stop).await
     }
 }
 

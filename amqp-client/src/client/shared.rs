@@ -141,8 +141,9 @@ impl Shared {
     /// Runs `act` on the connection. If `act` fails and the connection has ended, runs `act` again on the next
     /// connection. `call_deadline` limits only the wait for a connection, so `act` must enforce its own deadline.
     ///
-    /// An invalid call can make the broker close the connection. A single close may have been caused by another call,
-    /// so this method gives up only after three such closes in a row.
+    /// An invalid call can make the broker close the connection. The invalid call may come from `act` or from another
+    /// task. This method therefore gives up only after the broker has closed three connections in a row because of an
+    /// error.
     pub(super) async fn on_connection<T, F>(
         &self,
         act: impl Fn(Connection) -> F,

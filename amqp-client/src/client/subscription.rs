@@ -167,8 +167,9 @@ impl Feed {
         }
     }
 
-    /// Ends the subscription. Only the first call sets the error. Also cancels a consumer that still waits in the slot.
-    /// Each delivery keeps the `Feed` alive, so that consumer would otherwise live until the last delivery is dropped.
+    /// Ends the subscription. Only the first call sets the error. Also drops the consumer in `Slot::next`, which
+    /// cancels it. Otherwise the consumer would live until the last delivery is dropped, because each delivery keeps
+    /// the `Feed` alive.
     fn end(&self, error: Option<Arc<Error>>) {
         self.change(|slot| {
             if !std::mem::replace(&mut slot.ended, true) {
@@ -273,7 +274,7 @@ impl Subscription {
     /// Safe: no item is lost.
     #[expect(
         clippy::should_implement_trait,
-        reason = "it is a stream's next, to be awaited"
+        reason = "this method mirrors `StreamExt::next`, not `Iterator::next`"
     )]
     pub fn next(&mut self) -> impl Future<Output = Option<Delivery>> + Send + Unpin {
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx))
@@ -425,8 +426,8 @@ struct RestartTask {
     shared: Arc<Shared>,
     feed: Arc<Feed>,
     subscribed: Arc<SubscriptionRecord>,
-    /// The number of the last consumer that ended while its connection was open. Receiving fails after
-    /// the subscription was dropped.
+    /// The sequence number of the last consumer that ended while its connection was open. Receiving fails after the
+    /// subscription was dropped.
     lost: watch::Receiver<Option<u64>>,
 }
 
@@ -513,8 +514,8 @@ impl RestartTask {
                 continue;
             }
             // A timeout does not count as a refusal, because the broker does not reply while it blocks a connection.
-            // `ErrorKind::Other` means that a server-named queue has not been declared again yet. That error counts as
-            // a refusal, as any missing queue does.
+            // A missing queue does count. If the client has not yet restored a server-named queue, the error is
+            // `ErrorKind::Other`.
             if !matches!(error.kind(), ErrorKind::ChannelClosed | ErrorKind::Other) {
                 refused_since = None;
             } else if refused_since.get_or_insert_with(Instant::now).elapsed() >= give_up_after {

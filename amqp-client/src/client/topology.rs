@@ -72,8 +72,9 @@ impl Topology {
     }
 
     /// Makes the client only check that the exchanges and queues exist, now and after each reconnect. Use this method
-    /// in services that lack the permission to declare. Bindings are ignored, because they cannot be checked. If the
-    /// client has declared the same exchange or queue earlier, it still repeats that declaration after each reconnect.
+    /// in services that lack the permission to declare. Bindings are ignored, because they cannot be checked. A passive
+    /// check does not replace an earlier declaration of the same exchange or queue. The client still repeats the
+    /// earlier declaration after each reconnect.
     pub fn passive(self) -> Self {
         let passive = |item| match item {
             Item::Exchange(declare) => Some(Item::Exchange(declare.passive())),

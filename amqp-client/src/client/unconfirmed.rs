@@ -33,8 +33,9 @@ impl FireAndForget {
     /// Puts a message into the outgoing buffer. Even if this method returns `Ok`, the message can still be lost on the
     /// way to the broker, or be dropped as unroutable.
     ///
-    /// The [deadline of a call](crate::ConnectOptions::rpc_deadline) limits the wait for a channel. The publish then
-    /// waits at most 30 seconds for room in the buffer.
+    /// The publish first waits for an open channel, at most until the [RPC
+    /// deadline](crate::ConnectOptions::rpc_deadline). The publish then waits at most 30 seconds for room in the
+    /// buffer.
     ///
     /// # Errors
     /// An error means that the message was not sent.

@@ -39,7 +39,7 @@ const MAX_ERROR: usize = 1000;
 ///
 /// To move a failed message, the worker publishes a copy, and acks the original only after the broker has confirmed the
 /// copy. A message may therefore be handled twice, but is never lost. A failed message counts towards
-/// [`at_once`](Self::at_once) until it has been moved.
+/// [`concurrency`](Self::concurrency) until it has been moved.
 ///
 /// The worker may be unable to publish the headers of a failed message, for example if they leave no room in a frame
 /// for the worker's own headers. In that case the worker logs an error and parks the message at once, without its
@@ -59,7 +59,7 @@ const MAX_ERROR: usize = 1000;
 /// # async fn example() -> Result<(), amqp_client::error::Error> {
 /// let client = Client::connect("amqp://localhost").await?;
 /// let stop = async { drop(tokio::signal::ctrl_c().await) };
-/// client.worker("billing").at_once(20).run(bill, stop).await?;
+/// client.worker("billing").concurrency(20).run(bill, stop).await?;
 /// client.close().await
 /// # }
 /// ```
@@ -68,7 +68,7 @@ const MAX_ERROR: usize = 1000;
 pub struct Worker {
     client: Client,
     queue: String,
-    at_once: u16,
+    concurrency: u16,
     retries: i64,
     delay: Duration,
 }
@@ -79,7 +79,7 @@ impl Client {
         Worker {
             client: self.clone(),
             queue: queue.into(),
-            at_once: 10,
+            concurrency: 10,
             retries: 5,
             delay: Duration::from_secs(30),
         }
@@ -88,8 +88,8 @@ impl Client {
 
 impl Worker {
     /// Sets the maximum number of messages that are handled at the same time. Default: 10.
-    pub fn at_once(mut self, messages: u16) -> Self {
-        self.at_once = messages.max(1);
+    pub fn concurrency(mut self, messages: u16) -> Self {
+        self.concurrency = messages.max(1);
         self
     }
 
@@ -136,7 +136,7 @@ impl Worker {
             let handled = handling::start(&handle, &delivery);
             settle(delivery, handled, failures.clone())
         };
-        handling::each(&self.client, &self.queue, self.at_once, handle, stop).await
+        handling::each(&self.client, &self.queue, self.concurrency, handle, stop).await
     }
 }
 
@@ -198,7 +198,7 @@ impl Failures {
     }
 
     /// Returns the queue to which a failed message must move, and the copy to publish to that queue.
-    fn next_step(&self, delivery: &Delivery, error: &str) -> (&str, Message) {
+    fn queue_and_copy(&self, delivery: &Delivery, error: &str) -> (&str, Message) {
         let mut headers = match delivery.headers() {
             Ok(headers) => headers,
             Err(cause) => return self.without_headers(delivery, &cause),
@@ -221,7 +221,7 @@ impl Failures {
         (queue, message.header(RETRIES, retries.saturating_add(1)))
     }
 
-    /// Like [`next_step`](Self::next_step), for a message whose headers cannot be decoded or published.
+    /// Like [`queue_and_copy`](Self::queue_and_copy), for a message whose headers cannot be decoded or published.
     fn without_headers(&self, delivery: &Delivery, cause: &dyn Display) -> (&str, Message) {
         tracing::error!(failure = %format_args!("{cause:#}"), queue = self.parked, "parking a failed message without its headers");
         (&self.parked, copy(delivery).header(HEADERS_DROPPED, true))
@@ -229,7 +229,7 @@ impl Failures {
 
     /// Publishes the message to the retry queue, or to the queue for parked messages.
     async fn retry_or_park(&self, delivery: &Delivery, error: &str) {
-        let (queue, message) = self.next_step(delivery, error);
+        let (queue, message) = self.queue_and_copy(delivery, error);
         let mut stopped = self.stopped.clone();
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
         // Stops if the channel of the delivery has closed. In that case the broker redelivers the message, so a copy
@@ -238,7 +238,8 @@ impl Failures {
             && let Err(failure) = self.publish_or_park(delivery, queue, &message, error).await
         {
             tracing::warn!(failure = %Chain(&failure), "cannot move a failed message to the retry or parked queue");
-            // Retries a refused publish after a delay. A requeue would make the broker redeliver the message at once.
+            // If the publish was refused, waits and publishes again, because a requeue would cause an immediate
+            // redelivery. Requeues the delivery after any other failure, or if the worker stops during the wait.
             let is_refused = matches!(
                 failure.reason,
                 FailureReason::Unroutable { .. }

@@ -58,10 +58,12 @@ limits! {
         /// fails at once, with [`FrameTooLarge`](amqp_codec::DecodeErrorKind::FrameTooLarge) (501).
         handshake_bytes: u32 = 64 << 10,
         /// The largest body frame in bytes, in both directions, including the 8 bytes around its payload. The client
-        /// asks for this size in tune-ok, or for the server's limit if that is smaller. At least 4,096, or 0 for the
-        /// server's limit. Default: 0. If neither side sets a limit, the client uses 1 MiB. Before tune the limit is
-        /// 4,096. A larger frame closes the connection as soon as its header has arrived, with
-        /// [`FrameTooLarge`](amqp_codec::DecodeErrorKind::FrameTooLarge) (501).
+        /// asks for this size in tune-ok, or for the server's limit if that is smaller. The value must be at least
+        /// 4,096, or 0 to accept the server's limit. Default: 0. If neither side sets a limit, the client uses 1 MiB.
+        /// Before connection.tune the limit is 4,096.
+        ///
+        /// An incoming frame that exceeds the current limit closes the connection as soon as its header has arrived,
+        /// with [`FrameTooLarge`](amqp_codec::DecodeErrorKind::FrameTooLarge) (501).
         frame_bytes: u32 = 0,
         /// The largest method frame or content header frame in bytes. If the negotiated frame size is larger, that size
         /// applies instead. This limit is separate because brokers may send content headers that exceed the negotiated
@@ -99,8 +101,8 @@ limits! {
         /// deliveries from the consumer.
         undelivered_bytes: usize = 64 << 20,
         /// How many returned messages may wait for `Channel::returns`, on all channels together.
-        /// Default: 1,024. Beyond the limit, the channel that buffers most drops its oldest message. `Missed` counts
-        /// the dropped messages.
+        /// Default: 1,024. Beyond the limit, the client drops the oldest message of the channel with the fullest
+        /// buffer. That channel's `returns` reports the number of dropped messages as `Missed`.
         returned_messages: usize = 1024,
         /// The total size in bytes of the buffered returned messages, counting bodies, properties, exchange names,
         /// routing keys and reply texts. Large bodies may occupy twice their size in memory. Default: 16 MiB. Beyond
@@ -117,9 +119,10 @@ limits! {
         /// replies to the server, acks and calls. Default: 2 MiB. Beyond the limit the client stops reading until it
         /// has written enough of these frames. Calls and heartbeats can still time out meanwhile.
         control_frame_bytes: usize = 2 << 20,
-        /// How many bytes of replies to the server a channel may buffer during a commit or rollback. The channel cannot
-        /// send these replies until the commit or rollback is complete. Default: 4 MiB. Beyond the limit the connection
-        /// is closed, with [`Violation::TooManyHeldReplies`](crate::error::Violation::TooManyHeldReplies) (506).
+        /// How many bytes a channel may buffer for its replies to the server, such as flow-ok and cancel-ok, during a
+        /// commit or rollback. The channel cannot send these replies until the commit or rollback is complete. Default:
+        /// 4 MiB. Beyond the limit the connection is closed, with
+        /// [`Violation::TooManyHeldReplies`](crate::error::Violation::TooManyHeldReplies) (506).
         held_reply_bytes: usize = 4 << 20,
     }
 }

@@ -161,7 +161,7 @@ pub enum TlsConfigError {
         name: String,
     },
     /// A configuration from `Tls::from_rustls` is combined with options that it would override.
-    #[error("a custom rustls configuration can only be combined with a server name")]
+    #[error("a custom rustls configuration allows no other TLS option except the server name")]
     RustlsConfigConflict,
 }
 

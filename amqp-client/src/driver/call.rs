@@ -52,7 +52,7 @@ impl Call {
 
     /// Waits for the reply to the method `M`, and converts it to `M::Reply`.
     pub(crate) async fn reply<M: Request>(self, deadline: Duration) -> Result<M::Reply, Error> {
-        let method = match self.within(deadline, M::ID).await? {
+        let method = match self.reply_or_timeout(deadline, M::ID).await? {
             Reply::Method(method) => method.try_into().ok(),
             _ => None,
         };
@@ -61,7 +61,11 @@ impl Call {
     }
 
     /// Waits for the reply. Returns a timeout error if the deadline passes first.
-    pub(crate) async fn within(self, deadline: Duration, method: MethodId) -> Result<Reply, Error> {
+    pub(crate) async fn reply_or_timeout(
+        self,
+        deadline: Duration,
+        method: MethodId,
+    ) -> Result<Reply, Error> {
         let operation = Operation::Reply(method);
         match self.answer_within(deadline, operation).await {
             Some(answer) => Ok(answer?),

@@ -24,7 +24,7 @@ use amqp_codec::ReplyCode;
 /// The id of the next connection. Ids are unique in the process.
 static NEXT_CONNECTION_ID: AtomicU64 = AtomicU64::new(1);
 
-/// The minimum time limit for each address, unless the connect deadline comes sooner.
+/// Each connection attempt gets at least this much time, unless the connect deadline comes sooner.
 const MIN_SHARE: Duration = Duration::from_secs(1);
 
 /// Tries the addresses in order until a connection is open, within the connect deadline.
@@ -361,7 +361,7 @@ where
     let now = Instant::now();
     let deadlines = options.deadlines;
     let left = share.until.map(|until| until - now);
-    let is_cut_short = left.is_some_and(|left| left < deadlines.handshake);
+    let share_expires_first = left.is_some_and(|left| left < deadlines.handshake);
     options.deadlines.handshake = left.unwrap_or(Duration::MAX).min(deadlines.handshake);
     let authenticator = proto::Authenticator::new(&options);
     let shared = Arc::new(Shared::new(proto::Connection::new(
@@ -378,7 +378,7 @@ where
         tracing::info!(connection = id, "connection open");
         return Ok(core);
     };
-    if is_cut_short && is_timeout(&error) {
+    if share_expires_first && is_timeout(&error) {
         let (phase, after) = (Phase::Handshake, share.length);
         return Err(AttemptError::Timeout { phase, after });
     }

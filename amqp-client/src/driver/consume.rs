@@ -11,8 +11,8 @@ use crate::error::UsageError;
 use crate::proto::{ConsumerId, Delivery, RequestId};
 
 impl ChannelCore {
-    /// Starts a consumer. `send` sends basic.consume. `taken` is the delivery buffer that the consumer's handle shares
-    /// with the connection's state.
+    /// Starts a consumer. `send` sends basic.consume. `taken` will hold the deliveries that the consumer's handle has
+    /// taken from the connection's state but has not yielded yet.
     pub(crate) fn start_consumer(
         &self,
         send: impl FnOnce(&mut View<'_>, RequestId) -> Result<(), UsageError>,

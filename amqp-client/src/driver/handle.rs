@@ -99,8 +99,8 @@ impl ConnectionCore {
     }
 
     #[cfg(feature = "client")]
-    pub(crate) fn delivers_to(&self, consumer: crate::proto::ConsumerId) -> bool {
-        self.shared.read(|state| state.delivers_to(consumer))
+    pub(crate) fn is_consumer_active(&self, consumer: crate::proto::ConsumerId) -> bool {
+        self.shared.read(|state| state.is_consumer_active(consumer))
     }
 
     pub(crate) fn server(&self) -> ServerInfo {
@@ -257,7 +257,7 @@ impl ChannelCore {
         // The server may send many deliveries before its close-ok. Raise the limits of the consumers' buffers, so that
         // the client keeps reading until the close-ok.
         let call = self.start_call(send, |state, _| state.raise_consumer_budgets(self.slot))?;
-        call.within(self.deadlines().close, MethodId::CHANNEL_CLOSE)
+        call.reply_or_timeout(self.deadlines().close, MethodId::CHANNEL_CLOSE)
             .await?;
         Ok(())
     }
@@ -330,8 +330,9 @@ impl ChannelCore {
         self.shared().read(|state| state.confirm_status(self.slot))
     }
 
-    /// Polls for the next returned message that no `Confirm` waits for. `Err(n)` reports that `n` such messages were
-    /// dropped. `key` identifies the caller's stored waker, which [`forget_returns`](Self::forget_returns) removes.
+    /// Polls for the next returned message, except for messages that a `Confirm` reports. `Err(n)` reports that `n`
+    /// returned messages were dropped. `key` identifies the caller's stored waker, which
+    /// [`forget_returns`](Self::forget_returns) removes.
     pub(crate) fn poll_returned(
         &self,
         key: &mut Option<u64>,

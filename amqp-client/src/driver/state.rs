@@ -317,7 +317,7 @@ impl State {
     fn hand_out(&mut self, event: proto::Event<OutcomeWaker>) {
         use proto::Event::*;
         match event {
-            // `Settled` does not occur here, because `hand_out_all` gets settled publishes from `take_settled`.
+            // This arm only keeps the match exhaustive. `hand_out_all` gets settled publishes from `take_settled`.
             Settled(_, waiting, _) => self.later.wake(waiting.0),
             Delivered(consumer, delivery) => self.delivered(consumer, [delivery]),
             Reply(request, result) => {

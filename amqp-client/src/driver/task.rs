@@ -127,8 +127,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         }
     }
 
-    /// Handles a failed write. From now on the task only reads, and no longer pauses for slow consumers or unsent
-    /// replies.
+    /// Handles a failed write. From now on the task only reads. Reading no longer pauses when a consumer's buffer is
+    /// full or when too many replies to the server are unsent.
     #[cold]
     fn writing_failed(&mut self, error: io::Error, now: Instant) {
         let until = now + LINGER;
@@ -206,8 +206,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         });
     }
 
-    /// Sets the deadline for writing the last frames after the connection has ended. Returns `Ready` if a write has
-    /// failed, or if there are no frames to send.
+    /// Sets the deadline for writing the last frames after the connection has ended. Returns `Ready` if the task can
+    /// end immediately, because a write has failed or there are no frames to send.
     fn start_linger(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<()> {
         if self.write_failure.is_none() && self.shared.read(|state| state.conn.has_final_frames()) {
             self.linger_until = Some(now + LINGER);
@@ -218,9 +218,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         Poll::Ready(())
     }
 
-    /// Writes the last frames, shuts down the write side, and reads until the peer has closed its side. Without these
-    /// reads, the socket could be closed with unread input, which can discard frames that the peer has not received
-    /// yet.
+    /// Writes the last frames, shuts down the write side, and reads until the peer has closed its side. The reads are
+    /// needed because closing a socket with unread input causes a TCP reset. A reset can discard the last frames before
+    /// the peer receives them.
     fn poll_linger(&mut self, cx: &mut Context<'_>, now: Instant, until: Instant) -> Poll<()> {
         while self.write(cx, now) {}
         if self.write_failure.is_some() {
@@ -272,7 +272,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         let read_deadline = self.write_failure.as_ref().map(|failure| failure.until);
         let next = self.shared.with_task(&mut self.later, |state| {
             state.conn.start_confirm_timeouts(now);
-            // Wakes futures even if more input is waiting. Otherwise they could sleep until their deadlines.
+            // Wakes the futures that wait for confirms or for room to publish, even if there is more input to read.
+            // Otherwise they could sleep until their deadlines.
             let has_more_to_wake = state.wake_awaited();
             if state.conn.closed().is_some() {
                 return Next::Round;

@@ -52,7 +52,7 @@ pub(super) struct Secured<S> {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Hints {
     certificate_asked: bool,
-    certificate_given: bool,
+    has_certificate: bool,
 }
 
 impl Connector {
@@ -106,7 +106,7 @@ impl Connector {
     fn hints(&self) -> Hints {
         Hints {
             certificate_asked: self.request.asked.load(Ordering::Relaxed),
-            certificate_given: self.config.client_auth_cert_resolver.has_certs(),
+            has_certificate: self.config.client_auth_cert_resolver.has_certs(),
         }
     }
 }
@@ -139,7 +139,7 @@ fn rustls_error(error: &io::Error) -> Option<&Error> {
 }
 
 fn classify_error(error: &io::Error, hints: Hints) -> TlsReason {
-    let certificate_reason = match (hints.certificate_asked, hints.certificate_given) {
+    let certificate_reason = match (hints.certificate_asked, hints.has_certificate) {
         (true, false) => Some(TlsReason::ClientCertificateRequired),
         (true, true) => Some(TlsReason::ClientCertificateRefused),
         (false, _) => None,

@@ -289,8 +289,9 @@ impl fmt::Display for Closed {
 }
 
 impl Closed {
-    /// Whether the server closed the channel or connection because of a publish with the exchange and routing key of
-    /// `publication`. `alone` is true if no other publish was in flight.
+    /// Whether `publication` counts as the cause of this close. The server must have named basic.publish as the failed
+    /// method. If other publishes were in flight (`alone` is false), the close must also be a 403 or 404 that names the
+    /// destination of `publication`.
     pub(crate) fn was_caused_by(&self, publication: &Publication, alone: bool) -> bool {
         let caused_by_publish = self.method == Some(MethodId::BASIC_PUBLISH);
         let is_destination_error =

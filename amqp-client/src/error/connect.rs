@@ -45,8 +45,8 @@ pub enum AttemptError {
     /// The AMQP handshake failed.
     #[error(transparent)]
     Handshake(#[from] HandshakeError),
-    /// The attempt exceeded the handshake deadline, or its share of the connect deadline. All attempts share the
-    /// connect deadline.
+    /// The attempt timed out. The time until the connect deadline is divided among the attempts. This attempt used up
+    /// its share, or exceeded the handshake deadline.
     #[error("{phase} took longer than {after:?}")]
     Timeout {
         /// The step that timed out.

@@ -187,8 +187,8 @@ impl Error {
         Repr::Timeout { operation, after }.into()
     }
 
-    /// Builds the error for the case that every connection attempt failed. `expired_deadline` is the duration of the
-    /// connect deadline if that deadline has passed.
+    /// Builds the error for the case that every connection attempt failed. If the connect deadline has passed,
+    /// `expired_deadline` holds the time that was allowed for connecting.
     pub(crate) fn not_connected(
         attempts: Vec<Attempt>,
         expired_deadline: Option<Duration>,

@@ -74,7 +74,7 @@ pub enum HandshakeError {
     /// The login frame (connection.start-ok or connection.secure-ok) is larger than any broker accepts, so the client
     /// did not send it.
     #[error(
-        "the login has {size} bytes, client properties included, and brokers take {max} at most"
+        "the login frame has {size} bytes including the client properties, but brokers accept at most {max}"
     )]
     LoginTooLarge {
         /// The size of the login frame in bytes, including the client properties.

@@ -50,7 +50,7 @@ impl<P> Shared<P> {
         Report {
             channel,
             events: &mut self.events,
-            spent: self.outgoing.spent(),
+            spent: self.outgoing.bodies_to_drop(),
         }
     }
 }
@@ -208,8 +208,8 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
-    /// Whether any acked publish is still waiting in case a basic.return follows the ack. That wait has a deadline
-    /// separate from the confirm timeout.
+    /// Whether the outcome of any acked publish is delayed because a late basic.return may still arrive. The delay has
+    /// its own deadline, separate from the confirm timeout.
     #[inline]
     pub(super) fn awaits_returns(&self) -> bool {
         matches!(&self.mode, Mode::Confirm(publishes) if publishes.awaits_returns())
@@ -362,14 +362,16 @@ impl<P: PublishData> Channel<P> {
         if let Mode::Tx(transaction) = &mut self.mode {
             transaction.published(&publication.message);
         }
-        outgoing.spent().push(unsent.take().message.into_body());
+        outgoing
+            .bodies_to_drop()
+            .push(unsent.take().message.into_body());
         None
     }
 }
 
 /// Appends a method frame to `buf`. Encoding cannot fail, because it fails only for frames over 4 GiB and every method
 /// has already been checked against frame_max.
-#[expect(clippy::expect_used, reason = "independent of the peer")]
+#[expect(clippy::expect_used, reason = "the peer cannot cause this panic")]
 fn encode(channel: u16, method: &impl MethodFields, buf: &mut Vec<u8>) {
     frame::encode_method(channel, method, buf).expect("methods were checked to fit a frame");
 }

@@ -198,8 +198,9 @@ impl<P: PublishData> Connection<P> {
         slot.as_deref().filter(|channel| channel.id == id)
     }
 
-    /// If the publish is acked and its channel has not ended, removes the outcome and returns `true`. If this method
-    /// returns `false`, call [`publish_state`](Self::publish_state) to get the state of the publish.
+    /// Takes the outcome of an acked publish, as a fast path. Returns `true` only if the publish is acked and its
+    /// channel has not ended. If this method returns `false`, call [`publish_state`](Self::publish_state) to get the
+    /// state of the publish.
     #[inline]
     pub fn take_acked(&mut self, id: &ChannelId, seq: PublishSeq) -> bool {
         find_publishes(&mut self.channels, id).is_some_and(|publishes| publishes.take_acked(seq))
@@ -240,8 +241,8 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// Whether the client's unsent replies exceed [`Limits::control_frame_bytes`]. While this is true, the owner must
-    /// not read from the peer.
+    /// Whether the unsent control frames (replies to the server, acks and calls) exceed
+    /// [`Limits::control_frame_bytes`]. While this is true, the owner must not read from the peer.
     pub fn has_too_many_replies(&self) -> bool {
         self.shared.outgoing.has_too_many_replies()
     }

@@ -72,8 +72,8 @@ pub(super) enum Origin {
     Consumer(Option<ConsumerId>),
     /// basic.get-ok, with the number of messages left in the queue.
     Get { message_count: u32 },
-    /// basic.return. `next_seq` was the channel's next publish sequence number when the method frame arrived. The
-    /// return can only belong to a publish with a lower number.
+    /// basic.return. Only publishes with a sequence number below `next_seq` were made before the method frame arrived,
+    /// so only those publishes can match the return.
     Return { code: ReplyCode, next_seq: u64 },
 }
 

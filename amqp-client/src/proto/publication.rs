@@ -17,7 +17,8 @@ pub(super) const RETURN_HEADER_LEN: usize = RETURN_HEADER.len() + size_of::<u64>
 /// holds the channel's frames that are queued behind a large body.
 ///
 /// Returns the offset of the publication's first byte in the outgoing stream, or `u64::MAX` if the offset is not known
-/// yet. If the offset is unknown and `mark` is set, [`Outgoing::pump`] reports the offset later, together with `mark`.
+/// yet. To learn the offset in that case, pass an id for the publish as `mark`. [`Outgoing::pump`] later reports the id
+/// with the offset.
 ///
 /// The caller must have checked that the method and the content header each fit in a frame.
 #[inline]

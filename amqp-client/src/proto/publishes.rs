@@ -1,8 +1,8 @@
 //! Tracks the publishes of a channel in confirm mode, and their outcomes.
 //!
-//! A publish is *open* until it has an outcome, and *settled* afterwards. A publish is *in flight* while it is open or
-//! while the broker still owes a confirm for it. The *owner* is the code that drives the connection and takes the
-//! outcomes.
+//! A publish is *open* until it has an outcome, and *settled* afterwards. An open publish is *in flight*. A publish
+//! that is settled without a confirm, for example after a timeout, stays in flight until its confirm arrives. The
+//! *owner* is the code that drives the connection and takes the outcomes.
 
 #![expect(
     clippy::arithmetic_side_effects,
@@ -211,7 +211,7 @@ impl<P: PublishData> Publishes<P> {
 
     /// Whether timed-out publishes prevent the message from being published. If they do, only a late confirm can
     /// unblock the message.
-    pub(crate) fn is_held_by_timed_out(&self, need: RoomNeeded) -> bool {
+    pub(crate) fn is_blocked_by_timeouts(&self, need: RoomNeeded) -> bool {
         let one_at_a_time = need.mandatory && !self.options.adds_return_number;
         self.late.len() >= self.options.max_in_flight
             || (one_at_a_time && self.late.contains(&self.last_mandatory))
@@ -453,7 +453,7 @@ impl<P: PublishData> Publishes<P> {
                 self.outcomes.settle(
                     seq,
                     open,
-                    Ending::Lost(UnknownReason::UnknownReturn),
+                    Ending::GaveUp(UnknownReason::UnknownReturn),
                     report,
                 );
             }
@@ -462,7 +462,7 @@ impl<P: PublishData> Publishes<P> {
             self.outcomes.settle(
                 seq,
                 open,
-                Ending::Lost(UnknownReason::UnknownReturn),
+                Ending::GaveUp(UnknownReason::UnknownReturn),
                 report,
             );
         }
@@ -524,7 +524,7 @@ impl<P: PublishData> Publishes<P> {
             } = self;
             open.remove_through(last_seq, |seq, open| {
                 late.insert(seq);
-                outcomes.settle(seq, open, Ending::Lost(UnknownReason::TimedOut), report);
+                outcomes.settle(seq, open, Ending::GaveUp(UnknownReason::TimedOut), report);
             });
         }
         while let Some(&(seq, _)) = self
@@ -544,8 +544,8 @@ impl<P: PublishData> Publishes<P> {
     ///
     /// `is_only_publish` is true if only one publish was in flight, so that no other publish can have caused the close.
     ///
-    /// `unknown_reason` is called for each publish, unless the broker is known to have refused that publish.
-    /// `unknown_reason` takes the offset of the publish in the outgoing stream, and returns the [`UnknownReason`].
+    /// A publish that caused the close gets the reason [`UnknownReason::Refused`]. For every other publish,
+    /// `unknown_reason` chooses the reason from the publish's offset in the outgoing stream.
     pub(crate) fn end(
         &mut self,
         closed: &Arc<Closed>,
@@ -557,14 +557,14 @@ impl<P: PublishData> Publishes<P> {
         // The broker has acked the publishes in `awaiting_return`, so it cannot have refused them.
         for (seq, open) in std::mem::take(&mut outcomes.awaiting_return) {
             let reason = unknown_reason(open.start);
-            outcomes.settle(seq, open, Ending::Lost(reason), report);
+            outcomes.settle(seq, open, Ending::GaveUp(reason), report);
         }
         open.remove_all(|seq, open| {
             let reason = match closed.was_caused_by(&open.publication, is_only_publish) {
                 true => UnknownReason::Refused(closed.clone()),
                 false => unknown_reason(open.start),
             };
-            outcomes.settle(seq, open, Ending::Lost(reason), report);
+            outcomes.settle(seq, open, Ending::GaveUp(reason), report);
         });
         self.late.clear();
         self.deadlines.clear();
@@ -572,8 +572,8 @@ impl<P: PublishData> Publishes<P> {
 }
 
 impl<P: PublishData> Outcomes<P> {
-    /// Handles the ack or nack of one publish. If `return_deadline` is set, an acked mandatory publish stays open until
-    /// that time, because a basic.return may still arrive.
+    /// Handles the ack or nack of one publish. If `return_deadline` is set, an acked mandatory publish waits in
+    /// `awaiting_return` until that time, because a basic.return may still arrive.
     ///
     /// Forced inlining saves 33 instructions for each publish.
     #[inline(always)]
@@ -663,7 +663,7 @@ impl<P: PublishData> Outcomes<P> {
                 Outcome::Acked
             }
             (None, Ending::Nack) => Outcome::Nacked(Box::new(publication)),
-            (None, Ending::Lost(reason)) => Outcome::Unknown {
+            (None, Ending::GaveUp(reason)) => Outcome::Unknown {
                 publication: Box::new(publication),
                 reason,
             },
@@ -709,7 +709,7 @@ enum Ending {
     Ack,
     Nack,
     /// The client has stopped waiting, for this reason.
-    Lost(UnknownReason),
+    GaveUp(UnknownReason),
 }
 
 impl Ending {
@@ -732,7 +732,7 @@ impl ReturnReason {
             followed_by: match ending {
                 Ending::Ack => FollowedBy::Ack,
                 Ending::Nack => FollowedBy::Nack,
-                Ending::Lost(_) => FollowedBy::Nothing,
+                Ending::GaveUp(_) => FollowedBy::Nothing,
             },
         }))
     }

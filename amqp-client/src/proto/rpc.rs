@@ -70,7 +70,7 @@ impl RpcQueue {
     /// Adds a method to the front of the queue. The client uses this to undo an abandoned request whose reply has just
     /// arrived.
     pub(super) fn push_first(&mut self, rpc: Rpc) {
-        debug_assert!(!self.in_flight, "a reply has just come");
+        debug_assert!(!self.in_flight, "no method is in flight after a reply");
         self.queue.push_front(rpc);
     }
 
@@ -96,8 +96,8 @@ impl RpcQueue {
     /// Handles basic.qos-ok. Returns `true` if it answers a basic.qos that the client sent for a consumer. No caller
     /// waits for that reply.
     ///
-    /// A qos-ok does not say which basic.qos it answers. Each qos-ok therefore decrements `prefetches` if possible, and
-    /// is passed to a caller only if `prefetches` is already 0.
+    /// A qos-ok does not say which basic.qos it answers. The client therefore assumes that the basic.qos methods
+    /// counted in `prefetches` are answered first. A caller gets a qos-ok only when `prefetches` is 0.
     pub(super) fn recv_prefetch_ok(&mut self) -> bool {
         let answers = self.prefetches > 0;
         self.prefetches -= usize::from(answers);

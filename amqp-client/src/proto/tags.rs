@@ -2,7 +2,7 @@
 
 #![expect(
     clippy::arithmetic_side_effects,
-    reason = "counts entries in memory, and tags below `u64::MAX`, which is never inserted"
+    reason = "counts are limited by memory, and every inserted tag is below `u64::MAX`"
 )]
 
 use std::collections::BTreeMap;

@@ -19,7 +19,7 @@ use crate::message::{Message, Unsent};
 /// The size of the fields that precede the properties in a content header: class, weight and body size.
 const CONTENT_HEADER_FIXED: usize = 12;
 /// The size of a table's length field.
-const TABLE_LEN: usize = 4;
+const TABLE_PREFIX_LEN: usize = 4;
 
 /// One channel, borrowed from its [`Connection`](super::Connection). A call that returns an error sends nothing.
 pub struct ChannelView<'a, P> {
@@ -75,7 +75,7 @@ pub(super) fn frame_max(negotiated: &Option<TuneOk>) -> u32 {
 #[cold]
 fn channel_full_error<P: PublishData>(mode: &Mode<P>, need: RoomNeeded) -> NotSent {
     match mode {
-        Mode::Confirm(publishes) if publishes.is_held_by_timed_out(need) => {
+        Mode::Confirm(publishes) if publishes.is_blocked_by_timeouts(need) => {
             let timed_out = publishes.timed_out();
             NotSent::Unconfirmed { timed_out }
         }
@@ -152,7 +152,7 @@ impl<P: PublishData> ChannelView<'_, P> {
         let return_header_len = match properties.has(Property::Headers) {
             _ if !numbered => 0,
             true => RETURN_HEADER_LEN,
-            false => TABLE_LEN + RETURN_HEADER_LEN,
+            false => TABLE_PREFIX_LEN + RETURN_HEADER_LEN,
         };
         let header = CONTENT_HEADER_FIXED + properties.encoded_len() + return_header_len;
         self.check_fits(FRAME_OVERHEAD + header)
@@ -304,7 +304,8 @@ impl<P: PublishData> ChannelView<'_, P> {
     }
 
     /// Checks that the consumer tag is not in use. RabbitMQ closes the connection with code 530 if a second consumer on
-    /// the channel uses the same tag.
+    /// the channel uses the same tag. `after_queued_methods` is true if the basic.consume waits behind the queued
+    /// synchronous methods, which may free the tag.
     fn check_consumer_tag(
         &self,
         consume: &basic::Consume<'_>,

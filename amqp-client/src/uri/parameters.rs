@@ -97,7 +97,7 @@ impl Parameters {
                 tls("server_name_indication")?,
                 &mut self.server_name_indication,
                 || match value.as_str() {
-                    "" => Err("a host name, or disable"),
+                    "" => Err("a host name or `disable`"),
                     "disable" => Ok(ServerName::Disabled),
                     _ => Ok(ServerName::Name(value)),
                 },

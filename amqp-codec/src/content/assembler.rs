@@ -67,7 +67,7 @@ impl Layout {
 #[non_exhaustive]
 pub enum ContentError {
     /// A method arrived before the content was complete.
-    #[error("method within a content")]
+    #[error("method frame before the content was complete")]
     UnexpectedMethod,
     /// A content header arrived without a method before it.
     #[error("content header without a method before it")]
@@ -79,7 +79,7 @@ pub enum ContentError {
     #[error("content header of class {0}")]
     WrongClass(u16),
     /// The body is longer than the header announced.
-    #[error("content body of {size} bytes or more where {announced} were announced")]
+    #[error("content body has at least {size} bytes, but its header announced {announced}")]
     BodyTooLong {
         /// The number of body bytes received, including the frame that caused the error.
         size: u64,
@@ -238,7 +238,7 @@ impl<M> Assembler<M> {
         let is_small = announced <= Self::SMALL_BODY as u64;
         #[expect(
             clippy::arithmetic_side_effects,
-            reason = "the scratch space has only grown since the header"
+            reason = "`layout.body` is an earlier length of `scratch`, which has not shrunk"
         )]
         let received_before = match is_small {
             true => self.scratch.len() - layout.body as usize,

@@ -155,7 +155,8 @@ pub struct PublishFields<'a> {
 /// A faster version of [`encode_head`] for basic.publish. The caller must write a body of `body_len` bytes next, and
 /// must check that no frame exceeds `frame_max`.
 ///
-/// `header` is an encoded table entry to insert before the message's own headers. An empty slice inserts nothing.
+/// `header` is an extra entry for the `headers` table, already encoded. The entry is inserted at the start of the
+/// table. An empty slice inserts nothing.
 #[inline]
 #[expect(
     clippy::cast_possible_truncation,

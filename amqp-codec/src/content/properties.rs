@@ -94,8 +94,8 @@ pub struct RawProperties<'a>(&'a [u8]);
 const UNDEFINED_FLAGS: u16 = Property::ClusterId.flag() - 1;
 /// The length of the flags in bytes.
 pub(super) const FLAGS_LEN: usize = 2;
-/// The length of a table's length field in bytes.
-const TABLE_LEN: usize = 4;
+/// The size in bytes of the prefix that holds a table's length.
+const TABLE_PREFIX_LEN: usize = 4;
 
 impl<'a> RawProperties<'a> {
     /// Wraps encoded properties without validating them.
@@ -143,7 +143,7 @@ impl<'a> RawProperties<'a> {
 
     fn header_entries(self) -> Option<&'a [u8]> {
         let value = self.value(Property::Headers)?;
-        value.get(TABLE_LEN..value_end(HEADERS, value, 0)?)
+        value.get(TABLE_PREFIX_LEN..value_end(HEADERS, value, 0)?)
     }
 
     /// Whether [`decode`](Self::decode) would succeed. This check is cheaper than decoding, because it skips the
@@ -226,7 +226,7 @@ fn value_end(flag: u16, values: &[u8], at: usize) -> Option<usize> {
         _ if flag & (HEADERS | OCTETS | TIMESTAMP) == 0 => at + 1 + usize::from(*values.get(at)?),
         HEADERS => {
             let len = u32::from_be_bytes(*values.get(at..)?.first_chunk()?);
-            (at + TABLE_LEN).checked_add(usize::try_from(len).ok()?)?
+            (at + TABLE_PREFIX_LEN).checked_add(usize::try_from(len).ok()?)?
         }
         TIMESTAMP => at + 8,
         _ => at + 1,
@@ -405,6 +405,7 @@ impl PropertyBuf {
         split.unwrap_or_default()
     }
 
+    /// Returns the property flags without the headers and the delivery mode, which are stored separately.
     #[inline]
     fn flags_of_values(&self) -> u16 {
         self.flags & !(HEADERS | DELIVERY_MODE)
@@ -473,7 +474,7 @@ impl PropertyBuf {
         let mode_len = usize::from(flags & DELIVERY_MODE != 0);
         let table_len = match flags & HEADERS {
             0 => 0,
-            _ => TABLE_LEN + header.len(),
+            _ => TABLE_PREFIX_LEN + header.len(),
         };
         FLAGS_LEN + self.bytes.len() + mode_len + table_len
     }

@@ -29,7 +29,8 @@ pub(super) fn check_table(content: &[u8], limits: &Limits) -> Result<(), DecodeE
         }
         let rest = content.get(at..walk.level.end).unwrap_or_default();
         match walk.entry(rest, limits) {
-            // `rest` holds the container's bytes after this entry. `next` is the offset of the entry's end.
+            // `rest` holds the remaining bytes of the current level. `container` is `Some` if the entry's value is a
+            // nested table or array. `next` is the offset of the entry's end.
             Ok((rest, container)) => {
                 let next = walk.level.end - rest.len();
                 at = match container {

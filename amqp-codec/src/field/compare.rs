@@ -17,10 +17,10 @@ impl Table<'_> {
         all_equal(vec![Pair::Tables(self.as_bytes(), other.as_bytes())])
     }
 
-    /// Whether this table contains all entries of `sent`, ignoring the keys in `except`. Entries are compared as in
-    /// [`eq_as_map`](Self::eq_as_map). This table may have more entries than `sent`.
-    pub fn contains_as_map(&self, sent: &Table<'_>, except: &[&str]) -> bool {
-        self == sent || self.to_map().count_extra_keys(sent, except).is_some()
+    /// Whether this table contains all entries of `subset`, ignoring the keys in `except`. Entries are compared as in
+    /// [`eq_as_map`](Self::eq_as_map). This table may have more entries than `subset`.
+    pub fn contains_as_map(&self, subset: &Table<'_>, except: &[&str]) -> bool {
+        self == subset || self.to_map().count_extra_keys(subset, except).is_some()
     }
 
     /// Returns the entries sorted by key, which makes repeated comparisons with other tables cheaper.
@@ -39,12 +39,13 @@ pub struct TableMap<'t> {
 }
 
 impl TableMap<'_> {
-    /// Returns the number of keys in this map that are not in `sent`. Returns `None` unless the map contains all
-    /// entries of `sent`, as defined by [`Table::contains_as_map`].
-    pub fn count_extra_keys(&self, sent: &Table<'_>, except: &[&str]) -> Option<usize> {
+    /// Returns the number of keys in this map that are not in `subset`. Returns `None` if an entry of `subset` is
+    /// missing from this map or has a different value. That check skips the keys in `except`, like
+    /// [`Table::contains_as_map`].
+    pub fn count_extra_keys(&self, subset: &Table<'_>, except: &[&str]) -> Option<usize> {
         let mut pending = Vec::new();
         let mut common_keys = 0_usize;
-        for (key, value) in first_entries(sent.as_bytes()) {
+        for (key, value) in first_entries(subset.as_bytes()) {
             let found = self.entries.binary_search_by(|(name, _)| name.cmp(&key));
             let own = found.ok().and_then(|index| self.entries.get(index));
             common_keys = common_keys.saturating_add(usize::from(own.is_some()));

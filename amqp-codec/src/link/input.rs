@@ -25,7 +25,7 @@ pub struct Input {
     /// The size in bytes of the allocation that `buffer` points into.
     allocation_size: usize,
     limits: Limits,
-    /// The method whose small messages are decoded as one [`InputFrame::Content`].
+    /// If a small message starts with this method, its frames are decoded together as one [`InputFrame::Content`].
     content_method: MethodId,
     /// True at the start of the stream, where the peer may send a protocol header instead of a frame.
     at_stream_start: bool,

@@ -19,7 +19,7 @@ use crate::frame::{self, FRAME_END, FRAME_OVERHEAD};
 
 /// Bodies of at least this many bytes are sent without being copied. Smaller bodies are copied into the frame buffer.
 const MIN_SPLICE_LEN: usize = 4096;
-/// A batch of this many bytes counts as full, so `next_turn` stops selecting backlogs to move into it.
+/// The length in bytes at which a batch is full. `next_turn` returns `None` while the batch is full.
 const FULL_BATCH_LEN: usize = 256 * 1024;
 /// The maximum capacity in bytes that a frame buffer keeps after its batch has been sent.
 const MAX_RETAINED_CAPACITY: usize = 1 << 20;
@@ -247,11 +247,11 @@ impl Outgoing {
     /// Returns the bodies that are no longer needed. Take them regularly, and drop them without holding a lock, because
     /// dropping a body that was created with [`Bytes::from_owner`] can run application code.
     #[inline]
-    pub fn spent(&mut self) -> &mut Vec<Bytes> {
+    pub fn bodies_to_drop(&mut self) -> &mut Vec<Bytes> {
         &mut self.spent
     }
 
-    /// Whether [`spent`](Self::spent) contains bodies.
+    /// Whether [`bodies_to_drop`](Self::bodies_to_drop) contains bodies.
     #[inline]
     pub fn has_spent_bodies(&self) -> bool {
         !self.spent.is_empty()
@@ -282,8 +282,9 @@ impl Outgoing {
     /// peer that sends requests without reading the replies could exhaust the memory.
     ///
     /// Every frame that is not part of a message counts as a reply. Messages do not count, because confirms must still
-    /// be read while a large message is being sent. Call [`count_as_reply`](Self::count_as_reply) to count a message as
-    /// a reply. The result is always false after [`seal`](Self::seal), because no more replies are sent.
+    /// be read while a large message is being sent. [`count_as_reply`](Self::count_as_reply) makes an exception for a
+    /// message that the peer has requested. The result is always false after [`seal`](Self::seal), because no more
+    /// replies are sent.
     pub fn has_too_many_replies(&self) -> bool {
         !self.sealed && self.reply_bytes + self.reply_bytes_backlogged > self.reply_limit
     }

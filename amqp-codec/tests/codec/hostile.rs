@@ -31,7 +31,7 @@ fn nested(levels: usize, tag: u8) -> Vec<u8> {
 }
 
 #[test]
-fn nesting_is_bounded_not_recursed() {
+fn deep_nesting_does_not_overflow_the_stack() {
     for tag in [b'F', b'A'] {
         let deep = nested(100_000, tag);
         let error = Table::decode(&deep, &Limits::default()).unwrap_err();

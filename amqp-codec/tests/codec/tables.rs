@@ -316,8 +316,8 @@ fn contains_as_map() {
     assert!(!table! { "a" => 1 }.contains_as_map(&sent, &["BCC"]));
     assert!(!table! { "a" => 1, "b" => 3 }.contains_as_map(&sent, &["BCC"]));
     assert!(relayed.contains_as_map(&Table::EMPTY, &[]));
-    // `count_extra_keys` counts the keys that are in `relayed` but not in the table passed to it. The second argument
-    // lists keys whose values are not compared.
+    // `count_extra_keys` counts the keys that are in `relayed` but not in the first argument. The second argument lists
+    // keys whose values are not compared.
     let map = relayed.to_map();
     assert_eq!(map.count_extra_keys(&sent, &["BCC"]), Some(1));
     assert_eq!(map.count_extra_keys(&sent, &[]), None);

@@ -183,7 +183,7 @@ async fn a_worker_retries_a_message_although_its_queue_is_full() {
             Err("no")
         }
     };
-    let worker = client.worker("small").at_once(1);
+    let worker = client.worker("small").concurrency(1);
     let worker = worker.retries(1, Duration::from_millis(100));
     let running = tokio::spawn(worker.run(handle, std::future::pending()));
     let publisher = client.publisher();

@@ -24,7 +24,7 @@ where
     let (stop, stopped) = oneshot::channel();
     let worker = client
         .worker("work")
-        .at_once(3)
+        .concurrency(3)
         .retries(2, Duration::from_millis(50));
     let stopped = async { _ = stopped.await };
     let running = tokio::spawn(async move { worker.run(handle, stopped).await.unwrap() });

@@ -18,7 +18,7 @@ use crate::support::*;
 /// Squares numbers until the returned sender is dropped or used. "panic" makes it panic.
 async fn serve(client: &Client) -> (oneshot::Sender<()>, JoinHandle<()>) {
     let (stop, stopped) = oneshot::channel();
-    let server = client.server("square").at_once(20);
+    let server = client.server("square").concurrency(20);
     let stopped = async { _ = stopped.await };
     let running = tokio::spawn(async move { server.run(square, stopped).await.unwrap() });
     // The server may not have declared its queue yet.
@@ -188,7 +188,7 @@ async fn a_server_that_stops_answers_what_it_has_and_leaves_the_rest_to_the_next
             square(request).await
         }
     };
-    let server = client.server("square").at_once(1);
+    let server = client.server("square").concurrency(1);
     let running = tokio::spawn(async move { server.run(slow, async { _ = stopped.await }).await });
     until("the queue", || broker.queue("square").consumers() == 1).await;
     let requester = client.requester();

@@ -34,6 +34,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
             _ = ctrl_c() => {}
         }
     };
-    client.worker("jobs").at_once(20).run(work, stop).await?;
+    client
+        .worker("jobs")
+        .concurrency(20)
+        .run(work, stop)
+        .await?;
     Ok(client.close().await?)
 }

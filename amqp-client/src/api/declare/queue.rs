@@ -55,8 +55,8 @@ impl QueueDeclare {
         }
     }
 
-    /// Lets the server name the queue. `local` is the program's own name for the queue. Checks the length of `local`,
-    /// and returns it with the declaration.
+    /// Clears the queue's name, so that the server chooses the name. `local` is an alias that identifies the queue
+    /// within the client. Returns the alias and the declaration. Records an error if the alias is too long.
     #[cfg(feature = "client")]
     pub(crate) fn named_by_server(mut self, local: String) -> (ShortStr<'static>, Self) {
         self.method.queue = ShortStr::EMPTY;

@@ -55,7 +55,7 @@ impl Batch {
     /// # Cancel safety
     /// Messages may be sent as soon as the future is first polled. Dropping the future discards the outcomes of the
     /// sent messages, and the remaining messages are not published.
-    #[must_use = "only its result says whether a message was confirmed"]
+    #[must_use = "check the results to see which messages were confirmed"]
     pub async fn commit(self) -> Vec<Result<Published, PublishFailure>> {
         let Batch {
             publisher,

@@ -50,7 +50,7 @@ use crate::message::Publication;
 #[must_use = "a sink publishes only the messages that are sent into it"]
 pub struct PublishSink {
     publisher: Publisher,
-    at_once: usize,
+    concurrency: usize,
     running: JoinSet<Result<Published, PublishFailure>>,
     /// The outcomes that the program has not read.
     outcomes: VecDeque<Result<Published, PublishFailure>>,
@@ -85,10 +85,10 @@ fn store_waker(stored_waker: &Mutex<Option<Waker>>, waker: &Waker) {
 }
 
 impl PublishSink {
-    pub(super) fn new(publisher: Publisher, at_once: usize) -> Self {
+    pub(super) fn new(publisher: Publisher, concurrency: usize) -> Self {
         PublishSink {
             publisher,
-            at_once: at_once.max(1),
+            concurrency: concurrency.max(1),
             running: JoinSet::new(),
             outcomes: VecDeque::new(),
             wakers: Arc::default(),
@@ -131,7 +131,7 @@ impl Sink<Publication> for PublishSink {
     type Error = Infallible;
 
     fn poll_ready(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        let limit = self.at_once;
+        let limit = self.concurrency;
         self.poll_running(limit, cx)
     }
 

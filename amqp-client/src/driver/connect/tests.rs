@@ -32,7 +32,7 @@ async fn connect_error(
 ) -> Error {
     let resolve = |host: String, _| std::future::ready(resolve(&host));
     match connect_with_resolver(options, resolve).await {
-        Ok(_) => panic!("nobody there speaks AMQP"),
+        Ok(_) => panic!("connected, although no test server speaks AMQP"),
         Err(error) => error,
     }
 }

@@ -193,7 +193,8 @@ impl State {
         }
     }
 
-    /// Stops counting the consumer as stalled. The task reads from the socket again when no consumer is stalled.
+    /// Records that the consumer no longer stalls the connection. The task reads from the socket again when no consumer
+    /// stalls the connection.
     pub(super) fn unstall(&mut self, consumer: ConsumerId) {
         if let Some(slot) = self.consumers.get_mut(&consumer)
             && std::mem::take(&mut slot.stalls)
@@ -234,7 +235,7 @@ impl State {
 
     /// Returns whether the consumer is still active.
     #[cfg(feature = "client")]
-    pub(in crate::driver) fn delivers_to(&self, consumer: ConsumerId) -> bool {
+    pub(in crate::driver) fn is_consumer_active(&self, consumer: ConsumerId) -> bool {
         let slot = self.consumers.get(&consumer);
         slot.is_some_and(|slot| slot.end.is_none())
     }

@@ -65,8 +65,8 @@ impl<T> Queue<T> {
 #[derive(Default)]
 pub(super) struct RoomWaiters {
     queue: Queue<RoomNeeded>,
-    /// The number of futures that earlier waves have woken. This number is also the size of the next wave, unless
-    /// `FIRST_WAVE` is larger. It is reset to 0 when a wave finds no more futures that can publish.
+    /// The number of futures that earlier waves have woken. The next wave wakes up to `max(woken, FIRST_WAVE)` futures.
+    /// `woken` is reset to 0 when a wave finds no more futures that can publish.
     woken: usize,
 }
 

@@ -36,12 +36,12 @@ impl<P: PublishData> Channel<P> {
     #[inline]
     pub(in crate::proto) fn close_if_settled(&mut self, shared: &mut Shared<P>) {
         if self.close_when_settled.is_some() {
-            self.close_now_if_settled(shared);
+            self.close_if_settled_cold(shared);
         }
     }
 
     #[cold]
-    fn close_now_if_settled(&mut self, shared: &mut Shared<P>) {
+    fn close_if_settled_cold(&mut self, shared: &mut Shared<P>) {
         if let State::Open = self.state
             && !self.has_unsettled()
             && let Some((code, text)) = self.close_when_settled.take()

@@ -271,16 +271,17 @@ impl<P: PublishData> Channel<P> {
         } = self.end_transaction();
         for delivery in settled {
             match &mut self.mode {
-                // The rollback has made this delivery unsettled, but a held ack or nack with `multiple` covers it. The
-                // delivery therefore counts as settled in the next transaction.
+                // The rollback has made this delivery unsettled. However, `send_held` below sends an ack or nack with
+                // `multiple`, which settles the delivery again as part of the next transaction.
                 Mode::Tx(next) if Some(delivery) <= held_through => next.settled(delivery, true),
                 Mode::Tx(_) | Mode::Plain | Mode::Selecting(_) | Mode::Confirm(_) => {
                     self.consumers.restore(delivery)
                 }
             }
         }
-        // The rollback has undone these requeues, so they are sent again. They must precede the held frames. Otherwise
-        // a held ack with `multiple` would ack these deliveries.
+        // The client had requeued these deliveries because the program dropped them. The rollback has undone the
+        // requeues, so the client repeats them. The requeues must precede the held frames. Otherwise a held ack with
+        // `multiple` would ack these deliveries.
         for delivery in requeued {
             self.requeue(delivery, shared);
         }

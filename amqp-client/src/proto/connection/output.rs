@@ -113,13 +113,13 @@ impl<P: PublishData> Connection<P> {
     #[inline]
     pub fn take_spent_bodies(&mut self, taken: &mut Vec<Bytes>) {
         debug_assert!(taken.is_empty(), "`taken` must be empty");
-        std::mem::swap(self.shared.outgoing.spent(), taken);
+        std::mem::swap(self.shared.outgoing.bodies_to_drop(), taken);
     }
 
     /// Stores a body that the caller no longer needs, so that the body can be dropped later without holding a lock.
     /// [`take_spent_bodies`](Self::take_spent_bodies) returns the stored bodies.
     pub fn defer_drop(&mut self, body: Bytes) {
-        self.shared.outgoing.spent().push(body);
+        self.shared.outgoing.bodies_to_drop().push(body);
     }
 
     /// Moves the pending deliveries into `taken`, which must be empty. This method is faster than getting each delivery

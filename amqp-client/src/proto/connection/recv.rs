@@ -33,7 +33,8 @@ impl<P: PublishData> Connection<P> {
     }
 
     /// Like [`handle_input`](Self::handle_input), but handles at most `frames` frames, so that a caller that holds a
-    /// lock can release it between calls. A small delivery that has arrived completely may count as a single frame.
+    /// lock can release it between calls. The method, header and body frames of a small delivery may count as one frame
+    /// toward this limit if all three have arrived.
     ///
     /// Returns whether more frames may be waiting. Before the next call, the caller must answer any pending
     /// authentication [challenge](Self::take_challenge).
@@ -116,8 +117,9 @@ impl<P: PublishData> Connection<P> {
             cause == CloseCause::EndOfStream && written >= self.shared.outgoing.handed_out();
         let closed = match &self.state {
             // The server may end the stream instead of sending close-ok, so a clean end of stream completes the
-            // client's close. A reset is reported as a transport failure, because the server may not have read the last
-            // frames. However, if the client was closing because of an error, that error remains the reason.
+            // client's close. If the client was closing because of an error, that error stays the close reason even
+            // after a reset. Any other reset is a transport failure, because the server may not have read the last
+            // frames.
             State::Closing {
                 closed, sent: true, ..
             } if is_clean || closed.cause.is_some() => closed.clone(),

@@ -90,7 +90,7 @@ impl<P: PublishData> Connection<P> {
         // If other bytes are waiting to be sent, no heartbeat frame is needed, because any traffic counts as a
         // heartbeat.
         if self.shared.outgoing.is_empty() {
-            #[expect(clippy::expect_used, reason = "independent of the peer")]
+            #[expect(clippy::expect_used, reason = "writing to a `Vec` cannot fail")]
             self.shared.outgoing.write_even_if_sealed(|buf| {
                 frame::encode_heartbeat(buf).expect("a vector has room");
             });

@@ -527,7 +527,7 @@ fn a_body_above_the_limit_closes_only_the_channel() {
 }
 
 #[test]
-fn a_close_ok_to_a_close_that_was_not_sent_is_a_violation() {
+fn a_close_ok_is_a_violation_while_the_close_is_still_queued() {
     let tune = connection::Tune {
         frame_max: 4096,
         ..tune()

@@ -62,7 +62,7 @@ fn a_close_fails_if_the_server_may_not_have_read_it() {
 }
 
 #[test]
-fn a_close_waits_for_confirms_for_half_of_its_deadline() {
+fn a_close_stops_waiting_for_confirms_halfway_to_its_deadline() {
     let (mut session, _) = with_publish();
     close(&mut session);
     session.advance(seconds(14));

@@ -205,7 +205,7 @@ fn publishes_before_confirm_select_get_no_sequence_number() {
 }
 
 #[test]
-fn one_open_publish_does_not_keep_later_publishes_in_memory() {
+fn one_unconfirmed_publish_does_not_keep_later_publishes_in_memory() {
     let (mut session, id) = with_publishes(1);
     for tag in 2..=100_001 {
         session.publish(id, plain("x"));

@@ -299,8 +299,8 @@ fn publish_offsets(sent: &[u8]) -> (Vec<u64>, Vec<u64>) {
 
 /// Publishes a large and a small message, then ends the transport. Returns the `written` flag of both outcomes.
 ///
-/// The closure `written` receives the length of the first output batch and the total length of all batches. It returns
-/// the number of bytes that the transport has accepted.
+/// The closure chooses how many bytes the transport has accepted. Its arguments are the length of the first output
+/// batch and the total length of all batches.
 fn written_flags(written: impl FnOnce(u64, u64) -> u64) -> Vec<bool> {
     let tune = connection::Tune {
         frame_max: 4096,

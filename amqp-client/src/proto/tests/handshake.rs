@@ -530,6 +530,6 @@ fn nothing_is_sent_before_the_protocol_header() {
         failure(&mut session),
         HandshakeError::Closed { .. }
     ));
-    assert!(session.sent().is_empty(), "an answer without the header");
+    assert!(session.sent().is_empty(), "close-ok preceded the header");
     session.assert_ended();
 }

@@ -22,7 +22,7 @@ enum Step {
     Return {
         index: prop::sample::Index,
     },
-    Pass {
+    AdvanceClock {
         seconds: u64,
     },
     Transmit,
@@ -38,7 +38,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         8 => (index(), any::<bool>(), any::<bool>())
             .prop_map(|(index, multiple, ack)| Step::Confirm { index, multiple, ack }),
         4 => index().prop_map(|index| Step::Return { index }),
-        2 => (1..8u64).prop_map(|seconds| Step::Pass { seconds }),
+        2 => (1..8u64).prop_map(|seconds| Step::AdvanceClock { seconds }),
         2 => Just(Step::Transmit),
         1 => Just(Step::CloseChannel),
         1 => Just(Step::ServerClosesChannel),
@@ -206,7 +206,7 @@ proptest! {
                         session.feed_in_pieces(server, &mut sizes);
                     }
                 }
-                Step::Pass { seconds: elapsed } => {
+                Step::AdvanceClock { seconds: elapsed } => {
                     session.advance(seconds(elapsed));
                     model.expire(session.now);
                 }

@@ -107,7 +107,7 @@ fn the_outcome_records_a_nack_that_follows_the_return() {
 }
 
 #[test]
-fn the_outcome_is_returned_even_if_no_confirm_follows_the_return() {
+fn a_publish_counts_as_returned_even_without_a_confirm() {
     let (mut session, id) = confirm_session();
     let same = mandatory("same");
     publish_all(&mut session, id, std::slice::from_ref(&same));
@@ -130,7 +130,7 @@ fn the_outcome_is_returned_even_if_no_confirm_follows_the_return() {
 /// A broker may change a message before returning it. RabbitMQ replaces the direct reply-to address and removes `BCC`.
 /// Its interceptors may also add headers.
 #[test]
-fn a_changed_message_is_returned_as_it_was_published() {
+fn the_outcome_holds_the_original_message() {
     let (mut session, id) = confirm_session();
     let sent = publication(
         Message::new("")
@@ -244,8 +244,8 @@ fn a_return_without_a_known_number_leaves_mandatory_publishes_unknown() {
     };
     let none = wire().returned_with(1, &same, &Properties::EMPTY);
     let unreadable = wire().returned_with(1, &same, &deep);
-    let never_given = [0, 5, u64::MAX].map(|number| wire().returned(1, &same, number));
-    for server in [none, unreadable].into_iter().chain(never_given) {
+    let bad_numbers = [0, 5, u64::MAX].map(|number| wire().returned(1, &same, number));
+    for server in [none, unreadable].into_iter().chain(bad_numbers) {
         let (mut session, id) = confirm_session();
         let sent = [same.clone(), plain("same"), same.clone(), same.clone()];
         publish_all(&mut session, id, &sent);
@@ -451,7 +451,7 @@ fn outside_confirm_mode_returns_are_events() {
 }
 
 #[test]
-fn the_outcome_of_a_dropped_confirm_is_not_kept() {
+fn the_outcome_of_a_forgotten_publish_is_not_kept() {
     let (mut session, id) = confirm_session();
     let same = mandatory("same");
     publish_all(&mut session, id, &vec![same.clone(); 4]);

@@ -43,8 +43,8 @@ fn a_payload_does_not_keep_a_much_larger_allocation_alive() {
     assert_eq!(shares_buffer(8_008, &[8_000]), [false]);
     assert_eq!(shares_buffer(8_200, &[8_192]), [false]);
     assert_eq!(shares_buffer(8_201, &[8_193]), [true]);
-    // The second call to `reserve` finds enough capacity, so the second payload is compared with the whole original
-    // allocation.
+    // The second `reserve` reuses the allocation of 100,008 bytes. The second payload fills less than half of that
+    // allocation, so the payload is copied.
     assert_eq!(
         shares_buffer_with_reservations(&[(100_008, 20_000), (80_000, 45_000)]),
         [false; 2]

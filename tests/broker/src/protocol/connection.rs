@@ -202,7 +202,7 @@ impl<D> Connection<D> {
             turn = self.outgoing.next_turn();
         }
         self.outgoing.hand_out(written);
-        self.outgoing.spent().clear();
+        self.outgoing.bodies_to_drop().clear();
         self.told_of_output = false;
         if written.has_remaining() {
             self.heartbeat.sent(now);

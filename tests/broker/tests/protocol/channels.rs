@@ -255,7 +255,7 @@ fn a_method_amid_a_content_costs_the_connection() {
     assert_closed(
         &session.sent(),
         505,
-        "UNEXPECTED_FRAME - method within a content",
+        "UNEXPECTED_FRAME - method frame before the content was complete",
     );
 }
 
