@@ -272,7 +272,7 @@ impl Failures {
     }
 
     /// Publishes the message with `error` in the header `x-error`. If that header does not fit, publishes the message
-    /// unchanged.
+    /// without the header.
     async fn publish(
         &self,
         queue: &str,
@@ -282,7 +282,7 @@ impl Failures {
         let start: String = error.chars().take(MAX_ERROR).collect();
         match self.send(queue, message.clone().header(ERROR, start)).await {
             Err(failure) if matches!(failure.reason, FailureReason::Invalid(_)) => {
-                self.send(queue, message).await
+                self.send(queue, message.without_header(ERROR)).await
             }
             result => result,
         }

@@ -394,8 +394,13 @@ async fn declares_the_queues_again_for_a_message_without_room_for_the_error() {
     let sender = Connection::open(broker.url()).await.unwrap();
     let filling = "x".repeat(sender.negotiated().unwrap().frame_max as usize - 500);
     let full = message("tea").header("big", filling).header("x-retries", 2);
+    let full = full.header("x-error", "of an earlier attempt");
     client.publisher().publish("", "work", full).await.unwrap();
     until("the parking", || broker.queue("work.parked").ready() == 1).await;
+    let parked = broker.queue("work.parked").messages();
+    let properties = parked[0].properties();
+    let headers = properties.headers(&Default::default()).unwrap().unwrap();
+    assert_eq!(headers.get_str("x-error"), None);
     drop(stop);
     soon("the worker", running).await.unwrap();
 }
