@@ -46,7 +46,8 @@ limits! {
         /// `frame_max`. This separate limit exists because brokers send content headers that are larger than the
         /// negotiated `frame_max`. Default: 1 MiB.
         method_frame_max: u32 = 1 << 20,
-        /// The maximum nesting depth of tables and arrays. A flat table has depth 1. Default: 64.
+        /// The maximum nesting depth of tables and arrays. A flat table has depth 1. Empty tables and arrays add no
+        /// depth. Default: 64.
         table_depth: u16 = 64,
         /// The number of entries and array elements that one table may have, including nested ones. Default: 65,536.
         table_entries: u32 = 65_536,

@@ -360,7 +360,8 @@ impl<M> Channel<M> {
         Ok(())
     }
 
-    /// Returns an [`Acker`] for a delivery tag, like [`Delivery::acker`].
+    /// Returns an [`Acker`] for a delivery tag. Prefer [`Delivery::acker`] if you have the delivery. This method does
+    /// not tell the delivery about the acker, so dropping the delivery is still handled as if it were unsettled.
     pub fn acker(&self, tag: DeliveryTag) -> Acker {
         Acker::new(self.core.clone(), tag)
     }

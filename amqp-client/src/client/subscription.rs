@@ -31,6 +31,9 @@ use crate::proto::{self, STREAM_OFFSET};
 /// message. If the consumer has no offset, or has had no delivery yet, it may miss the messages that are published
 /// during the interruption.
 ///
+/// With [`no_ack`](Consume::no_ack), the broker never redelivers a message. A lost connection can therefore lose
+/// messages, including messages that the client has received but the application has not read.
+///
 /// The subscription ends when the client closes, or when the broker has refused the consumer for
 /// [too long](super::ClientOptions::give_up_consuming). [`error`](Self::error) returns the reason.
 ///

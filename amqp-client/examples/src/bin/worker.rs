@@ -34,10 +34,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             _ = ctrl_c() => {}
         }
     };
-    client
-        .worker("jobs")
-        .concurrency(20)
-        .run(work, stop)
-        .await?;
+    let worker = client.worker("jobs").concurrency(20);
+    worker.run(work, stop).await?;
     Ok(client.close().await?)
 }

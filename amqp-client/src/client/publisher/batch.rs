@@ -10,7 +10,7 @@ use crate::outcome::{Outcome, UnknownReason};
 /// A list of messages, which [`commit`](Self::commit) publishes in order. Returned by [`Publisher::batch`].
 ///
 /// A batch is not atomic, so some of its messages may be confirmed while others fail. Failed messages are not retried,
-/// because a retry would change the order.
+/// because a retry would change the order. A batch does not call the handler of [`Publisher::on_unroutable`].
 ///
 /// ```no_run
 /// # async fn example(client: amqp_client::Client) {
