@@ -366,6 +366,9 @@ impl fmt::Debug for Message {
 
 /// A message with its exchange and routing key. Every outcome except `Acked` gives the publication back, so that you
 /// can retry.
+///
+/// If a publish fails because its exchange or routing key is longer than 255 bytes, the error contains a publication
+/// with the placeholder `amq.name-too-long` in that field. `publish_again` refuses a publication with this placeholder.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Publication {
     /// The exchange. The empty name is the default exchange, which routes to the queue that the routing key names.

@@ -27,7 +27,7 @@ pub use declare::{
 pub use delivery::{Acker, Delivery, Got};
 pub use events::Events;
 #[cfg(feature = "client")]
-pub(crate) use names::owned;
+pub(crate) use names::{owned, placeholder_error};
 pub use no_wait::NoWait;
 pub use publish::Publish;
 pub use returns::{Missed, Returns};

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 use amqp_codec::{ShortStr, TooLong};
 
 use super::channel::{Channel, Mode};
-use super::names::owned;
+use super::names::{owned, placeholder_error};
 use crate::driver::PublishSpan;
 use crate::error::{NotSent, PublishError};
 use crate::message::{Message, Publication, Unsent};
@@ -81,10 +81,11 @@ impl<M: Mode> Channel<M> {
     /// Like [`publish`](Self::publish).
     #[inline]
     pub fn publish_again(&self, publication: Publication) -> Publish<'_, M> {
+        let name_error = placeholder_error(&publication);
         Publish {
             channel: self,
             unsent: Unsent::new(publication),
-            slow_path: None,
+            slow_path: name_error.map(|error| Box::new(SlowPath::Refused(error.into()))),
         }
     }
 

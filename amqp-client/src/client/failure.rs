@@ -33,7 +33,8 @@ pub struct Published {
 pub struct PublishFailure {
     /// Why the message was not confirmed.
     pub reason: FailureReason,
-    /// The message, with the exchange and routing key that the caller specified.
+    /// The message, with the exchange and routing key that the caller specified. A name that was too long is replaced,
+    /// as [`Publication`] describes.
     pub publication: Box<Publication>,
 }
 
@@ -105,7 +106,7 @@ impl PublishFailure {
 /// because the value is nearly always `None`.
 pub(super) type Invalid = Option<Box<UsageError>>;
 
-/// Creates a publication. If a name is too long, uses an empty name instead and also returns the error.
+/// Creates a publication. If a name is too long, uses a placeholder instead and also returns the error.
 #[inline]
 pub(super) fn publication<'e, 'k, E, K>(
     exchange: E,

@@ -24,7 +24,7 @@ use super::failure::{
 };
 use super::shared::Handle;
 use super::trace::PublishRecord;
-use crate::api::{Confirm, ConfirmChannel, Connection, owned};
+use crate::api::{Confirm, ConfirmChannel, Connection, owned, placeholder_error};
 use crate::config::{ConfirmOptions, NEVER};
 use crate::error::{Error, NotSent, Operation, UsageError};
 use crate::message::{Message, Publication, Unsent};
@@ -252,8 +252,9 @@ impl Publisher {
         self.with(|options| options.report_unknown = true)
     }
 
-    /// Sets the header [`POSSIBLE_DUPLICATE`](super::POSSIBLE_DUPLICATE) to true on messages that are published again
-    /// after an unknown outcome or a [nack](FailureReason::Rejected).
+    /// Sets the header [`POSSIBLE_DUPLICATE`](super::POSSIBLE_DUPLICATE) to true when the publisher retries a message
+    /// after an unknown outcome or a [nack](FailureReason::Rejected). [`publish_again`](Self::publish_again) does not
+    /// know the earlier outcome, so set the header yourself before you call that method.
     #[must_use]
     pub fn mark_duplicates(self) -> Self {
         self.with(|options| options.mark_duplicates = true)
@@ -350,7 +351,8 @@ impl Publisher {
         &self,
         publication: Publication,
     ) -> impl Future<Output = Result<Published, PublishFailure>> + Send {
-        self.run(publication, None)
+        let invalid = placeholder_error(&publication).map(Box::new);
+        self.run(publication, invalid)
     }
 
     /// Returns an empty batch. Its messages are published together, in order.

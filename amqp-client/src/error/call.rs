@@ -47,6 +47,10 @@ pub enum UsageError {
         /// The length of the string in bytes.
         len: usize,
     },
+    /// The [`Publication`] comes from a publish whose exchange or routing key was too long. Set a valid name before you
+    /// publish the message again.
+    #[error("the message has no destination, because its exchange or routing key was too long")]
+    NameWasTooLong,
     /// A method or content header does not fit in a frame.
     #[error(transparent)]
     Encode(#[from] EncodeError),
@@ -129,7 +133,8 @@ pub struct PublishError {
     /// Why the message was not sent.
     #[source]
     pub reason: NotSent,
-    /// The message, with its exchange and routing key. An exchange or routing key that was too long is empty here.
+    /// The message, with its exchange and routing key. A name that was too long is replaced, as [`Publication`]
+    /// describes.
     pub publication: Box<Publication>,
 }
 

@@ -102,6 +102,36 @@ mod options {
     }
 
     #[tokio::test]
+    async fn a_message_whose_name_was_too_long_is_not_published_elsewhere() {
+        let (broker, client) = stage().await;
+        let connection = amqp_client::Connection::open(broker.url()).await.unwrap();
+        let channel = connection.open_channel().await.unwrap();
+        let publisher = client.publisher().not_mandatory();
+        // With an open channel, the publisher takes its fast path.
+        publisher
+            .publish("", "nowhere", message("tea"))
+            .await
+            .unwrap();
+        let long = "x".repeat(256);
+        for (exchange, key) in [(long.as_str(), "work"), ("", long.as_str())] {
+            let first = publisher.publish(exchange, key, message("tea")).await;
+            let again = publisher.publish_again(*first.unwrap_err().publication);
+            let reason = again.await.unwrap_err().reason;
+            assert!(
+                matches!(reason, FailureReason::Invalid(UsageError::NameWasTooLong)),
+                "{reason}"
+            );
+
+            let first = channel.publish(exchange, key, message("tea")).await;
+            let again = channel.publish_again(*first.unwrap_err().publication);
+            assert_eq!(
+                again.await.unwrap_err().reason,
+                UsageError::NameWasTooLong.into()
+            );
+        }
+    }
+
+    #[tokio::test]
     async fn not_mandatory_lets_the_broker_drop_a_message() {
         let (_broker, client) = stage().await;
         let publisher = client.publisher().not_mandatory();
