@@ -128,6 +128,14 @@ impl Feed {
         }
     }
 
+    /// Whether the next consumer receives the messages that the application has not read. The broker redelivers unacked
+    /// messages, and a stream is read again from its position.
+    fn unread_messages_arrive_again(&self) -> bool {
+        let position = self.position.as_ref();
+        !self.consume.method.no_ack
+            || position.is_some_and(|position| position.lock().first().is_some())
+    }
+
     /// Rewinds the position to the first unsettled offset. Called when the subscription switches to a new consumer.
     fn rewind(&self) {
         if let Some(position) = &self.position {
@@ -345,9 +353,8 @@ impl Subscription {
         }
         if let Some(interruption) = slot.interrupted.take() {
             drop(slot);
-            // Dropping the old consumer loses nothing, because the broker redelivers its buffered messages. With
-            // `no_ack` there is no redelivery, so the old consumer is kept until its buffer is empty.
-            if !self.feed.consume.method.no_ack {
+            // If the buffered messages will not arrive again, the old consumer is kept until its buffer is empty.
+            if self.feed.unread_messages_arrive_again() {
                 self.current = None;
             }
             return Some(Some(Item::Interrupted(interruption)));

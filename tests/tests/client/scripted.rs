@@ -694,11 +694,14 @@ async fn a_stream_without_acks_resumes_after_its_last_delivery() {
     let server = async {
         let (channel, _) = next_method::<basic::Consume>(&mut peer).await.unwrap();
         peer.send(channel, consume_ok("c")).await;
-        let properties = basic::Properties {
-            headers: Some(table! { "x-stream-offset" => 7 }.into()),
-            ..basic::Properties::EMPTY
-        };
-        peer.send_deliver(channel, "c", 1, &properties, b"m").await;
+        for (tag, offset) in [(1, 7), (2, 8)] {
+            let properties = basic::Properties {
+                headers: Some(table! { "x-stream-offset" => offset }.into()),
+                ..basic::Properties::EMPTY
+            };
+            peer.send_deliver(channel, "c", tag, &properties, b"m")
+                .await;
+        }
     };
     let (subscription, ()) = tokio::join!(client.consume(consume), server);
     let mut subscription = subscription.unwrap();
@@ -708,4 +711,7 @@ async fn a_stream_without_acks_resumes_after_its_last_delivery() {
     let mut peer = servers.accept().await;
     let (_, consume) = next_method::<basic::Consume>(&mut peer).await.unwrap();
     assert_eq!(consume.arguments.get_i64("x-stream-offset"), Some(8));
+    // The new consumer will get offset 8, so the old consumer's copy must not be delivered.
+    let next = tokio::time::timeout(Duration::from_secs(1), subscription.next());
+    assert!(next.await.is_err());
 }
