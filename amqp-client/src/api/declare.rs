@@ -50,7 +50,7 @@ pub(super) use argument_setters;
 pub(super) struct FirstError(Option<Box<UsageError>>);
 
 impl FirstError {
-    /// Converts a name to a `ShortStr`. If the name is too long, records an error and returns an empty name.
+    /// Converts a name to a `ShortStr`. If the name is too long, records an error and returns a placeholder.
     pub(super) fn name<'a>(
         &mut self,
         field: &'static str,

@@ -351,8 +351,7 @@ impl Publisher {
         &self,
         publication: Publication,
     ) -> impl Future<Output = Result<Published, PublishFailure>> + Send {
-        let invalid = placeholder_error(&publication).map(Box::new);
-        self.run(publication, invalid)
+        self.run(publication, None)
     }
 
     /// Returns an empty batch. Its messages are published together, in order.
@@ -372,6 +371,7 @@ impl Publisher {
         mut publication: Publication,
         invalid: Invalid,
     ) -> impl Future<Output = Result<Published, PublishFailure>> + Send {
+        let invalid = invalid.or_else(|| placeholder_error(&publication).map(Box::new));
         let id = self.apply_defaults(&mut publication.message);
         let mut unsent = Unsent::new(publication);
         // `Message` is a large struct, so this code takes care to move it only twice: into the future, then into the
