@@ -14,6 +14,7 @@
     reason = "a harness asserts: its panics are the tests' failures"
 )]
 
+pub mod address;
 pub mod broker;
 pub mod peer;
 pub mod process;

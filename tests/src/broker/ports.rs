@@ -19,10 +19,7 @@ impl Ports {
     pub(super) fn choose(tls: bool, other: Option<&Ports>) -> io::Result<Self> {
         let host = match other {
             None => Ipv4Addr::LOCALHOST,
-            Some(_) => {
-                let [_, a, b, c] = rand::random::<[u8; 4]>();
-                Ipv4Addr::new(127, a.max(1), b, c.clamp(1, 254))
-            }
+            Some(_) => crate::address::private_host(),
         };
         // All sockets stay open until all ports are chosen, so that the ports differ.
         let (amqp, _hold_amqp) = free_port(host)?;

@@ -170,7 +170,7 @@ async fn accept(listener: TcpListener, address: SocketAddr, shared: Arc<Shared>)
             listener = None;
         } else if listener.is_none() {
             listener = Some(
-                TcpListener::bind(address)
+                crate::address::when_free(|| TcpListener::bind(address))
                     .await
                     .expect("the port is still free"),
             );

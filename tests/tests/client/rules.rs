@@ -22,7 +22,7 @@ use crate::support::*;
 
 #[tokio::test]
 async fn rule_01_a_consumer_resumes_or_its_stream_ends_with_an_error() {
-    let broker = Broker::start().await.unwrap();
+    let broker = restartable().await;
     broker.queue("work").declare();
     let options = options(broker.address()).give_up_consuming(Duration::ZERO);
     let client = connect(options).await;
@@ -61,7 +61,7 @@ async fn rule_03_a_connection_lost_during_recovery_restarts_all_of_it() {
 /// A client whose queue `changed` has another argument after the restart.
 async fn restarted_with_a_changed_queue() -> (Broker, Client, Arc<amqp_client::client::NotDeclared>)
 {
-    let broker = Broker::start().await.unwrap();
+    let broker = restartable().await;
     let options = options(broker.address());
     let mut events = options.events();
     let client = connect(options).await;

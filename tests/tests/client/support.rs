@@ -6,6 +6,7 @@ use std::time::Duration;
 use amqp_broker::Broker;
 use amqp_client::client::{Client, ClientOptions, Delivery, State, Subscription};
 use amqp_client::{ConnectOptions, Consume, Message};
+use amqp_tests::address::{private_host, when_free};
 use tokio::time::timeout;
 
 /// How long one step of a test may take, on a busy machine too.
@@ -46,7 +47,7 @@ pub(crate) fn quick(connect: ConnectOptions) -> ClientOptions {
 
 /// A broker with the queue `work`, and a client.
 pub(crate) async fn stage() -> (Broker, Client) {
-    let broker = Broker::start().await.unwrap();
+    let broker = restartable().await;
     assert!(broker.queue("work").declare());
     let client = connect(options(broker.address())).await;
     (broker, client)
@@ -89,7 +90,13 @@ pub(crate) async fn stop(broker: Broker, client: &Client) -> SocketAddr {
 }
 
 pub(crate) async fn start(address: SocketAddr) -> Broker {
-    Broker::builder().address(address).start().await.unwrap()
+    let started = when_free(|| Broker::builder().address(address).start());
+    started.await.unwrap()
+}
+
+/// Starts a broker on an address that stays free while the broker is stopped.
+pub(crate) async fn restartable() -> Broker {
+    start((private_host(), 0).into()).await
 }
 
 /// Waits until the client has noticed the end of its connection, and is ready again.

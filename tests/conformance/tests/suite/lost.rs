@@ -179,7 +179,8 @@ async fn stop(serves: &mut JoinHandle<()>) {
 
 /// Without a node, every connection ends at once.
 async fn serve(address: SocketAddr, node: Option<SocketAddr>) -> (SocketAddr, JoinHandle<()>) {
-    let listener = TcpListener::bind(address).await.expect("a free port");
+    let listener = amqp_tests::address::when_free(|| TcpListener::bind(address));
+    let listener = listener.await.expect("a free port");
     let address = listener
         .local_addr()
         .expect("a bound socket has an address");
