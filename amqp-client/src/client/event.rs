@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use amqp_codec::ShortStr;
 
-use super::undeclared::NotDeclared;
+use super::topology::undeclared::NotDeclared;
 use crate::api::Connection;
 use crate::error::{Chain, Closed, Error, OneLine};
 

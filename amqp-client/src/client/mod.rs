@@ -70,31 +70,15 @@
 //! message and did not return it, so the message has reached a queue. A durable queue keeps persistent messages across
 //! a restart. A message that is routed through an alternate exchange also counts as routed.
 
-mod backoff;
-mod channels;
-mod declare;
+mod consume;
 mod event;
-#[cfg(feature = "metrics")]
-mod facade;
-mod failure;
-mod handling;
-mod health;
-mod metrics;
+mod observe;
 mod options;
-mod publisher;
-mod random;
-mod recorder;
-mod recovery;
+mod publish;
 mod rpc;
-mod server;
-mod shared;
-mod subscription;
+mod session;
 mod topology;
-mod trace;
-mod unconfirmed;
-mod undeclared;
 mod user_code;
-mod worker;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -103,23 +87,24 @@ use amqp_codec::ShortStr;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+pub use consume::subscription::{Delivery, Interruption, Item, Settled, Subscription};
+pub use consume::worker::Worker;
 pub use event::{ClientEvent, State};
-pub use failure::{FailureReason, NotSentReason, PublishFailure, Published};
-pub use health::{Health, NotReady};
-pub use metrics::{Histogram, Metrics, Outcomes};
+pub use observe::health::{Health, NotReady};
+pub use observe::metrics::{Histogram, Metrics, Outcomes};
 pub use options::ClientOptions;
-pub use publisher::{Batch, POSSIBLE_DUPLICATE, PublishSink, Publisher, Unroutable};
-pub use rpc::{REQUEST_FAILED, RequestFailure, Requester};
-pub use server::Server;
-pub use subscription::{Delivery, Interruption, Item, Settled, Subscription};
-pub use topology::Topology;
-pub use unconfirmed::{FireAndForget, Transaction};
-pub use undeclared::{NotDeclared, TopologyError};
-pub use worker::Worker;
+pub use publish::failure::{FailureReason, NotSentReason, PublishFailure, Published};
+pub use publish::publisher::{Batch, POSSIBLE_DUPLICATE, PublishSink, Publisher, Unroutable};
+pub use publish::unconfirmed::{FireAndForget, Transaction};
+pub use rpc::requester::{REQUEST_FAILED, RequestFailure, Requester};
+pub use rpc::server::Server;
+pub use topology::description::Topology;
+pub use topology::undeclared::{NotDeclared, TopologyError};
 
 use crate::api::Consume;
 use crate::error::Error;
-use shared::{Handle, Shared};
+use session::recovery;
+use session::shared::{Handle, Shared};
 
 /// A connection to a broker with automatic recovery: when the connection is lost, the client opens another one, and
 /// restores the topology, the consumers and the publishers.

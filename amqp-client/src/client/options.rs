@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::sync::broadcast;
 use tokio::time::timeout;
 
-use super::backoff::Backoff;
 use super::event::ClientEvent;
-use super::random::shuffle;
+use super::session::backoff::Backoff;
+use super::session::random::shuffle;
 use crate::api::Connection;
 use crate::config::{ConnectOptions, NEVER};
 use crate::error::{Error, Operation};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::failure::FailureReason;
+use crate::client::publish::failure::FailureReason;
 
-/// A snapshot of the metrics of a [`Client`](super::Client). Counters and histograms cover the time since the client
-/// was created. Returned by [`Client::metrics`](super::Client::metrics).
+/// A snapshot of the metrics of a [`Client`](crate::client::Client). Counters and histograms cover the time since the client
+/// was created. Returned by [`Client::metrics`](crate::client::Client::metrics).
 ///
 /// With the `metrics` feature, the client also reports these numbers to the recorder of the `metrics` crate. Install
 /// the recorder before you create the client. Histogram samples are reported immediately. Counters and gauges are
@@ -36,7 +36,7 @@ pub struct Metrics {
     /// The time from passing a delivery to the application until the delivery was settled.
     pub processing: Histogram,
     /// The number of messages that the application has reported as duplicates with
-    /// [`Delivery::ack_duplicate`](super::Delivery::ack_duplicate).
+    /// [`Delivery::ack_duplicate`](crate::client::Delivery::ack_duplicate).
     pub duplicates: u64,
     /// The number of reconnects.
     pub reconnects: u64,
@@ -48,7 +48,7 @@ pub struct Metrics {
 pub struct Outcomes {
     /// Publishes that the broker confirmed.
     pub confirmed: u64,
-    /// Publishes that [`FireAndForget`](super::FireAndForget) or a [`Transaction`](super::Transaction) sent without a
+    /// Publishes that [`FireAndForget`](crate::client::FireAndForget) or a [`Transaction`](crate::client::Transaction) sent without a
     /// confirm.
     pub sent: u64,
     /// Publishes that failed with [`FailureReason::Unroutable`].
@@ -67,7 +67,7 @@ pub struct Outcomes {
 
 /// How a publish ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(in crate::client) enum Ending {
     Confirmed,
     Sent,
     Unroutable,
@@ -98,7 +98,7 @@ impl Outcomes {
     }
 
     #[inline]
-    pub(super) fn of(&mut self, ending: Ending) -> &mut u64 {
+    pub(in crate::client) fn of(&mut self, ending: Ending) -> &mut u64 {
         match ending {
             Ending::Confirmed => &mut self.confirmed,
             Ending::Sent => &mut self.sent,
@@ -124,7 +124,7 @@ pub struct Histogram {
 const BUCKETS: usize = 32;
 
 impl Histogram {
-    pub(super) fn record(&mut self, time: Duration) {
+    pub(in crate::client) fn record(&mut self, time: Duration) {
         let micros = time.as_secs() * 1_000_000 + u64::from(time.subsec_micros());
         let bucket = (u64::BITS - micros.leading_zeros()) as usize;
         self.buckets[bucket.min(BUCKETS - 1)] += 1;

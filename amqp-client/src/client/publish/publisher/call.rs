@@ -8,8 +8,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Publisher, Unroutable};
 use crate::api::ConfirmChannel;
-use crate::client::backoff::{Backoff, pause};
-use crate::client::failure::{FailureReason, Invalid, NotSentReason, PublishFailure};
+use crate::client::publish::failure::{FailureReason, Invalid, NotSentReason, PublishFailure};
+use crate::client::session::backoff::{Backoff, pause};
 use crate::error::{Chain, Closed, Initiator, NotSent};
 use crate::message::{Message, Publication, Unsent};
 use crate::outcome::{Outcome, UnknownReason};

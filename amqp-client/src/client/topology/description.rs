@@ -7,7 +7,7 @@ use amqp_codec::{MethodId, ShortStr};
 use crate::api::{Binding, ExchangeDeclare, QueueDeclare};
 use crate::error::OneLine;
 
-/// Exchanges, queues and bindings, which [`Client::declare`](super::Client::declare) declares together.
+/// Exchanges, queues and bindings, which [`Client::declare`](crate::client::Client::declare) declares together.
 ///
 /// The order does not matter: exchanges are declared first, then queues, then bindings.
 ///
@@ -28,7 +28,7 @@ pub struct Topology {
 }
 
 #[derive(Debug, Clone)]
-pub(super) enum Item {
+pub(in crate::client) enum Item {
     Exchange(ExchangeDeclare),
     Queue {
         /// The name of the queue in this client.
@@ -57,9 +57,9 @@ impl Topology {
 
     /// Adds a server-named queue. `local` is its name within this client. The name in `declare` is ignored.
     ///
-    /// The client accepts the local name in bindings, in [`Client::consume`](super::Client::consume), and in the
+    /// The client accepts the local name in bindings, in [`Client::consume`](crate::client::Client::consume), and in the
     /// `reply_to` property of published messages. Everywhere else, including routing keys, use the name that the broker
-    /// chose. [`Client::queue_name`](super::Client::queue_name) returns that name. The broker chooses a new name
+    /// chose. [`Client::queue_name`](crate::client::Client::queue_name) returns that name. The broker chooses a new name
     /// whenever the client recreates the queue, for example after an exclusive queue was deleted with its connection.
     pub fn server_named_queue(self, local: impl Into<String>, declare: QueueDeclare) -> Self {
         let (local, declare) = declare.named_by_server(local.into());
@@ -95,14 +95,14 @@ impl Topology {
         self
     }
 
-    pub(super) fn into_items(mut self) -> Vec<Item> {
+    pub(in crate::client) fn into_items(mut self) -> Vec<Item> {
         sort(&mut self.items);
         self.items
     }
 }
 
 /// Sorts the items so that each item comes after its dependencies.
-pub(super) fn sort(items: &mut [Item]) {
+pub(in crate::client) fn sort(items: &mut [Item]) {
     items.sort_by_key(|item| match item {
         Item::Exchange(_) => 0,
         Item::Queue { .. } => 1,
@@ -112,7 +112,7 @@ pub(super) fn sort(items: &mut [Item]) {
 
 impl Item {
     /// The method that declares the item.
-    pub(super) fn method(&self) -> MethodId {
+    pub(in crate::client) fn method(&self) -> MethodId {
         match self {
             Item::Exchange(_) => MethodId::EXCHANGE_DECLARE,
             Item::Queue { .. } => MethodId::QUEUE_DECLARE,
@@ -122,7 +122,7 @@ impl Item {
     }
 
     /// Whether the item only checks that an exchange or queue exists.
-    pub(super) fn is_passive(&self) -> bool {
+    pub(in crate::client) fn is_passive(&self) -> bool {
         match self {
             Item::Exchange(declare) => declare.method.passive,
             Item::Queue { declare, .. } => declare.method.passive,
@@ -131,7 +131,7 @@ impl Item {
     }
 
     /// Whether `self` is a binding from or to `other`. Deleting an exchange or queue also deletes its bindings.
-    pub(super) fn is_binding_of(&self, other: &Item) -> bool {
+    pub(in crate::client) fn is_binding_of(&self, other: &Item) -> bool {
         let Item::Binding(binding) = self else {
             return false;
         };
@@ -147,7 +147,7 @@ impl Item {
     }
 
     /// Whether both items declare the same exchange, queue or binding. Exchanges and queues are compared only by name.
-    pub(super) fn is_same(&self, other: &Item) -> bool {
+    pub(in crate::client) fn is_same(&self, other: &Item) -> bool {
         match (self, other) {
             (Item::Exchange(one), Item::Exchange(other)) => {
                 one.method.exchange == other.method.exchange

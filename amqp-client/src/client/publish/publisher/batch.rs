@@ -2,8 +2,10 @@ use amqp_codec::{ShortStr, TooLong};
 use tokio::time::{Instant, timeout_at};
 
 use super::Publisher;
-use crate::client::failure::{FailureReason, Invalid, PublishFailure, Published, publication};
-use crate::client::trace::PublishRecord;
+use crate::client::observe::trace::PublishRecord;
+use crate::client::publish::failure::{
+    FailureReason, Invalid, PublishFailure, Published, publication,
+};
 use crate::message::{Message, Publication};
 use crate::outcome::{Outcome, UnknownReason};
 

@@ -12,10 +12,10 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::failure::{FailureReason, NotSentReason, needs_new_channel};
-use super::shared::{Handle, Shared};
-use super::trace::PublishRecord;
 use crate::api::{self, ConfirmChannel, Connection, Consume, Consumer, DIRECT_REPLY_TO, owned};
+use crate::client::observe::trace::PublishRecord;
+use crate::client::publish::failure::{FailureReason, NotSentReason, needs_new_channel};
+use crate::client::session::shared::{Handle, Shared};
 use crate::error::{Chain, Closed, Error, OneLine, Operation, short_text};
 use crate::message::{MAX_TTL, Message, Publication};
 use crate::outcome::{Outcome, UnknownReason};
@@ -24,8 +24,8 @@ use crate::outcome::{Outcome, UnknownReason};
 /// See [`RequestFailure::Failed`].
 pub const REQUEST_FAILED: &str = "x-request-failed";
 
-/// Sends requests to the queue of a [`Server`](super::Server), and waits for their replies. Returned by
-/// [`Client::requester`](super::Client::requester).
+/// Sends requests to the queue of a [`Server`](crate::client::Server), and waits for their replies. Returned by
+/// [`Client::requester`](crate::client::Client::requester).
 ///
 /// Clones share a channel. Replies arrive on that channel through [`DIRECT_REPLY_TO`], so no reply queue is needed.
 /// After a reconnect, requests wait until replies can be received again.
@@ -60,7 +60,7 @@ pub enum RequestFailure {
 }
 
 impl Requester {
-    pub(super) fn new(client: Arc<Handle>) -> Self {
+    pub(in crate::client) fn new(client: Arc<Handle>) -> Self {
         Requester {
             client,
             deadline: Duration::from_secs(30),

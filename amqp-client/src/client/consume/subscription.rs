@@ -16,10 +16,10 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::backoff::Backoff;
-use super::event::ClientEvent;
-use super::shared::{Handle, Session, Shared, SubscriptionRecord};
 use crate::api::{self, Connection, Consume, Consumer, StreamOffset};
+use crate::client::event::ClientEvent;
+use crate::client::session::backoff::Backoff;
+use crate::client::session::shared::{Handle, Session, Shared, SubscriptionRecord};
 use crate::driver::{process_span, settle_span};
 use crate::error::{CloseCause, Closed, Error, ErrorKind, UsageError};
 use crate::proto::{self, STREAM_OFFSET};
@@ -35,7 +35,7 @@ use crate::proto::{self, STREAM_OFFSET};
 /// messages, including messages that the client has received but the application has not read.
 ///
 /// The subscription ends when the client closes, or when the broker has refused the consumer for
-/// [too long](super::ClientOptions::give_up_consuming). [`error`](Self::error) returns the reason.
+/// [too long](crate::client::ClientOptions::give_up_consuming). [`error`](Self::error) returns the reason.
 ///
 /// Dropping the subscription cancels the consumer, and requeues the deliveries that the application has not read.
 pub struct Subscription {
@@ -236,7 +236,10 @@ impl Subscription {
     ///
     /// # Errors
     /// Fails if the broker refuses the consumer, if the client is closed, or if the client does not connect in time.
-    pub(super) async fn start(client: Arc<Handle>, consume: Consume) -> Result<Self, Error> {
+    pub(in crate::client) async fn start(
+        client: Arc<Handle>,
+        consume: Consume,
+    ) -> Result<Self, Error> {
         let consume = match consume.method.consumer_tag.is_empty() {
             // The client chooses the tag, so that later consumers of this subscription can use the same tag.
             true => consume.tag(client.ids.next()),
@@ -307,7 +310,7 @@ impl Subscription {
     }
 
     /// Drops the subscription, and returns the error that ended it.
-    pub(super) fn into_error(self) -> Option<Error> {
+    pub(in crate::client) fn into_error(self) -> Option<Error> {
         let error = self.feed.slot.lock().error.take()?;
         // The application never saw this `Arc`, so `try_unwrap` is expected to succeed.
         Some(Arc::try_unwrap(error).unwrap_or_else(Error::other))
@@ -492,7 +495,7 @@ impl RestartTask {
             let next = NumberedConsumer(number + 1, consumer);
             self.feed.change(|slot| slot.next.replace(next));
         }
-        super::shared::client_closed()
+        crate::client::session::shared::client_closed()
     }
 
     /// Tries to start a consumer until an attempt succeeds or the broker has refused for too long. Waits for the
@@ -618,7 +621,7 @@ impl Delivery {
     }
 
     /// Acks a message that the application had already processed, and counts it in
-    /// [`Metrics::duplicates`](super::Metrics::duplicates).
+    /// [`Metrics::duplicates`](crate::client::Metrics::duplicates).
     pub fn ack_duplicate(&self) -> Settled {
         self.tracker.client.recorder.duplicate();
         self.ack()
@@ -636,7 +639,7 @@ impl Delivery {
     }
 
     /// Returns whether the channel of the delivery has closed, in which case the broker redelivers the message.
-    pub(super) fn will_be_redelivered(&self) -> bool {
+    pub(in crate::client) fn will_be_redelivered(&self) -> bool {
         !self.message.is_channel_open()
     }
 

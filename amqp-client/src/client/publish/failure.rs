@@ -88,7 +88,7 @@ pub enum NotSentReason {
 }
 
 impl PublishFailure {
-    pub(super) fn new(reason: FailureReason, publication: Publication) -> Self {
+    pub(in crate::client) fn new(reason: FailureReason, publication: Publication) -> Self {
         PublishFailure {
             reason,
             publication: Box::new(publication),
@@ -104,11 +104,11 @@ impl PublishFailure {
 
 /// The error for an exchange name or routing key that is too long, if any. The error is boxed to keep this type small,
 /// because the value is nearly always `None`.
-pub(super) type Invalid = Option<Box<UsageError>>;
+pub(in crate::client) type Invalid = Option<Box<UsageError>>;
 
 /// Creates a publication. If a name is too long, uses a placeholder instead and also returns the error.
 #[inline]
-pub(super) fn publication<'e, 'k, E, K>(
+pub(in crate::client) fn publication<'e, 'k, E, K>(
     exchange: E,
     routing_key: K,
     message: Message,
@@ -129,7 +129,7 @@ where
 
 impl FailureReason {
     /// Returns the failure reason for an outcome other than `Acked`.
-    pub(super) fn of(outcome: &Outcome) -> Self {
+    pub(in crate::client) fn of(outcome: &Outcome) -> Self {
         match outcome {
             Outcome::Returned(returned) => FailureReason::Unroutable {
                 code: returned.code,
@@ -153,7 +153,7 @@ impl FailureReason {
 
 /// Whether this reason means that the channel is unusable: the channel has ended, or is full of messages
 /// whose confirms are overdue.
-pub(super) fn needs_new_channel(reason: &NotSent) -> bool {
+pub(in crate::client) fn needs_new_channel(reason: &NotSent) -> bool {
     match reason {
         NotSent::Unconfirmed { .. }
         | NotSent::Usage(
@@ -186,7 +186,7 @@ impl From<NotSent> for FailureReason {
 
 impl NotSentReason {
     /// Returns the reason to report after opening a channel on `connection` has failed with `error`.
-    pub(super) fn no_channel(connection: &Connection, error: Error) -> Self {
+    pub(in crate::client) fn no_channel(connection: &Connection, error: Error) -> Self {
         match connection.is_open() {
             false => NotSentReason::Disconnected,
             // The broker does not answer channel.open while it blocks the connection.

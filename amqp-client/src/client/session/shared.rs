@@ -9,64 +9,64 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use super::declare::RecordedTopology;
-use super::event::{ClientEvent, State};
-use super::failure::NotSentReason;
-use super::options::ClientOptions;
 use super::random::Ids;
-use super::recorder::Recorder;
 use crate::api::Connection;
+use crate::client::event::{ClientEvent, State};
+use crate::client::observe::recorder::Recorder;
+use crate::client::options::ClientOptions;
+use crate::client::publish::failure::NotSentReason;
+use crate::client::topology::declare::RecordedTopology;
 use crate::error::{Closed, Error, Initiator, Operation, UsageError};
 use crate::proto::ConsumerId;
 
-pub(super) struct Shared {
-    pub(super) options: ClientOptions,
-    pub(super) state: watch::Sender<State>,
+pub(in crate::client) struct Shared {
+    pub(in crate::client) options: ClientOptions,
+    pub(in crate::client) state: watch::Sender<State>,
     /// The current connection, set once its topology is restored. Subscriptions restart their consumers on this
     /// connection before the client becomes ready.
-    pub(super) session: watch::Sender<Option<Session>>,
+    pub(in crate::client) session: watch::Sender<Option<Session>>,
     /// The topology to declare on each new connection.
-    pub(super) declared: RecordedTopology,
-    pub(super) subscriptions: Mutex<Vec<Arc<SubscriptionRecord>>>,
+    pub(in crate::client) declared: RecordedTopology,
+    pub(in crate::client) subscriptions: Mutex<Vec<Arc<SubscriptionRecord>>>,
     /// Set to `false` to end all subscriptions.
-    pub(super) consuming: watch::Sender<bool>,
-    /// The connection that [`Client::close`](super::Client::close) closes.
-    pub(super) closing: tokio::sync::Mutex<Option<Connection>>,
+    pub(in crate::client) consuming: watch::Sender<bool>,
+    /// The connection that [`Client::close`](crate::client::Client::close) closes.
+    pub(in crate::client) closing: tokio::sync::Mutex<Option<Connection>>,
     /// Tracks unsettled deliveries. Each delivery holds a receiver, so `unsettled_deliveries.closed()` completes when
     /// all deliveries are settled or dropped.
-    pub(super) unsettled_deliveries: watch::Sender<()>,
-    pub(super) ids: Ids,
+    pub(in crate::client) unsettled_deliveries: watch::Sender<()>,
+    pub(in crate::client) ids: Ids,
     /// The number of deliveries that were settled after their channel had closed.
-    pub(super) late_settlements: AtomicU64,
-    pub(super) recorder: Recorder,
+    pub(in crate::client) late_settlements: AtomicU64,
+    pub(in crate::client) recorder: Recorder,
 }
 
 /// A connection of the client and its sequence number. Each reconnect starts a session with a higher number.
 #[derive(Clone)]
-pub(super) struct Session {
-    pub(super) connection: Connection,
-    pub(super) number: u64,
+pub(in crate::client) struct Session {
+    pub(in crate::client) connection: Connection,
+    pub(in crate::client) number: u64,
 }
 
 /// The client's record of a subscription.
-pub(super) struct SubscriptionRecord {
-    pub(super) queue: ShortStr<'static>,
+pub(in crate::client) struct SubscriptionRecord {
+    pub(in crate::client) queue: ShortStr<'static>,
     /// The number of the last session on which the subscription has tried to consume. After a reconnect, the recovery
     /// task waits until this value reaches the number of the new session. The value is `u64::MAX` before the first
     /// consumer has started and after the subscription has ended, so that the recovery task does not wait.
-    pub(super) last_tried_session: watch::Sender<u64>,
+    pub(in crate::client) last_tried_session: watch::Sender<u64>,
     /// True while the subscription has a consumer, and while its first consumer is starting.
-    pub(super) consumes: AtomicBool,
+    pub(in crate::client) consumes: AtomicBool,
     /// The most recent consumer. A subscription notices a cancel or a closed channel only when it is polled. Until
     /// then, `consumes` stays true although this consumer has ended.
-    pub(super) consumer: Mutex<Option<ConsumerId>>,
+    pub(in crate::client) consumer: Mutex<Option<ConsumerId>>,
     /// Whether the queue has had a consumer since the subscription was created. The broker deletes an auto-delete queue
     /// only after the queue has had a consumer.
-    pub(super) was_used: AtomicBool,
+    pub(in crate::client) was_used: AtomicBool,
 }
 
 impl Shared {
-    pub(super) fn new(options: ClientOptions, state: State) -> Self {
+    pub(in crate::client) fn new(options: ClientOptions, state: State) -> Self {
         Shared {
             options,
             state: watch::Sender::new(state),
@@ -83,7 +83,7 @@ impl Shared {
     }
 
     /// Changes the state, unless the client is closed. Returns whether the state was changed.
-    pub(super) fn set_state(&self, new: State) -> bool {
+    pub(in crate::client) fn set_state(&self, new: State) -> bool {
         let mut old = Some(new);
         let changed = self.state.send_if_modified(|state| {
             let is_open = !state.is_closed();
@@ -98,7 +98,7 @@ impl Shared {
     }
 
     /// Closes the client. Returns the connection if there is one.
-    pub(super) fn close(&self) -> Option<Connection> {
+    pub(in crate::client) fn close(&self) -> Option<Connection> {
         let old = self.state.send_replace(State::Closed);
         if !old.is_closed() {
             self.options.report(ClientEvent::Closed);
@@ -111,20 +111,20 @@ impl Shared {
         }
     }
 
-    pub(super) async fn closed(&self) {
+    pub(in crate::client) async fn closed(&self) {
         let mut state = self.state.subscribe();
         // `wait_for` cannot fail, because `self` owns the sender.
         let _ = state.wait_for(State::is_closed).await;
     }
 
-    pub(super) async fn stopped_consuming(&self) {
+    pub(in crate::client) async fn stopped_consuming(&self) {
         let mut consuming = self.consuming.subscribe();
         // `wait_for` cannot fail, because `self` owns the sender.
         let _ = consuming.wait_for(|consuming| !consuming).await;
     }
 
     /// Waits until the client is ready, and returns its connection. Returns `None` if the client is closed.
-    pub(super) async fn connection(&self) -> Option<Connection> {
+    pub(in crate::client) async fn connection(&self) -> Option<Connection> {
         let mut state = self.state.subscribe();
         let open = |state: &State| match state {
             // The state stays `Ready` until the recovery task notices that the connection has ended.
@@ -144,7 +144,7 @@ impl Shared {
     /// An invalid call can make the broker close the connection. The invalid call may come from `act` or from another
     /// task. This method therefore gives up only after the broker has closed three connections in a row because of an
     /// error.
-    pub(super) async fn on_connection<T, F>(
+    pub(in crate::client) async fn on_connection<T, F>(
         &self,
         act: impl Fn(Connection) -> F,
     ) -> Result<T, Error>
@@ -178,7 +178,7 @@ impl Shared {
     }
 
     /// Returns why a publish was not sent, after [`on_connection`](Self::on_connection) failed to open a channel.
-    pub(super) fn why_no_channel(&self, error: Error) -> NotSentReason {
+    pub(in crate::client) fn why_no_channel(&self, error: Error) -> NotSentReason {
         match &*self.state.borrow() {
             State::Closed => NotSentReason::ClientClosed,
             State::Ready(connection) => NotSentReason::no_channel(connection, error),
@@ -187,14 +187,14 @@ impl Shared {
     }
 
     /// Returns why a publish was not sent, after the publish timed out waiting for its channel to accept more messages.
-    pub(super) fn send_timeout_reason(&self) -> NotSentReason {
+    pub(in crate::client) fn send_timeout_reason(&self) -> NotSentReason {
         match &*self.state.borrow() {
             State::Ready(connection) if connection.blocked().is_some() => NotSentReason::Blocked,
             _ => NotSentReason::Full,
         }
     }
 
-    pub(super) fn count_late_settlement(&self) {
+    pub(in crate::client) fn count_late_settlement(&self) {
         self.late_settlements.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -208,7 +208,7 @@ fn is_refused(error: &Error) -> bool {
 }
 
 /// Returns the error for a call on a closed client.
-pub(super) fn client_closed() -> Error {
+pub(in crate::client) fn client_closed() -> Error {
     let closed = Closed::by_client(
         ReplyCode::REPLY_SUCCESS,
         amqp_codec::short!("client closed"),
@@ -218,7 +218,7 @@ pub(super) fn client_closed() -> Error {
 
 /// A guard that closes the client on drop. The `Client`, its publishers and its subscriptions share one `Handle`. The
 /// recovery task has a second `Handle`.
-pub(super) struct Handle(pub(super) Arc<Shared>);
+pub(in crate::client) struct Handle(pub(in crate::client) Arc<Shared>);
 
 impl Deref for Handle {
     type Target = Arc<Shared>;

@@ -2,7 +2,7 @@
 
 use amqp_codec::ReplyCode;
 
-use super::topology::Item;
+use super::description::Item;
 use crate::error::{Chain, Error};
 
 /// A part of a topology that could not be declared.
@@ -58,7 +58,7 @@ fn list(failures: &[NotDeclared]) -> String {
 }
 
 impl NotDeclared {
-    pub(super) fn new(item: &Item, error: Error) -> Self {
+    pub(in crate::client) fn new(item: &Item, error: Error) -> Self {
         NotDeclared {
             what: item.to_string(),
             argument: differing_argument(&error),

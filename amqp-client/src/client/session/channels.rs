@@ -9,21 +9,21 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::failure::NotSentReason;
 use crate::api::{ConfirmChannel, Connection};
+use crate::client::publish::failure::NotSentReason;
 use crate::config::ConfirmOptions;
 use crate::error::Error;
 
 /// The shared channels, one for each combination of exchange and options. When the broker closes a channel because of a
 /// publish, publishes to other exchanges are therefore not affected.
-pub(super) struct Channels {
+pub(in crate::client) struct Channels {
     open: Mutex<Vec<SharedChannel>>,
     /// A lock that is held while a shared channel is being opened. Without the lock, concurrent publishes could open
     /// several channels for the same exchange.
     opening: Arc<tokio::sync::Mutex<()>>,
     /// Limits the concurrent retries on dedicated channels. If the broker closes a shared channel and it is unknown
     /// which publish was the cause, each unconfirmed publish is retried on a dedicated channel.
-    pub(super) dedicated: Semaphore,
+    pub(in crate::client) dedicated: Semaphore,
     /// The time and the error of the last attempt to open a channel, if it failed.
     open_error: Mutex<Option<(Instant, Arc<Error>)>>,
 }
@@ -46,7 +46,7 @@ const MAX_DEDICATED: usize = 16;
 const ERROR_REPORT_TIME: Duration = Duration::from_secs(10);
 
 impl Channels {
-    pub(super) fn new() -> Self {
+    pub(in crate::client) fn new() -> Self {
         Channels {
             open: Mutex::default(),
             opening: Arc::default(),
@@ -57,7 +57,7 @@ impl Channels {
 
     /// Returns the shared channel for this exchange, without checking whether the channel is still open.
     #[inline]
-    pub(super) fn get(
+    pub(in crate::client) fn get(
         &self,
         exchange: &ShortStr<'_>,
         options: &ConfirmOptions,
@@ -69,7 +69,7 @@ impl Channels {
     }
 
     /// Returns the shared channel for this exchange. Opens the channel on `connection` if necessary.
-    pub(super) async fn get_or_open(
+    pub(in crate::client) async fn get_or_open(
         self: &Arc<Self>,
         connection: &Connection,
         exchange: &ShortStr<'static>,
@@ -129,7 +129,7 @@ impl Channels {
     }
 
     /// Removes a shared channel, so that later publishes do not use it.
-    pub(super) fn remove(&self, channel: &Arc<ConfirmChannel>) {
+    pub(in crate::client) fn remove(&self, channel: &Arc<ConfirmChannel>) {
         let removed = {
             let mut open = self.open.lock();
             let index = open
@@ -141,7 +141,7 @@ impl Channels {
     }
 
     /// Opens a channel in confirm mode. Does not add it to the shared channels.
-    pub(super) async fn open(
+    pub(in crate::client) async fn open(
         &self,
         connection: &Connection,
         options: &ConfirmOptions,
@@ -162,7 +162,7 @@ impl Channels {
     }
 
     /// Returns the error of the last attempt to open a channel, if that attempt failed within `ERROR_REPORT_TIME`.
-    pub(super) fn recent_open_error(&self) -> Option<Arc<Error>> {
+    pub(in crate::client) fn recent_open_error(&self) -> Option<Arc<Error>> {
         let open_error = self.open_error.lock().clone();
         open_error.and_then(|(at, error)| (at.elapsed() < ERROR_REPORT_TIME).then_some(error))
     }

@@ -9,7 +9,7 @@ use super::metrics::{Ending, Metrics, Outcomes};
 
 /// The handles of the metrics that a client exports. Counters and gauges are reported as increments, so that the
 /// installed recorder holds the sum over all clients.
-pub(super) struct Facade {
+pub(in crate::client) struct Facade {
     reported: Mutex<Metrics>,
     counters: Vec<(Counter, Read<u64>)>,
     gauges: Vec<(Gauge, Read<f64>)>,
@@ -110,7 +110,7 @@ const FAILURES: [(Ending, &str); 6] = [
 ];
 
 impl Facade {
-    pub(super) fn new() -> Self {
+    pub(in crate::client) fn new() -> Self {
         metrics::describe_counter!(
             SENT,
             Unit::Count,
@@ -162,7 +162,7 @@ impl Facade {
 
     /// Reports how the counters and gauges have changed since the last call. `read` takes a snapshot of the current
     /// metrics. Returns that snapshot.
-    pub(super) fn update(&self, read: impl FnOnce() -> Metrics) -> Metrics {
+    pub(in crate::client) fn update(&self, read: impl FnOnce() -> Metrics) -> Metrics {
         // `read` runs under the lock, so that concurrent calls cannot replace newer metrics with older metrics.
         let (reported, metrics) = {
             let mut reported = self.reported.lock();
@@ -185,7 +185,7 @@ impl Facade {
     }
 
     /// Reports the time until a publish was confirmed or failed. Publishes in a mode without confirms are not timed.
-    pub(super) fn record_publish(&self, ending: Ending, time: Duration) {
+    pub(in crate::client) fn record_publish(&self, ending: Ending, time: Duration) {
         if ending == Ending::Confirmed {
             return self.latency.record(time);
         }
@@ -195,7 +195,7 @@ impl Facade {
         }
     }
 
-    pub(super) fn record_processing(&self, time: Duration) {
+    pub(in crate::client) fn record_processing(&self, time: Duration) {
         self.processing.record(time);
     }
 }

@@ -16,15 +16,15 @@ pub use self::batch::Batch;
 use self::call::Call;
 pub use self::call::POSSIBLE_DUPLICATE;
 pub use self::sink::PublishSink;
-use super::channels::Channels;
-use super::event::State;
 use super::failure::{
     FailureReason, Invalid, NotSentReason, PublishFailure, Published, needs_new_channel,
     publication,
 };
-use super::shared::Handle;
-use super::trace::PublishRecord;
 use crate::api::{Confirm, ConfirmChannel, Connection, owned, placeholder_error};
+use crate::client::event::State;
+use crate::client::observe::trace::PublishRecord;
+use crate::client::session::channels::Channels;
+use crate::client::session::shared::Handle;
 use crate::config::{ConfirmOptions, NEVER};
 use crate::error::{Error, NotSent, Operation, UsageError};
 use crate::message::{Message, Publication, Unsent};
@@ -69,21 +69,21 @@ use crate::outcome::Outcome;
 /// or that waits for a channel or for buffer space. A [`Batch`] sends many messages at once and keeps their order.
 #[derive(Clone)]
 pub struct Publisher {
-    pub(super) client: Arc<Handle>,
-    pub(super) options: Arc<Options>,
-    pub(super) channels: Arc<Channels>,
+    pub(in crate::client) client: Arc<Handle>,
+    pub(in crate::client) options: Arc<Options>,
+    pub(in crate::client) channels: Arc<Channels>,
 }
 
 #[derive(Clone)]
-pub(super) struct Options {
-    pub(super) deadline: Duration,
-    pub(super) confirm: ConfirmOptions,
+pub(in crate::client) struct Options {
+    pub(in crate::client) deadline: Duration,
+    pub(in crate::client) confirm: ConfirmOptions,
     mandatory: bool,
-    pub(super) wait_for_connection: bool,
-    pub(super) report_unknown: bool,
-    pub(super) mark_duplicates: bool,
-    pub(super) new_channel_after_nack: bool,
-    pub(super) on_unroutable: Option<Arc<OnUnroutable>>,
+    pub(in crate::client) wait_for_connection: bool,
+    pub(in crate::client) report_unknown: bool,
+    pub(in crate::client) mark_duplicates: bool,
+    pub(in crate::client) new_channel_after_nack: bool,
+    pub(in crate::client) on_unroutable: Option<Arc<OnUnroutable>>,
     defaults: Defaults,
 }
 
@@ -93,7 +93,7 @@ type OnUnroutable = dyn Fn(&Publication) -> Unroutable + Send + Sync;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Unroutable {
-    /// The publish fails with [`FailureReason::Unroutable`](super::FailureReason::Unroutable).
+    /// The publish fails with [`FailureReason::Unroutable`](crate::client::FailureReason::Unroutable).
     Fail,
     /// The message is published with this exchange and routing key instead. If the message is still unroutable, the
     /// publish fails.
@@ -104,7 +104,7 @@ pub enum Unroutable {
         routing_key: ShortStr<'static>,
     },
     /// The new exchange name or routing key is invalid. The publish fails with
-    /// [`FailureReason::Invalid`](super::FailureReason::Invalid).
+    /// [`FailureReason::Invalid`](crate::client::FailureReason::Invalid).
     Invalid(UsageError),
 }
 
@@ -159,7 +159,7 @@ struct Defaults {
 }
 
 impl Publisher {
-    pub(super) fn new(client: Arc<Handle>) -> Self {
+    pub(in crate::client) fn new(client: Arc<Handle>) -> Self {
         let deadline = Duration::from_secs(30);
         Publisher {
             client,
@@ -234,7 +234,7 @@ impl Publisher {
         self.with(|options| options.mandatory = false)
     }
 
-    /// Makes publishes fail immediately with [`NotSentReason::Disconnected`](super::NotSentReason::Disconnected) while
+    /// Makes publishes fail immediately with [`NotSentReason::Disconnected`](crate::client::NotSentReason::Disconnected) while
     /// the client is not connected. By default a publish waits for a connection until the deadline passes.
     #[must_use]
     pub fn fail_while_disconnected(self) -> Self {
@@ -252,7 +252,7 @@ impl Publisher {
         self.with(|options| options.report_unknown = true)
     }
 
-    /// Sets the header [`POSSIBLE_DUPLICATE`](super::POSSIBLE_DUPLICATE) to true when the publisher retries a message
+    /// Sets the header [`POSSIBLE_DUPLICATE`](crate::client::POSSIBLE_DUPLICATE) to true when the publisher retries a message
     /// after an unknown outcome or a [nack](FailureReason::Rejected). [`publish_again`](Self::publish_again) does not
     /// know the earlier outcome, so set the header yourself before you call that method.
     #[must_use]

@@ -10,14 +10,14 @@ use crate::config::NEVER;
 /// Exponential backoff with full jitter: each delay is random, between zero and `span`. The span doubles with each
 /// attempt, up to a maximum. Thousands of clients that lost the same broker therefore reconnect at different times.
 #[derive(Debug, Clone)]
-pub(super) struct Backoff {
+pub(in crate::client) struct Backoff {
     first: Duration,
     longest: Duration,
     span: Duration,
 }
 
 impl Backoff {
-    pub(super) fn new(first: Duration, longest: Duration) -> Self {
+    pub(in crate::client) fn new(first: Duration, longest: Duration) -> Self {
         let longest = longest.min(NEVER);
         Backoff {
             first,
@@ -27,24 +27,24 @@ impl Backoff {
     }
 
     /// Returns the next delay, and doubles the span up to the maximum.
-    pub(super) fn next(&mut self) -> Duration {
+    pub(in crate::client) fn next(&mut self) -> Duration {
         let span = self.span;
         self.span = span.saturating_mul(2).min(self.longest);
         span.mul_f64(random() as f64 / u64::MAX as f64)
     }
 
     /// Resets the span to its initial value.
-    pub(super) fn reset(&mut self) {
+    pub(in crate::client) fn reset(&mut self) {
         self.span = self.first.min(self.longest);
     }
 
-    pub(super) fn longest(&self) -> Duration {
+    pub(in crate::client) fn longest(&self) -> Duration {
         self.longest
     }
 }
 
 /// Sleeps for `delay`, but not beyond `until`. Returns whether `until` is still in the future.
-pub(super) async fn pause(delay: Duration, until: Instant) -> bool {
+pub(in crate::client) async fn pause(delay: Duration, until: Instant) -> bool {
     tokio::time::sleep_until((Instant::now() + delay).min(until)).await;
     Instant::now() < until
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 use amqp_codec::ShortStr;
 use tracing::Level;
 
-use super::failure::{FailureReason, PublishFailure, Published};
 use super::metrics::Ending;
 use super::recorder::Publishing;
-use super::shared::Shared;
+use crate::client::publish::failure::{FailureReason, PublishFailure, Published};
+use crate::client::session::shared::Shared;
 use crate::error::{Chain, OneLine};
 use crate::message::Publication;
 
@@ -17,7 +17,7 @@ const OUTCOMES: &str = "amqp_client::outcomes";
 
 /// Counts and logs the outcome of one publish, exactly once. Dropping a `PublishRecord` without an outcome records the
 /// publish as abandoned.
-pub(super) struct PublishRecord<'c> {
+pub(in crate::client) struct PublishRecord<'c> {
     metrics_guard: Publishing<'c>,
     /// A copy of the publication for the log, made only if a `tracing` subscriber wants the event. The original is no
     /// longer available after a successful publish.
@@ -26,7 +26,7 @@ pub(super) struct PublishRecord<'c> {
 
 impl<'c> PublishRecord<'c> {
     #[inline]
-    pub(super) fn new(client: &'c Shared, publication: &Publication) -> Self {
+    pub(in crate::client) fn new(client: &'c Shared, publication: &Publication) -> Self {
         PublishRecord {
             metrics_guard: client.recorder.publish(publication.message.body().len()),
             copy: match tracing::level_enabled!(Level::DEBUG) {
@@ -37,13 +37,13 @@ impl<'c> PublishRecord<'c> {
     }
 
     /// Returns the time at which the publish started.
-    pub(super) fn began(&self) -> tokio::time::Instant {
+    pub(in crate::client) fn began(&self) -> tokio::time::Instant {
         self.metrics_guard.began()
     }
 
     /// Counts and logs the result of the publish, and returns the result for the application.
     #[inline]
-    pub(super) fn end(
+    pub(in crate::client) fn end(
         mut self,
         id: ShortStr<'static>,
         result: Result<(), PublishFailure>,
@@ -62,20 +62,20 @@ impl<'c> PublishRecord<'c> {
 
     /// Counts and logs the publish as confirmed. Returns the time since the publish started.
     #[inline]
-    pub(super) fn confirmed(&mut self) -> Duration {
+    pub(in crate::client) fn confirmed(&mut self) -> Duration {
         let latency = self.metrics_guard.end(Ending::Confirmed);
         self.log_copy(latency, "confirmed");
         latency
     }
 
     /// Counts and logs the publish as sent. Used for publishes that get no confirm.
-    pub(super) fn sent(&mut self) {
+    pub(in crate::client) fn sent(&mut self) {
         let time = self.metrics_guard.end(Ending::Sent);
         self.log_copy(time, "sent");
     }
 
     /// Counts and logs the publish as failed. Does nothing if its outcome is already recorded.
-    pub(super) fn failed(&mut self, reason: &FailureReason, publication: &Publication) {
+    pub(in crate::client) fn failed(&mut self, reason: &FailureReason, publication: &Publication) {
         if !self.metrics_guard.has_ended() {
             let time = self.metrics_guard.end(reason.into());
             self.copy = None;

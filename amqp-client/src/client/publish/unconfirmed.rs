@@ -6,14 +6,14 @@ use amqp_codec::{ShortStr, TooLong};
 use tokio::time::timeout;
 
 use super::failure::{FailureReason, Invalid, NotSentReason, PublishFailure, publication};
-use super::shared::{Handle, Shared};
-use super::trace::PublishRecord;
 use crate::api::{Channel, Committed, Mode, TxChannel};
+use crate::client::observe::trace::PublishRecord;
+use crate::client::session::shared::{Handle, Shared};
 use crate::error::{CommitError, Error, Operation};
 use crate::message::{Message, Publication};
 
 /// Publishes messages without confirms, for data that tolerates loss. Returned by
-/// [`Client::fire_and_forget`](super::Client::fire_and_forget).
+/// [`Client::fire_and_forget`](crate::client::Client::fire_and_forget).
 ///
 /// All clones share one channel. The first publish opens the channel, and a later publish reopens it if it has closed.
 #[derive(Clone)]
@@ -23,7 +23,7 @@ pub struct FireAndForget {
 }
 
 impl FireAndForget {
-    pub(super) fn new(client: Arc<Handle>) -> Self {
+    pub(in crate::client) fn new(client: Arc<Handle>) -> Self {
         FireAndForget {
             client,
             channel: Arc::default(),
@@ -87,7 +87,7 @@ impl FireAndForget {
 }
 
 /// A broker transaction, whose messages take effect together. Returned by
-/// [`Client::transaction`](super::Client::transaction).
+/// [`Client::transaction`](crate::client::Client::transaction).
 ///
 /// The transaction has its own channel, which the first publish opens. After a failed commit, the next publish opens a
 /// new channel. RabbitMQ does not guarantee that a transaction is atomic if it involves several queues, or if a node
@@ -112,7 +112,7 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    pub(super) fn new(client: Arc<Handle>) -> Self {
+    pub(in crate::client) fn new(client: Arc<Handle>) -> Self {
         Transaction {
             client,
             channel: None,

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use amqp_codec::ShortStr;
 
-use super::channels::Channels;
-use super::event::State;
-use super::shared::{Shared, SubscriptionRecord};
+use crate::client::event::State;
+use crate::client::session::channels::Channels;
+use crate::client::session::shared::{Shared, SubscriptionRecord};
 use crate::error::{OneLine, short_text};
 
-/// The health of a client, for example to answer a health check. Returned by [`Client::health`](super::Client::health).
+/// The health of a client, for example to answer a health check. Returned by [`Client::health`](crate::client::Client::health).
 ///
 /// The built-in checks cover the connection, the publishers' channels, the consumers, the topology, and whether the
 /// broker has blocked the connection. The caller can add further checks, each with a limit:
@@ -68,7 +68,7 @@ pub enum NotReady {
 }
 
 impl Health {
-    pub(super) fn new(client: &Shared, channels: &Channels) -> Self {
+    pub(in crate::client) fn new(client: &Shared, channels: &Channels) -> Self {
         let mut causes = Vec::new();
         let state = client.state.borrow().clone();
         match &state {

@@ -9,15 +9,15 @@ use amqp_codec::basic::Properties;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::backoff::Backoff;
-use super::failure::{FailureReason, PublishFailure, Published};
 use super::handling;
 use super::subscription::Delivery;
-use super::topology::Topology;
-use super::undeclared::TopologyError;
-use super::user_code;
-use super::{Client, Publisher};
 use crate::api::{DeadLetterStrategy, QueueDeclare, QueueOverflow, QueueType};
+use crate::client::publish::failure::{FailureReason, PublishFailure, Published};
+use crate::client::session::backoff::Backoff;
+use crate::client::topology::description::Topology;
+use crate::client::topology::undeclared::TopologyError;
+use crate::client::user_code;
+use crate::client::{Client, Publisher};
 use crate::error::{Chain, Error, UsageError};
 use crate::message::Message;
 
@@ -107,7 +107,7 @@ impl Worker {
     ///
     /// # Errors
     /// Fails if the queue is server-named, if a queue could not be declared or consumed from, or if the broker has
-    /// refused the consumer for [too long](super::ClientOptions::give_up_consuming).
+    /// refused the consumer for [too long](crate::client::ClientOptions::give_up_consuming).
     ///
     /// # Cancel safety
     /// Dropping the future stops the handlers. The broker redelivers the messages that were being handled.

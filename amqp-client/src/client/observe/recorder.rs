@@ -11,7 +11,7 @@ use super::facade::Facade;
 use super::metrics::{Ending, Metrics};
 use crate::api::Connection;
 
-pub(super) struct Recorder {
+pub(in crate::client) struct Recorder {
     state: Mutex<State>,
     #[cfg(feature = "metrics")]
     facade: Facade,
@@ -51,7 +51,7 @@ struct Latencies {
 const PERIOD: Duration = Duration::from_secs(10);
 
 impl Recorder {
-    pub(super) fn new() -> Self {
+    pub(in crate::client) fn new() -> Self {
         let recent = RecentLatencies {
             until: Instant::now() + PERIOD,
             current: Latencies::default(),
@@ -70,7 +70,7 @@ impl Recorder {
     }
 
     /// Returns the current metrics. With the `metrics` feature, also reports them to the `metrics` crate.
-    pub(super) fn metrics(&self) -> Metrics {
+    pub(in crate::client) fn metrics(&self) -> Metrics {
         let read = || self.state.lock().read();
         #[cfg(feature = "metrics")]
         let read = || self.facade.update(read);
@@ -79,7 +79,7 @@ impl Recorder {
 
     /// Reports the counters and gauges to the `metrics` crate every five seconds.
     #[cfg(feature = "metrics")]
-    pub(super) async fn report_regularly(&self) {
+    pub(in crate::client) async fn report_regularly(&self) {
         loop {
             tokio::time::sleep(Duration::from_secs(5)).await;
             self.metrics();
@@ -87,13 +87,13 @@ impl Recorder {
     }
 
     #[cfg(not(feature = "metrics"))]
-    pub(super) async fn report_regularly(&self) {
+    pub(in crate::client) async fn report_regularly(&self) {
         std::future::pending().await
     }
 
     /// Returns the mean confirm latency of the last ten to twenty seconds, or `None` if no publish was confirmed in
     /// that time.
-    pub(super) fn recent_latency(&self) -> Option<Duration> {
+    pub(in crate::client) fn recent_latency(&self) -> Option<Duration> {
         let recent = &mut self.state.lock().recent;
         recent.rotate(Instant::now());
         let (current, previous) = (recent.current, recent.previous);
@@ -102,7 +102,7 @@ impl Recorder {
 
     /// Counts a new publish as in flight until it [ends](Publishing::end).
     #[inline]
-    pub(super) fn publish(&self, bytes: usize) -> Publishing<'_> {
+    pub(in crate::client) fn publish(&self, bytes: usize) -> Publishing<'_> {
         let began = Instant::now();
         let bytes = bytes as u64;
         let mut state = self.state.lock();
@@ -131,20 +131,20 @@ impl Recorder {
         }
     }
 
-    pub(super) fn retry(&self) {
+    pub(in crate::client) fn retry(&self) {
         self.state.lock().metrics.retries += 1;
     }
 
-    pub(super) fn reconnected(&self) {
+    pub(in crate::client) fn reconnected(&self) {
         self.state.lock().metrics.reconnects += 1;
     }
 
-    pub(super) fn duplicate(&self) {
+    pub(in crate::client) fn duplicate(&self) {
         self.state.lock().metrics.duplicates += 1;
     }
 
     /// Counts a delivery that is passed to the application.
-    pub(super) fn deliver(&self, redelivered: bool, needs_ack: bool) {
+    pub(in crate::client) fn deliver(&self, redelivered: bool, needs_ack: bool) {
         let metrics = &mut self.state.lock().metrics;
         metrics.delivered += 1;
         metrics.redelivered += u64::from(redelivered);
@@ -153,7 +153,7 @@ impl Recorder {
 
     /// Records that the application has settled or dropped a delivery. `processing` is how long the application took to
     /// settle the delivery, or `None` if the delivery was dropped unsettled.
-    pub(super) fn settle(&self, processing: Option<Duration>) {
+    pub(in crate::client) fn settle(&self, processing: Option<Duration>) {
         let mut state = self.state.lock();
         state.metrics.unacked -= 1;
         if let Some(time) = processing {
@@ -165,7 +165,7 @@ impl Recorder {
     }
 
     /// Measures the time during which the connection is blocked, until the connection ends.
-    pub(super) async fn watch(&self, connection: &Connection) {
+    pub(in crate::client) async fn watch(&self, connection: &Connection) {
         let mut events = connection.events();
         self.blocked(connection.blocked().is_some());
         // Checks the state after every event, because a lagging subscriber can miss `Blocked` or `Unblocked`.
@@ -174,7 +174,7 @@ impl Recorder {
         }
     }
 
-    pub(super) fn blocked(&self, is_blocked: bool) {
+    pub(in crate::client) fn blocked(&self, is_blocked: bool) {
         let mut state = self.state.lock();
         match (is_blocked, state.blocked_since) {
             (true, None) => state.blocked_since = Some(Instant::now()),
@@ -251,7 +251,7 @@ impl State {
 }
 
 /// A publish in flight.
-pub(super) struct Publishing<'c> {
+pub(in crate::client) struct Publishing<'c> {
     recorder: &'c Recorder,
     began: Instant,
     /// The start time (`at`) of the [`StartBucket`] that counts this publish.
@@ -261,17 +261,17 @@ pub(super) struct Publishing<'c> {
 }
 
 impl Publishing<'_> {
-    pub(super) fn began(&self) -> Instant {
+    pub(in crate::client) fn began(&self) -> Instant {
         self.began
     }
 
-    pub(super) fn has_ended(&self) -> bool {
+    pub(in crate::client) fn has_ended(&self) -> bool {
         self.has_ended
     }
 
     /// Records how the publish ended, and returns the time since the publish began. Later calls record nothing.
     #[inline]
-    pub(super) fn end(&mut self, ending: Ending) -> Duration {
+    pub(in crate::client) fn end(&mut self, ending: Ending) -> Duration {
         let time = self.began.elapsed();
         if std::mem::replace(&mut self.has_ended, true) {
             return time;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 use tracing::Instrument;
 
-use super::Client;
 use super::subscription::Delivery;
 use crate::api::Consume;
+use crate::client::Client;
 use crate::error::Error;
 
 /// Consumes from `queue` and spawns a task for each delivery. At most `concurrency` tasks run at the same time. When
@@ -17,7 +17,7 @@ use crate::error::Error;
 /// # Errors
 /// Fails if the consumer cannot be started, or if the broker refuses to restart it for longer than
 /// `ClientOptions::give_up_consuming` allows.
-pub(super) async fn each<F>(
+pub(in crate::client) async fn each<F>(
     client: &Client,
     queue: &str,
     concurrency: u16,
@@ -61,7 +61,7 @@ where
 
 /// Returns a future that runs the handler for a delivery. `handle` is not called until the first poll, so that a panic
 /// in `handle` itself is caught in the same way as a panic in the future that it returns.
-pub(super) fn start<H, F>(
+pub(in crate::client) fn start<H, F>(
     handle: &Arc<H>,
     delivery: &Arc<Delivery>,
 ) -> impl Future<Output = F::Output> + use<H, F>

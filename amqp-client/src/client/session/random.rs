@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use amqp_codec::ShortStr;
 
-pub(super) fn random() -> u64 {
+pub(in crate::client) fn random() -> u64 {
     RandomState::new().hash_one(())
 }
 
 /// Shuffles the items.
-pub(super) fn shuffle<T>(items: &mut [T]) {
+pub(in crate::client) fn shuffle<T>(items: &mut [T]) {
     for last in (1..items.len()).rev() {
         items.swap(last, (random() % (last as u64 + 1)) as usize);
     }
@@ -19,7 +19,7 @@ pub(super) fn shuffle<T>(items: &mut [T]) {
 
 /// A generator of unique ids, each made of 84 random bits and a counter. An id has 22 characters, so that it fits in a
 /// [`ShortStr`] without an allocation.
-pub(super) struct Ids {
+pub(in crate::client) struct Ids {
     prefix: [u8; PREFIX_LEN],
     next: AtomicU64,
 }
@@ -29,7 +29,7 @@ const PREFIX_LEN: usize = 14;
 const DIGITS: &[u8; 64] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz-";
 
 impl Ids {
-    pub(super) fn new() -> Self {
+    pub(in crate::client) fn new() -> Self {
         let mut prefix = [0; PREFIX_LEN];
         // The prefix needs 84 random bits, but `random` returns only 64. So each half gets its own random number.
         for part in prefix.chunks_mut(PREFIX_LEN / 2) {
@@ -42,7 +42,7 @@ impl Ids {
     }
 
     #[inline]
-    pub(super) fn next(&self) -> ShortStr<'static> {
+    pub(in crate::client) fn next(&self) -> ShortStr<'static> {
         let mut id = [0; ID_LEN];
         let (prefix, counter) = id.split_at_mut(PREFIX_LEN);
         prefix.copy_from_slice(&self.prefix);

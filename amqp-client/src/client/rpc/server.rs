@@ -4,14 +4,14 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::failure::FailureReason;
-use super::handling;
-use super::rpc::REQUEST_FAILED;
-use super::subscription::Delivery;
-use super::topology::Topology;
-use super::user_code;
-use super::{Client, Publisher};
+use super::requester::REQUEST_FAILED;
 use crate::api::QueueDeclare;
+use crate::client::consume::handling;
+use crate::client::consume::subscription::Delivery;
+use crate::client::publish::failure::FailureReason;
+use crate::client::topology::description::Topology;
+use crate::client::user_code;
+use crate::client::{Client, Publisher};
 use crate::error::{Chain, Error};
 use crate::message::Message;
 
@@ -79,7 +79,7 @@ impl Server {
     ///
     /// # Errors
     /// The queue could not be declared or consumed from, or the broker has refused the consumer for [too
-    /// long](super::ClientOptions::give_up_consuming).
+    /// long](crate::client::ClientOptions::give_up_consuming).
     ///
     /// # Cancel safety
     /// Dropping the future stops the handlers. The broker delivers their requests again.

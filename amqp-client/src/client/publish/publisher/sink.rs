@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tracing::Instrument;
 
 use super::Publisher;
-use crate::client::failure::{PublishFailure, Published};
+use crate::client::publish::failure::{PublishFailure, Published};
 use crate::message::Publication;
 
 /// A sink that publishes messages, and a stream of their outcomes. Made by [`Publisher::sink`].

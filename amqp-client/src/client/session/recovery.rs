@@ -10,11 +10,11 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backoff::Backoff;
-use super::event::{ClientEvent, State};
-use super::options::ClientOptions;
 use super::shared::{Handle, Session, Shared};
-use super::user_code;
 use crate::api::Connection;
+use crate::client::event::{ClientEvent, State};
+use crate::client::options::ClientOptions;
+use crate::client::user_code;
 use crate::error::{Error, ErrorKind, HandshakeError, Operation};
 
 /// Opens the first connection. Retries for as long as [`ClientOptions::first_connect`] allows.
@@ -22,7 +22,7 @@ use crate::error::{Error, ErrorKind, HandshakeError, Operation};
 /// # Errors
 /// Returns the error of the last attempt. Does not retry if the options are invalid, the credentials are wrong, or the
 /// virtual host does not exist.
-pub(super) async fn connect_first(options: &ClientOptions) -> Result<Connection, Error> {
+pub(in crate::client) async fn connect_first(options: &ClientOptions) -> Result<Connection, Error> {
     let until = Instant::now() + options.first_connect_limit();
     let mut backoff = options.connect_backoff();
     loop {
@@ -69,7 +69,7 @@ fn report_failure(options: &ClientOptions, error: Error, retry_in: Duration) {
 
 /// Keeps the client connected until it is closed. `shared` is a guard that closes the client on drop, so the client
 /// also closes if a runtime shutdown cancels this task.
-pub(super) async fn run(shared: Handle, first: Option<Connection>) {
+pub(in crate::client) async fn run(shared: Handle, first: Option<Connection>) {
     tokio::select! {
         biased;
         () = shared.closed() => {}

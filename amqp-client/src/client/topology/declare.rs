@@ -17,18 +17,18 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
-use super::backoff::{Backoff, pause};
-use super::event::ClientEvent;
-use super::options::ClientOptions;
-use super::topology::{Item, sort};
+use super::description::{Item, sort};
 use super::undeclared::NotDeclared;
 use crate::api::{Binding, Channel, Connection, ExchangeDelete, QueueDeclare, QueueDelete};
+use crate::client::event::ClientEvent;
+use crate::client::options::ClientOptions;
+use crate::client::session::backoff::{Backoff, pause};
 use crate::error::{Closed, Error, ErrorKind, Initiator, Operation, UsageError};
 use crate::message::{Message, Publication};
 
 /// The topology to declare on each new connection, and the queue names that the server chose.
 #[derive(Default)]
-pub(super) struct RecordedTopology {
+pub(in crate::client) struct RecordedTopology {
     inner: Mutex<Inner>,
     /// Whether a server-named queue has ever been declared.
     any_server_named: AtomicBool,
@@ -62,7 +62,7 @@ impl RecordedTopology {
     /// # Errors
     /// Fails if the queue is server-named and not restored. The local name is not a safe fallback, because an unrelated
     /// queue at the broker may have that name.
-    pub(super) fn name(&self, local: &ShortStr<'_>) -> Result<ShortStr<'static>, Error> {
+    pub(in crate::client) fn name(&self, local: &ShortStr<'_>) -> Result<ShortStr<'static>, Error> {
         match self.inner.lock().names.get(local) {
             Some(name) => name.clone().ok_or_else(unnamed_queue_error),
             None => Ok(local.clone().into_owned()),
@@ -80,12 +80,12 @@ impl RecordedTopology {
     }
 
     /// Returns the name that the server chose for a queue, if any.
-    pub(super) fn server_name(&self, local: &ShortStr<'_>) -> Option<ShortStr<'static>> {
+    pub(in crate::client) fn server_name(&self, local: &ShortStr<'_>) -> Option<ShortStr<'static>> {
         self.inner.lock().names.get(local).cloned().flatten()
     }
 
     /// Whether `local` is the local name of a server-named queue.
-    pub(super) fn is_server_named(&self, local: &str) -> bool {
+    pub(in crate::client) fn is_server_named(&self, local: &str) -> bool {
         let local = ShortStr::try_from(local);
         local.is_ok_and(|local| self.inner.lock().names.contains_key(&local))
     }
@@ -93,14 +93,14 @@ impl RecordedTopology {
     /// Whether [`rename`](Self::rename) may be needed: the message has a `reply_to`, and a server-named queue was
     /// declared.
     #[inline]
-    pub(super) fn may_rename(&self, message: &Message) -> bool {
+    pub(in crate::client) fn may_rename(&self, message: &Message) -> bool {
         self.any_server_named.load(Ordering::Relaxed)
             && message.encoded_properties().has(Property::ReplyTo)
     }
 
     /// If `reply_to` is the local name of a server-named queue, replaces it with the queue's name at the broker.
     /// Returns `None` if that queue is not restored.
-    pub(super) fn rename(&self, publication: Publication) -> Option<Publication> {
+    pub(in crate::client) fn rename(&self, publication: Publication) -> Option<Publication> {
         let reply_to = publication.message.properties().reply_to;
         let reply_to = reply_to.map(ShortStr::into_owned);
         let name = match reply_to {
@@ -120,7 +120,7 @@ impl RecordedTopology {
     ///
     /// # Errors
     /// The connection ended, or no channel can be opened.
-    pub(super) async fn declare(
+    pub(in crate::client) async fn declare(
         &self,
         connection: &Connection,
         items: &Arc<[Item]>,
@@ -160,7 +160,7 @@ impl RecordedTopology {
     ///
     /// # Errors
     /// The connection ended, or no channel can be opened.
-    pub(super) async fn restore(
+    pub(in crate::client) async fn restore(
         &self,
         connection: &Connection,
         options: &ClientOptions,
@@ -189,7 +189,7 @@ impl RecordedTopology {
     /// Checks whether the broker closed the connection because of the item that was being restored. If so, marks the
     /// item as refused and returns the error to report. A refused item is not declared again, because the broker would
     /// close every new connection for the same reason.
-    pub(super) fn record_refusal(&self, closed: &Arc<Closed>) -> Option<NotDeclared> {
+    pub(in crate::client) fn record_refusal(&self, closed: &Arc<Closed>) -> Option<NotDeclared> {
         let mut inner = self.inner.lock();
         let item = inner.restoring.take()?;
         let is_refused =
@@ -204,7 +204,7 @@ impl RecordedTopology {
     }
 
     /// Returns a description of each item that could not be restored on the current connection.
-    pub(super) fn not_restored(&self) -> Vec<String> {
+    pub(in crate::client) fn not_restored(&self) -> Vec<String> {
         let items = self.inner.lock().not_restored.clone();
         items.iter().map(Item::to_string).collect()
     }
@@ -214,7 +214,7 @@ impl RecordedTopology {
     ///
     /// An auto-delete queue can be missing even though it was restored. If the broker notices the lost connection late,
     /// it deletes the queue after the client has declared the queue again.
-    pub(super) fn repair_if_missing(&self, queue: &ShortStr<'_>, error: &Error) {
+    pub(in crate::client) fn repair_if_missing(&self, queue: &ShortStr<'_>, error: &Error) {
         if !is_missing(error) && self.name(queue).is_ok() {
             return;
         }
@@ -231,7 +231,7 @@ impl RecordedTopology {
 
     /// Declares the items that are missing or could not be restored, and retries with backoff. The future never
     /// completes. The caller drops it when the connection ends.
-    pub(super) async fn repair(&self, connection: &Connection, options: &ClientOptions) {
+    pub(in crate::client) async fn repair(&self, connection: &Connection, options: &ClientOptions) {
         let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
         loop {
             if self.inner.lock().to_repair().is_empty() {
@@ -359,7 +359,11 @@ impl RecordedTopology {
     }
 
     /// Deletes these items at the broker, bindings first, and removes them from the topology.
-    pub(super) async fn delete(&self, channel: &Channel, items: &Arc<[Item]>) -> Result<(), Error> {
+    pub(in crate::client) async fn delete(
+        &self,
+        channel: &Channel,
+        items: &Arc<[Item]>,
+    ) -> Result<(), Error> {
         let _guard = self.begin_change(items).await;
         let is_unnamed = |queue: &ShortStr<'_>| self.is_unnamed(queue, items);
         for item in items.iter().rev() {
@@ -385,7 +389,7 @@ impl RecordedTopology {
 
     /// Removes `queue` from the topology if it is an auto-delete queue. Called when the application has cancelled its
     /// last consumer of the queue. The broker deletes the queue at that point, so the client must not restore it.
-    pub(super) fn forget_if_auto_delete(&self, queue: &ShortStr<'_>) {
+    pub(in crate::client) fn forget_if_auto_delete(&self, queue: &ShortStr<'_>) {
         let mut inner = self.inner.lock();
         let is_auto_deleted = |item: &&Item| match item {
             Item::Queue { local, declare } => local == queue && declare.method.auto_delete,

@@ -1,0 +1,5 @@
+//! The ways to publish, and their failures.
+
+pub(super) mod failure;
+pub(super) mod publisher;
+pub(super) mod unconfirmed;

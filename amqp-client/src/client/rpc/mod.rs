@@ -1,0 +1,4 @@
+//! Requests and replies.
+
+pub(super) mod requester;
+pub(super) mod server;
