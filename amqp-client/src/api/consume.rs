@@ -1,5 +1,8 @@
 //! Consumers.
 
+#[cfg(feature = "client")]
+mod watch;
+
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -45,11 +48,11 @@ const DEFAULT_PREFETCH: u16 = 100;
 pub struct Consume {
     pub(crate) method: basic::Consume<'static>,
     first_error: FirstError,
-    prefetch: u16,
+    pub(crate) prefetch: u16,
     /// The memory limit for unread deliveries, in bytes. `None` uses the connection's `Limits::undelivered_bytes`.
     budget: Option<usize>,
     overflow: Overflow,
-    requeue_dropped: bool,
+    pub(crate) requeue_dropped: bool,
 }
 
 impl Consume {
@@ -174,7 +177,7 @@ impl Consume {
     }
 
     /// Returns the basic.consume method, or an error if the options are invalid.
-    pub(super) fn method(&self) -> Result<&basic::Consume<'static>, UsageError> {
+    pub(crate) fn method(&self) -> Result<&basic::Consume<'static>, UsageError> {
         self.first_error.check()?;
         if self.method.queue == DIRECT_REPLY_TO && !self.method.no_ack {
             return Err(UsageError::ReplyToWithAcks);
@@ -185,8 +188,12 @@ impl Consume {
 }
 
 /// A stream of the deliveries of one consumer. The stream ends after [`cancel`](Self::cancel), or when the server
-/// cancels the consumer. If the channel closes, the stream ends with an error. Buffered deliveries are returned before
-/// the stream ends.
+/// cancels the consumer. If the channel closes, the stream ends with an error.
+///
+/// Buffered deliveries are returned before the stream ends, but their acks fail if the channel has closed. Those that
+/// need an ack are not returned if [`Channel::close`](crate::Channel::close) has requeued them, or if they may have
+/// timed out: after the channel error 406, and after a cancel by RabbitMQ 4.3 or later. That broker ignores the ack for
+/// a delivery that has timed out.
 ///
 /// Dropping a `Consumer` cancels it in the background, and requeues its unread deliveries. Without acks, the unread
 /// deliveries are lost. Deliveries that the program has already read can still be settled.
@@ -248,11 +255,6 @@ impl Consumer {
         })
     }
 
-    #[cfg(feature = "client")]
-    pub(crate) fn id(&self) -> ConsumerId {
-        self.id
-    }
-
     /// The consumer tag.
     pub fn tag(&self) -> &ShortStr<'static> {
         &self.tag
@@ -310,40 +312,40 @@ impl Consumer {
     }
 
     /// Starts the basic.cancel call. Returns `None` if the consumer was already cancelled.
-    fn start_cancel(&mut self) -> Result<Option<Call>, UsageError> {
+    pub(crate) fn start_cancel(&self) -> Result<Option<Call>, UsageError> {
         self.core.cancel_consumer(self.id, self.tag.clone())
+    }
+
+    /// Returns the next delivery, or why none will come. Only one task may call this at a time.
+    #[inline(always)]
+    pub(crate) fn poll_delivery(
+        &self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Delivery, ConsumerEnd>> {
+        let next = match self.taken.pop() {
+            Some(next) => next,
+            None => std::task::ready!(self.core.poll_deliveries(self.id, cx))?,
+        };
+        Poll::Ready(Ok(Delivery::new(self.core.clone(), next, self.on_drop)))
     }
 }
 
 impl Stream for Consumer {
     type Item = Result<Delivery, Error>;
 
-    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Consumer {
-            core,
-            id,
-            taken,
-            cancelled_by_server,
-            on_drop,
-            ..
-        } = self.get_mut();
-        let next = match taken.pop() {
-            Some(next) => next,
-            None => match core.poll_deliveries(*id, cx) {
-                Poll::Pending => return Poll::Pending,
-                Poll::Ready(Ok(next)) => next,
-                Poll::Ready(Err(ConsumerEnd::Cancelled)) => return Poll::Ready(None),
-                Poll::Ready(Err(ConsumerEnd::CancelledByServer)) => {
-                    *cancelled_by_server = true;
-                    return Poll::Ready(None);
-                }
-                Poll::Ready(Err(ConsumerEnd::ChannelClosed(closed))) => {
-                    core.forget_consumer(*id);
-                    return Poll::Ready(Some(Err(closed.into())));
-                }
-            },
-        };
-        Poll::Ready(Some(Ok(Delivery::new(core.clone(), next, *on_drop))))
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        Poll::Ready(match std::task::ready!(self.poll_delivery(cx)) {
+            Ok(delivery) => Some(Ok(delivery)),
+            Err(ConsumerEnd::Cancelled) => None,
+            Err(ConsumerEnd::CancelledByServer) => {
+                self.cancelled_by_server = true;
+                None
+            }
+            Err(ConsumerEnd::ChannelClosed(closed)) => {
+                self.core.forget_consumer(self.id);
+                Some(Err(closed.into()))
+            }
+        })
     }
 }
 

@@ -54,13 +54,23 @@ macro_rules! settle_methods {
             self.settle(|view, tag| view.settle(tag, Settle::Ack))
         }
 
-        /// Puts the message back into its queue, to be delivered again (basic.nack with requeue).
+        /// Puts the message back into its queue, to be delivered again (basic.nack with requeue). RabbitMQ 4.3 does
+        /// not count this against the delivery limit of a quorum queue; earlier versions do.
         ///
         /// # Errors
         /// Like [`ack`](Self::ack).
         #[doc(alias = "nack")]
         pub fn requeue(&self) -> Result<(), UsageError> {
             self.settle(|view, tag| view.settle(tag, Settle::Nack { requeue: true }))
+        }
+
+        /// Like [`requeue`](Self::requeue), but every version of RabbitMQ counts it against the
+        /// [delivery limit](crate::QueueDeclare::delivery_limit) of a quorum queue (basic.reject with requeue).
+        ///
+        /// # Errors
+        /// Like [`ack`](Self::ack).
+        pub fn requeue_as_failed(&self) -> Result<(), UsageError> {
+            self.settle(|view, tag| view.settle(tag, Settle::Reject { requeue: true }))
         }
 
         /// Removes the message from its queue (basic.reject without requeue). The message is dead-lettered if the queue
@@ -120,10 +130,9 @@ impl Delivery {
 
     settle_methods!();
 
-    /// Whether the channel of the delivery is open, so that the delivery can be settled.
     #[cfg(feature = "client")]
-    pub(crate) fn is_channel_open(&self) -> bool {
-        self.core.closed().is_none()
+    pub(crate) fn message_mut(&mut self) -> &mut proto::Delivery {
+        &mut self.message
     }
 
     /// Returns a handle that can settle the delivery but does not hold the message. After this call, dropping the

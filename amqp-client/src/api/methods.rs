@@ -45,7 +45,11 @@ impl<M> Channel<M> {
 
     /// Closes the channel (channel.close). In confirm mode, first waits for the outcomes of the channel's publishes.
     ///
-    /// In the other modes, `close` does not wait for publishes, so messages that the broker returns after this call are
+    /// On RabbitMQ, `close` first cancels the consumers, requeues their unread deliveries, and waits for cancel-ok.
+    /// Otherwise a quorum queue could miss acks, and would count the unread deliveries as failed. No reply confirms the
+    /// acks that follow the last cancel or get, so a channel that has sent many gives the broker 200 milliseconds.
+    ///
+    /// Outside confirm mode, `close` does not wait for publishes, so messages that the broker returns after this call are
     /// lost. To receive those messages, await a synchronous method such as a passive
     /// [`queue_declare`](Self::queue_declare) before closing. The broker sends the returns for earlier publishes before
     /// it replies to that method.
@@ -60,7 +64,9 @@ impl<M> Channel<M> {
     }
 
     /// Closes the channel at once, with a reply code and a text for the server's log. Publishes that are not
-    /// yet confirmed have an unknown outcome.
+    /// yet confirmed have an unknown outcome. A quorum queue can miss the last acks, and counts all unsettled
+    /// deliveries as failed. Unlike after [`close`](Self::close), the next single active consumer gets them before any
+    /// later message.
     ///
     /// # Errors
     /// Fails in the same cases as [`close`](Self::close), and if the text is longer than 255 bytes.

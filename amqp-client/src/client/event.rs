@@ -72,6 +72,22 @@ pub enum ClientEvent {
     Disconnected(Arc<Closed>),
     /// The client is closed. Calls that are still running may report more events after this one.
     Closed,
+    /// Messages will never reach the application. A subscription with [`no_ack`](crate::Consume::no_ack) has exceeded
+    /// its [budget](crate::Consume::budget) or has ended with unread deliveries, or the retention of a stream has
+    /// removed messages while its subscription was interrupted.
+    #[non_exhaustive]
+    MessagesLost {
+        /// The queue of the subscription.
+        queue: ShortStr<'static>,
+        /// The number of messages. `None` after an exceeded budget: the broker does not say how many it had removed.
+        count: Option<u64>,
+    },
+    /// The stream of a subscription was deleted. The subscription reads the next stream of that name from its start.
+    #[non_exhaustive]
+    StreamReplaced {
+        /// The name of the stream.
+        queue: ShortStr<'static>,
+    },
 }
 
 impl ClientEvent {
@@ -97,6 +113,12 @@ impl ClientEvent {
                 tracing::warn!(%closed, "the client lost its connection");
             }
             ClientEvent::Closed => tracing::info!("the client is closed"),
+            ClientEvent::MessagesLost { queue, count } => {
+                tracing::warn!(queue = %OneLine(queue), count, "a subscription has lost messages");
+            }
+            ClientEvent::StreamReplaced { queue } => {
+                tracing::warn!(queue = %OneLine(queue), "the stream was deleted: reading its successor from the start");
+            }
         }
     }
 }

@@ -29,13 +29,22 @@
 //! |---|---|---|---|
 //! | the broker nacks a publish | is repeated after a delay; fails with `Rejected` at the deadline | stays valid | continues |
 //! | the broker returns a publish | fails immediately with `Unroutable`, unless [`Publisher::on_unroutable`] reroutes it | stays valid | continues |
-//! | a confirm or an ack takes too long | fails with `Unknown` at the deadline | if its ack is late, the broker closes the channel (RabbitMQ 4.3 cancels the consumer): see the next two rows | see the next two rows |
+//! | a confirm or an ack takes too long | fails with `Unknown` at the deadline | if its ack is late, the broker closes the channel (RabbitMQ 4.3 cancels the consumer, and only on a quorum queue): see the next two rows | see the next two rows |
 //! | the broker closes a channel | is repeated with the same id, or fails with `Invalid` if it caused the close | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on a new channel |
-//! | the broker cancels a consumer | continues | stays valid | continues when the queue exists |
+//! | the broker cancels a consumer | continues | stays valid; on RabbitMQ 4.3 it is delivered again, and an ack returns [`Settled::ComesAgain`] | continues when the queue exists |
 //! | the connection is lost | is repeated with the same id on the next connection | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on the next connection |
 //! | the broker restarts | as above, after the topology is restored | as above, if queue and message are durable | as above, after the topology is restored |
 //! | the broker blocks publishers | waits; fails at the deadline with [`NotSentReason::Blocked`], or with `Unknown` if it was sent before connection.blocked arrived | can be acked, but see below | continues, but see below |
-//! | the client closes | is confirmed if it is in flight, and otherwise fails with [`NotSentReason::ClientClosed`] | the client waits for its ack | ends |
+//! | the client closes | is confirmed if it is in flight, and otherwise fails with [`NotSentReason::ClientClosed`] | the client waits until its ack is in effect | ends, and requeues its unread deliveries |
+//!
+//! A subscription does not hand out the unread deliveries of a consumer that has ended, unless they need no ack. What
+//! "delivered again" means depends on the queue, and a deleted queue delivers nothing again:
+//!
+//! | queue | an unsettled message |
+//! |---|---|
+//! | classic | goes to any consumer |
+//! | quorum | goes to any consumer, until it exceeds the [delivery limit](crate::guide::consuming#quorum-queues) |
+//! | stream | goes to the same subscription, which [keeps its position](crate::guide::consuming#streams) until it ends |
 //!
 //! When RabbitMQ is low on memory or disk space, it blocks each connection that publishes. RabbitMQ reads nothing from
 //! a blocked connection, not even acks, so subscriptions stall when they reach their prefetch limit. To keep draining
@@ -87,7 +96,9 @@ use amqp_codec::ShortStr;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-pub use consume::subscription::{Delivery, Interruption, Item, Settled, Subscription};
+pub use consume::delivery::{Delivery, Settled};
+pub use consume::feed::Interruption;
+pub use consume::subscription::{Item, Subscription};
 pub use consume::worker::Worker;
 pub use event::{ClientEvent, State};
 pub use observe::health::{Health, NotReady};
@@ -302,18 +313,19 @@ impl Client {
         Health::new(&self.handle, &self.publisher.channels)
     }
 
-    /// The number of deliveries that were settled too late, after their channel had closed. The broker delivers them
-    /// again.
+    /// The number of deliveries that were settled too late, with the result [`Settled::ComesAgain`].
     pub fn late_settlements(&self) -> u64 {
         self.handle.late_settlements.load(Ordering::Relaxed)
     }
 
     /// Closes the client gracefully.
     ///
-    /// First the subscriptions end, and requeue the deliveries that the application has not read. With `no_ack`, unread
-    /// deliveries are lost. Then the client waits until the application has settled or dropped its deliveries, and
-    /// until the messages in flight are confirmed. Each of the two waits is limited by the close deadline, which is 30
-    /// seconds by default. If the client is reconnecting, it stops immediately.
+    /// The subscriptions hand out no more deliveries, and the client waits until the application has settled or dropped
+    /// those that it holds. It then cancels the consumers, which makes the acks take effect, and requeues the unread
+    /// deliveries. With `no_ack`, unread deliveries are lost. Last, it waits until the messages in flight are confirmed.
+    ///
+    /// The close deadline, 30 seconds by default, applies once to the consumers and once to the rest. If the client is
+    /// reconnecting, it stops immediately.
     ///
     /// # Errors
     /// Fails if the connection did not close cleanly. The client is closed regardless.
@@ -326,15 +338,19 @@ impl Client {
         let Shared {
             options,
             consuming,
-            unsettled_deliveries,
+            open_consumers,
+            subscriptions,
             state,
             ..
         } = &***self.handle;
         consuming.send_replace(false);
+        for feed in subscriptions.all() {
+            feed.stop();
+        }
         let mut state = state.subscribe();
         let settled = async {
             tokio::select! {
-                () = unsettled_deliveries.closed() => {}
+                () = open_consumers.closed() => {}
                 // Deliveries cannot be settled without a connection, so the wait ends. The broker redelivers the
                 // messages.
                 _ = state.wait_for(|state| !state.is_ready()) => {}
@@ -383,6 +399,7 @@ mod tests {
                 .publish("", "queue", crate::Message::new("")),
         );
         is_send(client.requester().request("queue", crate::Message::new("")));
+        is_send(client.get("queue"));
         is_send(client.close());
         is_send(subscription.next());
         is_send(subscription.next_item());

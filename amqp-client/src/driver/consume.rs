@@ -6,6 +6,8 @@ use amqp_codec::ShortStr;
 
 use super::call::Call;
 use super::handle::{ChannelCore, View};
+#[cfg(feature = "client")]
+use super::state::Unread;
 use super::state::{Bounds, ConsumerEnd, DeliveryBatch, State};
 use crate::error::UsageError;
 use crate::proto::{ConsumerId, Delivery, RequestId};
@@ -79,5 +81,36 @@ impl ChannelCore {
     /// Cancels a consumer that the program has dropped.
     pub(crate) fn drop_consumer(&self, consumer: ConsumerId) {
         self.shared().with(|state| state.drop_consumer(consumer));
+    }
+}
+
+#[cfg(feature = "client")]
+impl ChannelCore {
+    pub(crate) fn poll_unread(
+        &self,
+        consumer: ConsumerId,
+        count: usize,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), ConsumerEnd>> {
+        self.shared().poll(cx, |state, wakeup| {
+            state.poll_unread(consumer, count, wakeup)
+        })
+    }
+
+    pub(crate) fn is_consumer_active(&self, consumer: ConsumerId) -> bool {
+        self.shared()
+            .read(|state| state.is_consumer_active(consumer))
+    }
+
+    pub(crate) fn unread(&self, consumer: ConsumerId) -> Unread {
+        self.shared().read(|state| state.unread(consumer))
+    }
+
+    pub(crate) fn peek<R>(&self, consumer: ConsumerId, read: fn(&Delivery) -> R) -> Option<R> {
+        self.shared().read(|state| state.peek(consumer, read))
+    }
+
+    pub(crate) fn give_back(&self, consumer: ConsumerId) {
+        self.shared().with(|state| state.give_back(consumer));
     }
 }

@@ -50,6 +50,7 @@ impl ConnectionCore {
     pub(crate) fn start_close(&self, code: ReplyCode, text: ShortStr<'static>) {
         let now = tokio::time::Instant::now().into_std();
         self.shared.with(|state| {
+            state.cancel_all_before_close();
             state.raise_all_consumer_budgets();
             state.conn.close(now, code, text);
         });
@@ -96,11 +97,6 @@ impl ConnectionCore {
 
     pub(crate) fn blocked(&self) -> Option<ShortStr<'static>> {
         self.shared.read(|state| state.conn.blocked().cloned())
-    }
-
-    #[cfg(feature = "client")]
-    pub(crate) fn is_consumer_active(&self, consumer: crate::proto::ConsumerId) -> bool {
-        self.shared.read(|state| state.is_consumer_active(consumer))
     }
 
     pub(crate) fn server(&self) -> ServerInfo {
@@ -230,8 +226,10 @@ impl ChannelCore {
         Ok(Call::new(self.shared().clone(), request, self.id))
     }
 
-    /// Closes the channel once all its publishes have an outcome.
+    /// Closes the channel once all its publishes have an outcome, and its acks are in effect.
     pub(crate) async fn close(&self) -> Result<(), Error> {
+        self.shared()
+            .with(|state| state.cancel_before_close(self.slot));
         self.close_and_wait(|view, request| view.close_when_settled(Some(request)))
             .await
     }

@@ -26,6 +26,8 @@ pub(crate) use connect::{connect, open_over};
 pub use event::Event;
 pub(crate) use handle::{ChannelCore, ConnectionCore, View, Watcher};
 pub use state::Overflow;
+#[cfg(feature = "client")]
+pub(crate) use state::Unread;
 pub(crate) use state::{Bounds, ConsumerEnd, DeliveryBatch};
 #[cfg(feature = "client")]
 pub(crate) use trace::settle_span;

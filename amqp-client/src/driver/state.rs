@@ -9,7 +9,10 @@ mod events;
 mod publishes;
 mod requests;
 mod returns;
+mod unread;
 mod waiting;
+#[cfg(feature = "client")]
+mod watch;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, OnceLock};
@@ -29,6 +32,8 @@ pub(crate) use self::publishes::OutcomeWaker;
 use self::requests::RequestSlot;
 use self::returns::{ReturnTotals, ReturnsQueue};
 use self::waiting::{EndWaiters, RoomWaiters, SettleWaiters};
+#[cfg(feature = "client")]
+pub(crate) use self::watch::Unread;
 use super::event::Event;
 use super::ids::IdMap;
 use super::later::{self, Later, Wakeup};
@@ -332,6 +337,7 @@ impl State {
             Returned(id, returned) => self.returned(id, *returned),
             Recovering(channel, tags) => self.drop_unread(channel, &tags),
             ConsumerCancelled(channel, consumer, consumer_tag) => {
+                self.cancelled_by_server(consumer);
                 self.end_consumer(consumer, ConsumerEnd::CancelledByServer);
                 let event = Event::ConsumerCancelled {
                     channel,
@@ -449,6 +455,7 @@ impl State {
         channel.ending.wake_all(&mut self.later);
         channel.returns.waiting.wake_all(&mut self.later);
         for consumer in std::mem::take(&mut channel.consumers) {
+            self.lost_channel(consumer, closed);
             self.end_consumer(consumer, ConsumerEnd::ChannelClosed(closed.clone()));
         }
     }

@@ -84,6 +84,9 @@ pub enum UsageError {
     /// The delivery was already acked, nacked or rejected, or needs no ack.
     #[error("delivery tag {0} is not outstanding")]
     UnknownDeliveryTag(u64),
+    /// The queue is a stream, and streams do not support this method.
+    #[error("a stream does not support {0}")]
+    NotForStreams(MethodId),
 }
 
 /// Converts the error that a caller gets when it builds a `ShortStr` itself. `TooLong` does not name a field, so

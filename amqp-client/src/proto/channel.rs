@@ -21,6 +21,7 @@ use super::ids::{ChannelId, PublishSeq, RequestId};
 use super::publication;
 use super::publishes::{ConfirmStatus, PublishData, Publishes, Report};
 use super::rpc::{Abandoned, Rpc, RpcQueue, ToSend};
+use super::settlements::Settlements;
 use super::transaction::Transaction;
 use crate::config::{ConfirmOptions, Limits};
 use crate::counts::Counts;
@@ -39,8 +40,10 @@ pub(super) struct Shared<P> {
     pub(super) bounds: Bounds,
     /// The time at which the connection last received input.
     pub(super) now: Instant,
-    /// The numbers of the channels that have publishes whose confirm timeout has not started yet.
+    /// The numbers of the channels that have publishes or a deferred close whose timeout has not started yet.
     pub(super) needs_deadlines: Vec<u16>,
+    /// Whether the server can discard settlements when a channel closes. See [`Settlements`].
+    pub(super) holds_back_settlements: bool,
 }
 
 impl<P> Shared<P> {
@@ -81,10 +84,15 @@ pub(super) struct Channel<P> {
     /// The number of bytes that the message in `incoming` contributes to [`Bounds::assembling`].
     assembling: usize,
     pub(super) consumers: Consumers,
+    settlements: Settlements,
+    /// Whether a delivery from a stream was settled only locally. A nack with `multiple` would include it.
+    skipped_requeue: bool,
     /// The channel's outgoing frames that are queued behind a large message body, and the unsent part of that body.
     pub(super) backlog: Backlog,
     /// The code and text of a deferred channel.close, which is sent when every publish has its outcome.
     close_when_settled: Option<(ReplyCode, ShortStr<'static>)>,
+    /// When the deferred close stops waiting for settlements to take effect.
+    close_by: Option<Instant>,
     /// The requests that wait for the channel to be closed.
     close_requests: Vec<RequestId>,
     /// The deadline under which this channel is registered in the connection's `timers`, if any.
@@ -158,8 +166,11 @@ impl<P: PublishData> Channel<P> {
             missing_body_bytes: 0,
             assembling: 0,
             consumers: Consumers::new(),
+            settlements: Settlements::default(),
+            skipped_requeue: false,
             backlog: Backlog::default(),
             close_when_settled: None,
+            close_by: None,
             close_requests: Vec::new(),
             timer: None,
             needs_deadlines: false,
@@ -295,6 +306,7 @@ impl<P: PublishData> Channel<P> {
         else {
             return;
         };
+        self.settlements.method_sent(method);
         match prefetch {
             Some(count) if method == MethodId::BASIC_QOS => self.shared_prefetch = count,
             _ => self.set_prefetch(prefetch, shared),

@@ -122,6 +122,7 @@ impl<P: PublishData> Connection<P> {
                 },
                 now,
                 needs_deadlines: Vec::new(),
+                holds_back_settlements: false,
             },
             channels: Vec::new(),
             free: VecDeque::new(),

@@ -95,6 +95,12 @@ impl Consumers {
         Ok(())
     }
 
+    /// The tags of the unsettled deliveries, lowest first.
+    #[cfg(feature = "tokio")]
+    pub(super) fn unsettled(&self) -> impl Iterator<Item = u64> {
+        self.unsettled.iter_after(0).map(|(tag, ())| tag)
+    }
+
     pub(super) fn is_unsettled(&self, delivery: u64) -> bool {
         self.unsettled.contains(delivery)
     }

@@ -135,6 +135,17 @@ impl Delivery {
         short(self.content.string(ROUTING_KEY))
     }
 
+    /// Replaces the exchange and the routing key.
+    #[cfg(feature = "client")]
+    pub(crate) fn set_route(&mut self, exchange: &ShortStr<'_>, routing_key: &ShortStr<'_>) {
+        let strings = [exchange.as_bytes(), routing_key.as_bytes()];
+        // Encoding fails only for headers of 4 GiB, and these have arrived in one frame.
+        if let Ok(content) = Content::new((), &strings, &self.properties(), self.content.to_body())
+        {
+            self.content = content;
+        }
+    }
+
     /// The message id.
     #[inline]
     pub fn message_id(&self) -> Option<ShortStr<'_>> {
@@ -188,6 +199,15 @@ impl Delivery {
     /// message that was copied from a stream to a queue may also have the header.
     pub(super) fn has_stream_offset(&self) -> bool {
         self.header(STREAM_OFFSET).is_some()
+    }
+
+    /// How often a quorum queue has counted the message against its delivery limit.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn delivery_count(&self) -> u64 {
+        let count = self
+            .redelivered
+            .then(|| self.header("x-delivery-count")?.as_u64());
+        count.flatten().unwrap_or(0)
     }
 
     /// The body.

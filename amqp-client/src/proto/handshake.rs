@@ -54,6 +54,20 @@ impl ServerInfo {
         let capabilities = self.properties.get_table("capabilities");
         capabilities.is_some_and(|capabilities| capabilities.get_bool(name) == Some(true))
     }
+
+    pub(crate) fn is_rabbitmq(&self) -> bool {
+        let product = self.properties.get_str("product");
+        product.is_some_and(|product| product.contains("RabbitMQ"))
+    }
+
+    /// Whether a basic.cancel from this server can mean that it has requeued deliveries. RabbitMQ does that since 4.3,
+    /// after a consumer timeout. By the specification, deliveries stay valid.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn requeues_before_cancel(&self) -> bool {
+        let version = self.properties.get_str("version").unwrap_or_default();
+        let numbers = version.split('.').map_while(|it| it.parse::<u32>().ok());
+        self.is_rabbitmq() && numbers.ge([4, 3])
+    }
 }
 
 impl Handshake {

@@ -24,6 +24,7 @@ mod publication;
 mod publishes;
 mod ring;
 mod rpc;
+mod settlements;
 mod tags;
 mod trace;
 mod transaction;

@@ -123,6 +123,11 @@ impl RpcQueue {
             .any(|rpc| is_cancel(rpc) && rpc.consumer_tag == *consumer_tag)
     }
 
+    /// Whether any basic.cancel has no reply yet.
+    pub(super) fn has_cancel(&self) -> bool {
+        (self.queue.iter()).any(|rpc| rpc.method == MethodId::BASIC_CANCEL)
+    }
+
     /// Removes and returns the method that `reply` answers. Returns `None` if the reply is unexpected.
     pub(super) fn recv_reply(&mut self, reply: MethodId) -> Option<Rpc> {
         let expected = self.awaited()?.method.replies().contains(&reply);

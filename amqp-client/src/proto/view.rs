@@ -454,6 +454,14 @@ impl<P: PublishData> ChannelView<'_, P> {
         }
     }
 
+    /// Like [`requeue_dropped`](Self::requeue_dropped) for each of these deliveries of this channel, in fewer frames.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn requeue_unread(&mut self, unread: &[Delivery]) {
+        if self.check_open().is_ok() {
+            self.channel.requeue_unread(unread, self.shared);
+        }
+    }
+
     /// Cancels a consumer that the program has dropped. Messages that still arrive for it are requeued.
     pub fn forget_consumer(&mut self, consumer: ConsumerId) {
         if self.check_open().is_ok() {
@@ -474,8 +482,8 @@ impl<P: PublishData> ChannelView<'_, P> {
         self.channel.close_because(code, cause, self.shared);
     }
 
-    /// Closes the channel as soon as every publish has its outcome. In the meantime, calls that need an open channel
-    /// fail.
+    /// Closes the channel as soon as every publish has its outcome, and on RabbitMQ after acks have had time to take
+    /// effect. In the meantime, calls that need an open channel fail.
     pub fn close_when_settled(&mut self, request: Option<RequestId>) {
         let (code, text) = (ReplyCode::REPLY_SUCCESS, ShortStr::default());
         self.channel.close(request, false, code, text, self.shared);

@@ -691,8 +691,7 @@ async fn a_stream_without_acks_resumes_after_its_last_delivery() {
         .tag("c")
         .no_ack()
         .stream_offset(StreamOffset::First);
-    let server = async {
-        let (channel, _) = next_method::<basic::Consume>(&mut peer).await.unwrap();
+    let send_from_7 = async |peer: &mut Peer<_>, channel| {
         peer.send(channel, consume_ok("c")).await;
         for (tag, offset) in [(1, 7), (2, 8)] {
             let properties = basic::Properties {
@@ -703,15 +702,25 @@ async fn a_stream_without_acks_resumes_after_its_last_delivery() {
                 .await;
         }
     };
+    let server = async {
+        let (channel, _) = next_method::<basic::Consume>(&mut peer).await.unwrap();
+        send_from_7(&mut peer, channel).await;
+    };
     let (subscription, ()) = tokio::join!(client.consume(consume), server);
     let mut subscription = subscription.unwrap();
     let _delivery = soon("a delivery", subscription.next()).await.unwrap();
 
     drop(peer);
     let mut peer = servers.accept().await;
-    let (_, consume) = next_method::<basic::Consume>(&mut peer).await.unwrap();
-    assert_eq!(consume.arguments.get_i64("x-stream-offset"), Some(8));
+    let (channel, consume) = next_method::<basic::Consume>(&mut peer).await.unwrap();
+    assert_eq!(consume.arguments.get_i64("x-stream-offset"), Some(7));
     // The new consumer will get offset 8, so the old consumer's copy must not be delivered.
     let next = tokio::time::timeout(Duration::from_secs(1), subscription.next());
     assert!(next.await.is_err());
+    send_from_7(&mut peer, channel).await;
+    let delivery = soon("a delivery", subscription.next()).await.unwrap();
+    assert_eq!(
+        delivery.header("x-stream-offset").unwrap().as_i64(),
+        Some(8)
+    );
 }

@@ -55,14 +55,12 @@ async fn handles_as_many_at_once_as_it_may_and_stops_gracefully() {
     // The broker sends at most three messages.
     assert_eq!(broker.queue("work").unacked(), 3);
     stop.send(()).unwrap();
-    until("the consumer to stop", || {
-        broker.queue("work").consumers() == 0
-    })
-    .await;
+    tokio::task::yield_now().await;
     assert_eq!(began.available_permits(), 0);
     assert!(!running.is_finished());
     go_on.notify_waiters();
     soon("the worker", running).await.unwrap();
+    assert_eq!(broker.queue("work").consumers(), 0);
     soon("the end", client.close()).await.unwrap();
     until("the acks", || broker.queue("work").ready() == 7).await;
     assert_eq!(broker.queue("work").unacked(), 0);

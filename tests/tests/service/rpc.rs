@@ -197,10 +197,7 @@ async fn a_server_that_stops_answers_what_it_has_and_leaves_the_rest_to_the_next
         soon("a request", began.notified()).await;
         until("the other request", || broker.queue("square").ready() == 1).await;
         stop.send(()).unwrap();
-        until("the server to stop", || {
-            broker.queue("square").consumers() == 0
-        })
-        .await;
+        tokio::task::yield_now().await;
         go_on.notify_one();
         soon("the server", running).await.unwrap().unwrap();
         until("the ack", || broker.queue("square").unacked() == 0).await;

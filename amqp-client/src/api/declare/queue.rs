@@ -164,8 +164,11 @@ impl QueueDeclare {
         self.argument(short!("x-single-active-consumer"), true)
     }
 
-    /// Sets how many times a message may be requeued before it is dropped or dead-lettered (`x-delivery-limit`; quorum
-    /// queues). The default in RabbitMQ 4 is 20.
+    /// Sets how many failed deliveries a message survives. After one more, it is dropped or dead-lettered
+    /// (`x-delivery-limit`; quorum queues). The default in RabbitMQ 4 is 20.
+    ///
+    /// A delivery fails by [`requeue_as_failed`](crate::Delivery::requeue_as_failed), or if it is unsettled when its
+    /// channel ends. Before RabbitMQ 4.3, every other requeue counts too.
     pub fn delivery_limit(self, deliveries: u32) -> Self {
         self.argument(short!("x-delivery-limit"), i64::from(deliveries))
     }

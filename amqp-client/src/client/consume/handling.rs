@@ -1,18 +1,18 @@
 //! Runs the application's handler concurrently for the deliveries from a queue.
 
+use std::fmt::Display;
 use std::pin::pin;
 use std::sync::Arc;
 
 use tokio::task::JoinSet;
-use tracing::Instrument;
 
-use super::subscription::Delivery;
+use super::delivery::Delivery;
 use crate::api::Consume;
-use crate::client::Client;
+use crate::client::{Client, user_code};
 use crate::error::Error;
 
 /// Consumes from `queue` and spawns a task for each delivery. At most `concurrency` tasks run at the same time. When
-/// `stop` completes, stops taking deliveries and waits for the running tasks.
+/// `stop` completes, stops taking deliveries and waits for the running tasks and the end of the consumer.
 ///
 /// # Errors
 /// Fails if the consumer cannot be started, or if the broker refuses to restart it for longer than
@@ -21,7 +21,7 @@ pub(in crate::client) async fn each<F>(
     client: &Client,
     queue: &str,
     concurrency: u16,
-    handle: impl Fn(Arc<Delivery>) -> F,
+    handle: impl Fn(Delivery) -> F,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Error>
 where
@@ -34,41 +34,39 @@ where
     // `stop` before the tasks are joined. Otherwise the join could wait for ever.
     {
         let mut stop = pin!(stop);
+        let mut closing = pin!(client.handle.stopped_consuming());
         loop {
             tokio::select! {
                 // `stop` is polled first, so that no delivery is taken after it has completed.
                 biased;
                 () = &mut stop => break,
+                () = &mut closing => break,
                 Some(_) = running.join_next() => {}
                 // The prefetch alone does not limit the number of tasks, because old tasks may still be running when
                 // the broker delivers `concurrency` more messages after a reconnect.
                 delivery = subscription.next(), if running.len() < concurrency.into() => match delivery {
-                    Some(delivery) => {
-                        let span = delivery.process_span();
-                        let handled = span.in_scope(|| handle(Arc::new(delivery)));
-                        running.spawn(handled.instrument(span));
-                    }
+                    Some(delivery) => _ = running.spawn(handle(delivery)),
                     None => break,
                 },
             }
         }
     }
-    // `into_error` cancels the consumer. The running tasks can still settle their deliveries.
-    let error = subscription.into_error();
-    while running.join_next().await.is_some() {}
-    error.map_or(Ok(()), Err)
+    subscription
+        .stop(async { while running.join_next().await.is_some() {} })
+        .await
 }
 
-/// Returns a future that runs the handler for a delivery. `handle` is not called until the first poll, so that a panic
-/// in `handle` itself is caught in the same way as a panic in the future that it returns.
-pub(in crate::client) fn start<H, F>(
+/// Runs the handler for a delivery. If it fails or panics, even before it returns a future, returns the error as text.
+pub(in crate::client) async fn run<H, F, T, E>(
     handle: &Arc<H>,
     delivery: &Arc<Delivery>,
-) -> impl Future<Output = F::Output> + use<H, F>
+) -> Result<T, String>
 where
-    H: Fn(Arc<Delivery>) -> F,
-    F: Future,
+    H: Fn(Arc<Delivery>) -> F + Send + Sync + 'static,
+    F: Future<Output = Result<T, E>> + Send + 'static,
+    T: Send + 'static,
+    E: Display + Send + 'static,
 {
     let (handle, delivery) = (handle.clone(), delivery.clone());
-    async move { handle(delivery).await }
+    user_code::run(async move { handle(delivery).await }).await
 }

@@ -1,5 +1,20 @@
 //! Subscriptions, their deliveries, and workers.
+//!
+//! Each subscription has one task, its [`owner`], which starts, replaces and ends its consumers. The application only
+//! takes deliveries from the [`feed`] and settles them. A delivery is *unread* until the application takes it, then
+//! *held* until it is settled. If it is dropped instead, it is *abandoned*.
 
+pub(super) mod delivery;
+mod ending;
+pub(super) mod feed;
+mod get;
 pub(super) mod handling;
+mod life;
+mod owner;
+mod position;
+mod retries;
+mod route;
+mod source;
+mod stream;
 pub(super) mod subscription;
 pub(super) mod worker;

@@ -5,30 +5,14 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use amqp_codec::basic::Properties;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tracing::Instrument;
 
+use super::delivery::Delivery;
 use super::handling;
-use super::subscription::Delivery;
-use crate::api::{DeadLetterStrategy, QueueDeclare, QueueOverflow, QueueType};
-use crate::client::publish::failure::{FailureReason, PublishFailure, Published};
-use crate::client::session::backoff::Backoff;
-use crate::client::topology::description::Topology;
-use crate::client::topology::undeclared::TopologyError;
-use crate::client::user_code;
-use crate::client::{Client, Publisher};
-use crate::error::{Chain, Error, UsageError};
-use crate::message::Message;
-
-/// The header that counts the retries of a message.
-const RETRIES: &str = "x-retries";
-/// The header that holds the last error of a message.
-const ERROR: &str = "x-error";
-/// The header that is set on a parked message if its original headers were dropped.
-const HEADERS_DROPPED: &str = "x-headers-dropped";
-/// The maximum length of the header `x-error`, in characters.
-const MAX_ERROR: usize = 1000;
+use super::retries::Failures;
+use crate::client::Client;
+use crate::error::Error;
 
 /// Handles the messages of a queue. Returned by [`Client::worker`].
 ///
@@ -40,6 +24,10 @@ const MAX_ERROR: usize = 1000;
 /// To move a failed message, the worker publishes a copy, and acks the original only after the broker has confirmed the
 /// copy. A message may therefore be handled twice, but is never lost. A failed message counts towards
 /// [`concurrency`](Self::concurrency) until it has been moved.
+///
+/// The handler sees the first exchange and routing key at each attempt. If the handler settles a delivery itself, the
+/// worker makes no copy, whatever the handler returns. A message from a stream waits for its retries in the worker. The
+/// [guide](crate::guide::retries) has the details.
 ///
 /// The worker may be unable to publish the headers of a failed message, for example if they leave no room in a frame
 /// for the worker's own headers. In that case the worker logs an error and parks the message at once, without its
@@ -103,7 +91,8 @@ impl Worker {
     }
 
     /// Handles messages until `stop` completes. The worker then takes no more messages, and this method returns once
-    /// the running handlers have finished.
+    /// the running handlers have finished and their acks are in effect. The
+    /// [guide](crate::guide::consuming#how-a-consumer-ends) says when other consumers take over.
     ///
     /// # Errors
     /// Fails if the queue is server-named, if a queue could not be declared or consumed from, or if the broker has
@@ -129,199 +118,38 @@ impl Worker {
             stop.await;
             drop(running);
         };
-        let failures = Arc::new(Failures::new(&self, stopped));
+        let failures = Arc::new(Failures::new(
+            &self.client,
+            &self.queue,
+            self.retries,
+            self.delay,
+            stopped,
+        ));
         failures.declare().await?;
         let handle = Arc::new(handle);
-        let handle = |delivery: Arc<Delivery>| {
-            let handled = handling::start(&handle, &delivery);
-            settle(delivery, handled, failures.clone())
+        let handle = |mut delivery: Delivery| {
+            failures.restore_route(&mut delivery);
+            let span = delivery.process_span();
+            process(Arc::new(delivery), handle.clone(), failures.clone()).instrument(span)
         };
         handling::each(&self.client, &self.queue, self.concurrency, handle, stop).await
     }
 }
 
-/// Moves failed messages to the retry queue or the parked queue.
-struct Failures {
-    client: Client,
-    publisher: Publisher,
-    topology: Topology,
-    retry: String,
-    parked: String,
-    retries: i64,
-    /// The stop signal. Its sender is dropped when the worker must stop.
-    stopped: watch::Receiver<()>,
-}
-
-async fn settle<F, E>(delivery: Arc<Delivery>, handled: F, failures: Arc<Failures>)
+async fn process<H, F, E>(delivery: Arc<Delivery>, handle: Arc<H>, failures: Arc<Failures>)
 where
+    H: Fn(Arc<Delivery>) -> F + Send + Sync + 'static,
     F: Future<Output = Result<(), E>> + Send + 'static,
     E: Display + Send + 'static,
 {
-    match user_code::run(handled).await {
-        Ok(()) => _ = delivery.ack(),
-        Err(error) => failures.retry_or_park(&delivery, &error).await,
-    }
-}
-
-impl Failures {
-    fn new(worker: &Worker, stopped: watch::Receiver<()>) -> Self {
-        let (retry, parked) = (
-            format!("{}.retry", worker.queue),
-            format!("{}.parked", worker.queue),
-        );
-        let topology = Topology::new()
-            .queue(
-                // With at-least-once dead-lettering, the retry queue keeps a message while the worker's queue is full.
-                QueueDeclare::new(&retry)
-                    .durable()
-                    .queue_type(QueueType::Quorum)
-                    .dead_letter_strategy(DeadLetterStrategy::AtLeastOnce)
-                    .overflow(QueueOverflow::RejectPublish)
-                    .message_ttl(worker.delay)
-                    .dead_letter_exchange("")
-                    .dead_letter_routing_key(&worker.queue),
-            )
-            .queue(QueueDeclare::new(&parked).durable());
-        Failures {
-            client: worker.client.clone(),
-            publisher: worker.client.publisher(),
-            topology,
-            retry,
-            parked,
-            retries: worker.retries,
-            stopped,
+    let mut retried: i64 = 0;
+    while let Err(error) = handling::run(&handle, &delivery).await {
+        if !failures.retries_in_place(&delivery, &error, retried).await {
+            failures.retry_or_park(&delivery, &error, retried).await;
+            break;
         }
+        retried += 1;
     }
-
-    async fn declare(&self) -> Result<(), TopologyError> {
-        self.client.declare(self.topology.clone()).await
-    }
-
-    /// Returns the queue to which a failed message must move, and the copy to publish to that queue.
-    fn queue_and_copy(&self, delivery: &Delivery, error: &str) -> (&str, Message) {
-        let mut headers = match delivery.headers() {
-            Ok(headers) => headers,
-            Err(cause) => return self.without_headers(delivery, &cause),
-        };
-        let retries = headers
-            .get(RETRIES)
-            .and_then(|retries| retries.as_i64())
-            .unwrap_or(0)
-            .max(0);
-        let queue = match retries < self.retries {
-            true => &self.retry,
-            false => &self.parked,
-        };
-        tracing::warn!(%error, queue, retries, "a message was not handled");
-        // If the copy kept `CC`, the broker would also route it to the queues listed there. If the copy kept `x-death`,
-        // RabbitMQ before 4.0 could detect a dead-letter cycle when the copy leaves the retry queue, and drop the copy.
-        headers.remove("CC");
-        headers.remove("x-death");
-        let message = copy(delivery).headers(headers);
-        (queue, message.header(RETRIES, retries.saturating_add(1)))
-    }
-
-    /// Like [`queue_and_copy`](Self::queue_and_copy), for a message whose headers cannot be decoded or published.
-    fn without_headers(&self, delivery: &Delivery, cause: &dyn Display) -> (&str, Message) {
-        tracing::error!(failure = %format_args!("{cause:#}"), queue = self.parked, "parking a failed message without its headers");
-        (&self.parked, copy(delivery).header(HEADERS_DROPPED, true))
-    }
-
-    /// Publishes the message to the retry queue, or to the queue for parked messages.
-    async fn retry_or_park(&self, delivery: &Delivery, error: &str) {
-        let (queue, message) = self.queue_and_copy(delivery, error);
-        let mut stopped = self.stopped.clone();
-        let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
-        // Stops if the channel of the delivery has closed. In that case the broker redelivers the message, so a copy
-        // would be a duplicate.
-        while !delivery.will_be_redelivered()
-            && let Err(failure) = self.publish_or_park(delivery, queue, &message, error).await
-        {
-            tracing::warn!(failure = %Chain(&failure), "cannot move a failed message to the retry or parked queue");
-            // If the publish was refused, waits and publishes again, because a requeue would cause an immediate
-            // redelivery. Requeues the delivery after any other failure, or if the worker stops during the wait.
-            let is_refused = matches!(
-                failure.reason,
-                FailureReason::Unroutable { .. }
-                    | FailureReason::Rejected
-                    | FailureReason::Invalid(_)
-            );
-            if !is_refused || timeout(backoff.next(), stopped.changed()).await.is_ok() {
-                delivery.requeue();
-                return;
-            }
-        }
-        delivery.ack();
-    }
-
-    /// Publishes the message. If its headers can never be sent, parks the message without them.
-    async fn publish_or_park(
-        &self,
-        delivery: &Delivery,
-        queue: &str,
-        message: &Message,
-        error: &str,
-    ) -> Result<Published, PublishFailure> {
-        match self.publish(queue, message.clone(), error).await {
-            Err(failure) if is_unsendable(&failure.reason) => {
-                let (queue, stripped_message) = self.without_headers(delivery, &failure);
-                self.publish(queue, stripped_message, error).await
-            }
-            result => result,
-        }
-    }
-
-    /// Publishes the message with `error` in the header `x-error`. If that header does not fit, publishes the message
-    /// without the header.
-    async fn publish(
-        &self,
-        queue: &str,
-        message: Message,
-        error: &str,
-    ) -> Result<Published, PublishFailure> {
-        let start: String = error.chars().take(MAX_ERROR).collect();
-        match self.send(queue, message.clone().header(ERROR, start)).await {
-            Err(failure) if matches!(failure.reason, FailureReason::Invalid(_)) => {
-                self.send(queue, message.without_header(ERROR)).await
-            }
-            result => result,
-        }
-    }
-
-    /// Publishes the message unchanged. If the queue was deleted, declares the queue again and repeats the publish.
-    async fn send(&self, queue: &str, message: Message) -> Result<Published, PublishFailure> {
-        match self.publisher.publish("", queue, message).await {
-            Err(failure) if matches!(failure.reason, FailureReason::Unroutable { .. }) => {
-                if let Err(error) = self.declare().await {
-                    tracing::warn!(%error, "the queues for failed messages are missing");
-                    return Err(failure);
-                }
-                self.publisher.publish_again(*failure.publication).await
-            }
-            result => result,
-        }
-    }
-}
-
-/// Whether the client refused the properties of a message, because they are invalid or do not fit a frame.
-fn is_unsendable(reason: &FailureReason) -> bool {
-    matches!(
-        reason,
-        FailureReason::Invalid(
-            UsageError::Encode(_) | UsageError::InvalidProperty(_) | UsageError::InvalidHeaders(_)
-        )
-    )
-}
-
-/// Copies the message for another queue, without its headers.
-fn copy(delivery: &Delivery) -> Message {
-    let properties = Properties {
-        // Brokers refuse a user id that is not the name of the publishing user.
-        user_id: None,
-        // The message must not expire in the other queue.
-        expiration: None,
-        headers: None,
-        ..delivery.properties()
-    };
-    Message::with_properties(delivery.body().to_vec(), &properties)
+    // This sends nothing if the delivery is settled already.
+    delivery.ack();
 }

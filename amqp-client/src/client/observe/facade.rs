@@ -32,7 +32,7 @@ const PROCESSING: &str = "messaging.process.duration";
 type Read<T> = fn(&Metrics) -> T;
 type MetricDefinition<T> = (&'static str, Unit, &'static str, Read<T>);
 
-const COUNTERS: [MetricDefinition<u64>; 6] = [
+const COUNTERS: [MetricDefinition<u64>; 7] = [
     (
         "messaging.client.consumed.messages",
         Unit::Count,
@@ -62,6 +62,12 @@ const COUNTERS: [MetricDefinition<u64>; 6] = [
         Unit::Count,
         "Connections after the first one",
         |it| it.reconnects,
+    ),
+    (
+        "amqp_client.losses",
+        Unit::Count,
+        "Times that a subscription has lost messages",
+        |it| it.losses,
     ),
     (
         "amqp_client.blocked",

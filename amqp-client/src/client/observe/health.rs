@@ -1,14 +1,13 @@
 //! The health of a client.
 
 use std::fmt;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use amqp_codec::ShortStr;
 
 use crate::client::event::State;
 use crate::client::session::channels::Channels;
-use crate::client::session::shared::{Shared, SubscriptionRecord};
+use crate::client::session::shared::Shared;
 use crate::error::{OneLine, short_text};
 
 /// The health of a client, for example to answer a health check. Returned by [`Client::health`](crate::client::Client::health).
@@ -65,6 +64,9 @@ pub enum NotReady {
         /// The length of the backlog.
         waiting: u64,
     },
+    /// The subscription to this queue gets no more messages, because the application has dropped as many deliveries
+    /// unsettled as its prefetch limit allows.
+    Stalled(ShortStr<'static>),
 }
 
 impl Health {
@@ -82,15 +84,13 @@ impl Health {
         }
         let open_error = channels.recent_open_error();
         causes.extend(open_error.map(|error| NotReady::Channel(format!("{error:#}"))));
-        let subscriptions = client.subscriptions.lock().clone();
-        let has_ended = |it: &SubscriptionRecord| {
-            let consumer = *it.consumer.lock();
-            matches!((&state, consumer), (State::Ready(connection), Some(consumer)) if !connection.is_consumer_active(consumer))
-        };
-        let without_consumer = subscriptions
-            .iter()
-            .filter(|it| !it.consumes.load(Ordering::Relaxed) || has_ended(it));
-        causes.extend(without_consumer.map(|it| NotReady::Consumer(it.queue.clone())));
+        for feed in client.subscriptions.all() {
+            if feed.lacks_consumer() {
+                causes.push(NotReady::Consumer(feed.queue().clone()));
+            } else if feed.is_stalled() {
+                causes.push(NotReady::Stalled(feed.queue().clone()));
+            }
+        }
         causes.extend(
             client
                 .declared
@@ -164,6 +164,11 @@ impl fmt::Display for NotReady {
             NotReady::Connection(why) => write!(f, "no connection ({why})"),
             NotReady::Channel(why) => write!(f, "no channel for a publisher ({why})"),
             NotReady::Consumer(queue) => write!(f, "no consumer on the queue '{}'", OneLine(queue)),
+            NotReady::Stalled(queue) => write!(
+                f,
+                "the subscription to '{}' is stalled by deliveries that were dropped unsettled",
+                OneLine(queue)
+            ),
             NotReady::Topology(what) => write!(f, "not restored: {what}"),
             NotReady::Blocked(reason) => {
                 write!(f, "the broker blocks publishers ({})", OneLine(reason))

@@ -31,7 +31,8 @@ pub struct Metrics {
     pub delivered: u64,
     /// The number of messages in `delivered` that had the redelivered flag set.
     pub redelivered: u64,
-    /// The number of deliveries that the application holds and has not settled.
+    /// The number of deliveries that the application has taken and not settled. One that it has dropped counts until
+    /// the broker takes it back.
     pub unacked: u64,
     /// The time from passing a delivery to the application until the delivery was settled.
     pub processing: Histogram,
@@ -40,6 +41,9 @@ pub struct Metrics {
     pub duplicates: u64,
     /// The number of reconnects.
     pub reconnects: u64,
+    /// How often a subscription has lost messages: the number of
+    /// [`MessagesLost`](crate::client::ClientEvent::MessagesLost) events.
+    pub losses: u64,
 }
 
 /// The number of completed publishes, by outcome. Each publish is counted in exactly one field.

@@ -151,17 +151,23 @@ impl Recorder {
         metrics.unacked += u64::from(needs_ack);
     }
 
-    /// Records that the application has settled or dropped a delivery. `processing` is how long the application took to
-    /// settle the delivery, or `None` if the delivery was dropped unsettled.
-    pub(in crate::client) fn settle(&self, processing: Option<Duration>) {
+    /// Records that the application has settled a delivery, and how long that took.
+    pub(in crate::client) fn settle(&self, processing: Duration) {
         let mut state = self.state.lock();
         state.metrics.unacked -= 1;
-        if let Some(time) = processing {
-            state.metrics.processing.record(time);
-            drop(state);
-            #[cfg(feature = "metrics")]
-            self.facade.record_processing(time);
-        }
+        state.metrics.processing.record(processing);
+        drop(state);
+        #[cfg(feature = "metrics")]
+        self.facade.record_processing(processing);
+    }
+
+    /// Records that the broker has taken back deliveries that the application has dropped.
+    pub(in crate::client) fn taken_back(&self, deliveries: u64) {
+        self.state.lock().metrics.unacked -= deliveries;
+    }
+
+    pub(in crate::client) fn loss(&self) {
+        self.state.lock().metrics.losses += 1;
     }
 
     /// Measures the time during which the connection is blocked, until the connection ends.

@@ -4,13 +4,14 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tracing::Instrument;
+
 use super::requester::REQUEST_FAILED;
 use crate::api::QueueDeclare;
+use crate::client::consume::delivery::Delivery;
 use crate::client::consume::handling;
-use crate::client::consume::subscription::Delivery;
 use crate::client::publish::failure::FailureReason;
 use crate::client::topology::description::Topology;
-use crate::client::user_code;
 use crate::client::{Client, Publisher};
 use crate::error::{Chain, Error};
 use crate::message::Message;
@@ -23,7 +24,7 @@ const QUEUE_EXPIRES: Duration = Duration::from_secs(60);
 /// Each reply is published to the queue named in the request's `reply_to`, with the request's correlation id. If the
 /// handler fails, panics or returns an invalid message, the server replies with the error text and sets the header
 /// [`REQUEST_FAILED`]. A request is acked after its reply was published. If the server crashes before the ack, the
-/// request is handled again.
+/// request is handled again. If the handler requeues a request, the reply comes from its next delivery.
 ///
 /// Replies are published with the default deadline of a [`Publisher`]. If a publish fails, the server logs a warning
 /// and still acks the request. The request is not handled again, so the requester may get no reply.
@@ -99,24 +100,27 @@ impl Server {
         // Replies are not mandatory, so the broker drops a reply whose requester is gone.
         let publisher = self.client.publisher().not_mandatory();
         let answer = Arc::new(answer);
-        let handle = |request: Arc<Delivery>| {
-            let handler_future = handling::start(&answer, &request);
-            reply(request, handler_future, publisher.clone())
+        let handle = |request: Delivery| {
+            let span = request.process_span();
+            reply(Arc::new(request), answer.clone(), publisher.clone()).instrument(span)
         };
         handling::each(&self.client, &self.queue, self.concurrency, handle, stop).await
     }
 }
 
-async fn reply<F, E>(request: Arc<Delivery>, handler_future: F, publisher: Publisher)
+async fn reply<H, F, E>(request: Arc<Delivery>, answer: Arc<H>, publisher: Publisher)
 where
+    H: Fn(Arc<Delivery>) -> F + Send + Sync + 'static,
     F: Future<Output = Result<Message, E>> + Send + 'static,
     E: Display + Send + 'static,
 {
-    let reply = user_code::run(handler_future)
+    let reply = handling::run(&answer, &request)
         .await
         .unwrap_or_else(error_reply);
     let properties = request.properties();
-    if let Some(reply_to) = &properties.reply_to {
+    if let Some(reply_to) = &properties.reply_to
+        && !request.was_requeued()
+    {
         let publish = |reply: Message| {
             let reply = match &properties.correlation_id {
                 Some(id) => reply.correlation_id(id),

@@ -173,13 +173,9 @@ async fn serve(shared: &Shared, connection: &Connection, number: u64) -> Result<
 /// Waits until each subscription has tried to consume on this session. Otherwise the application could publish an RPC
 /// request before the consumer of its reply queue is restored.
 async fn wait_for_consume_attempts(shared: &Shared, session: u64) {
-    let subscriptions = shared.subscriptions.lock().clone();
     let all_attempted = async {
-        for subscription in subscriptions {
-            let mut last_tried_session = subscription.last_tried_session.subscribe();
-            // The wait cannot fail, because the sender lives as long as `subscription`.
-            let _ = last_tried_session
-                .wait_for(|last_tried_session| *last_tried_session >= session)
+        for feed in shared.subscriptions.all() {
+            feed.wait_for(|status| status.tried_session.is_none_or(|tried| tried >= session))
                 .await;
         }
     };

@@ -2,22 +2,21 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use amqp_codec::{ReplyCode, ShortStr};
-use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::random::Ids;
 use crate::api::Connection;
+use crate::client::consume::feed::Feeds;
 use crate::client::event::{ClientEvent, State};
 use crate::client::observe::recorder::Recorder;
 use crate::client::options::ClientOptions;
 use crate::client::publish::failure::NotSentReason;
 use crate::client::topology::declare::RecordedTopology;
 use crate::error::{Closed, Error, Initiator, Operation, UsageError};
-use crate::proto::ConsumerId;
 
 pub(in crate::client) struct Shared {
     pub(in crate::client) options: ClientOptions,
@@ -27,16 +26,16 @@ pub(in crate::client) struct Shared {
     pub(in crate::client) session: watch::Sender<Option<Session>>,
     /// The topology to declare on each new connection.
     pub(in crate::client) declared: RecordedTopology,
-    pub(in crate::client) subscriptions: Mutex<Vec<Arc<SubscriptionRecord>>>,
+    pub(in crate::client) subscriptions: Feeds,
     /// Set to `false` to end all subscriptions.
     pub(in crate::client) consuming: watch::Sender<bool>,
     /// The connection that [`Client::close`](crate::client::Client::close) closes.
     pub(in crate::client) closing: tokio::sync::Mutex<Option<Connection>>,
-    /// Tracks unsettled deliveries. Each delivery holds a receiver, so `unsettled_deliveries.closed()` completes when
-    /// all deliveries are settled or dropped.
-    pub(in crate::client) unsettled_deliveries: watch::Sender<()>,
+    /// Each task that owns a consumer holds a receiver, until the consumer has ended and its deliveries are settled or
+    /// dropped.
+    pub(in crate::client) open_consumers: watch::Sender<()>,
     pub(in crate::client) ids: Ids,
-    /// The number of deliveries that were settled after their channel had closed.
+    /// The number of deliveries that were settled after the broker had taken them back.
     pub(in crate::client) late_settlements: AtomicU64,
     pub(in crate::client) recorder: Recorder,
 }
@@ -48,23 +47,6 @@ pub(in crate::client) struct Session {
     pub(in crate::client) number: u64,
 }
 
-/// The client's record of a subscription.
-pub(in crate::client) struct SubscriptionRecord {
-    pub(in crate::client) queue: ShortStr<'static>,
-    /// The number of the last session on which the subscription has tried to consume. After a reconnect, the recovery
-    /// task waits until this value reaches the number of the new session. The value is `u64::MAX` before the first
-    /// consumer has started and after the subscription has ended, so that the recovery task does not wait.
-    pub(in crate::client) last_tried_session: watch::Sender<u64>,
-    /// True while the subscription has a consumer, and while its first consumer is starting.
-    pub(in crate::client) consumes: AtomicBool,
-    /// The most recent consumer. A subscription notices a cancel or a closed channel only when it is polled. Until
-    /// then, `consumes` stays true although this consumer has ended.
-    pub(in crate::client) consumer: Mutex<Option<ConsumerId>>,
-    /// Whether the queue has had a consumer since the subscription was created. The broker deletes an auto-delete queue
-    /// only after the queue has had a consumer.
-    pub(in crate::client) was_used: AtomicBool,
-}
-
 impl Shared {
     pub(in crate::client) fn new(options: ClientOptions, state: State) -> Self {
         Shared {
@@ -72,10 +54,10 @@ impl Shared {
             state: watch::Sender::new(state),
             session: watch::Sender::new(None),
             declared: RecordedTopology::default(),
-            subscriptions: Mutex::default(),
+            subscriptions: Feeds::default(),
             consuming: watch::Sender::new(true),
             closing: tokio::sync::Mutex::default(),
-            unsettled_deliveries: watch::Sender::new(()),
+            open_consumers: watch::Sender::new(()),
             ids: Ids::new(),
             late_settlements: AtomicU64::new(0),
             recorder: Recorder::new(),
@@ -192,6 +174,13 @@ impl Shared {
             State::Ready(connection) if connection.blocked().is_some() => NotSentReason::Blocked,
             _ => NotSentReason::Full,
         }
+    }
+
+    pub(in crate::client) fn report_loss(&self, queue: &ShortStr<'static>, count: Option<u64>) {
+        self.recorder.loss();
+        let queue = queue.clone();
+        self.options
+            .report(ClientEvent::MessagesLost { queue, count });
     }
 
     pub(in crate::client) fn count_late_settlement(&self) {

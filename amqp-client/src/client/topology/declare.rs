@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
-use super::description::{Item, sort};
+use super::description::{Item, QueueFacts, sort};
 use super::undeclared::NotDeclared;
 use crate::api::{Binding, Channel, Connection, ExchangeDelete, QueueDeclare, QueueDelete};
 use crate::client::event::ClientEvent;
@@ -77,6 +77,14 @@ impl RecordedTopology {
             Some(name) => name.is_none(),
             None => items.iter().any(is_server_named),
         }
+    }
+
+    pub(in crate::client) fn facts(&self, queue: &ShortStr<'_>) -> QueueFacts {
+        let facts = self.inner.lock().items.iter().find_map(|item| match item {
+            Item::Queue { local, declare } if local == queue => Some(QueueFacts::of(declare)),
+            Item::Queue { .. } | Item::Exchange(_) | Item::Binding(_) => None,
+        });
+        facts.unwrap_or_default()
     }
 
     /// Returns the name that the server chose for a queue, if any.

@@ -38,6 +38,31 @@ pub(in crate::client) enum Item {
     Binding(Binding),
 }
 
+/// What the declaration of a queue tells its consumers. The default is for a queue that is not in the topology.
+#[derive(Debug, Clone, Copy, Default)]
+pub(in crate::client) struct QueueFacts {
+    /// `None` if the type is unknown.
+    pub(in crate::client) is_stream: Option<bool>,
+    pub(in crate::client) single_active: bool,
+    pub(in crate::client) auto_delete: bool,
+    pub(in crate::client) delivery_limit: Option<u64>,
+}
+
+impl QueueFacts {
+    pub(super) fn of(declare: &QueueDeclare) -> Self {
+        let arguments = &declare.method.arguments;
+        let is_stream = arguments.get_str("x-queue-type").map(|it| it == "stream");
+        let limit = arguments.get_i64("x-delivery-limit");
+        QueueFacts {
+            is_stream: is_stream.or((!declare.method.passive).then_some(false)),
+            single_active: arguments.get_bool("x-single-active-consumer") == Some(true),
+            auto_delete: declare.method.auto_delete,
+            // A negative limit is no limit.
+            delivery_limit: limit.map(|limit| limit.try_into().unwrap_or(u64::MAX)),
+        }
+    }
+}
+
 impl Topology {
     /// An empty topology.
     pub fn new() -> Self {

@@ -5,10 +5,11 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::task::{Poll, Waker};
 
 use amqp_codec::ReplyCode;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::State;
 use crate::driver::later::Wakeup;
@@ -25,12 +26,28 @@ fn buffered_size(delivery: &Delivery) -> usize {
 
 /// A batch of deliveries taken from a consumer's buffer. The consumer yields them without locking the state.
 #[derive(Default, Clone)]
-pub(crate) struct DeliveryBatch(Arc<Mutex<VecDeque<Delivery>>>);
+pub(crate) struct DeliveryBatch(Arc<Taken>);
+
+#[derive(Default)]
+struct Taken {
+    deliveries: Mutex<VecDeque<Delivery>>,
+    revoked: AtomicBool,
+}
 
 impl DeliveryBatch {
     #[inline]
     pub(crate) fn pop(&self) -> Option<Delivery> {
-        self.0.lock().pop_front()
+        self.lock().pop_front()
+    }
+
+    #[inline]
+    pub(super) fn lock(&self) -> MutexGuard<'_, VecDeque<Delivery>> {
+        self.0.deliveries.lock()
+    }
+
+    /// Whether the server may have requeued the deliveries, with the end of the channel or before a cancel.
+    pub(crate) fn revoked(&self) -> &AtomicBool {
+        &self.0.revoked
     }
 }
 
@@ -40,6 +57,10 @@ pub(super) struct ConsumerSlot {
     pub(super) channel: usize,
     pub(super) queue: VecDeque<Delivery>,
     pub(super) taken: DeliveryBatch,
+    /// Whether deliveries need an ack.
+    pub(super) acks: bool,
+    /// The highest delivery count of the messages that went back unread.
+    pub(super) highest_count: u64,
     /// The memory that the deliveries in `queue` occupy, in bytes.
     pub(super) buffered: usize,
     /// The prefetch limit, or 0 if there is none. `queue` may hold this many deliveries even if they exceed `budget`.
@@ -52,6 +73,9 @@ pub(super) struct ConsumerSlot {
     /// Whether the consumer is counted in [`State::stalled`].
     pub(super) stalls: bool,
     pub(super) waker: Option<Waker>,
+    /// The task that waits for the end of the consumer, or for `queue` to reach `watched_len`.
+    pub(super) watcher: Option<Waker>,
+    pub(super) watched_len: usize,
     pub(super) end: Option<ConsumerEnd>,
 }
 
@@ -71,7 +95,7 @@ pub enum Overflow {
 
 /// The limits of a consumer's delivery buffer.
 pub(crate) struct Bounds {
-    /// The prefetch limit, which the broker enforces.
+    /// The prefetch limit, which the broker enforces. `None` for a consumer without acks.
     pub(crate) prefetch: Option<u16>,
     /// The budget in bytes; `None` means `Limits::undelivered_bytes`.
     pub(crate) budget: Option<usize>,
@@ -100,6 +124,7 @@ impl State {
         let new = ConsumerSlot {
             channel: slot,
             taken: taken.clone(),
+            acks: bounds.prefetch.is_some(),
             prefetch: bounds.prefetch.unwrap_or(0).into(),
             budget: bounds.budget.unwrap_or(default_budget),
             overflow: bounds.overflow,
@@ -150,6 +175,9 @@ impl State {
             slot.queue.push_back(delivery);
         }
         self.later.wake(slot.waker.take());
+        if slot.watcher.is_some() && slot.queue.len() >= slot.watched_len {
+            self.later.wake(slot.watcher.take());
+        }
         if slot.buffered <= slot.budget || slot.queue.len() <= slot.prefetch {
             return;
         }
@@ -183,7 +211,7 @@ impl State {
                 continue;
             };
             let find_tag = |delivery: &Delivery| tags.binary_search(&delivery.tag().number());
-            for unread in [&mut slot.queue, &mut *slot.taken.0.lock()] {
+            for unread in [&mut slot.queue, &mut *slot.taken.lock()] {
                 unread.retain(|delivery| find_tag(delivery).is_err());
             }
             slot.buffered = slot.queue.iter().map(buffered_size).sum();
@@ -233,13 +261,6 @@ impl State {
         }
     }
 
-    /// Returns whether the consumer is still active.
-    #[cfg(feature = "client")]
-    pub(in crate::driver) fn is_consumer_active(&self, consumer: ConsumerId) -> bool {
-        let slot = self.consumers.get(&consumer);
-        slot.is_some_and(|slot| slot.end.is_none())
-    }
-
     /// Returns whether the client or the server has cancelled the consumer.
     pub(in crate::driver) fn is_cancelled(&self, consumer: ConsumerId) -> bool {
         use ConsumerEnd::{Cancelled, CancelledByServer};
@@ -251,6 +272,7 @@ impl State {
         self.unstall(consumer);
         if let Some(slot) = self.consumers.get_mut(&consumer) {
             slot.end.get_or_insert(end);
+            self.later.wake(slot.watcher.take());
             self.later.wake(slot.waker.take());
         }
     }
@@ -266,7 +288,7 @@ impl State {
             return Poll::Ready(Err(ConsumerEnd::Cancelled));
         };
         if let Some(next) = slot.queue.pop_front() {
-            std::mem::swap(&mut slot.queue, &mut *slot.taken.0.lock());
+            std::mem::swap(&mut slot.queue, &mut *slot.taken.lock());
             slot.buffered = 0;
             self.unstall(consumer);
             return Poll::Ready(Ok(next));
@@ -282,27 +304,7 @@ impl State {
     pub(in crate::driver) fn forget_consumer(&mut self, consumer: ConsumerId) {
         if let Some(consumer) = self.consumers.remove(&consumer) {
             self.later.drop(consumer.waker);
-        }
-    }
-
-    /// Cancels a consumer whose handle was dropped, and requeues the deliveries that the program has not read.
-    pub(in crate::driver) fn drop_consumer(&mut self, consumer: ConsumerId) {
-        self.unstall(consumer);
-        let Some(mut dropped) = self.consumers.remove(&consumer) else {
-            return;
-        };
-        self.later.drop(dropped.waker.take());
-        let Some(channel) = self.channels.get_mut(dropped.channel) else {
-            return;
-        };
-        channel.consumers.retain(|other| *other != consumer);
-        if let Ok(mut view) = self.conn.channel(channel.id) {
-            if dropped.end.is_none() {
-                view.forget_consumer(consumer);
-            }
-            for delivery in dropped.taken.0.lock().drain(..).chain(dropped.queue) {
-                view.requeue_dropped(&delivery);
-            }
+            self.later.drop(consumer.watcher);
         }
     }
 }

@@ -1,19 +1,23 @@
 //! Closes a channel, and fails its pending requests and publishes.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use amqp_codec::{Method, MethodId, ReplyCode, ShortStr, channel};
 
 use super::{Channel, Mode, Shared, State, encode};
 use crate::error::{CloseCause, Closed, RequestError, Violation};
 use crate::outcome::UnknownReason;
+use crate::proto::after;
 use crate::proto::event::{Event, Reply};
 use crate::proto::ids::RequestId;
 use crate::proto::publishes::PublishData;
+use crate::proto::settlements::Wait;
 
 impl<P: PublishData> Channel<P> {
     /// Closes the channel. Unless `at_once` is set, defers the close until every publish has an outcome. The reason is
     /// that the broker sends no acks after channel.close, even for messages that have reached their queues.
+    /// After that, the close waits for the channel's own acks to take effect.
     pub(in crate::proto) fn close(
         &mut self,
         request: Option<RequestId>,
@@ -42,10 +46,65 @@ impl<P: PublishData> Channel<P> {
 
     #[cold]
     fn close_if_settled_cold(&mut self, shared: &mut Shared<P>) {
-        if let State::Open = self.state
+        if !self.is_ready_to_close() {
+            return;
+        }
+        if self.wait_before_close(shared).is_none() {
+            self.send_deferred_close(shared);
+        } else if !std::mem::replace(&mut self.needs_deadlines, true) {
+            shared.needs_deadlines.push(self.id.number);
+        }
+    }
+
+    /// Whether a close is deferred, and no longer waits for open-ok or for publishes.
+    fn is_ready_to_close(&self) -> bool {
+        self.close_when_settled.is_some()
+            && matches!(self.state, State::Open)
             && !self.has_unsettled()
-            && let Some((code, text)) = self.close_when_settled.take()
+    }
+
+    /// Returns what a graceful close of the channel or its connection still has to wait for.
+    pub(in crate::proto) fn wait_before_close(&self, shared: &Shared<P>) -> Option<Wait> {
+        let needs_care = shared.holds_back_settlements && matches!(self.state, State::Open);
+        if self.has_unsettled() || (needs_care && self.rpcs.has_cancel()) {
+            return Some(Wait::Reply);
+        }
+        (needs_care && self.settlements.may_be_held_back()).then_some(Wait::Pause)
+    }
+
+    /// Starts or shortens the time for which a deferred close waits for settlements.
+    #[inline]
+    pub(in crate::proto) fn start_close_timeout(
+        &mut self,
+        now: Instant,
+        close_deadline: Duration,
+        shared: &Shared<P>,
+    ) {
+        if self.is_ready_to_close()
+            && let Some(wait) = self.wait_before_close(shared)
         {
+            let at = after(now, wait.limit(close_deadline));
+            self.close_by = Some(self.close_by.unwrap_or(at).min(at));
+        }
+    }
+
+    /// The time at which a publish or a deferred close times out.
+    #[inline]
+    pub(in crate::proto) fn next_deadline(&self) -> Option<Instant> {
+        self.close_by.or_else(|| match &self.mode {
+            Mode::Confirm(publishes) => publishes.next_deadline(),
+            Mode::Plain | Mode::Selecting(_) | Mode::Tx(_) => None,
+        })
+    }
+
+    pub(in crate::proto) fn close_if_overdue(&mut self, now: Instant, shared: &mut Shared<P>) {
+        if self.close_by.take_if(|at| *at <= now).is_some() && self.is_ready_to_close() {
+            self.send_deferred_close(shared);
+        }
+    }
+
+    fn send_deferred_close(&mut self, shared: &mut Shared<P>) {
+        if let Some((code, text)) = self.close_when_settled.take() {
             self.start_close(code, text, shared);
         }
     }

@@ -3,6 +3,8 @@
 use amqp_codec::{MethodId, ShortStr, basic};
 
 use super::{Channel, Mode, Shared};
+#[cfg(feature = "tokio")]
+use crate::proto::delivery::Delivery;
 use crate::proto::delivery::Settle;
 use crate::proto::ids::{ConsumerId, RequestId};
 use crate::proto::publishes::PublishData;
@@ -158,6 +160,33 @@ impl<P: PublishData> Channel<P> {
         self.send_settle(delivery_tag, multiple, how, shared);
     }
 
+    /// Requeues deliveries that the program has not read, which are ordered by tag. Sends one frame if that covers
+    /// these deliveries and no others.
+    #[cfg(feature = "tokio")]
+    pub(in crate::proto) fn requeue_unread(&mut self, unread: &[Delivery], shared: &mut Shared<P>) {
+        let tags = unread.iter().map(|delivery| delivery.tag().number());
+        // A transaction needs each tag, to requeue it again after a rollback.
+        let can_join = !matches!(self.mode, Mode::Tx(_))
+            && !self.skipped_requeue
+            && self.consumers.unsettled().take(unread.len()).eq(tags)
+            && !unread.iter().any(Delivery::has_stream_offset);
+        match unread {
+            [_, .., last] if can_join => {
+                self.settle(
+                    last.tag().number(),
+                    true,
+                    Settle::Nack { requeue: true },
+                    shared,
+                );
+            }
+            _ => {
+                for delivery in unread {
+                    self.requeue_dropped(delivery, shared);
+                }
+            }
+        }
+    }
+
     pub(super) fn send_settle(
         &mut self,
         delivery_tag: u64,
@@ -165,6 +194,7 @@ impl<P: PublishData> Channel<P> {
         how: Settle,
         shared: &mut Shared<P>,
     ) {
+        self.settlements.count();
         match how {
             Settle::Ack => {
                 let ack = basic::Ack {

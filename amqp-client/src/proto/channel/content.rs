@@ -222,6 +222,7 @@ impl<P: PublishData> Channel<P> {
         self.consumers.settle(tag, false, |_| {});
         // RabbitMQ before 4.0 closes the connection (540) if the client nacks a message from a stream.
         let should_requeue = !delivery.has_stream_offset();
+        self.skipped_requeue |= !should_requeue;
         if should_requeue {
             self.requeue(tag, shared);
         }

@@ -344,6 +344,7 @@ impl<P: PublishData> Channel<P> {
         let rpc = self.take_answered_rpc(method)?;
         self.consumers.end(ok.consumer_tag.as_bytes());
         self.reply_as_is(&rpc, method, shared);
+        self.close_if_settled(shared);
         Ok(())
     }
 

@@ -11,16 +11,17 @@ use crate::proto::after;
 use crate::proto::event::Event;
 use crate::proto::handshake::Handshake;
 use crate::proto::publishes::PublishData;
+use crate::proto::settlements::Wait;
 
 impl<P: PublishData> Connection<P> {
-    /// Starts to close the connection. The connection first waits for outstanding confirms, for at most half of the
-    /// close deadline. It then sends connection.close, and the server has the remaining time to reply.
+    /// Starts to close the connection. The connection first waits for outstanding confirms, and on RabbitMQ for acks to
+    /// take effect, for at most half of the close deadline. It then sends connection.close, and the server has the
+    /// remaining time to reply.
     /// [`Event::Closed`] reports that the close is complete. A second call has no effect.
     pub fn close(&mut self, now: Instant, code: ReplyCode, text: ShortStr<'static>) {
         let closed = Arc::new(Closed::by_client(code, text));
-        #[expect(clippy::arithmetic_side_effects, reason = "two is not zero")]
         let (drain_deadline, deadline) = (
-            after(now, self.options.deadlines.close / 2),
+            after(now, Wait::Reply.limit(self.options.deadlines.close)),
             after(now, self.options.deadlines.close),
         );
         match self.state {
@@ -42,17 +43,19 @@ impl<P: PublishData> Connection<P> {
             closed,
             drain_deadline,
             deadline,
-        } = &self.state
+        } = &mut self.state
         else {
             return;
         };
-        if now >= *drain_deadline
-            || !self
-                .channels
-                .iter()
-                .flatten()
-                .any(|channel| channel.has_unsettled())
-        {
+        let channels = self.channels.iter().flatten();
+        let wait = channels
+            .filter_map(|it| it.wait_before_close(&self.shared))
+            .max();
+        if let Some(wait) = wait {
+            *drain_deadline =
+                after(now, wait.limit(self.options.deadlines.close)).min(*drain_deadline);
+        }
+        if wait.is_none() || now >= *drain_deadline {
             let (closed, deadline) = (closed.clone(), *deadline);
             self.state = State::Closing {
                 closed,

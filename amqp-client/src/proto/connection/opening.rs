@@ -72,6 +72,7 @@ impl<P: PublishData> Connection<P> {
             mechanisms,
             locales,
         };
+        self.shared.holds_back_settlements = self.server.is_rabbitmq();
         Ok(())
     }
 

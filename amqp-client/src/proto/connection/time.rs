@@ -20,16 +20,16 @@ impl<P: PublishData> Connection<P> {
                 if let Mode::Confirm(publishes) = &mut channel.mode {
                     publishes.start_confirm_timeouts(now);
                 }
+                channel.start_close_timeout(now, self.options.deadlines.close, &self.shared);
             }
             self.set_timer(number);
         }
     }
 
-    /// Sets a channel's timer to the channel's next publish deadline, unless the timer already fires earlier.
+    /// Sets a channel's timer to the channel's next deadline, unless the timer already fires earlier.
     pub(super) fn set_timer(&mut self, number: u16) {
         if let Some(Some(channel)) = self.channels.get_mut(index(number))
-            && let Mode::Confirm(publishes) = &channel.mode
-            && let Some(at) = publishes.next_deadline()
+            && let Some(at) = channel.next_deadline()
             && channel.timer.is_none_or(|timer| at < timer)
         {
             if let Some(old_deadline) = channel.timer.replace(at) {
@@ -63,7 +63,7 @@ impl<P: PublishData> Connection<P> {
             return self.terminate(self.closed_by_timeout(CloseCause::HeartbeatTimeout(silence)));
         }
         self.send_heartbeat(now);
-        self.expire_confirms(now);
+        self.expire_channel_timers(now);
         self.close_if_drained(now);
         match &self.state {
             State::Handshake { deadline, .. } if now >= *deadline => {
@@ -111,7 +111,7 @@ impl<P: PublishData> Connection<P> {
         })
     }
 
-    fn expire_confirms(&mut self, now: Instant) {
+    fn expire_channel_timers(&mut self, now: Instant) {
         while let Some(&(at, number)) = self.timers.first()
             && at <= now
         {
@@ -124,6 +124,7 @@ impl<P: PublishData> Connection<P> {
                 publishes.expire(now, &mut self.shared.report(channel.id));
                 channel.close_if_settled(&mut self.shared);
             }
+            channel.close_if_overdue(now, &mut self.shared);
             self.set_timer(number);
         }
     }

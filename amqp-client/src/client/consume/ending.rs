@@ -1,0 +1,146 @@
+//! The one order in which a consumer ends:
+//!
+//! 1. Hand out no more deliveries.
+//! 2. Wait for those that the application holds.
+//! 3. Cancel, and wait for cancel-ok. That makes the acks take effect, and lets the next single active consumer begin.
+//! 4. Requeue the unread deliveries with basic.nack, which RabbitMQ 4.3 does not count as a failure.
+//! 5. Close the channel.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use amqp_codec::{ReplyCode, ShortStr};
+use tokio::time::timeout;
+
+use super::feed::Feed;
+use super::life::{Life, Phase};
+use super::source::Source;
+use crate::api::Consumer;
+use crate::client::session::shared::Shared;
+use crate::client::topology::description::QueueFacts;
+use crate::error::OneLine;
+
+/// How long an ending consumer may keep unread messages from other consumers.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// How long a queue with a backlog gets to fill the prefetch limit.
+const REFILL: Duration = Duration::from_millis(500);
+
+/// The delivery limit of RabbitMQ 4, unless the queue or a policy sets another one.
+const DEFAULT_DELIVERY_LIMIT: u64 = 20;
+
+/// Ends the last consumer of a subscription that has stopped. `facts` are those of its queue.
+pub(super) async fn end(shared: &Shared, feed: &Feed, source: &Source, facts: QueueFacts) {
+    let was_dropped = feed.status().dropped;
+    let patience = async |consumer: &Consumer| {
+        // A late cancel could delete a queue that the application has declared again.
+        if was_dropped && facts.auto_delete {
+            return;
+        }
+        if facts.single_active {
+            consumer.ended().await;
+        } else if was_dropped || consumer.wait_for_unread(1).await.is_ok() {
+            let _ = timeout(GRACE, consumer.ended()).await;
+        }
+    };
+    if let Some(consumer) = &source.consumer {
+        tokio::select! {
+            biased;
+            () = source.drained() => {}
+            _ = timeout(shared.options.close_deadline(), patience(consumer)) => {}
+        }
+    }
+    release(shared, source, facts).await;
+    feed.update(|status| status.released = true);
+    close(shared, source).await;
+}
+
+/// Ends a source without waiting in step 2. Held deliveries stay valid for as long as the broker allows.
+pub(super) fn end_in_background(shared: &Arc<Shared>, source: Arc<Source>, facts: QueueFacts) {
+    source.advance(Phase::Draining);
+    let (shared, open) = (shared.clone(), shared.open_consumers.subscribe());
+    tokio::spawn(async move {
+        release(&shared, &source, facts).await;
+        close(&shared, &source).await;
+        drop(open);
+    });
+}
+
+/// Waits until the dropped subscriptions to a queue have given their messages back, so that the next reader gets them
+/// in order, and finds no exclusive consumer.
+pub(super) async fn wait_for_dropped(shared: &Shared, queue: &ShortStr<'_>) {
+    let released = async {
+        for feed in shared.subscriptions.of(queue) {
+            feed.wait_for(|it| it.released || !(it.started && it.dropped))
+                .await;
+        }
+    };
+    // After a timeout, the messages arrive later.
+    let _ = timeout(2 * GRACE, released).await;
+}
+
+/// Steps 3 and 4. After a timeout the next step follows, because the broker requeues whatever stays unsettled.
+async fn release(shared: &Shared, source: &Source, facts: QueueFacts) {
+    let Some(consumer) = &source.consumer else {
+        return;
+    };
+    let is_drained = source.life(|life| life.is_drained());
+    if is_drained && hands_over_by_closing(source, consumer, facts).await {
+        let _ = source
+            .channel
+            .close_with(ReplyCode::REPLY_SUCCESS, "")
+            .await;
+    } else {
+        source.cancel();
+        let _ = timeout(shared.options.call_deadline(), consumer.ended()).await;
+        consumer.give_back();
+    }
+    report_unread(shared, source, consumer, facts);
+}
+
+/// Whether to skip steps 3 and 4, to keep the order of a queue with a single active consumer. After a cancel, the next
+/// consumer gets later messages before the unread ones are back. A close does both in one step.
+///
+/// A full prefetch limit proves that all acks are in effect. A quorum queue counts the close as a failed delivery, so
+/// no message goes back in this way twice.
+async fn hands_over_by_closing(source: &Source, consumer: &Consumer, facts: QueueFacts) -> bool {
+    let Some(room) = source.life(|life| life.room(source.consume.prefetch)) else {
+        return false;
+    };
+    facts.single_active
+        && facts.delivery_limit != Some(0)
+        && source.needs_acks()
+        && matches!(
+            timeout(REFILL, consumer.wait_for_unread(room)).await,
+            Ok(Ok(()))
+        )
+        && consumer.unread().highest_count == 0
+}
+
+fn report_unread(shared: &Shared, source: &Source, consumer: &Consumer, facts: QueueFacts) {
+    let (queue, unread) = (&source.consume.method.queue, consumer.unread());
+    if unread.count > 0 && !source.needs_acks() && !source.is_stream() {
+        shared.report_loss(queue, Some(unread.count as u64));
+    }
+    let limit = facts.delivery_limit.unwrap_or(DEFAULT_DELIVERY_LIMIT);
+    if unread.highest_count >= (limit / 2).max(1) {
+        tracing::warn!(
+            queue = %OneLine(queue),
+            delivery_count = unread.highest_count,
+            "unread messages went back to a quorum queue, which removes them at its delivery limit: \
+             use a lower prefetch, or Client::get"
+        );
+    }
+}
+
+/// Step 5, as soon as the application holds no delivery.
+async fn close(shared: &Shared, source: &Source) {
+    tokio::select! {
+        biased;
+        _ = source.channel.closed() => {}
+        // If the close fails, the channel ends with its connection.
+        () = source.drained() => drop(source.channel.close().await),
+    }
+    shared.recorder.taken_back(source.life(Life::end));
+    source.drained().await;
+}

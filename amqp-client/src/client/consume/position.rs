@@ -1,0 +1,99 @@
+//! A subscription's position in a stream, as a pure state machine. The broker does not keep it.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use crate::proto::{Delivery, STREAM_OFFSET};
+
+/// How many bytes of each end of a body are in its fingerprint.
+const FINGERPRINTED: usize = 128;
+
+/// Identifies a message of a stream. The offset alone does not, because a stream that is declared again starts at 0.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Mark {
+    pub(super) offset: u64,
+    fingerprint: u64,
+}
+
+impl Mark {
+    pub(super) fn of(message: &Delivery) -> Option<Mark> {
+        let offset = message.header(STREAM_OFFSET)?.as_u64()?;
+        let body = message.body();
+        let ends = (
+            body.chunks(FINGERPRINTED).next(),
+            body.rchunks(FINGERPRINTED).next(),
+        );
+        let mut hasher = DefaultHasher::new();
+        (message.message_id(), body.len(), ends).hash(&mut hasher);
+        let fingerprint = hasher.finish();
+        Some(Mark {
+            offset,
+            fingerprint,
+        })
+    }
+
+    /// Whether the two messages cannot be from the same stream.
+    pub(super) fn contradicts(self, other: Mark) -> bool {
+        self.offset == other.offset && self != other
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Position {
+    /// The messages up to `last` that the application has not settled, by offset.
+    unsettled: BTreeMap<u64, Mark>,
+    last: Option<Mark>,
+}
+
+impl Position {
+    /// The message at which the next consumer starts. It is a known one, so it shows whether the stream is the same.
+    pub(super) fn anchor(&self) -> Option<Mark> {
+        self.unsettled.values().next().copied().or(self.last)
+    }
+
+    /// Records the first message of a consumer. Returns how many earlier messages the application will never settle,
+    /// because the stream's retention has removed them.
+    pub(super) fn start_at(&mut self, first: Mark) -> u64 {
+        let kept = self.unsettled.split_off(&first.offset);
+        let unsettled = std::mem::replace(&mut self.unsettled, kept).len() as u64;
+        let next = self.last.map_or(first.offset, |last| last.offset + 1);
+        self.deliver(first);
+        unsettled + first.offset.saturating_sub(next)
+    }
+
+    /// Returns whether the application needs this message: it is new, or was not settled.
+    pub(super) fn deliver(&mut self, mark: Mark) -> bool {
+        if self.last.is_none_or(|last| last.offset < mark.offset) {
+            self.last = Some(mark);
+            self.unsettled.insert(mark.offset, mark);
+        }
+        self.unsettled.contains_key(&mark.offset)
+    }
+
+    pub(super) fn settle(&mut self, offset: u64) {
+        self.unsettled.remove(&offset);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retention_loses_the_unsettled_and_the_unseen_messages() {
+        let mark = |offset| Mark {
+            offset,
+            fingerprint: 0,
+        };
+        for (first, lost, anchor) in [(11, 0, 11), (12, 1, 13), (15, 2, 15), (20, 7, 20)] {
+            let mut position = Position::default();
+            assert_eq!(position.start_at(mark(10)), 0);
+            assert!((10..15).all(|offset| position.deliver(mark(offset))));
+            for offset in [10, 12, 14] {
+                position.settle(offset);
+            }
+            assert_eq!(position.start_at(mark(first)), lost);
+            assert_eq!(position.anchor(), Some(mark(anchor)));
+        }
+    }
+}

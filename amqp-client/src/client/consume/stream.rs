@@ -1,0 +1,210 @@
+//! Finds out whether a queue is a stream, and where each consumer of a stream starts.
+//!
+//! No method tells the type of a queue, and anybody can put the header `x-stream-offset` on a message. But RabbitMQ
+//! refuses the consumer argument `x-stream-offset` on other queues.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use amqp_codec::ReplyCode;
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+
+use super::position::{Mark, Position};
+use super::source::Source;
+use crate::api::{Connection, Consume, Consumer, StreamOffset};
+use crate::client::event::ClientEvent;
+use crate::client::session::shared::Shared;
+use crate::error::Error;
+use crate::proto::STREAM_OFFSET;
+
+/// A stream that does not deliver a known message in this time no longer has it. The broker reports no error.
+const SILENCE: Duration = Duration::from_secs(3);
+
+/// The broker refuses consumers while it deletes a stream. If it still does so this long after a cancel, and the stream
+/// exists, the cancel had another reason.
+const NOT_DELETING: Duration = Duration::from_secs(30);
+
+/// Starts the successive consumers of a subscription, each where the last one stopped.
+pub(super) struct Bookmark {
+    consume: Consume,
+    /// `None` while the type of the queue is unknown.
+    is_stream: Option<bool>,
+    position: Arc<Mutex<Position>>,
+    /// The message at which the current consumer was asked to start.
+    anchor: Option<Mark>,
+    /// Where to start while no message is known. `None` is where the application said.
+    start: Option<StreamOffset>,
+    /// When the broker has cancelled a consumer, until the reason is known. It does that when it deletes a stream. For
+    /// its other reasons, a removed replica or a lost right, it keeps refusing new consumers.
+    cancelled_at: Option<Instant>,
+}
+
+/// The stream is not the one that the last consumer has read.
+pub(super) struct Replaced;
+
+impl Bookmark {
+    /// `declared` is what the topology says about the type of the queue. `since` is when the subscription began.
+    pub(super) fn new(
+        consume: Consume,
+        declared: Option<bool>,
+        connection: &Connection,
+        since: SystemTime,
+    ) -> Self {
+        let offset = consume.method.arguments.get(STREAM_OFFSET);
+        let may_be_stream =
+            connection.server().is_rabbitmq() && !consume.method.no_ack && consume.prefetch > 0;
+        let is_stream = match offset {
+            Some(_) => Some(true),
+            None if may_be_stream => declared,
+            None => Some(false),
+        };
+        let starts_at_end = offset.is_none_or(|it| matches!(it.as_str(), Some("next" | "last")));
+        Bookmark {
+            consume,
+            is_stream,
+            position: Arc::default(),
+            anchor: None,
+            start: starts_at_end.then_some(StreamOffset::Timestamp(since)),
+            cancelled_at: None,
+        }
+    }
+
+    pub(super) fn cancelled(&mut self) {
+        self.cancelled_at = Some(Instant::now());
+    }
+
+    /// Starts the next consumer.
+    pub(super) async fn resume(
+        &mut self,
+        shared: &Shared,
+        connection: &Connection,
+    ) -> Result<Arc<Source>, Error> {
+        if self.is_stream == Some(false) {
+            return open(shared, connection, &self.consume, None).await;
+        }
+        self.anchor = self.position.lock().anchor();
+        let offset = match self.anchor {
+            _ if self.cancelled_at.is_some() => Some(StreamOffset::First),
+            Some(anchor) => Some(StreamOffset::Offset(anchor.offset)),
+            None => self.start,
+        };
+        let opened = open(shared, connection, &self.consume, offset).await;
+        match &opened {
+            Ok(_) => {
+                self.is_stream = Some(true);
+                if self.cancelled_at.is_some() {
+                    self.start_over(shared);
+                }
+            }
+            Err(error) if is_no_stream(error) => {
+                let source = open(shared, connection, &self.consume, None).await?;
+                self.is_stream = Some(false);
+                return Ok(source);
+            }
+            // With another text, 404 means that the queue is only unavailable.
+            Err(error) if is_refused(error, ReplyCode::NOT_FOUND, "- no queue") => {
+                self.start_over(shared)
+            }
+            Err(error) if is_refused(error, ReplyCode::ACCESS_REFUSED, "") => {
+                self.cancelled_at = None
+            }
+            Err(_) => _ = self.cancelled_at.take_if(|at| at.elapsed() > NOT_DELETING),
+        }
+        opened
+    }
+
+    /// Unless the queue is known to be no stream, waits for the first delivery of a consumer and checks it.
+    pub(super) async fn check(
+        &mut self,
+        shared: &Shared,
+        connection: &Connection,
+        source: &Source,
+        consumer: &Consumer,
+    ) -> Result<(), Replaced> {
+        if self.is_stream == Some(false) {
+            return Ok(());
+        }
+        let is_silent = self.anchor.is_some() && self.stays_silent(consumer).await;
+        if !is_silent && consumer.wait_for_unread(1).await.is_err() {
+            return Ok(());
+        }
+        let peeked = consumer.peek(Mark::of);
+        let first = peeked.flatten();
+        if is_silent
+            || first
+                .zip(self.anchor)
+                .is_some_and(|(it, anchor)| it.contradicts(anchor))
+        {
+            self.start_over(shared);
+            return Err(Replaced);
+        }
+        if self.is_stream.is_none() && peeked.is_some() {
+            self.is_stream = Some(first.is_some() && self.takes_offset(shared, connection).await);
+        }
+        if let (Some(true), Some(first)) = (self.is_stream, first) {
+            let lost = self.position.lock().start_at(first);
+            if lost > 0 {
+                shared.report_loss(&self.consume.method.queue, Some(lost));
+            }
+            source.position.get_or_init(|| self.position.clone());
+        }
+        Ok(())
+    }
+
+    async fn stays_silent(&self, consumer: &Consumer) -> bool {
+        while timeout(SILENCE, consumer.wait_for_unread(1)).await.is_err() {
+            // The reply rules out a slow network.
+            if consumer.round_trip(self.consume.prefetch).await.is_ok() {
+                return consumer.unread().count == 0 && consumer.is_active();
+            }
+        }
+        false
+    }
+
+    async fn takes_offset(&self, shared: &Shared, connection: &Connection) -> bool {
+        let probe = Consume::new(self.consume.method.queue.clone()).prefetch(1);
+        let opened = open(shared, connection, &probe, Some(StreamOffset::Next)).await;
+        !opened.is_err_and(|error| is_no_stream(&error))
+    }
+
+    fn start_over(&mut self, shared: &Shared) {
+        // Deliveries from the old stream keep the old position.
+        self.position = Arc::default();
+        self.cancelled_at = None;
+        self.start = Some(StreamOffset::First);
+        if self.anchor.take().is_some() {
+            let queue = self.consume.method.queue.clone();
+            shared.options.report(ClientEvent::StreamReplaced { queue });
+        }
+    }
+}
+
+/// Starts a consumer on a new channel. `offset` replaces that of `consume`.
+pub(super) async fn open(
+    shared: &Shared,
+    connection: &Connection,
+    consume: &Consume,
+    offset: Option<StreamOffset>,
+) -> Result<Arc<Source>, Error> {
+    let mut sent = match offset {
+        Some(offset) => consume.clone().stream_offset(offset),
+        None => consume.clone(),
+    };
+    sent.method.queue = shared.declared.name(&consume.method.queue)?;
+    let channel = connection.open_channel().await?;
+    let consumer = channel.consume(sent).await?;
+    Ok(Source::new(consume.clone(), channel, Some(consumer)))
+}
+
+fn is_no_stream(error: &Error) -> bool {
+    is_refused(
+        error,
+        ReplyCode::PRECONDITION_FAILED,
+        "invalid arg 'x-stream-offset'",
+    )
+}
+
+fn is_refused(error: &Error, code: ReplyCode, text: &str) -> bool {
+    (error.closed()).is_some_and(|it| it.code == code && it.text.to_string_lossy().contains(text))
+}

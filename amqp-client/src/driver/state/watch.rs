@@ -1,0 +1,66 @@
+//! The view of a consumer for a task that does not read its deliveries.
+
+use std::task::Poll;
+
+use super::{ConsumerEnd, State};
+use crate::driver::later::Wakeup;
+use crate::proto::{ConsumerId, Delivery};
+
+/// The deliveries of a consumer that the program has not read.
+#[derive(Debug, Default)]
+pub(crate) struct Unread {
+    pub(crate) count: usize,
+    /// The highest delivery count among them, and among those that have gone back to the broker.
+    pub(crate) highest_count: u64,
+}
+
+impl State {
+    pub(in crate::driver) fn is_consumer_active(&self, consumer: ConsumerId) -> bool {
+        let slot = self.consumers.get(&consumer);
+        slot.is_some_and(|slot| slot.end.is_none())
+    }
+
+    pub(in crate::driver) fn poll_unread(
+        &mut self,
+        consumer: ConsumerId,
+        count: usize,
+        wakeup: &mut Wakeup<'_>,
+    ) -> Poll<Result<(), ConsumerEnd>> {
+        let Some(slot) = self.consumers.get_mut(&consumer) else {
+            return Poll::Ready(Err(ConsumerEnd::Cancelled));
+        };
+        slot.watched_len = count.saturating_sub(slot.taken.lock().len());
+        if slot.queue.len() >= slot.watched_len {
+            return Poll::Ready(Ok(()));
+        }
+        if let Some(end) = &slot.end {
+            return Poll::Ready(Err(end.clone()));
+        }
+        wakeup.store(&mut slot.watcher, &mut self.later);
+        Poll::Pending
+    }
+
+    pub(in crate::driver) fn unread(&self, consumer: ConsumerId) -> Unread {
+        let Some(slot) = self.consumers.get(&consumer) else {
+            return Unread::default();
+        };
+        let taken = slot.taken.lock();
+        let counts = taken
+            .iter()
+            .chain(&slot.queue)
+            .map(Delivery::delivery_count);
+        Unread {
+            count: taken.len() + slot.queue.len(),
+            highest_count: counts.fold(slot.highest_count, u64::max),
+        }
+    }
+
+    pub(in crate::driver) fn peek<R>(
+        &self,
+        consumer: ConsumerId,
+        read: fn(&Delivery) -> R,
+    ) -> Option<R> {
+        let slot = self.consumers.get(&consumer)?;
+        slot.taken.lock().front().or(slot.queue.front()).map(read)
+    }
+}

@@ -1,0 +1,65 @@
+//! Decides how long a graceful close waits for acks, nacks and rejects to take effect.
+//!
+//! A RabbitMQ channel holds back settlements while a quorum queue has 32 of its commands pending, and discards them
+//! when it closes (`rabbit_fifo_client.erl`). basic.cancel and basic.get go through the queue's log, so their replies
+//! prove that earlier settlements are in effect. No method without side effects proves that for later ones.
+
+use std::time::Duration;
+
+use amqp_codec::MethodId;
+
+/// So many settlements are never held back. Each can cause a second command: the return of a delivery that arrives at
+/// the channel after basic.cancel.
+const NEVER_HELD_BACK: u64 = 15;
+
+/// The time that a queue gets to write one command to its log, after which the channel sends all the others.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Counts the frames with which a channel has settled deliveries.
+#[derive(Debug, Default)]
+pub(super) struct Settlements {
+    /// The frames since the last basic.get.
+    sent: u64,
+    /// How many of `sent` came before the last basic.cancel.
+    before_cancel: u64,
+}
+
+/// What a graceful close waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Wait {
+    /// Only for time to pass.
+    Pause,
+    /// For a cancel-ok or a confirm.
+    Reply,
+}
+
+impl Settlements {
+    #[inline]
+    pub(super) fn count(&mut self) {
+        self.sent = self.sent.wrapping_add(1);
+    }
+
+    pub(super) fn method_sent(&mut self, method: MethodId) {
+        match method {
+            MethodId::BASIC_CANCEL => self.before_cancel = self.sent,
+            MethodId::BASIC_GET => *self = Settlements::default(),
+            _ => {}
+        }
+    }
+
+    pub(super) fn may_be_held_back(&self) -> bool {
+        self.sent > self.before_cancel.max(NEVER_HELD_BACK)
+    }
+}
+
+impl Wait {
+    /// The longest wait. The other half of the close deadline is for close-ok.
+    #[expect(clippy::arithmetic_side_effects, reason = "two is not zero")]
+    pub(super) fn limit(self, close_deadline: Duration) -> Duration {
+        let half = close_deadline / 2;
+        match self {
+            Wait::Pause => PAUSE.min(half),
+            Wait::Reply => half,
+        }
+    }
+}
