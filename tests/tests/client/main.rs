@@ -4,6 +4,7 @@
 
 mod chaos;
 mod cluster;
+mod consuming;
 mod events;
 mod flood;
 mod live;

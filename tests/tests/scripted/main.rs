@@ -17,6 +17,7 @@ mod handshake;
 mod heartbeat;
 mod log;
 mod pipe;
+mod quorum;
 mod refusals;
 mod secrets;
 mod support;

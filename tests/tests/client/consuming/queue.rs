@@ -1,0 +1,236 @@
+//! A queue that an operator has made, with numbered messages, and a worker that a test can stop.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use amqp_client::client::{Client, ClientEvent, Delivery, Subscription, Worker};
+use amqp_client::{
+    ConfirmChannel, Connection, Consume, Message, QueueDeclare, QueueDelete, QueueType,
+    StreamOffset,
+};
+use amqp_tests::proxy::Ending;
+use amqp_tests::{Broker, Proxy, Version};
+use tokio::sync::{broadcast, oneshot};
+use tokio::task::JoinHandle;
+
+use crate::support::*;
+
+pub(super) struct Queue {
+    pub(super) name: String,
+    pub(super) node: Broker,
+    pub(super) declare: QueueDeclare,
+    pub(super) operator: ConfirmChannel,
+    /// Between the broker and the clients under test.
+    pub(super) proxy: Proxy,
+    connection: Connection,
+    kind: QueueType,
+}
+
+impl Queue {
+    pub(super) async fn new(version: Version, kind: QueueType) -> Self {
+        Queue::with(version, kind, |it| it).await
+    }
+
+    pub(super) async fn with(
+        version: Version,
+        kind: QueueType,
+        arguments: impl FnOnce(QueueDeclare) -> QueueDeclare,
+    ) -> Self {
+        Queue::on(Broker::shared(version).await.clone(), kind, arguments).await
+    }
+
+    pub(super) async fn on(
+        node: Broker,
+        kind: QueueType,
+        arguments: impl FnOnce(QueueDeclare) -> QueueDeclare,
+    ) -> Self {
+        static NEXT: AtomicU32 = AtomicU32::new(0);
+        let name = format!("numbers-{}", NEXT.fetch_add(1, Ordering::Relaxed));
+        let declare = arguments(QueueDeclare::new(&name).durable().queue_type(kind));
+        let connection = Connection::open(node.uri()).await.unwrap();
+        let operator = connection.open_channel().await.unwrap();
+        let operator = operator.confirm_select().await.unwrap();
+        operator.queue_declare(declare.clone()).await.unwrap();
+        let proxy = Proxy::start(node.address()).await;
+        Queue {
+            name,
+            node,
+            declare,
+            operator,
+            proxy,
+            connection,
+            kind,
+        }
+    }
+
+    pub(super) async fn client(&self) -> Client {
+        self.client_with_events().await.0
+    }
+
+    pub(super) async fn client_with_events(&self) -> (Client, broadcast::Receiver<ClientEvent>) {
+        let options = options(self.proxy.address());
+        let events = options.events();
+        (connect(options).await, events)
+    }
+
+    pub(super) fn consume(&self) -> Consume {
+        Consume::new(&self.name)
+    }
+
+    /// Uses a new channel. One that has published to a deleted stream can ack messages that the new stream lacks.
+    pub(super) async fn fill(&self, numbers: Range<u32>) {
+        let channel = self.connection.open_channel().await.unwrap();
+        let channel = channel.confirm_select().await.unwrap();
+        for number in numbers {
+            let message = Message::new(number.to_string());
+            drop(channel.publish("", &self.name, message).await.unwrap());
+        }
+        channel
+            .wait_for_confirms(Duration::from_secs(60))
+            .await
+            .unwrap();
+    }
+
+    pub(super) async fn publish(&self, exchange: &str, key: &str, message: Message) {
+        let confirm = self
+            .operator
+            .publish(exchange, key, message.mandatory())
+            .await;
+        confirm.unwrap().await.into_result().unwrap();
+    }
+
+    /// Deletes the queue, and declares it again.
+    pub(super) async fn replace(&self) {
+        self.operator
+            .queue_delete(QueueDelete::new(&self.name))
+            .await
+            .unwrap();
+        self.operator
+            .queue_declare(self.declare.clone())
+            .await
+            .unwrap();
+    }
+
+    pub(super) async fn while_disconnected(&self, act: impl Future<Output = ()>) {
+        self.proxy.refuse(true).await;
+        self.proxy.cut_all(Ending::Reset);
+        act.await;
+        self.proxy.refuse(false).await;
+    }
+
+    pub(super) async fn until_ready(&self, count: u32) {
+        let info = || self.operator.queue_declare(self.declare.clone().passive());
+        soon("the ready messages", async {
+            while info().await.unwrap().message_count != count {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        })
+        .await;
+    }
+
+    /// Takes all messages, and returns their numbers in ascending order.
+    pub(super) async fn rest(&self) -> Vec<u32> {
+        if self.kind != QueueType::Stream {
+            return sorted(
+                self.drain("")
+                    .await
+                    .iter()
+                    .map(|it| number(&it.body))
+                    .collect(),
+            );
+        }
+        self.publish("", &self.name, message("end")).await;
+        let consume = self
+            .consume()
+            .prefetch(1000)
+            .stream_offset(StreamOffset::First);
+        let mut consumer = self.operator.consume(consume).await.unwrap();
+        let mut numbers = Vec::new();
+        loop {
+            match soon("the stream", consumer.next())
+                .await
+                .unwrap()
+                .unwrap()
+                .body()
+            {
+                b"end" => return numbers,
+                body => numbers.push(number(body)),
+            }
+        }
+    }
+
+    /// Takes all messages from the queue whose name has this suffix.
+    pub(super) async fn drain(&self, suffix: &str) -> Vec<amqp_tests::Got> {
+        amqp_tests::drain(self.node.address(), "/", &format!("{}{suffix}", self.name)).await
+    }
+}
+
+pub(super) fn number(body: &[u8]) -> u32 {
+    std::str::from_utf8(body).unwrap().parse().unwrap()
+}
+
+pub(super) fn sorted(mut numbers: Vec<u32>) -> Vec<u32> {
+    numbers.sort();
+    numbers
+}
+
+/// Acks so many deliveries, and returns their numbers.
+pub(super) async fn ack(subscription: &mut Subscription, count: usize) -> Vec<u32> {
+    let mut numbers = Vec::new();
+    for _ in 0..count {
+        let delivery = next(subscription).await;
+        numbers.push(number(delivery.body()));
+        delivery.ack();
+    }
+    numbers
+}
+
+pub(super) struct Running {
+    stop: oneshot::Sender<()>,
+    task: JoinHandle<()>,
+}
+
+impl Running {
+    /// Returns when the worker consumes.
+    pub(super) async fn start<F>(
+        worker: Worker,
+        handle: impl Fn(Arc<Delivery>) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<(), &'static str>> + Send + 'static,
+    {
+        let (stop, stopped) = oneshot::channel();
+        let (polled, is_polled) = oneshot::channel();
+        let stopped = async {
+            polled.send(()).unwrap();
+            let _ = stopped.await;
+        };
+        let task = tokio::spawn(async { worker.run(handle, stopped).await.unwrap() });
+        soon("the worker", is_polled).await.unwrap();
+        Running { stop, task }
+    }
+
+    /// Stops the worker now. The future waits for its end.
+    pub(super) fn stop(self) -> impl Future<Output = ()> {
+        drop(self.stop);
+        async { soon("the end of the worker", self.task).await.unwrap() }
+    }
+}
+
+/// What handlers have seen.
+#[derive(Clone, Default)]
+pub(super) struct Seen<T>(Arc<std::sync::Mutex<Vec<T>>>);
+
+impl<T: Clone> Seen<T> {
+    pub(super) fn push(&self, item: T) {
+        self.0.lock().unwrap().push(item);
+    }
+
+    /// Returns all items as soon as there are `count` or more.
+    pub(super) async fn at_least(&self, count: usize) -> Vec<T> {
+        until("the handlers", || self.0.lock().unwrap().len() >= count).await;
+        self.0.lock().unwrap().clone()
+    }
+}

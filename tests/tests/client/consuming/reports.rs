@@ -1,0 +1,115 @@
+//! A subscription that stalls, or loses messages, or is about to, says so.
+
+use std::cell::RefCell;
+
+use amqp_client::Overflow;
+use amqp_client::QueueType::{Classic, Quorum, Stream};
+use amqp_client::client::{ClientEvent, NotReady};
+use amqp_tests::Version;
+
+use super::queue::*;
+use crate::support::*;
+
+on_each_version!(
+    dropped_deliveries_show_in_health,
+    losses_without_acks_are_reported
+);
+
+thread_local! {
+    static WARNINGS: RefCell<Vec<u8>> = RefCell::default();
+}
+
+/// The warnings of this test's thread.
+struct Log;
+
+impl Log {
+    fn start() -> Log {
+        let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN);
+        let _ = subscriber.with_writer(|| Log).try_init();
+        WARNINGS.take();
+        Log
+    }
+
+    fn count(&self, text: &str) -> usize {
+        WARNINGS.with_borrow(|log| String::from_utf8_lossy(log).matches(text).count())
+    }
+}
+
+impl std::io::Write for Log {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        WARNINGS.with_borrow_mut(|log| log.write(bytes))
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+async fn dropped_deliveries_show_in_health(version: Version) {
+    for kind in [Classic, Quorum, Stream] {
+        let queue = Queue::new(version, kind).await;
+        let client = queue.client().await;
+        let mut subscription = client.consume(queue.consume()).await.unwrap();
+        queue.fill(0..150).await;
+        for _ in 0..100 {
+            assert!(client.health().is_ready());
+            drop(next(&mut subscription).await);
+        }
+        assert_eq!(client.metrics().unacked, 100);
+        let name = queue.name.clone().try_into().unwrap();
+        assert_eq!(client.health().not_ready(), [NotReady::Stalled(name)]);
+        queue
+            .while_disconnected(until("the loss", || client.metrics().unacked == 0))
+            .await;
+        assert_eq!(
+            sorted(ack(&mut subscription, 150).await),
+            Vec::from_iter(0..150)
+        );
+        until("health", || client.health().is_ready()).await;
+    }
+}
+
+async fn losses_without_acks_are_reported(version: Version) {
+    let log = Log::start();
+    let queue = Queue::new(version, Classic).await;
+    queue.fill(0..400).await;
+    let (client, mut events) = queue.client_with_events().await;
+    let mut next_loss = async || loop {
+        if let ClientEvent::MessagesLost { count, .. } =
+            soon("a loss", events.recv()).await.unwrap()
+        {
+            break count;
+        }
+    };
+    let consume = queue
+        .consume()
+        .no_ack()
+        .budget(4096, Overflow::CloseChannel);
+    let mut subscription = client.consume(consume).await.unwrap();
+    assert_eq!(next_loss().await, None);
+    assert_eq!(
+        (client.metrics().losses, log.count("has lost messages")),
+        (1, 1)
+    );
+    assert_eq!(ack(&mut subscription, 3).await, [0, 1, 2]);
+    drop(subscription);
+    assert!(next_loss().await > Some(0));
+    assert_eq!(
+        (client.metrics().losses, log.count("has lost messages")),
+        (2, 2)
+    );
+}
+
+#[tokio::test]
+async fn unread_messages_near_the_delivery_limit_are_logged_on_v4_0() {
+    let log = Log::start();
+    let queue = Queue::new(Version::V4_0, Quorum).await;
+    queue.fill(0..60).await;
+    for _ in 0..=10 {
+        assert_eq!(log.count("delivery limit"), 0);
+        let client = queue.client().await;
+        ack(&mut client.consume(queue.consume()).await.unwrap(), 1).await;
+        client.close().await.unwrap();
+    }
+    assert_eq!(log.count("delivery limit"), 1);
+}

@@ -1,0 +1,144 @@
+//! Streams, whose position only the client knows.
+
+use std::future::ready;
+use std::time::Duration;
+
+use amqp_client::QueueType::{Classic, Quorum, Stream};
+use amqp_client::Topology;
+use amqp_client::client::{ClientEvent, Settled};
+use amqp_client::codec::ReplyCode;
+use amqp_tests::Version;
+
+use super::queue::*;
+use crate::support::*;
+
+on_each_version!(
+    a_new_stream_is_read_from_its_start,
+    only_unsettled_messages_come_again,
+    nothing_is_missed_before_the_first_delivery,
+    a_worker_reads_all_and_appends_nothing,
+    a_header_does_not_make_a_stream,
+    get_is_refused,
+);
+
+async fn a_new_stream_is_read_from_its_start(version: Version) {
+    for (is_connected, new) in [(true, 0..120), (false, 1000..1120), (false, 0..20)] {
+        let queue = Queue::new(version, Stream).await;
+        let (client, mut events) = queue.client_with_events().await;
+        let consume = queue
+            .consume()
+            .stream_offset(amqp_client::StreamOffset::First);
+        let mut subscription = client.consume(consume).await.unwrap();
+        queue.fill(0..100).await;
+        ack(&mut subscription, 100).await;
+        let replace = async {
+            queue.replace().await;
+            queue.fill(new.clone()).await;
+        };
+        match is_connected {
+            true => replace.await,
+            false => queue.while_disconnected(replace).await,
+        }
+        assert_eq!(ack(&mut subscription, new.len()).await, Vec::from_iter(new));
+        let events = (0..events.len()).filter_map(|_| events.try_recv().ok());
+        let reports = events.filter(|it| matches!(it, ClientEvent::StreamReplaced { .. }));
+        assert_eq!(reports.count(), 1);
+    }
+}
+
+async fn only_unsettled_messages_come_again(version: Version) {
+    let queue = Queue::new(version, Stream).await;
+    let mut subscription = queue
+        .client()
+        .await
+        .consume(queue.consume().prefetch(2))
+        .await
+        .unwrap();
+    queue.fill(0..10).await;
+    let _held = next(&mut subscription).await;
+    assert_eq!(next(&mut subscription).await.reject(), Settled::Unsupported);
+    ack(&mut subscription, 8).await;
+    queue.while_disconnected(queue.fill(10..11)).await;
+    assert_eq!(ack(&mut subscription, 2).await, [0, 10]);
+    queue.while_disconnected(queue.fill(11..12)).await;
+    assert_eq!(ack(&mut subscription, 1).await, [11]);
+}
+
+async fn nothing_is_missed_before_the_first_delivery(version: Version) {
+    for kind in [Classic, Quorum, Stream] {
+        let queue = Queue::new(version, kind).await;
+        let mut subscription = queue.client().await.consume(queue.consume()).await.unwrap();
+        queue.while_disconnected(queue.fill(0..3)).await;
+        assert_eq!(sorted(ack(&mut subscription, 3).await), [0, 1, 2]);
+    }
+}
+
+async fn a_worker_reads_all_and_appends_nothing(version: Version) {
+    let queue = Queue::new(version, Stream).await;
+    let client = queue.client().await;
+    let calls = Seen::default();
+    let seen = calls.clone();
+    let worker = client
+        .worker(&queue.name)
+        .retries(5, Duration::from_millis(10));
+    let running = Running::start(worker, move |it| {
+        seen.push(number(it.body()));
+        ready(if it.body() == b"3" { Err("no") } else { Ok(()) })
+    })
+    .await;
+    queue.fill(0..20).await;
+    calls.at_least(25).await;
+    until("the acks", || client.metrics().unacked == 0).await;
+    queue.while_disconnected(queue.fill(20..30)).await;
+    assert_eq!(
+        sorted(calls.at_least(35).await),
+        sorted((0..30).chain([3; 5]).collect())
+    );
+    running.stop().await;
+
+    // No later worker would get a message that waits for its retry, so the stop parks it.
+    let running = Running::start(
+        client
+            .worker(&queue.name)
+            .retries(u32::MAX, Duration::from_millis(10)),
+        |_| ready(Err("no")),
+    )
+    .await;
+    queue.fill(30..31).await;
+    until("the delivery", || client.metrics().unacked == 1).await;
+    running.stop().await;
+    assert_eq!(queue.rest().await, Vec::from_iter(0..31));
+    let parked = queue.drain(".parked").await;
+    assert_eq!(
+        Vec::from_iter(parked.iter().map(|it| number(&it.body))),
+        [3, 30]
+    );
+}
+
+async fn a_header_does_not_make_a_stream(version: Version) {
+    for kind in [Classic, Quorum] {
+        let queue = Queue::new(version, kind).await;
+        for body in ["0", "1"] {
+            queue
+                .publish("", &queue.name, message(body).header("x-stream-offset", 7))
+                .await;
+        }
+        let mut subscription = queue.client().await.consume(queue.consume()).await.unwrap();
+        assert_eq!(next(&mut subscription).await.requeue(), Settled::Sent);
+        assert_eq!(sorted(ack(&mut subscription, 2).await), [0, 1]);
+    }
+}
+
+async fn get_is_refused(version: Version) {
+    let queue = Queue::new(version, Stream).await;
+    let client = queue.client().await;
+    let error = client.get(&queue.name).await.unwrap_err();
+    assert_eq!(error.closed().unwrap().code, ReplyCode::NOT_IMPLEMENTED);
+    client
+        .declare(Topology::new().queue(queue.declare.clone()))
+        .await
+        .unwrap();
+    let error = client.get(&queue.name).await.unwrap_err();
+    assert!(format!("{error:#}").contains("a stream does not support basic.get"));
+    assert_eq!(client.metrics().reconnects, 1);
+}

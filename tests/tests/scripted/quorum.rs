@@ -1,0 +1,107 @@
+//! What a graceful close sends to RabbitMQ and waits for, so that a quorum queue misses no settlement.
+
+use std::time::Duration;
+
+use amqp_client::codec::basic::{self, Properties};
+use amqp_client::codec::{short, table};
+use amqp_client::{Channel, ConnectOptions, Connection, Consume, Consumer};
+use amqp_tests::peer::Greeting;
+
+use super::support::{MemoryPeer, connected_with, plain_channel, settle, timed};
+
+const CANCEL_OK: basic::CancelOk = basic::CancelOk {
+    consumer_tag: short!("c"),
+};
+
+/// A consumer on channel 1, with 50 unread deliveries.
+async fn consuming() -> (MemoryPeer, Connection, Channel, Consumer) {
+    let greeting = Greeting {
+        server_properties: table! { "product" => "RabbitMQ" },
+        ..Greeting::default()
+    };
+    let options = ConnectOptions::new().close_deadline(Duration::from_secs(4));
+    let (mut peer, connection) = connected_with(1 << 16, greeting, options).await;
+    let (channel, _) = plain_channel(&mut peer, &connection).await;
+    let ok = basic::ConsumeOk {
+        consumer_tag: short!("c"),
+    };
+    let (consumer, _) = tokio::join!(
+        channel.consume(Consume::new("q")),
+        peer.accept_consumer(1, ok)
+    );
+    for tag in 1..=50 {
+        peer.send_deliver(1, "c", tag, &Properties::EMPTY, b"m")
+            .await;
+    }
+    settle().await;
+    (peer, connection, channel, consumer.unwrap())
+}
+
+async fn close(connection: &Connection, channel: &Channel, whole: bool) {
+    match whole {
+        true => connection.close().await.unwrap(),
+        false => channel.close().await.unwrap(),
+    }
+}
+
+/// Returns how many tenths of a second pass until the close arrives.
+async fn accept_close(peer: &mut MemoryPeer, whole: bool) -> u128 {
+    let waited = match whole {
+        true => timed(peer.accept_close()).await.1,
+        false => timed(peer.accept_channel_close(1)).await.1,
+    };
+    waited.as_millis() / 100
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_nack_follows_the_cancel_and_the_wait_for_cancel_ok_has_an_end() {
+    for (whole, answers) in [(true, true), (true, false), (false, true), (false, false)] {
+        let (mut peer, connection, channel, mut consumer) = consuming().await;
+        let server = async {
+            peer.expect::<basic::Cancel>(1).await;
+            let nack = peer.expect::<basic::Nack>(1).await;
+            assert_eq!(
+                (nack.delivery_tag, nack.multiple, nack.requeue),
+                (50, true, true)
+            );
+            if answers {
+                peer.send(1, CANCEL_OK).await;
+            }
+            assert_eq!(
+                accept_close(&mut peer, whole).await,
+                if answers { 0 } else { 20 }
+            );
+        };
+        tokio::join!(close(&connection, &channel, whole), server);
+        assert!(consumer.next().await.unwrap().is_err());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn acks_after_the_cancel_get_a_pause() {
+    for whole in [true, false] {
+        let (mut peer, connection, channel, mut consumer) = consuming().await;
+        let (cancelled, _) =
+            tokio::join!(consumer.cancel(), peer.reply::<basic::Cancel>(1, CANCEL_OK));
+        cancelled.unwrap();
+        while let Some(delivery) = consumer.next().await {
+            delivery.unwrap().ack().unwrap();
+            peer.expect::<basic::Ack>(1).await;
+        }
+        let ((), waited) = tokio::join!(
+            close(&connection, &channel, whole),
+            accept_close(&mut peer, whole)
+        );
+        assert_eq!(waited, 2);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn timed_out_deliveries_are_not_returned() {
+    let (mut peer, _connection, _channel, mut consumer) = consuming().await;
+    let code = amqp_client::codec::ReplyCode::PRECONDITION_FAILED;
+    peer.close_channel(1, code, "delivery acknowledgement timed out")
+        .await;
+    settle().await;
+    assert!(consumer.next().await.unwrap().is_err());
+}
