@@ -123,7 +123,12 @@ async fn a_requeued_request_is_answered_by_its_next_delivery() {
         true => ready(Ok(message("tea"))),
         false => ready(Err(format!("{:?}", request.requeue()))),
     };
-    tokio::spawn(client.server("menu").run(answer, std::future::pending()));
+    tokio::spawn(
+        client
+            .server("menu")
+            .concurrency(1)
+            .run(answer, std::future::pending()),
+    );
     until("the server", || broker.queue("menu").consumers() == 1).await;
     let reply = client.requester().request("menu", message("")).await;
     assert_eq!(reply.unwrap().body(), b"tea");
