@@ -73,13 +73,14 @@ pub enum ClientEvent {
     /// The client is closed. Calls that are still running may report more events after this one.
     Closed,
     /// Messages will never reach the application. A subscription with [`no_ack`](crate::Consume::no_ack) has exceeded
-    /// its [budget](crate::Consume::budget) or has ended with unread deliveries, or the retention of a stream has
-    /// removed messages while its subscription was interrupted.
+    /// its [budget](crate::Consume::budget) or has ended with unread deliveries, the retention of a stream has
+    /// removed unread messages, or a worker on a stream has stopped and could not park a failed message.
     #[non_exhaustive]
     MessagesLost {
         /// The queue of the subscription.
         queue: ShortStr<'static>,
         /// The number of messages. `None` after an exceeded budget: the broker does not say how many it had removed.
+        /// For a stream this is an upper bound: it counts offsets, and some hold the broker's own records.
         count: Option<u64>,
     },
     /// The stream of a subscription was deleted. The subscription reads the next stream of that name from its start.

@@ -724,3 +724,26 @@ async fn a_stream_without_acks_resumes_after_its_last_delivery() {
         Some(8)
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_consumer_that_makes_progress_is_restarted_without_a_growing_delay() {
+    let (client, mut peer, _servers) = connected().await;
+    tokio::spawn(async move {
+        let mut subscription = client.consume(Consume::new("q").tag("c")).await.unwrap();
+        while let Some(delivery) = subscription.next().await {
+            delivery.ack();
+        }
+    });
+    let began = tokio::time::Instant::now();
+    for _ in 0..20 {
+        let (channel, _) = next_method::<basic::Consume>(&mut peer).await.unwrap();
+        peer.send(channel, consume_ok("c")).await;
+        peer.send_deliver(channel, "c", 1, &basic::Properties::EMPTY, b"m")
+            .await;
+        peer.expect::<basic::Ack>(channel).await;
+        peer.close_channel(channel, ReplyCode::PRECONDITION_FAILED, "timed out")
+            .await;
+        peer.expect::<channel::CloseOk>(channel).await;
+    }
+    assert!(began.elapsed() <= Duration::from_secs(2));
+}

@@ -23,7 +23,7 @@ use crate::{api, proto};
 /// Dropping a delivery does not settle it. The broker keeps the message for this consumer, and delivers it again after
 /// the channel has closed. When such messages fill the prefetch limit, the subscription is
 /// [stalled](crate::client::NotReady::Stalled). [`Consume::requeue_dropped`](crate::Consume::requeue_dropped) prevents
-/// that.
+/// that, except on a stream.
 #[must_use = "a delivery stays with this consumer until it is settled"]
 pub struct Delivery {
     message: api::Delivery,
@@ -33,6 +33,8 @@ pub struct Delivery {
     client: Arc<Shared>,
     since: Instant,
     fate: Mutex<Fate>,
+    /// See [`keep_if_from_stream`](Self::keep_if_from_stream).
+    is_kept: bool,
 }
 
 /// The result of an ack, requeue or reject. The program does not need to treat any variant as an error.
@@ -89,6 +91,7 @@ impl Delivery {
             client,
             since: Instant::now(),
             fate: Mutex::new(fate),
+            is_kept: false,
         }
     }
 
@@ -142,7 +145,21 @@ impl Delivery {
     /// Whether the message is still the application's to settle.
     pub(super) fn is_outstanding(&self) -> bool {
         let is_held = matches!(*self.fate.lock(), Fate::Held { .. });
-        is_held && !self.source.is_revoked() && self.source.channel.close_reason().is_none()
+        is_held && (self.is_kept || !self.source.is_revoked())
+    }
+
+    /// Makes the holder responsible for a message from a stream, even after its consumer has ended. The subscription
+    /// does not deliver it again.
+    pub(super) fn keep_if_from_stream(&mut self) {
+        self.source.move_past(self.offset);
+        self.is_kept = self.is_from_stream();
+    }
+
+    /// Leaves the message to another consumer. A stream has none that would get it.
+    pub(super) fn give_up(&self) {
+        if self.requeue() == Settled::Unsupported {
+            self.client.report_loss(self.queue(), Some(1));
+        }
     }
 
     pub(in crate::client) fn was_requeued(&self) -> bool {
@@ -180,6 +197,8 @@ impl Delivery {
         let settled = if self.send(verdict) {
             self.source.move_past(self.offset);
             Settled::Sent
+        } else if self.is_kept {
+            Settled::NotOutstanding
         } else {
             *self.fate.lock() = Fate::TakenBack;
             self.client.count_late_settlement();
@@ -187,7 +206,10 @@ impl Delivery {
         };
         self.client.recorder.settle(self.since.elapsed());
         // This comes last, because the owner may cancel the consumer and close the channel at once.
-        self.source.life(Life::release);
+        self.source.life(|life| {
+            life.has_acked |= (verdict, settled) == (Verdict::Ack, Settled::Sent);
+            life.release();
+        });
         settled
     }
 

@@ -21,6 +21,8 @@ pub(super) struct Life {
     phase: Phase,
     held: u64,
     abandoned: u64,
+    /// Whether the application has acked a delivery in time.
+    pub(super) has_acked: bool,
 }
 
 impl Life {

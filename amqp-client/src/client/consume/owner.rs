@@ -79,6 +79,7 @@ impl Owner {
             let started = Instant::now();
             let interruption = self.serve(&source).await;
             self.feed.replace(None);
+            let has_acked = source.life(|life| life.has_acked);
             ending::end_in_background(&self.shared, source, self.facts);
             if let Some(Interruption::Cancelled) = interruption {
                 self.bookmark.cancelled();
@@ -86,9 +87,9 @@ impl Owner {
             if let Some(interruption) = interruption {
                 self.feed.interrupt(interruption);
             }
-            // Only a long-lived consumer resets the backoff. Each restart redelivers messages,
-            // so fast restarts would soon reach the delivery limit of a quorum queue.
-            if started.elapsed() > self.backoff.longest() {
+            // Each restart redelivers messages, so fast restarts without progress would soon reach the delivery limit
+            // of a quorum queue.
+            if has_acked || started.elapsed() > self.backoff.longest() {
                 self.backoff.reset();
             }
             source = match self.consume_again().await {
@@ -106,7 +107,12 @@ impl Owner {
             .await
             .ok()?;
         self.feed.activate(source);
-        let interruption = match consumer.ended().await {
+        let end = tokio::select! {
+            biased;
+            end = consumer.ended() => end,
+            never = self.bookmark.watch_gaps(&self.shared, &self.connection) => match never {},
+        };
+        let interruption = match end {
             ConsumerEnd::Cancelled | ConsumerEnd::CancelledByServer => Interruption::Cancelled,
             ConsumerEnd::ChannelClosed(closed) => match &closed.cause {
                 Some(CloseCause::Connection(closed)) => Interruption::Connection(closed.clone()),

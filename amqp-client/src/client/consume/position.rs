@@ -43,6 +43,15 @@ pub(super) struct Position {
     /// The messages up to `last` that the application has not settled, by offset.
     unsettled: BTreeMap<u64, Mark>,
     last: Option<Mark>,
+    gaps: Option<Gaps>,
+}
+
+/// Offsets that a running consumer has skipped. Retention causes that, but so do filters and the broker's own records.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Gaps {
+    /// The offset after the first gap.
+    pub(super) first_end: u64,
+    pub(super) offsets: u64,
 }
 
 impl Position {
@@ -56,18 +65,34 @@ impl Position {
     pub(super) fn start_at(&mut self, first: Mark) -> u64 {
         let kept = self.unsettled.split_off(&first.offset);
         let unsettled = std::mem::replace(&mut self.unsettled, kept).len() as u64;
-        let next = self.last.map_or(first.offset, |last| last.offset + 1);
-        self.deliver(first);
-        unsettled + first.offset.saturating_sub(next)
+        unsettled + self.advance(first)
     }
 
     /// Returns whether the application needs this message: it is new, or was not settled.
     pub(super) fn deliver(&mut self, mark: Mark) -> bool {
-        if self.last.is_none_or(|last| last.offset < mark.offset) {
-            self.last = Some(mark);
-            self.unsettled.insert(mark.offset, mark);
+        let skipped = self.advance(mark);
+        if skipped > 0 {
+            let first = Gaps {
+                first_end: mark.offset,
+                offsets: 0,
+            };
+            self.gaps.get_or_insert(first).offsets += skipped;
         }
         self.unsettled.contains_key(&mark.offset)
+    }
+
+    /// Records the message if it is new. Returns the number of offsets between it and the one before.
+    fn advance(&mut self, mark: Mark) -> u64 {
+        if self.last.is_some_and(|last| last.offset >= mark.offset) {
+            return 0;
+        }
+        self.unsettled.insert(mark.offset, mark);
+        let before = self.last.replace(mark);
+        before.map_or(0, |before| mark.offset - before.offset - 1)
+    }
+
+    pub(super) fn take_gaps(&mut self) -> Option<Gaps> {
+        self.gaps.take()
     }
 
     pub(super) fn settle(&mut self, offset: u64) {

@@ -170,7 +170,7 @@ impl Failures {
             // A stream cannot requeue.
             let tries_again = is_refused || delivery.is_from_stream();
             if !tries_again || !self.pause(backoff.next()).await {
-                delivery.requeue();
+                delivery.give_up();
                 return;
             }
         }

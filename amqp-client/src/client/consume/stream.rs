@@ -3,12 +3,13 @@
 //! No method tells the type of a queue, and anybody can put the header `x-stream-offset` on a message. But RabbitMQ
 //! refuses the consumer argument `x-stream-offset` on other queues.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use amqp_codec::ReplyCode;
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::position::{Mark, Position};
 use super::source::Source;
@@ -24,6 +25,9 @@ const SILENCE: Duration = Duration::from_secs(3);
 /// The broker refuses consumers while it deletes a stream. If it still does so this long after a cancel, and the stream
 /// exists, the cancel had another reason.
 const NOT_DELETING: Duration = Duration::from_secs(30);
+
+/// The time between two checks of gaps. A check costs a consumer, and a filtered stream is full of gaps.
+const GAP_CHECKS: Duration = Duration::from_secs(1);
 
 /// Starts the successive consumers of a subscription, each where the last one stopped.
 pub(super) struct Bookmark {
@@ -162,10 +166,47 @@ impl Bookmark {
         false
     }
 
+    /// Reports the messages that retention removes before the running consumer comes to them.
+    pub(super) async fn watch_gaps(&self, shared: &Shared, connection: &Connection) -> Infallible {
+        while self.is_stream == Some(true) {
+            sleep(GAP_CHECKS).await;
+            let Some(gaps) = self.position.lock().take_gaps() else {
+                continue;
+            };
+            let oldest = self.oldest(shared, connection).await;
+            if oldest.is_none_or(|oldest| oldest.offset >= gaps.first_end) {
+                shared.report_loss(&self.consume.method.queue, Some(gaps.offsets));
+            }
+        }
+        std::future::pending().await
+    }
+
+    async fn oldest(&self, shared: &Shared, connection: &Connection) -> Option<Mark> {
+        let probe = self
+            .probe(shared, connection, StreamOffset::First)
+            .await
+            .ok()?;
+        let consumer = probe.consumer.as_ref()?;
+        timeout(SILENCE, consumer.wait_for_unread(1))
+            .await
+            .ok()?
+            .ok()?;
+        consumer.peek(Mark::of)?
+    }
+
     async fn takes_offset(&self, shared: &Shared, connection: &Connection) -> bool {
-        let probe = Consume::new(self.consume.method.queue.clone()).prefetch(1);
-        let opened = open(shared, connection, &probe, Some(StreamOffset::Next)).await;
-        !opened.is_err_and(|error| is_no_stream(&error))
+        let probe = self.probe(shared, connection, StreamOffset::Next).await;
+        !probe.is_err_and(|error| is_no_stream(&error))
+    }
+
+    async fn probe(
+        &self,
+        shared: &Shared,
+        connection: &Connection,
+        offset: StreamOffset,
+    ) -> Result<Arc<Source>, Error> {
+        let consume = Consume::new(self.consume.method.queue.clone()).prefetch(1);
+        open(shared, connection, &consume, Some(offset)).await
     }
 
     fn start_over(&mut self, shared: &Shared) {

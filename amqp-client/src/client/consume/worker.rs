@@ -33,7 +33,7 @@ use crate::error::Error;
 /// for the worker's own headers. In that case the worker logs an error and parks the message at once, without its
 /// headers. The parked message keeps its body and its other properties, and gets the header `x-headers-dropped`.
 ///
-/// A worker does not handle [server-named queues](Topology::server_named_queue), because retries need a fixed name.
+/// A worker does not handle [server-named queues](crate::Topology::server_named_queue), because retries need a fixed name.
 ///
 /// ```no_run
 /// use std::sync::Arc;
@@ -128,6 +128,7 @@ impl Worker {
         failures.declare().await?;
         let handle = Arc::new(handle);
         let handle = |mut delivery: Delivery| {
+            delivery.keep_if_from_stream();
             failures.restore_route(&mut delivery);
             let span = delivery.process_span();
             process(Arc::new(delivery), handle.clone(), failures.clone()).instrument(span)

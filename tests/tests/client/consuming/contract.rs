@@ -225,7 +225,7 @@ async fn interrupt(queue: &Queue, client: &Client, end: End) {
             // RabbitMQ ends a connection that consumes from a quorum queue while that is being deleted.
             let link = queue.proxy.link(0).await;
             link.to_server().hold();
-            queue.replace().await;
+            queue.replace(client).await;
             link.to_server().release();
             queue.fill(5..9).await;
         }

@@ -101,12 +101,14 @@ impl Queue {
         confirm.unwrap().await.into_result().unwrap();
     }
 
-    /// Deletes the queue, and declares it again.
-    pub(super) async fn replace(&self) {
+    /// Deletes the queue, and declares it again when the client has lost its consumer. If the queue is back any
+    /// sooner, RabbitMQ 3.10 can move the consumer to it and send no cancel.
+    pub(super) async fn replace(&self, client: &Client) {
         self.operator
             .queue_delete(QueueDelete::new(&self.name))
             .await
             .unwrap();
+        until("the cancel", || !client.health().is_ready()).await;
         self.operator
             .queue_declare(self.declare.clone())
             .await

@@ -18,6 +18,8 @@ on_each_version!(
     nothing_is_missed_before_the_first_delivery,
     a_worker_reads_all_and_appends_nothing,
     a_header_does_not_make_a_stream,
+    retention_that_overtakes_a_reader_is_reported,
+    a_failed_message_stays_with_its_worker_through_a_reconnect,
     get_is_refused,
 );
 
@@ -32,7 +34,7 @@ async fn a_new_stream_is_read_from_its_start(version: Version) {
         queue.fill(0..100).await;
         ack(&mut subscription, 100).await;
         let replace = async {
-            queue.replace().await;
+            queue.replace(&client).await;
             queue.fill(new.clone()).await;
         };
         match is_connected {
@@ -126,6 +128,67 @@ async fn a_header_does_not_make_a_stream(version: Version) {
         let mut subscription = queue.client().await.consume(queue.consume()).await.unwrap();
         assert_eq!(next(&mut subscription).await.requeue(), Settled::Sent);
         assert_eq!(sorted(ack(&mut subscription, 2).await), [0, 1]);
+    }
+}
+
+async fn retention_that_overtakes_a_reader_is_reported(version: Version) {
+    let queue = Queue::with(version, Stream, |it| {
+        it.max_length_bytes(4000)
+            .argument("x-stream-max-segment-size-bytes", 1000)
+    })
+    .await;
+    let (client, mut events) = queue.client_with_events().await;
+    let mut subscription = client.consume(queue.consume().prefetch(1)).await.unwrap();
+    queue.fill(0..1).await;
+    let held = next(&mut subscription).await;
+    let mut end = 1;
+    // RabbitMQ removes segments in the background. Each is named after its first offset.
+    let has_first_segments = format!(
+        "filelib:wildcard(\"{}/**/*_{}_*/00000000000000000[012]??.segment\") =/= []",
+        queue.node.directory().display(),
+        queue.name
+    );
+    while queue.node.eval(&has_first_segments).await == "true" {
+        assert!(end < 50_000, "the stream keeps all messages");
+        queue.fill(end..end + 50).await;
+        end += 50;
+    }
+    held.ack();
+    let mut missing = u64::from(end) - 2;
+    while ack(&mut subscription, 1).await != [end - 1] {
+        missing -= 1;
+    }
+    assert!(missing > 0);
+    while missing > 0 {
+        if let ClientEvent::MessagesLost { count, .. } =
+            soon("the loss", events.recv()).await.unwrap()
+        {
+            assert!(count < Some(2 * u64::from(end)));
+            missing = missing.saturating_sub(count.unwrap());
+        }
+    }
+}
+
+async fn a_failed_message_stays_with_its_worker_through_a_reconnect(version: Version) {
+    for closes in [false, true] {
+        let queue = Queue::new(version, Stream).await;
+        let client = queue.client().await;
+        let running = Running::start(client.worker(&queue.name), |_| ready(Err("no"))).await;
+        queue.fill(0..1).await;
+        until("the delivery", || client.metrics().unacked == 1).await;
+        let mut stopped = None;
+        queue
+            .while_disconnected(async {
+                until("the loss", || !client.state().borrow().is_ready()).await;
+                stopped = Some(running.stop());
+                if closes {
+                    client.close().await.unwrap();
+                }
+            })
+            .await;
+        stopped.unwrap().await;
+        let found = (queue.drain(".parked").await.len(), client.metrics().losses);
+        assert_eq!(found, if closes { (0, 1) } else { (1, 0) });
     }
 }
 
