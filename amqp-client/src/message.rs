@@ -110,6 +110,11 @@ impl Message {
         self.mandatory = true;
     }
 
+    #[cfg(feature = "client")]
+    pub(crate) fn clear_mandatory(&mut self) {
+        self.mandatory = false;
+    }
+
     /// Asks the broker to keep the message on disk, if its queue is durable (delivery mode 2).
     #[must_use]
     pub fn persistent(mut self) -> Self {

@@ -11,7 +11,7 @@ use super::{Channel, Events};
 use crate::auth::Secret;
 use crate::config::ConnectOptions;
 use crate::driver::{self, ConnectionCore, close_result};
-use crate::error::{Closed, Error};
+use crate::error::{Closed, Error, UsageError};
 use crate::proto::ServerInfo;
 
 /// An open connection to a broker.
@@ -90,10 +90,20 @@ impl Connection {
     /// # Cancel safety
     /// Dropping the future closes the channel.
     pub async fn open_channel(&self) -> Result<Channel, Error> {
+        self.start_channel()?.await
+    }
+
+    /// Takes a channel number and sends channel.open. The future waits for the reply.
+    pub(crate) fn start_channel(
+        &self,
+    ) -> Result<impl Future<Output = Result<Channel, Error>> + use<>, UsageError> {
         let (channel, call) = self.core.open_channel()?;
-        call.reply_or_timeout(self.core.deadlines().rpc, MethodId::CHANNEL_OPEN)
-            .await?;
-        Ok(Channel::new(channel))
+        let deadline = self.core.deadlines().rpc;
+        Ok(async move {
+            call.reply_or_timeout(deadline, MethodId::CHANNEL_OPEN)
+                .await?;
+            Ok(Channel::new(channel))
+        })
     }
 
     /// Replaces the secret of the connection (RabbitMQ's connection.update-secret). This is typically used to renew an

@@ -56,8 +56,9 @@ pub enum ClientEvent {
         /// The name of the queue at the broker.
         name: ShortStr<'static>,
     },
-    /// A part of the topology could not be restored. The client tries again, unless the broker closed the connection
-    /// because of this part. In that case, call [`Client::declare`](super::Client::declare) to declare the part again.
+    /// A part of the topology could not be restored. The client keeps trying. The exception is a part for which the
+    /// broker closes the connection, and which no spare connection can try, such as an exclusive queue. In that case,
+    /// call [`Client::declare`](super::Client::declare) to declare the part again.
     NotRestored(Arc<NotDeclared>),
     /// A consumer could not be restarted. The client keeps trying.
     NotConsuming {
@@ -89,6 +90,13 @@ pub enum ClientEvent {
         /// The name of the stream.
         queue: ShortStr<'static>,
     },
+    /// The secret from the [provider](super::ClientOptions::secret_provider) could not be renewed. The client tries
+    /// again.
+    #[non_exhaustive]
+    NotRenewed {
+        /// The error of the provider or the broker.
+        error: Arc<Error>,
+    },
 }
 
 impl ClientEvent {
@@ -116,6 +124,9 @@ impl ClientEvent {
             ClientEvent::Closed => tracing::info!("the client is closed"),
             ClientEvent::MessagesLost { queue, count } => {
                 tracing::warn!(queue = %OneLine(queue), count, "a subscription has lost messages");
+            }
+            ClientEvent::NotRenewed { error } => {
+                tracing::warn!(error = %Chain(error), "cannot renew the secret");
             }
             ClientEvent::StreamReplaced { queue } => {
                 tracing::warn!(queue = %OneLine(queue), "the stream was deleted: reading its successor from the start");

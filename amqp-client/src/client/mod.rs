@@ -114,8 +114,10 @@ pub use topology::undeclared::{NotDeclared, TopologyError};
 
 use crate::api::Consume;
 use crate::error::Error;
+use options::Link;
 use session::recovery;
-use session::shared::{Handle, Shared};
+use session::shared::{Handle, Shared, client_closed};
+use topology::plan::{Action, Report};
 
 /// A connection to a broker with automatic recovery: when the connection is lost, the client opens another one, and
 /// restores the topology, the consumers and the publishers.
@@ -147,9 +149,13 @@ impl Client {
         Error: From<O::Error>,
     {
         let options = options.try_into()?;
-        let connection = recovery::connect_first(&options).await?;
-        let shared = Shared::new(options, State::Ready(connection.clone()));
-        Ok(Client::run(shared, Some(connection)))
+        let link = recovery::connect_first(&options).await?;
+        let client = Client::run(options, Some(link));
+        let session = client.handle.session.borrow().clone();
+        if let Some(session) = session {
+            client.handle.wait_for_second(&session).await;
+        }
+        Ok(client)
     }
 
     /// Returns a client immediately, and connects in the background without a time limit. Use this function in a
@@ -180,13 +186,12 @@ impl Client {
         O: TryInto<ClientOptions>,
         Error: From<O::Error>,
     {
-        let shared = Shared::new(options.try_into()?, State::Connecting);
-        Ok(Client::run(shared, None))
+        Ok(Client::run(options.try_into()?, None))
     }
 
-    fn run(shared: Shared, connection: Option<crate::Connection>) -> Client {
-        let shared = Arc::new(shared);
-        tokio::spawn(recovery::run(Handle(shared.clone()), connection));
+    fn run(options: ClientOptions, first: Option<Link>) -> Client {
+        let shared = Arc::new(Shared::new(options));
+        recovery::start(&shared, first);
         let handle = Arc::new(Handle(shared));
         Client {
             publisher: Publisher::new(handle.clone()),
@@ -196,33 +201,29 @@ impl Client {
         }
     }
 
-    /// Declares a topology, and declares it again after each reconnect. The client also declares a queue again if a
-    /// restarting subscription finds that the queue is gone.
+    /// Declares a topology, and declares it again after each reconnect. The client also declares a part again if a
+    /// subscription, a publish or a binding finds that it is gone.
     ///
     /// A part of the topology is not restored if it was never declared successfully, if [`delete`](Self::delete) has
     /// deleted it, or if it is an auto-delete queue whose last subscription was dropped.
+    ///
+    /// Many parts are declared at once. Calls of `declare` and `delete` that name the same part take effect in the
+    /// order in which they began.
     ///
     /// # Errors
     /// Fails if the client is closed or does not connect in time. Also fails if some parts cannot be declared, in which
     /// case the other parts are still declared.
     ///
-    /// If a queue is exclusive to another connection, the client retries for 5 seconds before it fails. Retrying can
-    /// help because the broker releases the queue when it notices that the other connection is dead.
+    /// The client retries a temporary error until the [RPC deadline](crate::ConnectOptions::rpc_deadline). If a queue
+    /// is exclusive to another connection, it retries for 5 seconds, because the broker releases the queue when it
+    /// notices that the other connection is dead.
     ///
     /// # Cancel safety
-    /// If the future is dropped, the parts that were already declared remain, and are restored after a reconnect.
+    /// After the first poll, the call goes on even if the future is dropped. Only its result is lost.
     pub async fn declare(&self, topology: Topology) -> Result<(), TopologyError> {
-        let items = &topology.into_items().into();
-        let declare = |connection| async move {
-            let declared = &self.handle.declared;
-            let options = &self.handle.options;
-            declared.declare(&connection, items, options).await
-        };
-        match self.handle.on_connection(declare).await {
-            Ok(failures) if failures.is_empty() => Ok(()),
-            Ok(failures) => Err(TopologyError::Parts(failures)),
-            Err(error) => Err(TopologyError::Connection(error)),
-        }
+        let report = self.change(Action::Declare, topology).await;
+        let failures = report.map_err(TopologyError::Connection)?;
+        TopologyError::of(failures).map_or(Ok(()), Err)
     }
 
     /// Deletes the parts of a topology, including the messages in its queues. The deleted parts are no longer restored
@@ -230,24 +231,29 @@ impl Client {
     ///
     /// # Errors
     /// The client is closed or was not connected in time, or the broker refused to delete a part. The client deletes
-    /// bindings, then queues, then exchanges, and stops at the first error.
+    /// bindings, then queues, then exchanges, many at once. It begins no deletion after the first error.
     ///
     /// # Cancel safety
-    /// If the future is dropped, the parts that were already deleted stay deleted.
+    /// After the first poll, the call goes on even if the future is dropped. Only its result is lost.
     pub async fn delete(&self, topology: Topology) -> Result<(), Error> {
-        let items = &topology.into_items().into();
-        let delete = |connection: crate::Connection| async move {
-            let channel = connection.open_channel().await?;
-            self.handle.declared.delete(&channel, items).await
-        };
-        self.handle.on_connection(delete).await
+        let failures = self.change(Action::Delete, topology).await?;
+        let first = failures.into_iter().next();
+        first.map_or(Ok(()), |(_, error)| Err(error))
+    }
+
+    async fn change(&self, action: Action, topology: Topology) -> Report {
+        tokio::select! {
+            biased;
+            () = self.handle.closed() => Err(client_closed()),
+            report = self.handle.topology.change(action, topology) => report,
+        }
     }
 
     /// Returns the name that the broker chose for a [server-named queue](Topology::server_named_queue). `local` is the
     /// queue's name in the topology. Returns `None` if the queue is not server-named or is not declared yet.
     pub fn queue_name(&self, local: &str) -> Option<ShortStr<'static>> {
         let local = ShortStr::try_from(local).ok()?;
-        self.handle.declared.server_name(&local)
+        self.handle.topology.server_named(&local)?
     }
 
     /// Returns a publisher, which waits for confirms and retries failed publishes. This call is cheap. All publishers
@@ -260,7 +266,8 @@ impl Client {
     ///
     /// # Errors
     /// Fails if the client is closed or does not connect in time, or if the broker refuses the consumer, for example
-    /// because the queue does not exist.
+    /// because the queue does not exist. While the queue is only unavailable, the client retries until the [RPC
+    /// deadline](crate::ConnectOptions::rpc_deadline).
     ///
     /// # Cancel safety
     /// Dropping the future cancels the consumer.
@@ -310,7 +317,7 @@ impl Client {
 
     /// Returns a report that says whether the client is ready, and if not, why.
     pub fn health(&self) -> Health {
-        Health::new(&self.handle, &self.publisher.channels)
+        Health::new(&self.handle)
     }
 
     /// The number of deliveries that were settled too late, with the result [`Settled::ComesAgain`].
@@ -358,18 +365,17 @@ impl Client {
         };
         // A timeout is not an error, because the broker redelivers the unsettled messages.
         let _ = timeout(options.close_deadline(), settled).await;
-        // Stores the connection, so that other calls of `close` also wait until it has closed.
+        // Stores the connections, so that other calls of `close` also wait until they have closed.
         let mut closing = self.handle.closing.lock().await;
-        if let Some(connection) = self.handle.close() {
-            *closing = Some(connection);
-        }
-        let closed = match &*closing {
+        closing.extend(self.handle.close());
+        let close = async |index: usize| match closing.get(index) {
             Some(connection) => connection.close().await,
             None => Ok(()),
         };
+        let (main, second, spare) = tokio::join!(close(0), close(1), close(2));
         // Reading the metrics also reports their final values to the `metrics` crate.
         self.metrics();
-        closed
+        main.and(second).and(spare)
     }
 }
 

@@ -1,15 +1,19 @@
+use std::convert::Infallible;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::broadcast;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::event::ClientEvent;
 use super::session::backoff::Backoff;
+use super::session::credentials::Provider;
 use super::session::random::shuffle;
+use super::user_code;
 use crate::api::Connection;
+use crate::auth::Secret;
 use crate::config::{ConnectOptions, NEVER};
 use crate::error::{Error, Operation};
 use crate::uri::UriError;
@@ -32,11 +36,22 @@ use crate::uri::UriError;
 pub struct ClientOptions {
     connect: ConnectOptions,
     open: Arc<OpenFn>,
+    provider: Option<Provider>,
+    separate_connections: bool,
     in_order: bool,
     first_connect: Duration,
     backoff: Backoff,
     give_up_consuming: Duration,
     events: broadcast::Sender<ClientEvent>,
+}
+
+/// A connection that has just been opened.
+pub(super) struct Link {
+    pub(super) connection: Connection,
+    /// The options of the attempt, with the addresses in its order.
+    pub(super) connect: ConnectOptions,
+    /// When the secret expires, if it is from a provider.
+    pub(super) expires: Option<Instant>,
 }
 
 type OpenFn = dyn Fn(ConnectOptions) -> OpenFuture + Send + Sync;
@@ -51,6 +66,8 @@ impl ClientOptions {
         ClientOptions {
             connect,
             open: Arc::new(|options| Box::pin(Connection::open(options))),
+            provider: None,
+            separate_connections: false,
             in_order: false,
             first_connect: Duration::from_secs(60),
             backoff: Backoff::new(Duration::from_millis(200), Duration::from_secs(10)),
@@ -60,8 +77,9 @@ impl ClientOptions {
     }
 
     /// Sets the function that opens each connection. The function receives the options for the attempt, with the
-    /// addresses in the order in which to try them. Use it to refresh credentials that expire, or to connect over a
-    /// custom transport ([`Connection::open_over`]).
+    /// addresses in the order in which to try them. Use it to change the options for each attempt, or to connect
+    /// over a custom transport ([`Connection::open_over`]). A client can have [up to three
+    /// connections](crate::guide::running#connections) at a time.
     ///
     /// Each call of the function times out after twice the [connect deadline](ConnectOptions::connect_deadline). The
     /// extra time is for work such as fetching a token.
@@ -86,6 +104,52 @@ impl ClientOptions {
         self
     }
 
+    /// Sets a function that returns the password or token, and the time for which it is still valid.
+    ///
+    /// The client calls it for each new connection, and again when half of that time is over. It then renews the secret
+    /// on the open connection (connection.update-secret). The user name stays that of the connection options.
+    ///
+    /// A call fails if it panics or outlasts the [RPC deadline](ConnectOptions::rpc_deadline). The client reports
+    /// [`ClientEvent::AttemptFailed`] or [`ClientEvent::NotRenewed`], and tries again.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use amqp_client::{ClientOptions, ConnectOptions};
+    ///
+    /// # async fn fetch_token() -> Result<(String, u64), std::io::Error> { Ok((String::new(), 300)) }
+    /// let options = ClientOptions::new(ConnectOptions::new()).secret_provider(|| async {
+    ///     let (token, expires_in) = fetch_token().await?;
+    ///     Ok::<_, std::io::Error>((token, Duration::from_secs(expires_in)))
+    /// });
+    /// ```
+    pub fn secret_provider<F, S, E>(
+        mut self,
+        provide: impl Fn() -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<(S, Duration), E>> + Send + 'static,
+        S: Into<Secret>,
+        E: Into<Box<dyn std::error::Error + Send + Sync>>,
+    {
+        self.provider = Some(Provider(Arc::new(move || {
+            let provided = provide();
+            Box::pin(async move {
+                let (secret, lifetime) = provided.await.map_err(Error::other)?;
+                Ok((secret.into(), lifetime))
+            })
+        })));
+        self
+    }
+
+    /// Publishes on a connection of its own. Consumers then go on while the broker blocks publishers, because it is low
+    /// on memory or disk space. Use this option in a service that both publishes and consumes.
+    ///
+    /// If the broker refuses the second connection, publishes wait for it, and [health](super::Client::health) says why.
+    pub fn separate_connections(mut self) -> Self {
+        self.separate_connections = true;
+        self
+    }
+
     /// Tries the addresses in the given order. By default each attempt shuffles them, so that the clients of a cluster
     /// are spread over its nodes.
     pub fn addresses_in_order(mut self) -> Self {
@@ -94,7 +158,7 @@ impl ClientOptions {
     }
 
     /// Sets how long [`Client::connect`](super::Client::connect) keeps trying before it fails. Default: 60 seconds.
-    /// Reconnecting has no time limit.
+    /// With zero it makes one attempt, which has its usual deadline. Reconnecting has no time limit.
     pub fn first_connect(mut self, time_limit: Duration) -> Self {
         self.first_connect = time_limit.min(NEVER);
         self
@@ -102,13 +166,16 @@ impl ClientOptions {
 
     /// Sets the delay between attempts to connect. Each delay is random, between zero and a limit. The limit starts at
     /// `first` and doubles with each attempt, up to `longest`. Default: 200 milliseconds and 10 seconds.
+    ///
+    /// `first` is at least 10 milliseconds, and `longest` at least 100. The limit starts again after a connection that
+    /// has lasted for `longest`, or for 10 seconds.
     pub fn backoff(mut self, first: Duration, longest: Duration) -> Self {
         self.backoff = Backoff::new(first, longest);
         self
     }
 
     /// Sets how long a subscription tries to restart its consumer while the broker refuses basic.consume, for example
-    /// because the queue does not exist. After this time the subscription ends, and
+    /// because the queue does not exist or is unavailable. After this time the subscription ends, and
     /// [`Subscription::error`](super::Subscription::error) returns the reason. Default: 5 minutes. The timer restarts
     /// if an attempt gets no reply, for example because the broker has blocked the connection.
     pub fn give_up_consuming(mut self, after: Duration) -> Self {
@@ -128,15 +195,48 @@ impl ClientOptions {
         let _ = self.events.send(event);
     }
 
-    /// Attempts to connect once. Times out if the [`open_with`](Self::open_with) callback hangs.
-    pub(super) async fn attempt(&self) -> Result<Connection, Error> {
+    pub(super) fn report_failure(&self, error: Error, retry_in: Duration) {
+        let error = Arc::new(error);
+        self.report(ClientEvent::AttemptFailed { error, retry_in });
+    }
+
+    /// Returns the options for the next attempt to open a main connection.
+    pub(super) fn next_addresses(&self) -> ConnectOptions {
         let mut connect = self.connect.clone();
         if !self.in_order {
             shuffle(&mut connect.addresses);
         }
-        let time_limit = connect.deadlines.connect.saturating_mul(2);
-        let opened = timeout(time_limit, (self.open)(connect)).await;
-        opened.unwrap_or_else(|_| Err(Error::timeout(Operation::Connect, time_limit)))
+        connect
+    }
+
+    /// Attempts to connect once. A callback of the application that hangs or panics is a failed attempt.
+    pub(super) async fn attempt(&self, connect: ConnectOptions) -> Result<Link, Error> {
+        let (mut login, mut expires) = (connect.clone(), None);
+        if let Some(provider) = &self.provider {
+            let (secret, until) = provider.fetch(self.call_deadline()).await?;
+            (login.credentials.password, expires) = (secret, Some(until));
+        }
+        let (open, time_limit) = (
+            self.open.clone(),
+            connect.deadlines.connect.saturating_mul(2),
+        );
+        let opening = user_code::run(async move { Ok::<_, Infallible>(open(login).await) });
+        let late = |_| Error::timeout(Operation::Connect, time_limit);
+        let opened = timeout(time_limit, opening).await.map_err(late)?;
+        Ok(Link {
+            connection: opened.map_err(Error::other)??,
+            connect,
+            expires,
+        })
+    }
+
+    pub(super) fn provider(&self) -> Option<&Provider> {
+        self.provider.as_ref()
+    }
+
+    #[inline]
+    pub(super) fn publishes_separately(&self) -> bool {
+        self.separate_connections
     }
 
     pub(super) fn first_connect_limit(&self) -> Duration {

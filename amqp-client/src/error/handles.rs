@@ -103,6 +103,9 @@ enum Repr {
     },
     #[error("the connection is not open")]
     ConnectionClosed(#[source] Arc<Closed>),
+    #[cfg(feature = "client")]
+    #[error("{0}")]
+    ClosedBecause(String, #[source] Arc<Closed>),
     #[error("the channel is not open")]
     ChannelClosed(#[source] Arc<Closed>),
     #[error("{operation} took longer than {after:?}")]
@@ -187,6 +190,24 @@ impl Error {
         Repr::Timeout { operation, after }.into()
     }
 
+    /// The broker has closed the connection. `text` says which call has caused that.
+    #[cfg(feature = "client")]
+    pub(crate) fn closed_because(text: String, closed: &Closed) -> Self {
+        Repr::ClosedBecause(text, Arc::new(closed.clone())).into()
+    }
+
+    /// Copies the error for one more caller. Only the errors of calls on an open connection keep their kind.
+    #[cfg(feature = "client")]
+    pub(crate) fn duplicate(&self) -> Self {
+        match &*self.0 {
+            Repr::ConnectionClosed(closed) => Repr::ConnectionClosed(closed.clone()).into(),
+            Repr::ChannelClosed(closed) => Repr::ChannelClosed(closed.clone()).into(),
+            Repr::Timeout { operation, after } => Error::timeout(*operation, *after),
+            Repr::Usage(error) => Repr::Usage(error.clone()).into(),
+            _ => Error::other(format!("{self:#}")),
+        }
+    }
+
     /// Builds the error for the case that every connection attempt failed. If the connect deadline has passed,
     /// `expired_deadline` holds the time that was allowed for connecting.
     pub(crate) fn not_connected(
@@ -219,6 +240,8 @@ impl Error {
             Repr::Connect(_) => ErrorKind::Connect,
             Repr::Handshake { .. } => ErrorKind::Handshake,
             Repr::ConnectionClosed(_) => ErrorKind::ConnectionClosed,
+            #[cfg(feature = "client")]
+            Repr::ClosedBecause(..) => ErrorKind::ConnectionClosed,
             Repr::ChannelClosed(_) => ErrorKind::ChannelClosed,
             Repr::ConnectTimeout { .. } | Repr::Timeout { .. } => ErrorKind::Timeout,
             Repr::Usage(_) => ErrorKind::Usage,
@@ -260,6 +283,8 @@ impl Error {
                     UsageError::ChannelClosed(closed) | UsageError::ConnectionClosed(closed),
                 ),
             ) => Some(closed),
+            #[cfg(feature = "client")]
+            Repr::ClosedBecause(_, closed) => Some(closed),
             Repr::Commit(CommitError::Unknown(error)) => error.closed(),
             Repr::NotSent { reason, .. } => reason.closed(),
             Repr::Outcome(outcome) => outcome.closed(),

@@ -31,14 +31,14 @@ pub(crate) struct Servers(mpsc::UnboundedReceiver<Peer<DuplexStream>>);
 
 impl Servers {
     /// The next connection, after its handshake.
-    async fn accept(&mut self) -> Peer<DuplexStream> {
+    pub(crate) async fn accept(&mut self) -> Peer<DuplexStream> {
         let mut peer = soon("a connection", self.0.recv()).await.unwrap();
         peer.handshake(Greeting::default()).await;
         peer
     }
 }
 
-fn scripted() -> (ClientOptions, Servers) {
+pub(crate) fn scripted() -> (ClientOptions, Servers) {
     let (peers, servers) = mpsc::unbounded_channel();
     let connect = ConnectOptions::new()
         .rpc_deadline(RPC_DEADLINE)
@@ -176,9 +176,12 @@ async fn rule_04_queues_without_an_answer_delay_the_recovery_by_one_deadline_tog
     let (client, mut peer, mut servers) = connected().await;
     let names = ["a", "b", "c", "d", "e", "f"];
     let accept = async |peer: &mut Peer<DuplexStream>| {
-        for name in names {
-            assert_eq!(accept_declare(peer).await, name);
+        let mut declared = Vec::new();
+        for _ in names {
+            declared.push(accept_declare(peer).await);
         }
+        declared.sort();
+        assert_eq!(declared, names);
     };
     let (declared, ()) = tokio::join!(client.declare(queues(&names)), accept(&mut peer));
     declared.unwrap();
@@ -232,14 +235,11 @@ async fn the_repair_goes_on_after_a_channel_could_not_be_opened() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rule_08_a_queue_whose_last_subscription_ends_during_the_recovery_is_not_declared() {
+async fn rule_08_a_queue_whose_last_subscription_ends_during_the_recovery_is_forgotten() {
     let (client, mut peer, mut servers) = connected().await;
-    let topology = queues(&["first"]).queue(QueueDeclare::new("used").auto_delete());
-    let server = async {
-        accept_declare(&mut peer).await;
-        accept_declare(&mut peer).await;
-    };
-    tokio::join!(client.declare(topology), server).0.unwrap();
+    let topology = Topology::new().queue(QueueDeclare::new("used").auto_delete());
+    let declare = client.declare(topology);
+    tokio::join!(declare, accept_declare(&mut peer)).0.unwrap();
     let (subscription, _) = tokio::join!(
         client.consume(Consume::new("used")),
         accept_consumer(&mut peer)
@@ -254,7 +254,9 @@ async fn rule_08_a_queue_whose_last_subscription_ends_during_the_recovery_is_not
         ..Default::default()
     };
     peer.send(channel, ok).await;
-    assert_eq!(next_declare(&mut peer).await, None);
+    ready(&client).await;
+    drop(peer);
+    assert_eq!(next_declare(&mut servers.accept().await).await, None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -481,7 +483,6 @@ async fn a_queue_is_not_deleted_while_the_repair_declares_it() {
     let (client, mut peer) = refused().await;
     let (repair, declare) = next_declare(&mut peer).await.unwrap();
     let server = async {
-        let channel = peer.open_channel().await;
         // The broker could handle the two methods in any order.
         peer.expect_silence(Duration::from_secs(1)).await;
         let queue = declare.queue;
@@ -490,7 +491,7 @@ async fn a_queue_is_not_deleted_while_the_repair_declares_it() {
             ..Default::default()
         };
         peer.send(repair, ok).await;
-        peer.reply::<queue::Delete>(channel, queue::DeleteOk::default())
+        peer.reply::<queue::Delete>(repair, queue::DeleteOk::default())
             .await;
     };
     let (deleted, ()) = tokio::join!(client.delete(queues(&["work"])), server);
@@ -670,10 +671,14 @@ async fn queues_without_an_answer_do_not_prevent_the_repair_of_a_later_queue() {
     declared.unwrap();
     drop(peer);
     let mut peer = servers.accept().await;
-    for name in ["a", "b", "c", "slow", "a", "b", "c"] {
-        assert_eq!(next_declare(&mut peer).await.unwrap().1.queue, name);
-    }
-    let (channel, declare) = next_declare(&mut peer).await.unwrap();
+    let mut next_slow = async || loop {
+        let (channel, declare) = next_declare(&mut peer).await.unwrap();
+        if declare.queue == "slow" {
+            return (channel, declare);
+        }
+    };
+    next_slow().await;
+    let (channel, declare) = next_slow().await;
     tokio::time::sleep(RPC_DEADLINE / 2).await;
     let ok = queue::DeclareOk {
         queue: declare.queue,

@@ -93,6 +93,11 @@ impl Binding {
 
     /// Whether the destination is a queue, not an exchange.
     #[cfg(feature = "client")]
+    pub(crate) fn check(&self) -> Result<(), UsageError> {
+        self.first_error.check()
+    }
+
+    #[cfg(feature = "client")]
     pub(crate) fn binds_queue(&self) -> bool {
         matches!(self.destination, Destination::Queue)
     }

@@ -83,7 +83,7 @@ impl ExchangeDeclare {
     argument_setters!();
 
     /// Returns the exchange.declare method. Fails if the builder was given an invalid value.
-    pub(in crate::api) fn method(&self) -> Result<&exchange::Declare<'static>, UsageError> {
+    pub(crate) fn method(&self) -> Result<&exchange::Declare<'static>, UsageError> {
         self.first_error.check()?;
         Ok(&self.method)
     }

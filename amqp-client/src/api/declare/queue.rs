@@ -212,7 +212,7 @@ impl QueueDeclare {
     }
 
     /// Returns the queue.declare method. Fails if the builder was given an invalid value.
-    pub(in crate::api) fn method(&self) -> Result<&queue::Declare<'static>, UsageError> {
+    pub(crate) fn method(&self) -> Result<&queue::Declare<'static>, UsageError> {
         self.first_error.check()?;
         Ok(&self.method)
     }

@@ -1,13 +1,16 @@
 //! Takes one message from a queue.
 
-use amqp_codec::{MethodId, ReplyCode};
+use std::sync::Arc;
+
+use amqp_codec::MethodId;
 
 use super::delivery::Delivery;
 use super::ending;
 use super::life::{Life, Phase};
 use super::source::Source;
-use crate::api::{Connection, Consume};
+use crate::api::Consume;
 use crate::client::Client;
+use crate::client::session::pool::Pool;
 use crate::client::session::shared::client_closed;
 use crate::error::{Error, UsageError};
 
@@ -34,24 +37,23 @@ impl Client {
         let shared = &self.handle.0;
         let consume = Consume::new(queue);
         let queue = &consume.method()?.queue;
-        let facts = shared.declared.facts(queue);
+        let facts = shared.topology.facts(queue);
         if facts.is_stream == Some(true) {
             return Err(UsageError::NotForStreams(MethodId::BASIC_GET).into());
         }
         ending::wait_for_dropped(shared, queue).await;
-        let attempt = |connection: Connection| async move {
+        let reading = &(MethodId::BASIC_GET, queue.clone());
+        let attempt = |pool: Arc<Pool>| async move {
             if !*shared.consuming.borrow() {
                 return Err(client_closed());
             }
-            let channel = connection.open_channel().await?;
-            match channel.get(shared.declared.name(queue)?).await {
-                Err(error) if !is_unsupported(&error) => Err(error),
-                // Another attempt of an unsupported call would only cost another connection.
-                got => Ok((channel, got)),
-            }
+            let (name, channel) = (shared.topology.name(queue)?, pool.channel().await?);
+            let get = channel.get(name.clone());
+            let got = shared.suspects.watch(reading.clone(), name, get).await?;
+            Ok((channel, got))
         };
-        let (channel, got) = shared.on_connection(attempt).await?;
-        Ok(got?.map(|got| {
+        let (channel, got) = shared.read_queue(reading, attempt).await?;
+        Ok(got.map(|got| {
             let source = Source::new(consume, channel, None);
             source.advance(Phase::Active);
             source.life(Life::hold);
@@ -59,10 +61,4 @@ impl Client {
             Delivery::new(shared.clone(), source, (got.delivery, None))
         }))
     }
-}
-
-fn is_unsupported(error: &Error) -> bool {
-    (error.closed()).is_some_and(|it| {
-        it.code == ReplyCode::NOT_IMPLEMENTED && it.method == Some(MethodId::BASIC_GET)
-    })
 }

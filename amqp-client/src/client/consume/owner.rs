@@ -1,20 +1,25 @@
 //! The task that starts, replaces and ends the consumers of a subscription, whether or not the application polls.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
+use amqp_codec::MethodId;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::ending;
 use super::feed::{Feed, Interruption};
 use super::source::Source;
 use super::stream::{self, Bookmark};
-use crate::api::Connection;
 use crate::client::event::ClientEvent;
 use crate::client::session::backoff::Backoff;
-use crate::client::session::shared::{Session, Shared};
+use crate::client::session::errors::Verdict;
+use crate::client::session::links::Session;
+use crate::client::session::pool::Pool;
+use crate::client::session::shared::{Route, Shared};
+use crate::client::session::suspects::Reading;
 use crate::client::topology::description::QueueFacts;
+use crate::client::topology::key::Key;
 use crate::driver::ConsumerEnd;
 use crate::error::{CloseCause, Error, ErrorKind};
 
@@ -22,9 +27,13 @@ struct Owner {
     shared: Arc<Shared>,
     feed: Arc<Feed>,
     facts: QueueFacts,
-    connection: Connection,
+    reading: Reading,
+    /// The pool of the last attempt.
+    pool: Arc<Pool>,
     bookmark: Bookmark,
     backoff: Backoff,
+    /// The delays between the attempts that cost a connection.
+    costly_backoff: Backoff,
     /// `Client::close` waits until this is dropped.
     _open: watch::Receiver<()>,
 }
@@ -32,25 +41,28 @@ struct Owner {
 /// Starts the first consumer, and its owner.
 pub(super) async fn start(shared: &Arc<Shared>, feed: &Arc<Feed>) -> Result<(), Error> {
     ending::wait_for_dropped(shared, feed.queue()).await;
-    let attempt = |connection: Connection| async move {
+    let attempt = |pool: Arc<Pool>| async move {
         let since = SystemTime::now();
-        let source = stream::open(shared, &connection, &feed.consume, None).await?;
-        Ok((connection, source, since))
+        let source = stream::open(shared, &pool, &feed.consume, None).await?;
+        Ok((pool, source, since))
     };
-    let (connection, source, since) = shared.on_connection(attempt).await?;
+    let reading = (MethodId::BASIC_CONSUME, feed.queue().clone());
+    let (pool, source, since) = shared.read_queue(&reading, attempt).await?;
     feed.replace(Some(source.clone()));
     feed.update(|status| {
         (status.started, status.queue_was_used) = (true, true);
         status.tried_session = Some(0);
     });
-    let facts = shared.declared.facts(feed.queue());
+    let facts = shared.topology.facts(feed.queue());
     let owner = Owner {
         shared: shared.clone(),
         feed: feed.clone(),
         facts,
-        bookmark: Bookmark::new(feed.consume.clone(), facts.is_stream, &connection, since),
-        connection,
-        backoff: Backoff::new(Duration::from_millis(100), Duration::from_secs(10)),
+        bookmark: Bookmark::new(feed.consume.clone(), facts.is_stream, &pool, since),
+        reading,
+        pool,
+        backoff: Backoff::steady(),
+        costly_backoff: Backoff::slow(),
         _open: shared.open_consumers.subscribe(),
     };
     tokio::spawn(owner.run(source));
@@ -89,8 +101,11 @@ impl Owner {
             }
             // Each restart redelivers messages, so fast restarts without progress would soon reach the delivery limit
             // of a quorum queue.
-            if has_acked || started.elapsed() > self.backoff.longest() {
-                self.backoff.reset();
+            for backoff in [&mut self.backoff, &mut self.costly_backoff] {
+                match has_acked {
+                    true => backoff.reset(),
+                    false => backoff.reset_if_lasted(started.elapsed()),
+                }
             }
             source = match self.consume_again().await {
                 Ok(source) => source,
@@ -103,16 +118,20 @@ impl Owner {
     async fn serve(&mut self, source: &Source) -> Option<Interruption> {
         let consumer = source.consumer.as_ref()?;
         self.bookmark
-            .check(&self.shared, &self.connection, source, consumer)
+            .check(&self.shared, &self.pool, source, consumer)
             .await
             .ok()?;
         self.feed.activate(source);
         let end = tokio::select! {
             biased;
             end = consumer.ended() => end,
-            never = self.bookmark.watch_gaps(&self.shared, &self.connection) => match never {},
+            never = self.bookmark.watch_gaps(&self.shared, &self.pool) => match never {},
         };
         let interruption = match end {
+            // A graceful close of the connection cancels its consumers first.
+            ConsumerEnd::Cancelled if !self.pool.connection.is_open() => {
+                Interruption::Connection(self.pool.connection.closed().await)
+            }
             ConsumerEnd::Cancelled | ConsumerEnd::CancelledByServer => Interruption::Cancelled,
             ConsumerEnd::ChannelClosed(closed) => match &closed.cause {
                 Some(CloseCause::Connection(closed)) => Interruption::Connection(closed.clone()),
@@ -133,44 +152,78 @@ impl Owner {
         Some(interruption)
     }
 
-    /// Tries to start a consumer until an attempt succeeds or the broker has refused for too long. Waits for the
-    /// backoff delay before each attempt, unless the connection has ended.
+    /// Tries to start a consumer until an attempt succeeds or the broker has refused for too long.
     async fn consume_again(&mut self) -> Result<Arc<Source>, Error> {
-        let give_up_after = self.shared.options.give_up_consuming_after();
+        let (shared, queue) = (self.shared.clone(), self.feed.queue().clone());
+        let key = Key::Queue(queue.clone());
         let mut refused_since: Option<Instant> = None;
         loop {
-            tokio::select! {
-                () = tokio::time::sleep(self.backoff.next()) => {}
-                _ = self.connection.closed() => self.backoff.reset(),
-            }
-            let Session { connection, number } = wait_for_session(&self.shared).await;
-            self.connection = connection;
-            let started = self.bookmark.resume(&self.shared, &self.connection).await;
+            let was_declared = tokio::select! {
+                () = sleep(self.backoff.next()) => false,
+                _ = self.pool.connection.closed() => false,
+                () = shared.topology.declared(&key) => true,
+            };
+            let session = self.choose_connection().await;
+            let started = self.bookmark.resume(&shared, &self.pool).await;
             self.feed.replace(started.as_ref().ok().cloned());
             self.feed
-                .update(|status| status.tried_session = Some(number));
+                .update(|status| status.tried_session = Some(session.number));
             let error = match started {
                 Ok(source) => return Ok(source),
                 Err(error) => error,
             };
-            if !self.connection.is_open() {
+            if !self.is_refusal(&error, &session) {
                 refused_since = None;
-                continue;
-            }
-            // A timeout does not count as a refusal, because the broker does not reply while it blocks a connection.
-            // A missing queue does count. If the client has not yet restored a server-named queue, the error is
-            // `ErrorKind::Other`.
-            if !matches!(error.kind(), ErrorKind::ChannelClosed | ErrorKind::Other) {
-                refused_since = None;
-            } else if refused_since.get_or_insert_with(Instant::now).elapsed() >= give_up_after {
+                if !self.pool.connection.is_open() {
+                    continue;
+                }
+            } else if refused_since.get_or_insert_with(Instant::now).elapsed()
+                >= shared.options.give_up_consuming_after()
+            {
                 return Err(error);
             }
-            let queue = self.feed.queue();
-            self.shared.declared.repair_if_missing(queue, &error);
-            self.shared.options.report(ClientEvent::NotConsuming {
+            // A queue that vanishes as soon as it is declared must not cause a loop without delays.
+            if Verdict::of(&error) == Verdict::Gone && !was_declared {
+                shared.topology.check(&key);
+            }
+            shared.options.report(ClientEvent::NotConsuming {
                 queue: queue.clone(),
                 error: Arc::new(error),
             });
+        }
+    }
+
+    /// Sets the pool for the next attempt. If the queue has cost a connection, waits for the longer backoff first.
+    async fn choose_connection(&mut self) -> Arc<Session> {
+        loop {
+            let mut session = wait_for_session(&self.shared).await;
+            if self.shared.suspects.contains(&self.reading) {
+                // The client gets ready without this subscription.
+                self.feed.update(|status| status.tried_session = None);
+                drop(session);
+                sleep(self.costly_backoff.next()).await;
+                session = wait_for_session(&self.shared).await;
+            }
+            let route = Route::Reading(&self.reading);
+            if let Some(pool) = self.shared.pool_of(&session, route).await {
+                self.pool = pool;
+                return session;
+            }
+        }
+    }
+
+    /// Whether a failed attempt counts towards giving up.
+    fn is_refusal(&self, error: &Error, session: &Session) -> bool {
+        let is_on_spare = !Arc::ptr_eq(&self.pool, &session.main);
+        match error.kind() {
+            ErrorKind::ChannelClosed => Verdict::of(error) != Verdict::Expired,
+            // A server-named queue is not restored.
+            ErrorKind::Other => true,
+            ErrorKind::ConnectionClosed => {
+                is_on_spare || (self.shared).is_accused(Route::Reading(&self.reading), error)
+            }
+            // The broker does not reply while it blocks a connection, but it never blocks the spare one.
+            _ => is_on_spare,
         }
     }
 }
@@ -185,11 +238,11 @@ impl Drop for Owner {
     }
 }
 
-/// Waits for an open connection whose topology is restored. A `Session` is such a connection and its sequence number.
-async fn wait_for_session(shared: &Shared) -> Session {
+/// Waits for an open connection whose topology is restored.
+async fn wait_for_session(shared: &Shared) -> Arc<Session> {
     let mut sessions = shared.session.subscribe();
-    let is_open = |session: &Option<Session>| {
-        (session.as_ref()).is_some_and(|session| session.connection.is_open())
+    let is_open = |session: &Option<Arc<Session>>| {
+        (session.as_ref()).is_some_and(|session| session.main.connection.is_open())
     };
     let session = sessions
         .wait_for(is_open)

@@ -10,13 +10,14 @@ use tokio::time::timeout;
 use super::delivery::Delivery;
 use super::route;
 use crate::api::{DeadLetterStrategy, QueueDeclare, QueueOverflow, QueueType};
-use crate::client::publish::failure::{FailureReason, PublishFailure, Published};
+use crate::client::publish::failure::{FailureReason, NotSentReason, PublishFailure, Published};
 use crate::client::session::backoff::Backoff;
 use crate::client::topology::description::Topology;
 use crate::client::topology::undeclared::TopologyError;
 use crate::client::{Client, Publisher};
 use crate::error::{Chain, UsageError};
 use crate::message::Message;
+use crate::outcome::UnknownReason;
 use crate::proto::STREAM_OFFSET;
 
 /// The header that counts the retries of a message.
@@ -64,7 +65,7 @@ impl Failures {
             .queue(QueueDeclare::new(&parked).durable());
         Failures {
             client: client.clone(),
-            publisher: client.publisher(),
+            publisher: client.publisher().aside(),
             topology,
             retry,
             parked,
@@ -153,19 +154,22 @@ impl Failures {
             return tracing::warn!(%error, "a message was not handled, and is already settled or back in its queue");
         }
         let (queue, message) = self.queue_and_copy(delivery, error, retried_in_place);
-        let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
+        let mut backoff = Backoff::steady();
         // A copy of a message that the handler has settled, or that the broker has taken back, would be a duplicate.
         while delivery.is_outstanding()
             && let Err(failure) = self.publish_or_park(delivery, queue, &message, error).await
         {
             tracing::warn!(failure = %Chain(&failure), "cannot move a failed message to the retry or parked queue");
-            // If the publish was refused, waits and publishes again, because a requeue would cause an immediate
+            // If the publish was refused or held up, waits and publishes again, because a requeue would cause an immediate
             // redelivery. Requeues the delivery after any other failure, or if the worker stops during the wait.
             let is_refused = matches!(
                 failure.reason,
                 FailureReason::Unroutable { .. }
                     | FailureReason::Rejected
                     | FailureReason::Invalid(_)
+                    // An alarm can last for long, and each requeue may count against the delivery limit.
+                    | FailureReason::NotSent(NotSentReason::Blocked)
+                    | FailureReason::Unknown(UnknownReason::TimedOut)
             );
             // A stream cannot requeue.
             let tries_again = is_refused || delivery.is_from_stream();

@@ -7,14 +7,16 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use amqp_codec::ReplyCode;
+use amqp_codec::{MethodId, ReplyCode};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::position::{Mark, Position};
 use super::source::Source;
-use crate::api::{Connection, Consume, Consumer, StreamOffset};
+use crate::api::{Consume, Consumer, StreamOffset};
 use crate::client::event::ClientEvent;
+use crate::client::session::errors::Verdict;
+use crate::client::session::pool::Pool;
 use crate::client::session::shared::Shared;
 use crate::error::Error;
 use crate::proto::STREAM_OFFSET;
@@ -52,12 +54,13 @@ impl Bookmark {
     pub(super) fn new(
         consume: Consume,
         declared: Option<bool>,
-        connection: &Connection,
+        pool: &Pool,
         since: SystemTime,
     ) -> Self {
         let offset = consume.method.arguments.get(STREAM_OFFSET);
-        let may_be_stream =
-            connection.server().is_rabbitmq() && !consume.method.no_ack && consume.prefetch > 0;
+        let may_be_stream = pool.connection.server().is_rabbitmq()
+            && !consume.method.no_ack
+            && consume.prefetch > 0;
         let is_stream = match offset {
             Some(_) => Some(true),
             None if may_be_stream => declared,
@@ -82,10 +85,10 @@ impl Bookmark {
     pub(super) async fn resume(
         &mut self,
         shared: &Shared,
-        connection: &Connection,
+        pool: &Pool,
     ) -> Result<Arc<Source>, Error> {
         if self.is_stream == Some(false) {
-            return open(shared, connection, &self.consume, None).await;
+            return open(shared, pool, &self.consume, None).await;
         }
         self.anchor = self.position.lock().anchor();
         let offset = match self.anchor {
@@ -93,7 +96,7 @@ impl Bookmark {
             Some(anchor) => Some(StreamOffset::Offset(anchor.offset)),
             None => self.start,
         };
-        let opened = open(shared, connection, &self.consume, offset).await;
+        let opened = open(shared, pool, &self.consume, offset).await;
         match &opened {
             Ok(_) => {
                 self.is_stream = Some(true);
@@ -102,14 +105,11 @@ impl Bookmark {
                 }
             }
             Err(error) if is_no_stream(error) => {
-                let source = open(shared, connection, &self.consume, None).await?;
+                let source = open(shared, pool, &self.consume, None).await?;
                 self.is_stream = Some(false);
                 return Ok(source);
             }
-            // With another text, 404 means that the queue is only unavailable.
-            Err(error) if is_refused(error, ReplyCode::NOT_FOUND, "- no queue") => {
-                self.start_over(shared)
-            }
+            Err(error) if Verdict::of(error) == Verdict::Gone => self.start_over(shared),
             Err(error) if is_refused(error, ReplyCode::ACCESS_REFUSED, "") => {
                 self.cancelled_at = None
             }
@@ -122,7 +122,7 @@ impl Bookmark {
     pub(super) async fn check(
         &mut self,
         shared: &Shared,
-        connection: &Connection,
+        pool: &Pool,
         source: &Source,
         consumer: &Consumer,
     ) -> Result<(), Replaced> {
@@ -144,7 +144,7 @@ impl Bookmark {
             return Err(Replaced);
         }
         if self.is_stream.is_none() && peeked.is_some() {
-            self.is_stream = Some(first.is_some() && self.takes_offset(shared, connection).await);
+            self.is_stream = Some(first.is_some() && self.takes_offset(shared, pool).await);
         }
         if let (Some(true), Some(first)) = (self.is_stream, first) {
             let lost = self.position.lock().start_at(first);
@@ -167,13 +167,13 @@ impl Bookmark {
     }
 
     /// Reports the messages that retention removes before the running consumer comes to them.
-    pub(super) async fn watch_gaps(&self, shared: &Shared, connection: &Connection) -> Infallible {
+    pub(super) async fn watch_gaps(&self, shared: &Shared, pool: &Pool) -> Infallible {
         while self.is_stream == Some(true) {
             sleep(GAP_CHECKS).await;
             let Some(gaps) = self.position.lock().take_gaps() else {
                 continue;
             };
-            let oldest = self.oldest(shared, connection).await;
+            let oldest = self.oldest(shared, pool).await;
             if oldest.is_none_or(|oldest| oldest.offset >= gaps.first_end) {
                 shared.report_loss(&self.consume.method.queue, Some(gaps.offsets));
             }
@@ -181,11 +181,8 @@ impl Bookmark {
         std::future::pending().await
     }
 
-    async fn oldest(&self, shared: &Shared, connection: &Connection) -> Option<Mark> {
-        let probe = self
-            .probe(shared, connection, StreamOffset::First)
-            .await
-            .ok()?;
+    async fn oldest(&self, shared: &Shared, pool: &Pool) -> Option<Mark> {
+        let probe = self.probe(shared, pool, StreamOffset::First).await.ok()?;
         let consumer = probe.consumer.as_ref()?;
         timeout(SILENCE, consumer.wait_for_unread(1))
             .await
@@ -194,19 +191,19 @@ impl Bookmark {
         consumer.peek(Mark::of)?
     }
 
-    async fn takes_offset(&self, shared: &Shared, connection: &Connection) -> bool {
-        let probe = self.probe(shared, connection, StreamOffset::Next).await;
+    async fn takes_offset(&self, shared: &Shared, pool: &Pool) -> bool {
+        let probe = self.probe(shared, pool, StreamOffset::Next).await;
         !probe.is_err_and(|error| is_no_stream(&error))
     }
 
     async fn probe(
         &self,
         shared: &Shared,
-        connection: &Connection,
+        pool: &Pool,
         offset: StreamOffset,
     ) -> Result<Arc<Source>, Error> {
         let consume = Consume::new(self.consume.method.queue.clone()).prefetch(1);
-        open(shared, connection, &consume, Some(offset)).await
+        open(shared, pool, &consume, Some(offset)).await
     }
 
     fn start_over(&mut self, shared: &Shared) {
@@ -224,7 +221,7 @@ impl Bookmark {
 /// Starts a consumer on a new channel. `offset` replaces that of `consume`.
 pub(super) async fn open(
     shared: &Shared,
-    connection: &Connection,
+    pool: &Pool,
     consume: &Consume,
     offset: Option<StreamOffset>,
 ) -> Result<Arc<Source>, Error> {
@@ -232,9 +229,11 @@ pub(super) async fn open(
         Some(offset) => consume.clone().stream_offset(offset),
         None => consume.clone(),
     };
-    sent.method.queue = shared.declared.name(&consume.method.queue)?;
-    let channel = connection.open_channel().await?;
-    let consumer = channel.consume(sent).await?;
+    let name = shared.topology.name(&consume.method.queue)?;
+    sent.method.queue = name.clone();
+    let channel = pool.channel().await?;
+    let reading = (MethodId::BASIC_CONSUME, consume.method.queue.clone());
+    let consumer = (shared.suspects.watch(reading, name, channel.consume(sent))).await?;
     Ok(Source::new(consume.clone(), channel, Some(consumer)))
 }
 

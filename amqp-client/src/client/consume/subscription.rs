@@ -145,7 +145,7 @@ impl Drop for Subscription {
         }
         if feeds.iter().all(|feed| feed.status().dropped) {
             self.client
-                .declared
+                .topology
                 .forget_if_auto_delete(self.feed.queue());
         }
     }

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use amqp_codec::ShortStr;
 use tokio::sync::watch;
 use tracing::Instrument;
 
@@ -109,7 +110,8 @@ impl Worker {
         F: Future<Output = Result<(), E>> + Send + 'static,
         E: Display + Send + 'static,
     {
-        if (self.client.handle.declared).is_server_named(&self.queue) {
+        let local = ShortStr::try_from(&self.queue);
+        if local.is_ok_and(|local| self.client.handle.topology.server_named(&local).is_some()) {
             let error = "a worker cannot handle a queue that the server names";
             return Err(Error::other(error));
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use amqp_codec::ShortStr;
 
 use crate::client::event::State;
-use crate::client::session::channels::Channels;
+use crate::client::session::links::Session;
 use crate::client::session::shared::Shared;
 use crate::error::{OneLine, short_text};
 
@@ -70,20 +70,21 @@ pub enum NotReady {
 }
 
 impl Health {
-    pub(in crate::client) fn new(client: &Shared, channels: &Channels) -> Self {
+    pub(in crate::client) fn new(client: &Shared) -> Self {
         let mut causes = Vec::new();
         let state = client.state.borrow().clone();
         match &state {
-            State::Ready(connection) => match connection.is_open() {
-                true => causes.extend(connection.blocked().map(NotReady::Blocked)),
-                false => causes.push(NotReady::Connection("the connection has ended".to_owned())),
-            },
+            State::Ready(connection) if connection.is_open() => {
+                let session = client.session.borrow().clone();
+                causes.extend(session.iter().flat_map(|it| of_connections(client, it)));
+            }
+            State::Ready(_) => {
+                causes.push(NotReady::Connection("the connection has ended".to_owned()));
+            }
             State::Connecting => causes.push(NotReady::Connection("connecting".to_owned())),
             State::Recovering(closed) => causes.push(NotReady::Connection(closed.to_string())),
             State::Closed => causes.push(NotReady::Connection("the client is closed".to_owned())),
         }
-        let open_error = channels.recent_open_error();
-        causes.extend(open_error.map(|error| NotReady::Channel(format!("{error:#}"))));
         for feed in client.subscriptions.all() {
             if feed.lacks_consumer() {
                 causes.push(NotReady::Consumer(feed.queue().clone()));
@@ -91,13 +92,8 @@ impl Health {
                 causes.push(NotReady::Stalled(feed.queue().clone()));
             }
         }
-        causes.extend(
-            client
-                .declared
-                .not_restored()
-                .into_iter()
-                .map(NotReady::Topology),
-        );
+        let not_restored = client.topology.not_restored();
+        causes.extend(not_restored.into_iter().map(NotReady::Topology));
         let metrics = client.recorder.metrics();
         Health {
             causes,
@@ -145,6 +141,25 @@ impl Health {
     pub fn not_ready(&self) -> &[NotReady] {
         &self.causes
     }
+}
+
+fn of_connections(client: &Shared, session: &Session) -> Vec<NotReady> {
+    let mut causes = Vec::new();
+    if client.options.publishes_separately()
+        && let Some(why) = session.second.trouble()
+    {
+        causes.push(NotReady::Connection(format!("for publishing: {why}")));
+    }
+    let pools = || {
+        session
+            .publishing_pools()
+            .filter(|it| it.connection.is_open())
+    };
+    let blocked = pools().find_map(|pool| pool.connection.blocked());
+    causes.extend(blocked.map(NotReady::Blocked));
+    let error = pools().find_map(|pool| pool.recent_error());
+    causes.extend(error.map(|error| NotReady::Channel(format!("{error:#}"))));
+    causes
 }
 
 /// Writes one line: either `ready`, or the reasons why the client is not ready.

@@ -9,7 +9,6 @@ use tokio::time::Instant;
 #[cfg(feature = "metrics")]
 use super::facade::Facade;
 use super::metrics::{Ending, Metrics};
-use crate::api::Connection;
 
 pub(in crate::client) struct Recorder {
     state: Mutex<State>,
@@ -170,16 +169,7 @@ impl Recorder {
         self.state.lock().metrics.losses += 1;
     }
 
-    /// Measures the time during which the connection is blocked, until the connection ends.
-    pub(in crate::client) async fn watch(&self, connection: &Connection) {
-        let mut events = connection.events();
-        self.blocked(connection.blocked().is_some());
-        // Checks the state after every event, because a lagging subscriber can miss `Blocked` or `Unblocked`.
-        while events.next().await.is_some() {
-            self.blocked(connection.blocked().is_some());
-        }
-    }
-
+    /// Measures the time during which a connection is blocked.
     pub(in crate::client) fn blocked(&self, is_blocked: bool) {
         let mut state = self.state.lock();
         match (is_blocked, state.blocked_since) {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use amqp_codec::{ReplyCode, ShortStr, TooLong};
 
 use crate::api::{Connection, owned};
+use crate::client::session::errors::Verdict;
 use crate::error::{Chain, Error, NotSent, OneLine, UsageError};
 use crate::message::{Message, Publication};
 use crate::outcome::{Outcome, UnknownReason};
@@ -137,9 +138,14 @@ impl FailureReason {
             },
             Outcome::Nacked(_) => FailureReason::Rejected,
             Outcome::Unknown { reason, .. } => match reason {
-                UnknownReason::Refused(closed) => {
-                    FailureReason::Invalid(UsageError::ChannelClosed(closed.clone()))
-                }
+                UnknownReason::Refused(closed) => match Verdict::of_close(closed) {
+                    Verdict::Gone | Verdict::Locked | Verdict::Refused => {
+                        FailureReason::Invalid(UsageError::ChannelClosed(closed.clone()))
+                    }
+                    Verdict::Unavailable | Verdict::Expired => {
+                        FailureReason::Unknown(UnknownReason::ChannelClosed(closed.clone()))
+                    }
+                },
                 UnknownReason::ConnectionClosed { written: false, .. } => {
                     FailureReason::NotSent(NotSentReason::Disconnected)
                 }

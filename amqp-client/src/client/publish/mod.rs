@@ -1,5 +1,6 @@
 //! The ways to publish, and their failures.
 
 pub(super) mod failure;
+pub(super) mod prepare;
 pub(super) mod publisher;
 pub(super) mod unconfirmed;

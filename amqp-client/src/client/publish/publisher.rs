@@ -5,11 +5,9 @@ mod call;
 mod sink;
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use amqp_codec::content::Property;
-use amqp_codec::{MethodId, ShortStr, Table, TooLong, Value};
-use bytes::Bytes;
+use amqp_codec::{ShortStr, TooLong, Value};
 use tokio::time::{Instant, timeout_at};
 
 pub use self::batch::Batch;
@@ -20,13 +18,14 @@ use super::failure::{
     FailureReason, Invalid, NotSentReason, PublishFailure, Published, needs_new_channel,
     publication,
 };
-use crate::api::{Confirm, ConfirmChannel, Connection, owned, placeholder_error};
-use crate::client::event::State;
+use super::prepare::Defaults;
+use crate::api::{Confirm, owned, placeholder_error};
 use crate::client::observe::trace::PublishRecord;
-use crate::client::session::channels::Channels;
-use crate::client::session::shared::Handle;
+use crate::client::session::lazy::Opened;
+use crate::client::session::pool::{Lease, Pool};
+use crate::client::session::shared::{Handle, Route};
 use crate::config::{ConfirmOptions, NEVER};
-use crate::error::{Error, NotSent, Operation, UsageError};
+use crate::error::{NotSent, UsageError};
 use crate::message::{Message, Publication, Unsent};
 use crate::outcome::Outcome;
 
@@ -71,14 +70,14 @@ use crate::outcome::Outcome;
 pub struct Publisher {
     pub(in crate::client) client: Arc<Handle>,
     pub(in crate::client) options: Arc<Options>,
-    pub(in crate::client) channels: Arc<Channels>,
 }
 
 #[derive(Clone)]
 pub(in crate::client) struct Options {
     pub(in crate::client) deadline: Duration,
     pub(in crate::client) confirm: ConfirmOptions,
-    mandatory: bool,
+    route: Route<'static>,
+    attempts: u32,
     pub(in crate::client) wait_for_connection: bool,
     pub(in crate::client) report_unknown: bool,
     pub(in crate::client) mark_duplicates: bool,
@@ -148,16 +147,6 @@ impl Unroutable {
     }
 }
 
-/// Default values for the properties that a message does not set.
-#[derive(Clone, Default)]
-struct Defaults {
-    app_id: Option<String>,
-    kind: Option<String>,
-    content_type: Option<String>,
-    headers: Vec<(String, Value<'static>)>,
-    timestamp: bool,
-}
-
 impl Publisher {
     pub(in crate::client) fn new(client: Arc<Handle>) -> Self {
         let deadline = Duration::from_secs(30);
@@ -166,21 +155,26 @@ impl Publisher {
             options: Arc::new(Options {
                 deadline,
                 confirm: ConfirmOptions::default().timeout(deadline).wait(deadline),
-                mandatory: true,
+                route: Route::Publishing,
+                attempts: u32::MAX,
                 wait_for_connection: true,
                 report_unknown: false,
                 mark_duplicates: false,
                 new_channel_after_nack: false,
                 on_unroutable: None,
-                defaults: Defaults::default(),
+                defaults: Defaults::CONFIRMED,
             }),
-            channels: Arc::new(Channels::new()),
         }
     }
 
     fn with(mut self, change: impl FnOnce(&mut Options)) -> Self {
         change(Arc::make_mut(&mut self.options));
         self
+    }
+
+    /// Publishes on the second connection, so that an alarm does not block the consumers.
+    pub(in crate::client) fn aside(self) -> Self {
+        self.with(|options| options.route = Route::Aside)
     }
 
     /// Sets how long [`publish`](Self::publish) may take, including all attempts and the wait for a connection.
@@ -195,6 +189,18 @@ impl Publisher {
             options.deadline = deadline;
             options.confirm = options.confirm.clone().timeout(deadline).wait(deadline);
         })
+    }
+
+    /// Limits how often a message is sent to the broker. The lowest limit is 1. By default only the deadline limits the
+    /// attempts.
+    ///
+    /// Each attempt can leave a copy. If one queue of an exchange is full, the broker nacks the message although the
+    /// other queues have it. With one attempt, no queue gets the message twice.
+    ///
+    /// An attempt does not count if the message was not sent, or if it was [rerouted](Self::on_unroutable).
+    #[must_use]
+    pub fn attempts(self, attempts: u32) -> Self {
+        self.with(|options| options.attempts = attempts.max(1))
     }
 
     /// Limits the number and the total body size of the messages in flight to each exchange. When a limit is reached,
@@ -231,7 +237,7 @@ impl Publisher {
     /// individual messages with [`Message::mandatory`].
     #[must_use]
     pub fn not_mandatory(self) -> Self {
-        self.with(|options| options.mandatory = false)
+        self.with(|options| options.defaults.mandatory = false)
     }
 
     /// Makes publishes fail immediately with [`NotSentReason::Disconnected`](crate::client::NotSentReason::Disconnected) while
@@ -242,7 +248,8 @@ impl Publisher {
     }
 
     /// Makes a publish fail immediately if its outcome is unknown. By default the message is published again with the
-    /// same id, and may arrive twice.
+    /// same id, and may arrive twice. A nacked message is still repeated, unless you limit the
+    /// [`attempts`](Self::attempts).
     ///
     /// One invalid message can cause unknown outcomes for other messages. If a message has an invalid property, such as
     /// the `user_id` of another user, the broker closes the channel (reply code 406). All other messages in flight to
@@ -372,7 +379,7 @@ impl Publisher {
         invalid: Invalid,
     ) -> impl Future<Output = Result<Published, PublishFailure>> + Send {
         let invalid = invalid.or_else(|| placeholder_error(&publication).map(Box::new));
-        let id = self.apply_defaults(&mut publication.message);
+        let id = (self.options.defaults).prepare(&self.client, &mut publication);
         let mut unsent = Unsent::new(publication);
         // `Message` is a large struct, so this code takes care to move it only twice: into the future, then into the
         // channel's list of publishes in flight.
@@ -404,149 +411,78 @@ impl Publisher {
         &self,
         publication: &Publication,
         invalid: &Invalid,
-    ) -> Option<Arc<ConfirmChannel>> {
-        let Options { confirm, .. } = &*self.options;
-        let sendable = invalid.is_none() && !self.client.declared.may_rename(&publication.message);
+    ) -> Option<Opened<Lease>> {
+        let Options { confirm, route, .. } = &*self.options;
+        let sendable = invalid.is_none() && !self.client.topology.may_rename(&publication.message);
         // With `wait_for_returns`, the outcome may come after the deadline. The fast path has no timer of its own, so
         // such a publish uses `Call`.
-        (sendable && confirm.return_wait.is_none())
-            .then(|| self.channels.get(&publication.exchange, confirm))
-            .flatten()
+        if !sendable || confirm.return_wait.is_some() {
+            return None;
+        }
+        let cached = |pool: &Arc<Pool>| pool.cached(&publication.exchange, confirm);
+        self.client.with_publishing_pool(*route, cached)
     }
 
-    /// Returns the current connection. If the client is disconnected, waits for a connection, unless
+    /// Returns the pool of the current connection. If the client is disconnected, waits for a connection, unless
     /// [`fail_while_disconnected`](Self::fail_while_disconnected) is set.
-    async fn connection(&self, until: Instant) -> Result<Connection, NotSentReason> {
-        if self.options.wait_for_connection {
-            return match timeout_at(until, self.client.connection()).await {
-                Ok(connection) => connection.ok_or(NotSentReason::ClientClosed),
-                Err(_) => Err(NotSentReason::Disconnected),
-            };
-        }
-        match &*self.client.state.borrow() {
-            // The state remains `Ready` until the recovery task notices that the connection has ended.
-            State::Ready(connection) if connection.is_open() => Ok(connection.clone()),
-            State::Closed => Err(NotSentReason::ClientClosed),
-            State::Ready(_) | State::Connecting | State::Recovering(_) => {
-                Err(NotSentReason::Disconnected)
-            }
-        }
+    async fn pool(&self, until: Instant) -> Result<Arc<Pool>, NotSentReason> {
+        let pool = match self.options.wait_for_connection {
+            true => (timeout_at(until, self.client.pool(self.options.route)).await).unwrap_or(None),
+            false => self.client.pool_now(),
+        };
+        pool.ok_or_else(|| self.client.why_no_connection())
     }
 
-    /// Returns the shared channel for `exchange`. If `exchange` is `None`, opens a dedicated channel for the caller.
+    /// Returns the shared channel for `exchange`. If `exchange` is `None`, returns a channel for the caller alone.
     async fn channel(
         &self,
+        pool: &Arc<Pool>,
         exchange: Option<&ShortStr<'static>>,
         until: Instant,
-    ) -> Result<Arc<ConfirmChannel>, NotSentReason> {
-        let connection = &self.connection(until).await?;
+    ) -> Result<Opened<Lease>, NotSentReason> {
         let Options {
             confirm, deadline, ..
         } = &*self.options;
         let channel = async {
             match exchange {
-                Some(exchange) => {
-                    let channels = &self.channels;
-                    channels.get_or_open(connection, exchange, confirm).await
-                }
-                None => self.channels.open(connection, confirm).await.map(Arc::new),
+                Some(exchange) => pool.shared(exchange, confirm).await,
+                None => pool.lease(confirm, until).await.map(Opened::new),
             }
         };
-        timeout_at(until, channel).await.unwrap_or_else(|_| {
-            let operation = Operation::Reply(MethodId::CHANNEL_OPEN);
-            let error = Error::timeout(operation, *deadline);
-            Err(NotSentReason::no_channel(connection, error))
-        })
+        let channel = timeout_at(until, channel).await;
+        let channel = channel.unwrap_or_else(|_| Err(pool.late(*deadline)));
+        channel.map_err(|error| NotSentReason::no_channel(&pool.connection, error))
     }
 
     /// Sends a message on `channel`. If the channel cannot accept the message yet, waits up to the deadline `until`.
     async fn send(
         &self,
-        channel: &Arc<ConfirmChannel>,
+        channel: &Opened<Lease>,
         publication: Publication,
         until: Instant,
     ) -> Result<Confirm, FailureReason> {
-        let renamed = self.client.declared.rename(publication);
+        let renamed = self.client.topology.rename(publication);
         let publication = renamed.ok_or(FailureReason::NotSent(NotSentReason::Disconnected))?;
         match timeout_at(until, channel.publish_again(publication)).await {
             Ok(Ok(confirm)) => Ok(confirm),
-            Ok(Err(error)) => Err(self.not_sent(error.reason, channel)),
-            Err(_) => Err(FailureReason::NotSent(self.client.send_timeout_reason())),
-        }
-    }
-
-    /// Converts the channel's reason for not sending a message into a [`FailureReason`]. If the channel is unusable,
-    /// removes it from the shared channels.
-    fn not_sent(&self, reason: NotSent, channel: &Arc<ConfirmChannel>) -> FailureReason {
-        if needs_new_channel(&reason) {
-            self.channels.remove(channel);
-        }
-        reason.into()
-    }
-
-    /// Applies the publisher's defaults to a message. Returns the message id, which is generated if necessary.
-    fn apply_defaults(&self, message: &mut Message) -> ShortStr<'static> {
-        let Options {
-            mandatory,
-            defaults,
-            ..
-        } = &*self.options;
-        let has = |message: &Message, property| message.encoded_properties().has(property);
-        if *mandatory && !message.is_mandatory() {
-            message.set_mandatory();
-        }
-        if !has(message, Property::DeliveryMode) {
-            message.set_persistent();
-        }
-        if let Some(content_type) = &defaults.content_type
-            && !has(message, Property::ContentType)
-        {
-            message.set_string(Property::ContentType, content_type.as_bytes());
-        }
-        if let Some(app_id) = &defaults.app_id
-            && !has(message, Property::AppId)
-        {
-            message.set_string(Property::AppId, app_id.as_bytes());
-        }
-        if let Some(kind) = &defaults.kind
-            && !has(message, Property::Kind)
-        {
-            message.set_string(Property::Kind, kind.as_bytes());
-        }
-        if defaults.timestamp && !has(message, Property::Timestamp) {
-            change(message, |message| message.timestamp(SystemTime::now()));
-        }
-        if !defaults.headers.is_empty() {
-            change(message, |message| add_headers(message, &defaults.headers));
-        }
-        let id = message.encoded_properties().short_str(Property::MessageId);
-        match id.map(ShortStr::into_owned) {
-            Some(id) => id,
-            None => {
-                let id = self.client.ids.next();
-                message.set_string(Property::MessageId, id.as_bytes());
-                id
-            }
+            Ok(Err(error)) => Err(not_sent(error.reason, channel, &error.publication)),
+            Err(_) => Err(no_room(channel)),
         }
     }
 }
 
-fn change(message: &mut Message, change: impl FnOnce(Message) -> Message) {
-    let old = std::mem::replace(message, Message::new(Bytes::new()));
-    *message = change(old);
+/// Converts the channel's reason for not sending a message. Discards the channel if it is unusable.
+fn not_sent(reason: NotSent, channel: &Opened<Lease>, publication: &Publication) -> FailureReason {
+    if needs_new_channel(&reason) {
+        channel.discard(&publication.exchange);
+    }
+    reason.into()
 }
 
-/// Adds the default headers that the message does not have.
-fn add_headers(mut message: Message, defaults: &[(String, Value<'static>)]) -> Message {
-    let Ok(present) = message.headers_checked() else {
-        // The headers are invalid. The error is reported later, when the message is published.
-        return message;
-    };
-    let present = present.map(Table::into_owned).unwrap_or_default();
-    for (name, value) in defaults {
-        if !present.contains_key(name) {
-            message = message.header(name, value.clone());
-        }
-    }
-    message
+/// Returns why a channel has not accepted a message by the deadline.
+fn no_room(channel: &Opened<Lease>) -> FailureReason {
+    FailureReason::NotSent(match channel.is_blocked() {
+        true => NotSentReason::Blocked,
+        false => NotSentReason::Full,
+    })
 }

@@ -6,20 +6,25 @@ use amqp_codec::{ShortStr, TooLong};
 use tokio::time::timeout;
 
 use super::failure::{FailureReason, Invalid, NotSentReason, PublishFailure, publication};
+use super::prepare::Defaults;
 use crate::api::{Channel, Committed, Mode, TxChannel};
 use crate::client::observe::trace::PublishRecord;
-use crate::client::session::shared::{Handle, Shared};
+use crate::client::session::lazy::{Opened, Slot};
+use crate::client::session::pool::{Pool, Seat};
+use crate::client::session::shared::{Handle, Route, Shared};
 use crate::error::{CommitError, Error, Operation};
 use crate::message::{Message, Publication};
 
 /// Publishes messages without confirms, for data that tolerates loss. Returned by
 /// [`Client::fire_and_forget`](crate::client::Client::fire_and_forget).
 ///
+/// Each message gets an id, and is persistent unless it is marked as [transient](Message::transient).
+///
 /// All clones share one channel. The first publish opens the channel, and a later publish reopens it if it has closed.
 #[derive(Clone)]
 pub struct FireAndForget {
     client: Arc<Handle>,
-    channel: Arc<tokio::sync::Mutex<Option<Arc<Channel>>>>,
+    channel: Arc<Slot<(Channel, Seat)>>,
 }
 
 impl FireAndForget {
@@ -53,34 +58,26 @@ impl FireAndForget {
         K: TryInto<ShortStr<'k>>,
         TooLong: From<E::Error> + From<K::Error>,
     {
-        let (publication, invalid) = publication(exchange, routing_key, message);
+        let (mut publication, invalid) = publication(exchange, routing_key, message);
+        Defaults::UNCONFIRMED.prepare(&self.client, &mut publication);
         let record = PublishRecord::new(&self.client, &publication);
         let sent = async {
             check(invalid)?;
             let channel = self.channel().await;
             let channel = channel.map_err(|error| no_channel(&self.client, error))?;
-            send(&self.client, &channel, &publication).await
+            send(&self.client, &channel.0, &publication).await
         };
         end(record, sent.await, publication)
     }
 
-    async fn channel(&self) -> Result<Arc<Channel>, Error> {
-        let within = self.client.options.call_deadline();
-        let channel = async {
-            let mut shared = self.channel.lock().await;
-            match &*shared {
-                Some(channel) if channel.close_reason().is_none() => Ok(channel.clone()),
-                _ => {
-                    let open = |connection: crate::Connection| async move {
-                        connection.open_channel().await
-                    };
-                    let channel = Arc::new(self.client.on_connection(open).await?);
-                    *shared = Some(channel.clone());
-                    Ok(channel)
-                }
-            }
+    async fn channel(&self) -> Result<Opened<(Channel, Seat)>, Error> {
+        let open = || {
+            let client = self.client.0.clone();
+            let open = |pool: Arc<Pool>| async move { pool.publishing_channel().await };
+            async move { client.on_connection(Route::Publishing, open).await }
         };
-        // Only one caller opens the channel, while other callers wait for the lock. The timeout also covers that wait.
+        let channel = (self.channel).get(|(channel, _)| channel.close_reason().is_none(), open);
+        let within = self.client.options.call_deadline();
         let timeout_error = |_| Err(Error::timeout(Operation::Connect, within));
         timeout(within, channel).await.unwrap_or_else(timeout_error)
     }
@@ -89,8 +86,11 @@ impl FireAndForget {
 /// A broker transaction, whose messages take effect together. Returned by
 /// [`Client::transaction`](crate::client::Client::transaction).
 ///
-/// The transaction has its own channel, which the first publish opens. After a failed commit, the next publish opens a
-/// new channel. RabbitMQ does not guarantee that a transaction is atomic if it involves several queues, or if a node
+/// Each message gets an id, and is persistent unless it is marked as [transient](Message::transient). It is mandatory
+/// only if it says so.
+///
+/// The transaction has its own channel, which the first publish opens. After a failed commit, or if the channel has
+/// ended with nothing to commit, the next publish opens a new channel. RabbitMQ does not guarantee that a transaction is atomic if it involves several queues, or if a node
 /// fails. Publisher confirms are faster than transactions.
 ///
 /// ```no_run
@@ -108,7 +108,9 @@ impl FireAndForget {
 pub struct Transaction {
     client: Arc<Handle>,
     /// The channel of the transaction. `None` before the first publish, and after a failed commit or a rollback.
-    channel: Option<TxChannel>,
+    channel: Option<(TxChannel, Seat)>,
+    /// Whether a message was sent since the last commit.
+    is_pending: bool,
 }
 
 impl Transaction {
@@ -116,6 +118,7 @@ impl Transaction {
         Transaction {
             client,
             channel: None,
+            is_pending: false,
         }
     }
 
@@ -138,24 +141,36 @@ impl Transaction {
         K: TryInto<ShortStr<'k>>,
         TooLong: From<E::Error> + From<K::Error>,
     {
-        let (publication, invalid) = publication(exchange, routing_key, message);
-        let Transaction { client, channel } = self;
-        let record = PublishRecord::new(client, &publication);
+        let (mut publication, invalid) = publication(exchange, routing_key, message);
+        Defaults::UNCONFIRMED.prepare(&self.client, &mut publication);
+        let client = self.client.clone();
+        let record = PublishRecord::new(&client, &publication);
         let sent = async {
             check(invalid)?;
-            let channel = match channel {
-                Some(channel) => channel,
-                None => {
-                    let open = |connection: crate::Connection| async move {
-                        connection.open_channel().await?.tx_select().await
-                    };
-                    let opened = client.on_connection(open).await;
-                    channel.insert(opened.map_err(|error| no_channel(client, error))?)
+            if let Some((channel, _)) = &self.channel {
+                let sent = send(&client, channel, &publication).await;
+                let has_ended = channel.close_reason().is_some()
+                    || matches!(
+                        sent,
+                        Err(FailureReason::NotSent(NotSentReason::Disconnected))
+                    );
+                // A new channel would commit only the later part of a transaction.
+                if sent.is_ok() || self.is_pending || !has_ended {
+                    return sent;
                 }
+                self.channel = None;
+            }
+            let open = |pool: Arc<Pool>| async move {
+                let (channel, seat) = pool.publishing_channel().await?;
+                Ok((channel.tx_select().await?, seat))
             };
-            send(client, channel, &publication).await
+            let opened = client.on_connection(Route::Publishing, open).await;
+            let opened = opened.map_err(|error| no_channel(&client, error))?;
+            send(&client, &self.channel.insert(opened).0, &publication).await
         };
-        end(record, sent.await, publication)
+        let sent = sent.await;
+        self.is_pending |= sent.is_ok();
+        end(record, sent, publication)
     }
 
     /// Commits all messages published since the last commit. The next publish begins a new transaction.
@@ -168,19 +183,22 @@ impl Transaction {
     /// # Cancel safety
     /// Dropping the future closes the channel. It is then unknown whether the transaction was committed.
     pub async fn commit(&mut self) -> Result<Committed, CommitError> {
+        if !std::mem::take(&mut self.is_pending) {
+            return Ok(Committed::default());
+        }
         // The channel is only kept if the commit succeeds. If this future is dropped, the channel closes.
-        let Some(mut channel) = self.channel.take() else {
+        let Some((mut channel, seat)) = self.channel.take() else {
             return Ok(Committed::default());
         };
         let committed = channel.commit().await?;
-        self.channel = Some(channel);
+        self.channel = Some((channel, seat));
         Ok(committed)
     }
 
     /// Discards everything that was published since the last commit.
     pub fn roll_back(&mut self) {
         // Closing the channel discards the open transaction.
-        self.channel = None;
+        (self.channel, self.is_pending) = (None, false);
     }
 }
 
@@ -198,7 +216,7 @@ async fn send<M: Mode>(
     channel: &Channel<M>,
     publication: &Publication,
 ) -> Result<(), FailureReason> {
-    let copy = client.declared.rename(publication.clone());
+    let copy = client.topology.rename(publication.clone());
     let copy = copy.ok_or(FailureReason::NotSent(NotSentReason::Disconnected))?;
     let sent = channel.publish_again(copy).await;
     sent.map(drop).map_err(|error| error.reason.into())
@@ -231,7 +249,7 @@ impl std::fmt::Debug for FireAndForget {
 impl std::fmt::Debug for Transaction {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Transaction")
-            .field("channel", &self.channel)
+            .field("channel", &self.channel.as_ref().map(|it| &it.0))
             .finish_non_exhaustive()
     }
 }

@@ -1,4 +1,5 @@
 //! Requests and replies.
 
+mod accepted;
 pub(super) mod requester;
 pub(super) mod server;

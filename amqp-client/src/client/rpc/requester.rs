@@ -12,10 +12,14 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use crate::api::{self, ConfirmChannel, Connection, Consume, Consumer, DIRECT_REPLY_TO, owned};
+use super::accepted::Accepted;
+use crate::api::{self, ConfirmChannel, Consume, Consumer, DIRECT_REPLY_TO, owned};
 use crate::client::observe::trace::PublishRecord;
 use crate::client::publish::failure::{FailureReason, NotSentReason, needs_new_channel};
-use crate::client::session::shared::{Handle, Shared};
+use crate::client::publish::prepare::Defaults;
+use crate::client::session::lazy::{Opened, Slot};
+use crate::client::session::pool::{Pool, Seat};
+use crate::client::session::shared::{Handle, Route, Shared};
 use crate::error::{Chain, Closed, Error, OneLine, Operation, short_text};
 use crate::message::{MAX_TTL, Message, Publication};
 use crate::outcome::{Outcome, UnknownReason};
@@ -30,6 +34,9 @@ pub const REQUEST_FAILED: &str = "x-request-failed";
 /// Clones share a channel. Replies arrive on that channel through [`DIRECT_REPLY_TO`], so no reply queue is needed.
 /// After a reconnect, requests wait until replies can be received again.
 ///
+/// A request that the broker refuses closes its channel. A request therefore gets a channel of its own if it is larger
+/// than 16 KiB and than all that the broker has accepted, or if it has a new `user_id`. It then fails alone.
+///
 /// ```no_run
 /// use amqp_client::{Client, Message};
 ///
@@ -43,7 +50,7 @@ pub const REQUEST_FAILED: &str = "x-request-failed";
 pub struct Requester {
     client: Arc<Handle>,
     deadline: Duration,
-    request_channel: Arc<tokio::sync::Mutex<Option<Arc<RequestChannel>>>>,
+    request_channel: Arc<Slot<RequestChannel>>,
 }
 
 /// Why a request failed.
@@ -100,16 +107,14 @@ impl Requester {
         TooLong: From<Q::Error>,
     {
         let id = self.client.ids.next();
-        let message = message
-            .reply_to(DIRECT_REPLY_TO)
-            .correlation_id(&id)
-            .mandatory();
+        let message = message.reply_to(DIRECT_REPLY_TO).correlation_id(&id);
         let mut invalid = None;
-        let request = Publication {
+        let mut request = Publication {
             exchange: ShortStr::EMPTY,
             routing_key: owned("queue", queue, &mut invalid),
             message,
         };
+        Defaults::REQUEST.prepare(&self.client, &mut request);
         let mut record = PublishRecord::new(&self.client, &request);
         let reply = match invalid {
             None => self.ask(&id, &request, &mut record).await,
@@ -128,55 +133,37 @@ impl Requester {
         record: &mut PublishRecord<'_>,
     ) -> Result<api::Delivery, RequestFailure> {
         let until = record.began() + self.deadline;
-        let mut broken = None;
         loop {
-            let request_channel = match timeout_at(until, self.request_channel(broken)).await {
-                Ok(request_channel) => request_channel?,
-                Err(_) => {
-                    let operation = Operation::Reply(MethodId::CHANNEL_OPEN);
-                    let error = Error::timeout(operation, self.deadline);
-                    return Err(not_sent(self.client.why_no_channel(error)));
-                }
+            let channel = timeout_at(until, self.channel_for(&request.message)).await;
+            let operation = Operation::Reply(MethodId::CHANNEL_OPEN);
+            let channel = channel.unwrap_or_else(|_| Err(Error::timeout(operation, self.deadline)));
+            let channel = match channel.map_err(|error| self.client.why_no_channel(error)) {
+                Ok(channel) => channel,
+                Err(NotSentReason::Disconnected) if Instant::now() < until => continue,
+                Err(reason) => return Err(not_sent(reason)),
             };
-            let asked = request_channel.ask(&self.client, id, request.clone(), until, record);
-            match asked.await {
+            match channel.ask(&self.client, id, request, until, record).await {
                 Ok(reply) => return Ok(reply),
                 Err(AskError::Failed(failure)) => return Err(failure),
-                Err(AskError::NotSent) => broken = Some(request_channel),
+                Err(AskError::NotSent) => self.request_channel.discard(&channel),
             }
         }
     }
 
-    /// Returns the shared channel for requests and replies. If there is no such channel, waits for a connection and
-    /// opens the channel. `broken` is a channel on which the caller failed to send. If `broken` is still the shared
-    /// channel, it is replaced.
-    async fn request_channel(
-        &self,
-        broken: Option<Arc<RequestChannel>>,
-    ) -> Result<Arc<RequestChannel>, RequestFailure> {
-        let mut request_channel = self.request_channel.clone().lock_owned().await;
-        request_channel.take_if(|open| broken.is_some_and(|broken| Arc::ptr_eq(open, &broken)));
-        if let Some(request_channel) = &*request_channel {
-            return Ok(request_channel.clone());
+    /// Returns the shared channel, or a new one if the broker may refuse the request.
+    async fn channel_for(&self, request: &Message) -> Result<Opened<RequestChannel>, Error> {
+        let open = |accepted: Arc<Accepted>| {
+            let client = self.client.0.clone();
+            let open = move |pool| RequestChannel::open(pool, accepted.clone());
+            async move { client.on_connection(Route::Publishing, open).await }
+        };
+        let is_open = |it: &RequestChannel| it.channel.close_reason().is_none();
+        // What the broker accepts may have changed since the last channel ended.
+        let shared = (self.request_channel.get(is_open, || open(Arc::default()))).await?;
+        match shared.accepted.covers(request) {
+            true => Ok(shared),
+            false => open(shared.accepted.clone()).await.map(Opened::new),
         }
-        let client = self.client.0.clone();
-        // A separate task opens the channel, so that the next request can use it even if this request times out.
-        let opened = tokio::spawn(async move {
-            loop {
-                let error = match client.on_connection(RequestChannel::open).await {
-                    Ok(opened) => return Ok(request_channel.insert(Arc::new(opened)).clone()),
-                    Err(error) => error,
-                };
-                match client.why_no_channel(error) {
-                    // The next iteration waits for a new connection.
-                    NotSentReason::Disconnected => {}
-                    reason => return Err(not_sent(reason)),
-                }
-            }
-        });
-        // Joining the task fails only if the runtime shuts down.
-        let opened = opened.await;
-        opened.unwrap_or_else(|_| Err(not_sent(NotSentReason::Disconnected)))
     }
 }
 
@@ -191,6 +178,8 @@ impl fmt::Debug for Requester {
 /// A channel for requests and their replies.
 struct RequestChannel {
     channel: ConfirmChannel,
+    _seat: Seat,
+    accepted: Arc<Accepted>,
     waiting: Arc<PendingRequests>,
     /// The task that receives the replies. Dropping the `JoinSet` aborts the task.
     _reader: JoinSet<()>,
@@ -200,8 +189,9 @@ struct RequestChannel {
 type PendingRequests = Mutex<Option<HashMap<ShortStr<'static>, oneshot::Sender<api::Delivery>>>>;
 
 impl RequestChannel {
-    async fn open(connection: Connection) -> Result<RequestChannel, Error> {
-        let channel = connection.open_channel().await?.confirm_select().await?;
+    async fn open(pool: Arc<Pool>, accepted: Arc<Accepted>) -> Result<RequestChannel, Error> {
+        let (channel, seat) = pool.publishing_channel().await?;
+        let channel = channel.confirm_select().await?;
         // The consumer must exist before the first request is sent.
         let replies = channel.consume(Consume::direct_reply_to()).await?;
         let waiting = Arc::new(Mutex::new(Some(HashMap::new())));
@@ -209,6 +199,8 @@ impl RequestChannel {
         reader.spawn(dispatch_replies(replies, waiting.clone()));
         Ok(RequestChannel {
             channel,
+            _seat: seat,
+            accepted,
             waiting,
             _reader: reader,
         })
@@ -219,7 +211,7 @@ impl RequestChannel {
         &self,
         client: &Shared,
         id: &ShortStr<'static>,
-        mut request: Publication,
+        request: &Publication,
         until: Instant,
         record: &mut PublishRecord<'_>,
     ) -> Result<api::Delivery, AskError> {
@@ -233,10 +225,14 @@ impl RequestChannel {
             id,
         };
         let time_left = until.saturating_duration_since(Instant::now());
-        request.message = request.message.ttl(time_left);
-        let confirm = timeout_at(until, self.channel.publish_again(request)).await;
-        let confirm =
-            confirm.map_err(|_| AskError::Failed(not_sent(client.send_timeout_reason())))?;
+        let mut copy = request.clone();
+        copy.message = copy.message.ttl(time_left);
+        let confirm = timeout_at(until, self.channel.publish_again(copy)).await;
+        let confirm = confirm.map_err(|_| {
+            let blocked = client.pool_now().and_then(|pool| pool.connection.blocked());
+            let reason = blocked.map_or(NotSentReason::Full, |_| NotSentReason::Blocked);
+            AskError::Failed(not_sent(reason))
+        })?;
         let confirm = confirm.map_err(|error| match needs_new_channel(&error.reason) {
             true => AskError::NotSent,
             false => AskError::Failed(FailureReason::from(error.reason).into()),
@@ -246,6 +242,7 @@ impl RequestChannel {
                 let outcome = confirm.await;
                 if outcome.is_acked() {
                     record.confirmed();
+                    self.accepted.add(&request.message);
                 }
                 check_outcome(&outcome)
             });
@@ -272,6 +269,7 @@ impl RequestChannel {
         let reply = replied.map_err(|_| AskError::Failed(RequestFailure::NoReply(None)))??;
         // A reply proves that the request was delivered, even if the confirm has not arrived yet.
         record.confirmed();
+        self.accepted.add(&request.message);
         let headers = reply.headers().unwrap_or_default();
         match headers.get(REQUEST_FAILED).and_then(|it| it.as_bool()) {
             Some(true) => {

@@ -1,4 +1,4 @@
-//! Delays between attempts.
+//! Delays between attempts. All policies are here.
 
 use std::time::Duration;
 
@@ -6,6 +6,12 @@ use tokio::time::Instant;
 
 use super::random::random;
 use crate::config::NEVER;
+
+/// The lowest values of `first` and `longest`. Shorter delays would flood a broker that is down.
+const FLOOR: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(100));
+
+/// A connection or consumer that has lived for this long was a success, however long the delays may grow.
+const LASTING: Duration = Duration::from_secs(10);
 
 /// Exponential backoff with full jitter: each delay is random, between zero and `span`. The span doubles with each
 /// attempt, up to a maximum. Thousands of clients that lost the same broker therefore reconnect at different times.
@@ -18,12 +24,28 @@ pub(in crate::client) struct Backoff {
 
 impl Backoff {
     pub(in crate::client) fn new(first: Duration, longest: Duration) -> Self {
-        let longest = longest.min(NEVER);
+        let longest = longest.clamp(FLOOR.1, NEVER);
+        let first = first.clamp(FLOOR.0, longest);
         Backoff {
             first,
             longest,
-            span: first.min(longest),
+            span: first,
         }
+    }
+
+    /// For an attempt that costs the broker a method or a channel.
+    pub(in crate::client) fn quick() -> Self {
+        Backoff::new(Duration::from_millis(20), Duration::from_secs(5))
+    }
+
+    /// For a consumer, or a part of the topology, that the client brings back by itself.
+    pub(in crate::client) fn steady() -> Self {
+        Backoff::new(Duration::from_millis(100), Duration::from_secs(10))
+    }
+
+    /// For an attempt that costs a connection, or that waits for an operator.
+    pub(in crate::client) fn slow() -> Self {
+        Backoff::new(Duration::from_secs(1), Duration::from_secs(30))
     }
 
     /// Returns the next delay, and doubles the span up to the maximum.
@@ -35,11 +57,15 @@ impl Backoff {
 
     /// Resets the span to its initial value.
     pub(in crate::client) fn reset(&mut self) {
-        self.span = self.first.min(self.longest);
+        self.span = self.first;
     }
 
-    pub(in crate::client) fn longest(&self) -> Duration {
-        self.longest
+    /// Resets the span if the last success has lasted. Otherwise a broker that accepts and drops at once would be tried
+    /// in rapid succession.
+    pub(in crate::client) fn reset_if_lasted(&mut self, lifetime: Duration) {
+        if lifetime > self.longest.min(LASTING) {
+            self.reset();
+        }
     }
 }
 

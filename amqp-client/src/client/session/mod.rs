@@ -1,7 +1,13 @@
 //! The connections of a client, and what lives as long as the client.
 
 pub(super) mod backoff;
-pub(super) mod channels;
+pub(super) mod credentials;
+pub(super) mod errors;
+pub(super) mod lazy;
+pub(super) mod links;
+pub(super) mod pool;
 pub(super) mod random;
 pub(super) mod recovery;
 pub(super) mod shared;
+pub(super) mod suspects;
+mod upkeep;

@@ -1,20 +1,20 @@
 //! The recovery task, which reconnects when the connection is lost and restores the topology and the consumers.
 //!
-//! A *session* is a connection together with its sequence number, which starts at 1. The task sets `Shared::session`
-//! after it has restored the topology, so that the subscriptions can restart their consumers.
+//! The task sets `Shared::session` after it has restored the topology, so that the subscriptions can restart their
+//! consumers.
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backoff::Backoff;
-use super::shared::{Handle, Session, Shared};
-use crate::api::Connection;
+use super::links::Session;
+use super::pool::Pool;
+use super::shared::{Handle, Shared};
+use super::upkeep;
 use crate::client::event::{ClientEvent, State};
-use crate::client::options::ClientOptions;
-use crate::client::user_code;
+use crate::client::options::{ClientOptions, Link};
 use crate::error::{Error, ErrorKind, HandshakeError, Operation};
 
 /// Opens the first connection. Retries for as long as [`ClientOptions::first_connect`] allows.
@@ -22,20 +22,24 @@ use crate::error::{Error, ErrorKind, HandshakeError, Operation};
 /// # Errors
 /// Returns the error of the last attempt. Does not retry if the options are invalid, the credentials are wrong, or the
 /// virtual host does not exist.
-pub(in crate::client) async fn connect_first(options: &ClientOptions) -> Result<Connection, Error> {
-    let until = Instant::now() + options.first_connect_limit();
+pub(in crate::client) async fn connect_first(options: &ClientOptions) -> Result<Link, Error> {
+    let limit = options.first_connect_limit();
+    if limit.is_zero() {
+        return options.attempt(options.next_addresses()).await;
+    }
+    let until = Instant::now() + limit;
     let mut backoff = options.connect_backoff();
     loop {
-        let error = match timeout_at(until, options.attempt()).await {
-            Ok(Ok(connection)) => return Ok(connection),
+        let error = match timeout_at(until, options.attempt(options.next_addresses())).await {
+            Ok(Ok(link)) => return Ok(link),
             Ok(Err(error)) => error,
-            Err(_) => Error::timeout(Operation::Connect, options.first_connect_limit()),
+            Err(_) => Error::timeout(Operation::Connect, limit),
         };
         let delay = backoff.next();
         if is_final(&error) || Instant::now() + delay >= until {
             return Err(error);
         }
-        report_failure(options, error, delay);
+        options.report_failure(error, delay);
         tokio::time::sleep(delay).await;
     }
 }
@@ -60,114 +64,109 @@ fn is_final(error: &Error) -> bool {
     }
 }
 
-fn report_failure(options: &ClientOptions, error: Error, retry_in: Duration) {
-    options.report(ClientEvent::AttemptFailed {
-        error: Arc::new(error),
-        retry_in,
+/// Starts the task that keeps the client connected until it is closed. With a `first` connection, the client is ready
+/// at once.
+pub(in crate::client) fn start(shared: &Arc<Shared>, first: Option<Link>) {
+    let first = first.map(|link| {
+        let session = new_session(shared, 1, &link);
+        shared.session.send_replace(Some(session.clone()));
+        shared.set_state(State::Ready(link.connection.clone()));
+        (link, session)
+    });
+    // The guard closes the client if a runtime shutdown cancels the task.
+    let shared = Handle(shared.clone());
+    tokio::spawn(async move {
+        tokio::select! {
+            biased;
+            () = shared.closed() => {}
+            () = recover(&shared, first) => {}
+            () = shared.recorder.report_regularly() => {}
+        }
+        shared.recorder.blocked(false);
+        // `recover` may have set the session after the client was closed. Dropping it closes its connections.
+        drop(shared.session.send_replace(None));
     });
 }
 
-/// Keeps the client connected until it is closed. `shared` is a guard that closes the client on drop, so the client
-/// also closes if a runtime shutdown cancels this task.
-pub(in crate::client) async fn run(shared: Handle, first: Option<Connection>) {
-    tokio::select! {
-        biased;
-        () = shared.closed() => {}
-        () = recover(&shared, first) => {}
-        () = shared.recorder.report_regularly() => {}
-    }
-    shared.recorder.blocked(false);
-    // `recover` may have set the session after the client was closed. Dropping the session closes its connection.
-    drop(shared.session.send_replace(None));
+fn new_session(shared: &Shared, number: u64, link: &Link) -> Arc<Session> {
+    let main = Pool::new(link.connection.clone(), shared.options.call_deadline());
+    Session::new(number, main)
 }
 
-async fn recover(shared: &Arc<Shared>, mut connection: Option<Connection>) {
+async fn recover(shared: &Shared, mut first: Option<(Link, Arc<Session>)>) {
     let options = &shared.options;
     let mut backoff = options.connect_backoff();
     for number in 1.. {
-        let connection = match connection.take() {
-            Some(connection) => connection,
-            None => connect_again(options, &mut backoff).await,
+        let (link, session) = match first.take() {
+            Some(first) => first,
+            None => {
+                let link = connect_again(options, &mut backoff).await;
+                let session = new_session(shared, number, &link);
+                (link, session)
+            }
         };
         options.report(ClientEvent::Connected);
         let began = Instant::now();
-        let serving = async {
-            if let Err(error) = serve(shared, &connection, number).await {
-                tracing::warn!(error = %format_args!("{error:#}"), "closing the connection: the broker does not answer");
-                // The connection is closed even if `close` returns an error.
-                let _ = connection.close().await;
-            }
+        shared.topology.connected();
+        let run = async {
+            let upkeep = upkeep::tend(shared, &session, &session.main, link.expires);
+            tokio::join!(shared.topology.write(&session), upkeep)
         };
         tokio::select! {
-            // Losing the connection cancels `serving`, even if the topology is only partly restored.
-            _ = connection.closed() => {}
-            _ = async { tokio::join!(serving, shared.recorder.watch(&connection)) } => {}
+            biased;
+            _ = run => {}
+            never = become_ready(shared, &session) => match never {},
+            never = upkeep::keep_second(shared, &session, &link.connect) => match never {},
+            never = upkeep::keep_spare(shared, &session, &link.connect) => match never {},
         }
-        let closed = connection.closed().await;
+        let closed = link.connection.closed().await;
+        shared.suspects.accuse(&closed);
+        shared.topology.disconnected(&closed);
         shared.recorder.blocked(false);
-        drop(shared.session.send_replace(None));
+        for connection in session.end() {
+            tokio::spawn(async move { connection.close().await });
+        }
+        drop((shared.session.send_replace(None), session, link));
         if !shared.set_state(State::Recovering(closed.clone())) {
             return;
         }
-        let refused = shared.declared.record_refusal(&closed);
         options.report(ClientEvent::Disconnected(closed));
-        if let Some(error) = refused {
-            options.report(ClientEvent::NotRestored(Arc::new(error)));
-        }
-        // Only a long-lived connection resets the backoff. Otherwise the client would reconnect rapidly to a broker
-        // that accepts connections and immediately drops them.
-        if began.elapsed() > backoff.longest() {
-            backoff.reset();
-        }
+        backoff.reset_if_lasted(began.elapsed());
         tokio::time::sleep(backoff.next()).await;
     }
 }
 
-async fn connect_again(options: &ClientOptions, backoff: &mut Backoff) -> Connection {
+async fn connect_again(options: &ClientOptions, backoff: &mut Backoff) -> Link {
     loop {
-        let attempt = {
-            let options = options.clone();
-            async move { Ok::<_, Infallible>(options.attempt().await) }
-        };
-        // A panic in the application's connect function counts as a failed attempt.
-        let attempt = user_code::run(attempt).await;
-        let error = match attempt.unwrap_or_else(|panic| Err(Error::other(panic))) {
-            Ok(connection) => return connection,
+        let error = match options.attempt(options.next_addresses()).await {
+            Ok(link) => return link,
             Err(error) => error,
         };
         let delay = backoff.next();
-        report_failure(options, error, delay);
+        options.report_failure(error, delay);
         tokio::time::sleep(delay).await;
     }
 }
 
-/// Restores the topology and the consumers on a new connection, and sets the state to ready. Then retries the parts of
-/// the topology that could not be restored.
-///
-/// # Errors
-/// No channel can be opened on the connection.
-async fn serve(shared: &Shared, connection: &Connection, number: u64) -> Result<(), Error> {
-    let options = &shared.options;
-    // The first connection has nothing to restore, and the application may be declaring its topology right now.
-    if number > 1 {
-        shared.declared.restore(connection, options).await?;
+/// Waits until the topology and the consumers are restored, and sets the state to ready.
+async fn become_ready(shared: &Shared, session: &Arc<Session>) -> Infallible {
+    let (options, connection) = (&shared.options, &session.main.connection);
+    shared.topology.restored().await;
+    if connection.is_open() {
+        shared.session.send_replace(Some(session.clone()));
+        wait_for_consume_attempts(shared, session.number).await;
+        shared.wait_for_second(session).await;
     }
-    let session = Session {
-        connection: connection.clone(),
-        number,
-    };
-    shared.session.send_replace(Some(session));
-    wait_for_consume_attempts(shared, number).await;
     // The state is already ready if `Client::connect` opened this connection.
     let is_ready = shared.state.borrow().is_ready();
-    if is_ready || shared.set_state(State::Ready(connection.clone())) {
-        if number > 1 {
+    if is_ready || connection.is_open() && shared.set_state(State::Ready(connection.clone())) {
+        if session.number > 1 {
             shared.recorder.reconnected();
         }
         options.report(ClientEvent::Ready);
-        shared.declared.repair(connection, options).await;
+        shared.topology.admit_calls();
     }
-    Ok(())
+    std::future::pending().await
 }
 
 /// Waits until each subscription has tried to consume on this session. Otherwise the application could publish an RPC

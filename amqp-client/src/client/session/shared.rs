@@ -3,34 +3,55 @@
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use amqp_codec::{ReplyCode, ShortStr};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
+use super::backoff::{Backoff, pause};
+use super::errors::{Verdict, accuses};
+use super::links::Session;
+use super::pool::Pool;
 use super::random::Ids;
+use super::suspects::{Reading, Suspects};
 use crate::api::Connection;
 use crate::client::consume::feed::Feeds;
 use crate::client::event::{ClientEvent, State};
 use crate::client::observe::recorder::Recorder;
 use crate::client::options::ClientOptions;
 use crate::client::publish::failure::NotSentReason;
-use crate::client::topology::declare::RecordedTopology;
-use crate::error::{Closed, Error, Initiator, Operation, UsageError};
+use crate::client::topology::key::Key;
+use crate::client::topology::writer::Writer;
+use crate::error::{Closed, Error, Operation, UsageError};
+
+/// How long a caller that can do without the second connection waits for it.
+const SECOND_WAIT: Duration = Duration::from_secs(5);
+
+/// Decides which connection a call uses.
+#[derive(Clone, Copy)]
+pub(in crate::client) enum Route<'r> {
+    /// The connection of the application's publishes.
+    Publishing,
+    /// The second connection, or the main one if the broker refuses another.
+    Aside,
+    /// The main connection, or the spare one if this call has cost a connection.
+    Reading(&'r Reading),
+}
 
 pub(in crate::client) struct Shared {
     pub(in crate::client) options: ClientOptions,
     pub(in crate::client) state: watch::Sender<State>,
     /// The current connection, set once its topology is restored. Subscriptions restart their consumers on this
     /// connection before the client becomes ready.
-    pub(in crate::client) session: watch::Sender<Option<Session>>,
-    /// The topology to declare on each new connection.
-    pub(in crate::client) declared: RecordedTopology,
+    pub(in crate::client) session: watch::Sender<Option<Arc<Session>>>,
+    pub(in crate::client) topology: Writer,
+    pub(in crate::client) suspects: Suspects,
     pub(in crate::client) subscriptions: Feeds,
     /// Set to `false` to end all subscriptions.
     pub(in crate::client) consuming: watch::Sender<bool>,
-    /// The connection that [`Client::close`](crate::client::Client::close) closes.
-    pub(in crate::client) closing: tokio::sync::Mutex<Option<Connection>>,
+    /// The connections that [`Client::close`](crate::client::Client::close) closes.
+    pub(in crate::client) closing: tokio::sync::Mutex<Vec<Connection>>,
     /// Each task that owns a consumer holds a receiver, until the consumer has ended and its deliveries are settled or
     /// dropped.
     pub(in crate::client) open_consumers: watch::Sender<()>,
@@ -40,20 +61,14 @@ pub(in crate::client) struct Shared {
     pub(in crate::client) recorder: Recorder,
 }
 
-/// A connection of the client and its sequence number. Each reconnect starts a session with a higher number.
-#[derive(Clone)]
-pub(in crate::client) struct Session {
-    pub(in crate::client) connection: Connection,
-    pub(in crate::client) number: u64,
-}
-
 impl Shared {
-    pub(in crate::client) fn new(options: ClientOptions, state: State) -> Self {
+    pub(in crate::client) fn new(options: ClientOptions) -> Self {
         Shared {
+            topology: Writer::new(options.clone()),
             options,
-            state: watch::Sender::new(state),
+            state: watch::Sender::new(State::Connecting),
             session: watch::Sender::new(None),
-            declared: RecordedTopology::default(),
+            suspects: Suspects::default(),
             subscriptions: Feeds::default(),
             consuming: watch::Sender::new(true),
             closing: tokio::sync::Mutex::default(),
@@ -79,18 +94,20 @@ impl Shared {
         changed
     }
 
-    /// Closes the client. Returns the connection if there is one.
-    pub(in crate::client) fn close(&self) -> Option<Connection> {
+    /// Closes the client. Returns its connections, the main one first.
+    pub(in crate::client) fn close(&self) -> Vec<Connection> {
         let old = self.state.send_replace(State::Closed);
         if !old.is_closed() {
             self.options.report(ClientEvent::Closed);
         }
-        drop(self.session.send_replace(None));
+        let session = self.session.send_replace(None);
         self.consuming.send_replace(false);
-        match old {
+        let main = match old {
             State::Ready(connection) => Some(connection),
             State::Connecting | State::Recovering(_) | State::Closed => None,
-        }
+        };
+        let sides = session.iter().flat_map(|session| session.end());
+        main.into_iter().chain(sides).collect()
     }
 
     pub(in crate::client) async fn closed(&self) {
@@ -105,74 +122,151 @@ impl Shared {
         let _ = consuming.wait_for(|consuming| !consuming).await;
     }
 
-    /// Waits until the client is ready, and returns its connection. Returns `None` if the client is closed.
-    pub(in crate::client) async fn connection(&self) -> Option<Connection> {
-        let mut state = self.state.subscribe();
-        let open = |state: &State| match state {
-            // The state stays `Ready` until the recovery task notices that the connection has ended.
-            State::Ready(connection) => connection.is_open(),
-            State::Closed => true,
-            State::Connecting | State::Recovering(_) => false,
-        };
-        match &*state.wait_for(open).await.ok()? {
-            State::Ready(connection) => Some(connection.clone()),
-            _ => None,
+    /// Returns the session if the client is ready.
+    fn ready_session(&self) -> Option<Arc<Session>> {
+        let session = self.session.borrow().clone()?;
+        // The state stays `Ready` until the recovery task notices that the connection has ended.
+        (self.state.borrow().is_ready() && session.main.connection.is_open()).then_some(session)
+    }
+
+    /// With separate connections, waits for the first attempt to open the second one.
+    pub(in crate::client) async fn wait_for_second(&self, session: &Session) {
+        if self.options.publishes_separately() {
+            let _ = timeout(SECOND_WAIT, session.second.get()).await;
         }
     }
 
-    /// Runs `act` on the connection. If `act` fails and the connection has ended, runs `act` again on the next
-    /// connection. `call_deadline` limits only the wait for a connection, so `act` must enforce its own deadline.
-    ///
-    /// An invalid call can make the broker close the connection. The invalid call may come from `act` or from another
-    /// task. This method therefore gives up only after the broker has closed three connections in a row because of an
-    /// error.
+    /// Calls `read` with the pool for publishes on this route, without checking that it is usable.
+    #[inline]
+    pub(in crate::client) fn with_publishing_pool<T>(
+        &self,
+        route: Route<'_>,
+        read: impl FnOnce(&Arc<Pool>) -> Option<T>,
+    ) -> Option<T> {
+        let session = self.session.borrow();
+        let session = session.as_ref()?;
+        match matches!(route, Route::Aside) || self.options.publishes_separately() {
+            true => read(&session.second.pool()?),
+            false => read(&session.main),
+        }
+    }
+
+    /// Returns the pool for the application's publishes, if the client is ready for them.
+    pub(in crate::client) fn pool_now(&self) -> Option<Arc<Pool>> {
+        self.ready_session()?;
+        let pool = self.with_publishing_pool(Route::Publishing, |pool| Some(pool.clone()));
+        pool.filter(|pool| pool.connection.is_open())
+    }
+
+    /// Waits until the client is ready, and returns the pool for this route. Returns `None` if the client is closed.
+    pub(in crate::client) async fn pool(&self, route: Route<'_>) -> Option<Arc<Pool>> {
+        let mut state = self.state.subscribe();
+        while !state.borrow_and_update().is_closed() {
+            if let Some(session) = self.ready_session()
+                && let Some(pool) = self.pool_of(&session, route).await
+            {
+                return Some(pool);
+            }
+            state.changed().await.ok()?;
+        }
+        None
+    }
+
+    /// Returns `None` if the session ends first.
+    pub(in crate::client) async fn pool_of(
+        &self,
+        session: &Session,
+        route: Route<'_>,
+    ) -> Option<Arc<Pool>> {
+        let side = match route {
+            Route::Publishing | Route::Aside if self.options.publishes_separately() => {
+                return session.second.insist().await;
+            }
+            Route::Aside => timeout(SECOND_WAIT, session.second.get())
+                .await
+                .ok()
+                .flatten(),
+            Route::Reading(reading) if self.suspects.contains(reading) => session.spare.get().await,
+            Route::Publishing | Route::Reading(_) => None,
+        };
+        side.or_else(|| (session.main.connection.is_open()).then(|| session.main.clone()))
+    }
+
+    /// Runs `act`, and runs it again while the error is temporary. `call_deadline` limits the wait for a connection and
+    /// the start of each attempt, so `act` must enforce its own deadline.
     pub(in crate::client) async fn on_connection<T, F>(
         &self,
-        act: impl Fn(Connection) -> F,
+        route: Route<'_>,
+        act: impl Fn(Arc<Pool>) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
         let within = self.options.call_deadline();
         let until = Instant::now() + within;
-        let mut last_error = None;
-        let mut refusals = 0;
-        loop {
-            let connection = match timeout_at(until, self.connection()).await {
-                Ok(connection) => connection.ok_or_else(client_closed)?,
-                Err(_) => {
-                    return Err(
-                        last_error.unwrap_or_else(|| Error::timeout(Operation::Connect, within))
-                    );
-                }
+        let mut error = Error::timeout(Operation::Connect, within);
+        let (mut quick, mut slow) = (Backoff::quick(), Backoff::slow());
+        while let Ok(pool) = timeout_at(until, self.pool(route)).await {
+            let pool = pool.ok_or_else(client_closed)?;
+            error = match act(pool.clone()).await {
+                Ok(done) => return Ok(done),
+                Err(error) => error,
             };
-            match act(connection.clone()).await {
-                Err(error) if !connection.is_open() => {
-                    refusals = if is_refused(&error) { refusals + 1 } else { 0 };
-                    if refusals == 3 {
-                        return Err(error);
-                    }
-                    last_error = Some(error);
-                }
-                done => return done,
+            let is_lost = !pool.connection.is_open();
+            let has_cost = is_lost && self.is_accused(route, &error);
+            let delay = match Verdict::of(&error) {
+                _ if is_lost && !has_cost => quick.next(),
+                Verdict::Unavailable if has_cost => slow.next(),
+                Verdict::Unavailable | Verdict::Expired => quick.next(),
+                Verdict::Gone | Verdict::Locked | Verdict::Refused => break,
+            };
+            if !*self.consuming.borrow() && matches!(route, Route::Reading(_))
+                || !pause(delay, until).await
+            {
+                break;
             }
         }
+        Err(error)
     }
 
-    /// Returns why a publish was not sent, after [`on_connection`](Self::on_connection) failed to open a channel.
+    /// Like [`on_connection`](Self::on_connection). If the queue is gone but in the topology, brings it back first.
+    pub(in crate::client) async fn read_queue<T, F>(
+        &self,
+        reading: &Reading,
+        act: impl Fn(Arc<Pool>) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let (route, queue) = (Route::Reading(reading), Key::Queue(reading.1.clone()));
+        match self.on_connection(route, &act).await {
+            Err(error) if Verdict::of(&error) == Verdict::Gone && self.topology.check(&queue) => {}
+            done => return done,
+        }
+        self.topology.healed(&queue).await;
+        self.on_connection(route, &act).await
+    }
+
+    /// Whether the call on this route may be the reason why the broker has closed the connection.
+    pub(in crate::client) fn is_accused(&self, route: Route<'_>, error: &Error) -> bool {
+        let (Route::Reading((method, queue)), Some(closed)) = (route, error.closed()) else {
+            return false;
+        };
+        accuses(closed, *method, self.topology.name(queue).ok().as_ref())
+    }
+
+    /// Returns why a publish was not sent, after it got no channel.
     pub(in crate::client) fn why_no_channel(&self, error: Error) -> NotSentReason {
-        match &*self.state.borrow() {
-            State::Closed => NotSentReason::ClientClosed,
-            State::Ready(connection) => NotSentReason::no_channel(connection, error),
-            State::Connecting | State::Recovering(_) => NotSentReason::Disconnected,
+        match self.pool_now() {
+            Some(pool) => NotSentReason::no_channel(&pool.connection, error),
+            None => self.why_no_connection(),
         }
     }
 
-    /// Returns why a publish was not sent, after the publish timed out waiting for its channel to accept more messages.
-    pub(in crate::client) fn send_timeout_reason(&self) -> NotSentReason {
-        match &*self.state.borrow() {
-            State::Ready(connection) if connection.blocked().is_some() => NotSentReason::Blocked,
-            _ => NotSentReason::Full,
+    pub(in crate::client) fn why_no_connection(&self) -> NotSentReason {
+        match self.state.borrow().is_closed() {
+            true => NotSentReason::ClientClosed,
+            false => NotSentReason::Disconnected,
         }
     }
 
@@ -186,14 +280,6 @@ impl Shared {
     pub(in crate::client) fn count_late_settlement(&self) {
         self.late_settlements.fetch_add(1, Ordering::Relaxed);
     }
-}
-
-/// Whether the broker closed the connection because of an error. A shutdown or a close by an operator (320) does not
-/// count.
-fn is_refused(error: &Error) -> bool {
-    (error.closed()).is_some_and(|closed| {
-        closed.initiator == Initiator::Server && closed.code != ReplyCode::CONNECTION_FORCED
-    })
 }
 
 /// Returns the error for a call on a closed client.
@@ -219,7 +305,7 @@ impl Deref for Handle {
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        // The connection closes in the background when it is dropped.
+        // The connections close in the background when they are dropped.
         drop(self.0.close());
     }
 }

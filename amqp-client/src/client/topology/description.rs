@@ -1,9 +1,12 @@
 //! The exchanges, queues and bindings of a client.
 
+use std::collections::HashSet;
 use std::fmt;
+use std::sync::Arc;
 
-use amqp_codec::{MethodId, ShortStr};
+use amqp_codec::ShortStr;
 
+use super::key::Key;
 use crate::api::{Binding, ExchangeDeclare, QueueDeclare};
 use crate::error::OneLine;
 
@@ -115,34 +118,27 @@ impl Topology {
     }
 
     fn with(mut self, item: Item) -> Self {
-        self.items.retain(|other| !other.is_same(&item));
         self.items.push(item);
         self
     }
 
-    pub(in crate::client) fn into_items(mut self) -> Vec<Item> {
-        sort(&mut self.items);
-        self.items
+    /// Returns the last mention of each item, after the items that it depends on.
+    pub(super) fn into_items(self) -> Vec<(Key, Arc<Item>)> {
+        let mut seen: HashSet<Key> = HashSet::new();
+        let keyed = (self.items.into_iter().rev()).map(|item| (item.key(), Arc::new(item)));
+        let mut items: Vec<_> = keyed.filter(|(key, _)| seen.insert(key.clone())).collect();
+        items.reverse();
+        items.sort_by_key(|(key, _)| key.rank());
+        items
     }
 }
 
-/// Sorts the items so that each item comes after its dependencies.
-pub(in crate::client) fn sort(items: &mut [Item]) {
-    items.sort_by_key(|item| match item {
-        Item::Exchange(_) => 0,
-        Item::Queue { .. } => 1,
-        Item::Binding(_) => 2,
-    });
-}
-
 impl Item {
-    /// The method that declares the item.
-    pub(in crate::client) fn method(&self) -> MethodId {
+    fn key(&self) -> Key {
         match self {
-            Item::Exchange(_) => MethodId::EXCHANGE_DECLARE,
-            Item::Queue { .. } => MethodId::QUEUE_DECLARE,
-            Item::Binding(binding) if binding.binds_queue() => MethodId::QUEUE_BIND,
-            Item::Binding(_) => MethodId::EXCHANGE_BIND,
+            Item::Exchange(declare) => Key::Exchange(declare.method.exchange.clone()),
+            Item::Queue { local, .. } => Key::Queue(local.clone()),
+            Item::Binding(binding) => Key::of_binding(binding),
         }
     }
 
@@ -155,33 +151,53 @@ impl Item {
         }
     }
 
-    /// Whether `self` is a binding from or to `other`. Deleting an exchange or queue also deletes its bindings.
-    pub(in crate::client) fn is_binding_of(&self, other: &Item) -> bool {
-        let Item::Binding(binding) = self else {
-            return false;
-        };
-        let destination = &binding.method.destination;
-        match other {
-            Item::Queue { local, .. } => binding.binds_queue() && destination == local,
-            Item::Exchange(ExchangeDeclare { method, .. }) => {
-                let is_destination = !binding.binds_queue() && *destination == method.exchange;
-                is_destination || binding.method.source == method.exchange
-            }
+    pub(super) fn is_auto_delete(&self) -> bool {
+        match self {
+            Item::Exchange(declare) => declare.method.auto_delete,
+            Item::Queue { declare, .. } => declare.method.auto_delete,
             Item::Binding(_) => false,
         }
     }
 
-    /// Whether both items declare the same exchange, queue or binding. Exchanges and queues are compared only by name.
-    pub(in crate::client) fn is_same(&self, other: &Item) -> bool {
+    pub(super) fn is_server_named(&self) -> bool {
+        matches!(self, Item::Queue { declare, .. } if declare.method.queue.is_empty())
+    }
+
+    pub(super) fn is_exclusive(&self) -> bool {
+        matches!(self, Item::Queue { declare, .. } if declare.method.exclusive)
+    }
+
+    /// Whether the item creates a queue that is neither durable nor exclusive.
+    pub(super) fn is_transient_and_shared(&self) -> bool {
+        matches!(self, Item::Queue { declare, .. } if !declare.method.durable)
+            && !self.is_exclusive()
+            && !self.is_passive()
+    }
+
+    pub(super) fn delays_messages(&self) -> bool {
+        matches!(self, Item::Exchange(declare) if declare.method.kind == "x-delayed-message")
+    }
+
+    /// Returns a copy in which the queue has its name at the broker.
+    pub(super) fn with_queue_name(&self, name: ShortStr<'static>) -> Item {
+        let mut item = self.clone();
+        match &mut item {
+            Item::Queue { declare, .. } => declare.method.queue = name,
+            Item::Binding(binding) => binding.method.destination = name,
+            Item::Exchange(_) => {}
+        }
+        item
+    }
+
+    /// Whether two items with the same key ask the same of the broker, and have the same mistakes.
+    pub(super) fn asks_the_same(&self, other: &Item) -> bool {
         match (self, other) {
-            (Item::Exchange(one), Item::Exchange(other)) => {
-                one.method.exchange == other.method.exchange
+            (Item::Exchange(one), Item::Exchange(other)) => one.method() == other.method(),
+            (Item::Queue { declare: one, .. }, Item::Queue { declare: other, .. }) => {
+                one.method() == other.method()
             }
-            (Item::Queue { local: one, .. }, Item::Queue { local: other, .. }) => one == other,
-            (Item::Binding(one), Item::Binding(other)) => {
-                one.binds_queue() == other.binds_queue() && one.method == other.method
-            }
-            _ => false,
+            (Item::Binding(one), Item::Binding(other)) => one.check() == other.check(),
+            (Item::Exchange(_) | Item::Queue { .. } | Item::Binding(_), _) => false,
         }
     }
 }

@@ -1,5 +1,17 @@
 //! Exchanges, queues and bindings: their description, and how they are declared and restored.
+//!
+//! An *item* is an exchange, a queue or a binding. The [`record`] holds the items that the broker should have. The
+//! [`plan`] decides, without I/O, which [`job`] brings the broker closer to it. The [`writer`] runs the jobs.
+//!
+//! The *local name* of a queue is the name that the application uses. A server-named queue has a different name at the
+//! broker, and that name can change after a reconnect.
 
-pub(super) mod declare;
 pub(super) mod description;
+mod job;
+pub(super) mod key;
+mod order;
+pub(super) mod plan;
+mod record;
+mod repairs;
 pub(super) mod undeclared;
+pub(super) mod writer;

@@ -1,13 +1,16 @@
 //! The errors that can occur while a topology is declared.
 
+use std::sync::Arc;
+
 use amqp_codec::ReplyCode;
 
 use super::description::Item;
-use crate::error::{Chain, Error};
+use crate::client::session::errors::refuses_transient_queues;
+use crate::error::{Chain, Error, ErrorKind};
 
 /// A part of a topology that could not be declared.
 #[derive(Debug, thiserror::Error)]
-#[error("{what} cannot be declared{}", because(.argument))]
+#[error("{what} cannot be declared{}", because(.argument, .error))]
 #[non_exhaustive]
 pub struct NotDeclared {
     /// The type and name of the part, for example `the queue 'billing'`.
@@ -27,9 +30,9 @@ pub enum TopologyError {
     /// These parts could not be declared. The other parts are declared.
     #[error("{}", list(.0))]
     Parts(Vec<NotDeclared>),
-    /// The client is closed, the client did not connect in time, or a declaration made the broker close the connection
-    /// three times in a row. For example, RabbitMQ 3.10 closes the connection if an exchange type is unknown. Some
-    /// parts may already be declared.
+    /// The client is closed, the client did not connect in time, or the broker has refused a part by closing the
+    /// connection. For example, RabbitMQ 4.3 does that for a queue that is neither durable nor exclusive. The text then
+    /// names all parts that have failed. Other parts may be declared.
     #[error(transparent)]
     Connection(Error),
 }
@@ -43,9 +46,35 @@ impl From<TopologyError> for Error {
     }
 }
 
-fn because(argument: &Option<String>) -> String {
+impl TopologyError {
+    /// Returns `None` if there are no failures.
+    pub(in crate::client) fn of(failures: Vec<(Arc<Item>, Error)>) -> Option<Self> {
+        let failures = failures.into_iter();
+        let parts: Vec<_> = failures
+            .map(|(item, error)| NotDeclared::new(&item, error))
+            .collect();
+        let fatal = (parts.iter()).find(|part| part.error.kind() == ErrorKind::ConnectionClosed);
+        match fatal.and_then(|part| part.error.closed()) {
+            Some(closed) => {
+                let texts: Vec<_> = parts.iter().map(NotDeclared::to_string).collect();
+                let error = Error::closed_because(texts.join("; "), closed);
+                Some(TopologyError::Connection(error))
+            }
+            None => (!parts.is_empty()).then_some(TopologyError::Parts(parts)),
+        }
+    }
+}
+
+pub(super) fn unnamed_queue_error() -> Error {
+    Error::other("the server-named queue is not declared")
+}
+
+fn because(argument: &Option<String>, error: &Error) -> String {
     match argument {
         Some(argument) => format!(" because its argument '{argument}' differs"),
+        None if error.closed().is_some_and(refuses_transient_queues) => {
+            " because the broker refuses transient queues: make it durable() or exclusive()".into()
+        }
         None => String::new(),
     }
 }

@@ -1,7 +1,7 @@
 use amqp_codec::{ShortStr, TooLong};
 use tokio::time::{Instant, timeout_at};
 
-use super::Publisher;
+use super::{Publisher, no_room};
 use crate::client::observe::trace::PublishRecord;
 use crate::client::publish::failure::{
     FailureReason, Invalid, PublishFailure, Published, publication,
@@ -51,7 +51,7 @@ impl Batch {
             .push(publication(exchange, routing_key, message));
     }
 
-    /// Publishes the messages on a new channel, and returns their results in the same order. The
+    /// Publishes the messages on a channel of their own, and returns their results in the same order. The
     /// publisher's [deadline](Publisher::deadline) applies to the batch as a whole.
     ///
     /// # Cancel safety
@@ -64,10 +64,13 @@ impl Batch {
             messages,
         } = self;
         let until = Instant::now() + publisher.options.deadline;
-        let channel = publisher.channel(None, until).await;
+        let channel = match publisher.pool(until).await {
+            Ok(pool) => publisher.channel(&pool, None, until).await,
+            Err(reason) => Err(reason),
+        };
         let mut sent = Vec::with_capacity(messages.len());
         for (mut publication, invalid) in messages {
-            let id = publisher.apply_defaults(&mut publication.message);
+            let id = (publisher.options.defaults).prepare(&publisher.client, &mut publication);
             let record = PublishRecord::new(&publisher.client, &publication);
             let confirm = match (invalid, &channel) {
                 (Some(error), _) => Err(FailureReason::Invalid(*error)),
@@ -75,9 +78,7 @@ impl Batch {
                 (None, Ok(channel)) if Instant::now() < until => {
                     publisher.send(channel, publication.clone(), until).await
                 }
-                (None, Ok(_)) => Err(FailureReason::NotSent(
-                    publisher.client.send_timeout_reason(),
-                )),
+                (None, Ok(channel)) => Err(no_room(channel)),
             };
             sent.push((id, record, publication, confirm));
         }

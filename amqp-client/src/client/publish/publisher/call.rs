@@ -1,16 +1,17 @@
 //! The retry loop for a single call of [`Publisher::publish`].
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use amqp_codec::{MethodId, ReplyCode, ShortStr};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Publisher, Unroutable};
-use crate::api::ConfirmChannel;
+use super::{Publisher, Unroutable, not_sent};
 use crate::client::publish::failure::{FailureReason, Invalid, NotSentReason, PublishFailure};
+use crate::client::publish::prepare::avoid_false_return;
 use crate::client::session::backoff::{Backoff, pause};
-use crate::error::{Chain, Closed, Initiator, NotSent};
+use crate::client::session::errors::Verdict;
+use crate::client::session::lazy::Opened;
+use crate::client::session::pool::Lease;
+use crate::client::topology::key::Key;
+use crate::error::{Chain, Closed, Initiator, NotSent, UsageError};
 use crate::message::{Message, Publication, Unsent};
 use crate::outcome::{Outcome, UnknownReason};
 
@@ -24,6 +25,10 @@ pub(super) struct Call<'p> {
     /// this field, because a nack does not prove that the earlier attempt failed. For example, the deduplication plugin
     /// nacks a message that the broker already has.
     unknown: Option<UnknownReason>,
+    /// The number of attempts that may have left a copy in a queue.
+    attempts: u32,
+    /// Whether the call has made the topology check a missing exchange.
+    has_checked: bool,
     /// Whether an attempt was nacked. If the message was routed to several queues, some of them may have it.
     nacked: bool,
     /// Whether the next attempt uses a dedicated channel. Set when a publish made the broker close the channel, and the
@@ -39,6 +44,8 @@ impl<'p> Call<'p> {
             publisher,
             until: began + publisher.options.deadline,
             unknown: None,
+            attempts: 0,
+            has_checked: false,
             nacked: false,
             dedicated: false,
             rerouted_from: None,
@@ -51,7 +58,7 @@ impl<'p> Call<'p> {
         mut self,
         mut unsent: Unsent,
         invalid: Invalid,
-        first: Option<(Arc<ConfirmChannel>, Result<Outcome, NotSent>)>,
+        first: Option<(Opened<Lease>, Result<Outcome, NotSent>)>,
     ) -> Result<(), PublishFailure> {
         let (mut publication, mut reason) = match (invalid, first) {
             (Some(error), _) => {
@@ -67,17 +74,18 @@ impl<'p> Call<'p> {
                 )
             }
             (None, Some((channel, Err(reason)))) => {
-                let reason = self.publisher.not_sent(reason, &channel);
+                let reason = not_sent(reason, &channel, unsent.publication());
                 // Only `Invalid` is final. For any other reason, the next attempt starts without a delay.
                 let is_final = matches!(reason, FailureReason::Invalid(_));
                 (unsent.take(), is_final.then_some(reason))
             }
         };
-        let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(5));
+        let mut backoff = Backoff::quick();
         loop {
             if let Some(last) = reason {
                 if let Err(last) = self.reroute(last, &mut publication)
-                    && !(self.should_retry(&last) && pause(backoff.next(), self.until).await)
+                    && !(self.should_retry(&last, &publication)
+                        && pause(backoff.next(), self.until).await)
                 {
                     return Err(self.failure(last, publication));
                 }
@@ -95,14 +103,19 @@ impl<'p> Call<'p> {
             publisher, until, ..
         } = *self;
         let not_sent = FailureReason::NotSent;
+        let pool = publisher.pool(until).await.map_err(not_sent)?;
+        // An exchange that has just come back routes wrongly until it has its bindings.
+        let exchange = Key::Exchange(publication.exchange.clone());
+        let _ = timeout_at(until, publisher.client.topology.healed(&exchange)).await;
         // The permit is held until the outcome is known.
         let mut _permit = None;
         if self.dedicated {
-            let permit = timeout_at(until, publisher.channels.dedicated.acquire()).await;
+            let permit = timeout_at(until, pool.dedicated.acquire()).await;
             _permit = Some(permit.map_err(|_| not_sent(NotSentReason::Full))?);
         }
         let exchange = (!self.dedicated).then_some(&publication.exchange);
-        let channel = publisher.channel(exchange, until).await.map_err(not_sent)?;
+        let channel = publisher.channel(&pool, exchange, until).await;
+        let channel = channel.map_err(not_sent)?;
         let mut copy = publication.clone();
         if publisher.options.mark_duplicates && (self.nacked || self.unknown.is_some()) {
             copy.message = copy.message.header(POSSIBLE_DUPLICATE, true);
@@ -111,26 +124,27 @@ impl<'p> Call<'p> {
         match timeout_at(until, confirm).await {
             Ok(Outcome::Acked) => Ok(()),
             Ok(outcome) => Err(self.record_outcome(&outcome, &channel)),
-            Err(_) => Err(self.record_unknown(UnknownReason::TimedOut)),
+            Err(_) => {
+                self.attempts += 1;
+                Err(self.record_unknown(UnknownReason::TimedOut))
+            }
         }
     }
 
     /// Records an outcome other than `Acked`, and returns its failure reason. If the next attempt needs a new channel,
-    /// removes `channel` from the shared channels.
-    fn record_outcome(
-        &mut self,
-        outcome: &Outcome,
-        channel: &Arc<ConfirmChannel>,
-    ) -> FailureReason {
+    /// discards `channel`.
+    fn record_outcome(&mut self, outcome: &Outcome, channel: &Opened<Lease>) -> FailureReason {
         self.nacked |= matches!(outcome, Outcome::Nacked(_));
-        let channels = &self.publisher.channels;
         match outcome {
-            Outcome::Nacked(_) if self.publisher.options.new_channel_after_nack => {
-                channels.remove(channel);
+            Outcome::Nacked(publication) if self.publisher.options.new_channel_after_nack => {
+                channel.discard(&publication.exchange);
             }
-            Outcome::Unknown { reason, .. } => {
+            Outcome::Unknown {
+                reason,
+                publication,
+            } => {
                 if reason.closed().is_some() {
-                    channels.remove(channel);
+                    channel.discard(&publication.exchange);
                 }
                 match reason {
                     // The message itself is invalid, so no earlier attempt can have succeeded.
@@ -147,7 +161,13 @@ impl<'p> Call<'p> {
             }
             Outcome::Acked | Outcome::Returned(_) | Outcome::Nacked(_) => {}
         }
-        match FailureReason::of(outcome) {
+        let reason = FailureReason::of(outcome);
+        let left_no_copy = matches!(
+            reason,
+            FailureReason::NotSent(_) | FailureReason::Unroutable { .. }
+        );
+        self.attempts += u32::from(!left_no_copy);
+        match reason {
             FailureReason::Unknown(reason) => self.record_unknown(reason),
             reason => reason,
         }
@@ -182,14 +202,26 @@ impl<'p> Call<'p> {
                 let exchange = std::mem::replace(&mut publication.exchange, exchange);
                 let routing_key = std::mem::replace(&mut publication.routing_key, routing_key);
                 self.rerouted_from = Some((exchange, routing_key));
+                avoid_false_return(&self.publisher.client, publication);
                 Ok(())
             }
         }
     }
 
     /// Whether another attempt may succeed.
-    fn should_retry(&self, reason: &FailureReason) -> bool {
+    fn should_retry(&mut self, reason: &FailureReason, publication: &Publication) -> bool {
+        let Publisher { client, options } = self.publisher;
+        let may_send_again = self.attempts < options.attempts;
         match reason {
+            FailureReason::Invalid(UsageError::ChannelClosed(closed))
+                if Verdict::of_close(closed) == Verdict::Gone && !self.has_checked =>
+            {
+                self.has_checked = true;
+                let exchange = Key::Exchange(publication.exchange.clone());
+                // The broker may have routed the message before it lost the exchange.
+                client.topology.check(&exchange) && may_send_again && !options.report_unknown
+            }
+            _ if !may_send_again => false,
             FailureReason::Unroutable { .. } | FailureReason::Invalid(_) => false,
             FailureReason::Rejected => true,
             FailureReason::Unknown(_) => !self.publisher.options.report_unknown,
@@ -205,6 +237,8 @@ impl<'p> Call<'p> {
         if let Some((exchange, routing_key)) = self.rerouted_from {
             publication.exchange = exchange;
             publication.routing_key = routing_key;
+            // Only a mandatory message is rerouted.
+            publication.message.set_mandatory();
         }
         let reason = match self.unknown {
             Some(reason) => {
@@ -233,7 +267,9 @@ fn empty_publication() -> Publication {
     }
 }
 
-/// Whether the broker closed the channel because of a publish.
+/// Whether the broker closed the channel because of one of its publishes. An expired secret fails them all.
 fn is_caused_by_publish(closed: &Closed) -> bool {
-    closed.initiator == Initiator::Server && closed.method == Some(MethodId::BASIC_PUBLISH)
+    closed.initiator == Initiator::Server
+        && closed.method == Some(MethodId::BASIC_PUBLISH)
+        && Verdict::of_close(closed) != Verdict::Expired
 }

@@ -1,0 +1,144 @@
+//! A shared channel that its first user opens.
+
+use std::ops::Deref;
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::error::Error;
+
+/// A value that a task of its own opens. The next caller can therefore use it even if the first one gives up.
+pub(in crate::client) struct Opening<T>(Arc<Cell<T>>);
+
+/// A handle to a value that is open.
+pub(in crate::client) struct Opened<T>(Arc<Cell<T>>);
+
+struct Cell<T> {
+    result: OnceLock<Result<T, Error>>,
+    is_set: Notify,
+}
+
+impl<T> Cell<T> {
+    fn new(result: OnceLock<Result<T, Error>>) -> Arc<Self> {
+        let is_set = Notify::new();
+        Arc::new(Cell { result, is_set })
+    }
+}
+
+impl<T: Send + Sync + 'static> Opening<T> {
+    pub(super) fn new() -> Self {
+        Opening(Cell::new(OnceLock::new()))
+    }
+
+    pub(super) fn start(&self, open: impl Future<Output = Result<T, Error>> + Send + 'static) {
+        let cell = self.0.clone();
+        tokio::spawn(async move {
+            let _ = cell.result.set(open.await);
+            cell.is_set.notify_waiters();
+        });
+    }
+
+    pub(super) async fn wait(self) -> Result<Opened<T>, Error> {
+        loop {
+            let is_set = self.0.is_set.notified();
+            match self.0.result.get() {
+                Some(Ok(_)) => return Ok(Opened(self.0.clone())),
+                Some(Err(error)) => return Err(error.duplicate()),
+                None => is_set.await,
+            }
+        }
+    }
+
+    #[inline]
+    pub(super) fn opened(&self) -> Option<Opened<T>> {
+        matches!(self.0.result.get(), Some(Ok(_))).then(|| Opened(self.0.clone()))
+    }
+
+    /// Whether opening has failed, or the value is no longer usable.
+    pub(super) fn is_spent(&self, is_usable: impl FnOnce(&T) -> bool) -> bool {
+        (self.0.result.get()).is_some_and(|result| !result.as_ref().is_ok_and(is_usable))
+    }
+
+    pub(super) fn is(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.0.result.get().is_some()
+    }
+
+    /// Whether nobody uses the value, or waits for it.
+    pub(super) fn is_unused(&self) -> bool {
+        Arc::strong_count(&self.0) == 1
+    }
+}
+
+impl<T> Clone for Opening<T> {
+    fn clone(&self) -> Self {
+        Opening(self.0.clone())
+    }
+}
+
+impl<T> Opened<T> {
+    pub(in crate::client) fn new(value: T) -> Self {
+        Opened(Cell::new(OnceLock::from(Ok(value))))
+    }
+
+    pub(super) fn is_of(&self, opening: &Opening<T>) -> bool {
+        Arc::ptr_eq(&self.0, &opening.0)
+    }
+}
+
+impl<T> Deref for Opened<T> {
+    type Target = T;
+
+    #[inline]
+    #[expect(clippy::expect_used, reason = "no input decides this")]
+    fn deref(&self) -> &T {
+        let value = self.0.result.get().and_then(|result| result.as_ref().ok());
+        value.expect("only a cell with a value becomes `Opened`")
+    }
+}
+
+/// The place of one shared value, which is opened again when it is no longer usable.
+pub(in crate::client) struct Slot<T>(Mutex<Option<Opening<T>>>);
+
+impl<T> Default for Slot<T> {
+    fn default() -> Self {
+        Slot(Mutex::new(None))
+    }
+}
+
+impl<T: Send + Sync + 'static> Slot<T> {
+    pub(in crate::client) async fn get<F>(
+        &self,
+        is_usable: impl FnOnce(&T) -> bool,
+        open: impl FnOnce() -> F,
+    ) -> Result<Opened<T>, Error>
+    where
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        let (opening, replaced) = {
+            let mut slot = self.0.lock();
+            match &*slot {
+                Some(opening) if !opening.is_spent(is_usable) => (opening.clone(), None),
+                _ => {
+                    let opening = Opening::new();
+                    (opening.clone(), Some(slot.replace(opening)))
+                }
+            }
+        };
+        if let Some(old) = replaced {
+            drop(old);
+            opening.start(open());
+        }
+        opening.wait().await
+    }
+
+    /// Makes the next caller open a new value, unless `broken` is replaced already.
+    pub(in crate::client) fn discard(&self, broken: &Opened<T>) {
+        let old = self.0.lock().take_if(|opening| broken.is_of(opening));
+        drop(old);
+    }
+}

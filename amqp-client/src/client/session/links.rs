@@ -1,0 +1,134 @@
+//! The connections of a client at one time.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use super::pool::Pool;
+use crate::api::Connection;
+
+/// A main connection, and the connections that live beside it. They end with it, so that nothing is published before
+/// the topology is restored.
+pub(in crate::client) struct Session {
+    /// Starts at 1, and grows with each reconnect.
+    pub(in crate::client) number: u64,
+    /// For the topology and the consumers, and by default for publishers.
+    pub(in crate::client) main: Arc<Pool>,
+    /// For the publishes that must not block the consumers.
+    pub(in crate::client) second: Side,
+    /// For the calls that have cost a connection before.
+    pub(in crate::client) spare: Side,
+}
+
+/// A connection that is opened when somebody wants it.
+#[derive(Default)]
+pub(in crate::client) struct Side(watch::Sender<Phase>);
+
+#[derive(Clone, Default)]
+pub(super) enum Phase {
+    #[default]
+    Unused,
+    Wanted,
+    Open(Arc<Pool>),
+    /// The last attempt has failed for this reason, and the next one is not due.
+    Failed(String),
+    Ended,
+}
+
+impl Session {
+    pub(super) fn new(number: u64, main: Arc<Pool>) -> Arc<Self> {
+        Arc::new(Session {
+            number,
+            main,
+            second: Side::default(),
+            spare: Side::default(),
+        })
+    }
+
+    /// The pools on which messages may be published.
+    pub(in crate::client) fn publishing_pools(&self) -> impl Iterator<Item = Arc<Pool>> + use<> {
+        [Some(self.main.clone()), self.second.pool()]
+            .into_iter()
+            .flatten()
+    }
+
+    /// Opens no more connections. Returns those beside the main one.
+    pub(super) fn end(&self) -> Vec<Connection> {
+        let phases = [&self.second, &self.spare].map(|side| side.0.send_replace(Phase::Ended));
+        let connections = phases.into_iter().filter_map(|phase| match phase {
+            Phase::Open(pool) if pool.connection.is_open() => Some(pool.connection.clone()),
+            Phase::Open(_) | Phase::Unused | Phase::Wanted | Phase::Failed(_) | Phase::Ended => {
+                None
+            }
+        });
+        connections.collect()
+    }
+}
+
+impl Side {
+    #[inline]
+    pub(in crate::client) fn pool(&self) -> Option<Arc<Pool>> {
+        match &*self.0.borrow() {
+            Phase::Open(pool) => Some(pool.clone()),
+            Phase::Unused | Phase::Wanted | Phase::Failed(_) | Phase::Ended => None,
+        }
+    }
+
+    /// Returns why the connection is not open, or `None` if it is.
+    pub(in crate::client) fn trouble(&self) -> Option<String> {
+        match &*self.0.borrow() {
+            Phase::Open(pool) if pool.connection.is_open() => None,
+            Phase::Failed(error) => Some(error.clone()),
+            Phase::Open(_) | Phase::Unused | Phase::Wanted | Phase::Ended => {
+                Some("connecting".to_owned())
+            }
+        }
+    }
+
+    /// Opens the connection if necessary. Returns `None` if that fails, or if the session ends.
+    pub(in crate::client) async fn get(&self) -> Option<Arc<Pool>> {
+        self.wait(|phase| matches!(phase, Phase::Failed(_) | Phase::Ended))
+            .await
+    }
+
+    /// Like [`get`](Self::get), but waits through failed attempts.
+    pub(super) async fn insist(&self) -> Option<Arc<Pool>> {
+        self.wait(|phase| matches!(phase, Phase::Ended)).await
+    }
+
+    async fn wait(&self, gives_up: fn(&Phase) -> bool) -> Option<Arc<Pool>> {
+        let mut phases = self.0.subscribe();
+        loop {
+            self.set_if(|phase| matches!(phase, Phase::Unused), Phase::Wanted);
+            let phase = phases.borrow_and_update().clone();
+            match phase {
+                Phase::Open(pool) if pool.connection.is_open() => return Some(pool),
+                phase if gives_up(&phase) => return None,
+                Phase::Unused => continue,
+                Phase::Open(_) | Phase::Wanted | Phase::Failed(_) | Phase::Ended => {}
+            }
+            phases.changed().await.ok()?;
+        }
+    }
+
+    pub(super) async fn wanted(&self) {
+        let mut phases = self.0.subscribe();
+        // The wait cannot fail, because `self` owns the sender.
+        let _ = phases.wait_for(|it| matches!(it, Phase::Wanted)).await;
+    }
+
+    pub(super) fn set(&self, phase: Phase) {
+        self.set_if(|phase| !matches!(phase, Phase::Ended), phase);
+    }
+
+    fn set_if(&self, may_change: fn(&Phase) -> bool, mut phase: Phase) {
+        // The old phase may hold a connection, so it is dropped outside of the lock.
+        self.0.send_if_modified(|current| {
+            let changes = may_change(current);
+            if changes {
+                std::mem::swap(current, &mut phase);
+            }
+            changes
+        });
+    }
+}

@@ -1,0 +1,381 @@
+//! The channels of one connection. Every channel of the client comes from here.
+//!
+//! Publishers share one channel for each exchange, so that a refused publish does not affect other exchanges. A shared
+//! channel is *retired* when another caller needs its place: it takes no new publishes, and becomes *idle* when its
+//! last user is done. An idle channel can serve any exchange without a round trip.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Deref;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use amqp_codec::{MethodId, ShortStr};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::lazy::{Opened, Opening};
+use crate::api::{Channel, ConfirmChannel, Connection};
+use crate::config::ConfirmOptions;
+use crate::error::{Error, Operation, UsageError};
+
+/// With this many channels for publishing, the pool prefers an unused one to a new one.
+const ENOUGH: usize = 64;
+
+/// The number of idle channels that stay open.
+const MAX_IDLE: usize = 16;
+
+/// The number of publishes that are retried on channels of their own at the same time.
+const MAX_DEDICATED: usize = 16;
+
+/// A retired channel may wait long for its confirms. After this time, a waiting caller retires another one.
+const RETIRE_NEXT: Duration = Duration::from_millis(100);
+
+/// How long `Health` reports that a publisher got no channel.
+const ERROR_REPORT_TIME: Duration = Duration::from_secs(10);
+
+pub(in crate::client) struct Pool {
+    pub(in crate::client) connection: Connection,
+    /// Limits the publishes that look for the cause of a closed channel.
+    pub(in crate::client) dedicated: Semaphore,
+    /// How long a caller without a deadline of its own waits for a channel.
+    patience: Duration,
+    channel_max: u16,
+    state: Mutex<State>,
+    /// Counts the channels for publishing, with one more for the pool.
+    seats: Arc<()>,
+    /// Callers wait in the order of their arrival. Consumers and the topology do not wait behind publishers.
+    publishing_turn: tokio::sync::Mutex<()>,
+    urgent_turn: tokio::sync::Mutex<()>,
+    /// A channel has closed, or has become idle.
+    freed: Notify,
+}
+
+/// Dropping a channel wakes tasks, and dropping a lease takes the lock. Both happen outside of the lock.
+#[derive(Default)]
+struct State {
+    shared: BTreeMap<ShortStr<'static>, Vec<(ConfirmOptions, Opening<Lease>)>>,
+    /// The search for a channel to retire continues after this exchange.
+    last_retired: ShortStr<'static>,
+    idle: VecDeque<(ConfirmOptions, ConfirmChannel, Seat)>,
+    error: Option<(Instant, Error)>,
+}
+
+/// Makes a channel count as one for publishing.
+#[derive(Clone)]
+pub(in crate::client) struct Seat {
+    _counted: Arc<()>,
+}
+
+/// A channel in confirm mode that goes back to the pool when it is dropped.
+pub(in crate::client) struct Lease {
+    channel: ConfirmChannel,
+    options: ConfirmOptions,
+    seat: Seat,
+    pool: Weak<Pool>,
+    is_discarded: AtomicBool,
+}
+
+enum Found<F> {
+    Idle(ConfirmChannel),
+    New(F),
+}
+
+impl Pool {
+    pub(super) fn new(connection: Connection, patience: Duration) -> Arc<Self> {
+        Arc::new(Pool {
+            channel_max: connection.negotiated().map_or(0, |it| it.channel_max),
+            connection,
+            dedicated: Semaphore::new(MAX_DEDICATED),
+            patience,
+            state: Mutex::default(),
+            seats: Arc::default(),
+            publishing_turn: tokio::sync::Mutex::default(),
+            urgent_turn: tokio::sync::Mutex::default(),
+            freed: Notify::new(),
+        })
+    }
+
+    pub(in crate::client) fn channel_max(&self) -> usize {
+        self.channel_max.into()
+    }
+
+    /// Opens a channel for a consumer or for the topology.
+    pub(in crate::client) async fn channel(&self) -> Result<Channel, Error> {
+        let until = Instant::now() + self.patience;
+        let start = || self.connection.start_channel();
+        self.in_turn(&self.urgent_turn, until, start).await?.await
+    }
+
+    /// Opens a channel for publishing that the caller keeps.
+    pub(in crate::client) async fn publishing_channel(&self) -> Result<(Channel, Seat), Error> {
+        let until = Instant::now() + self.patience;
+        let opened = async {
+            let start = || self.start_for_publishing();
+            let (opening, seat) = self.in_turn(&self.publishing_turn, until, start).await?;
+            Ok((opening.await?, seat))
+        };
+        self.noted(opened.await)
+    }
+
+    /// Lends a channel in confirm mode. Waits for a free place up to `until`.
+    pub(in crate::client) async fn lease(
+        self: &Arc<Self>,
+        options: &ConfirmOptions,
+        until: Instant,
+    ) -> Result<Lease, Error> {
+        let find = || match self.reuse(options) {
+            Some((channel, seat)) => Ok((Found::Idle(channel), seat)),
+            None => (self.start_for_publishing()).map(|(it, seat)| (Found::New(it), seat)),
+        };
+        let leased = async {
+            let (found, seat) = self.in_turn(&self.publishing_turn, until, find).await?;
+            let channel = match found {
+                Found::Idle(channel) => channel,
+                Found::New(opening) => opening.await?.confirm_select_with(options.clone()).await?,
+            };
+            Ok(Lease {
+                channel,
+                options: options.clone(),
+                seat,
+                pool: Arc::downgrade(self),
+                is_discarded: AtomicBool::new(false),
+            })
+        };
+        self.noted(leased.await)
+    }
+
+    /// Returns the shared channel for this exchange, without checking that it is still open.
+    #[inline]
+    pub(in crate::client) fn cached(
+        &self,
+        exchange: &ShortStr<'static>,
+        options: &ConfirmOptions,
+    ) -> Option<Opened<Lease>> {
+        let state = self.state.lock();
+        let channels = state.shared.get(exchange)?;
+        channels.iter().find(|it| it.0 == *options)?.1.opened()
+    }
+
+    /// Returns the shared channel for this exchange, and opens it if necessary.
+    pub(in crate::client) async fn shared(
+        self: &Arc<Self>,
+        exchange: &ShortStr<'static>,
+        options: &ConfirmOptions,
+    ) -> Result<Opened<Lease>, Error> {
+        let (opening, is_new, spent) = {
+            let mut state = self.state.lock();
+            let channels = state.shared.entry(exchange.clone()).or_default();
+            let is_spent = |it: &mut (_, Opening<Lease>)| it.1.is_spent(Lease::is_usable);
+            let spent: Vec<_> = channels.extract_if(.., is_spent).collect();
+            let found = channels.iter().find(|it| it.0 == *options);
+            let is_new = found.is_none();
+            let opening = found.map_or_else(Opening::new, |it| it.1.clone());
+            if is_new {
+                channels.push((options.clone(), opening.clone()));
+            }
+            (opening, is_new, spent)
+        };
+        drop(spent);
+        if is_new {
+            let (pool, exchange, options) = (self.clone(), exchange.clone(), options.clone());
+            let (until, this) = (Instant::now() + self.patience, opening.clone());
+            opening.start(async move {
+                let leased = pool.lease(&options, until).await;
+                if leased.is_err() {
+                    let failed = pool.state.lock().take(&exchange, |it| it.is(&this));
+                    drop(failed);
+                }
+                leased
+            });
+        }
+        opening.wait().await
+    }
+
+    /// Closes the unused channels that a burst has left behind.
+    pub(super) fn trim(&self) {
+        while self.seats_taken() > ENOUGH + MAX_IDLE && self.retire(Opening::is_unused) {}
+    }
+
+    pub(super) fn channel_closed(&self) {
+        self.freed.notify_waiters();
+    }
+
+    /// Returns why a publisher got no channel, if that was recent and no other one has got one since.
+    pub(in crate::client) fn recent_error(&self) -> Option<Error> {
+        let state = self.state.lock();
+        let (at, error) = state.error.as_ref()?;
+        (at.elapsed() < ERROR_REPORT_TIME).then(|| error.duplicate())
+    }
+
+    /// The error for a caller whose deadline has passed while it waited for a channel.
+    pub(in crate::client) fn late(&self, after: Duration) -> Error {
+        let timeout = || Error::timeout(Operation::Reply(MethodId::CHANNEL_OPEN), after);
+        self.recent_error().unwrap_or_else(timeout)
+    }
+
+    /// Calls `find` when it is the caller's turn, and again until the connection has room.
+    async fn in_turn<T>(
+        &self,
+        turn: &tokio::sync::Mutex<()>,
+        until: Instant,
+        mut find: impl FnMut() -> Result<T, UsageError>,
+    ) -> Result<T, Error> {
+        let is_publisher = std::ptr::eq(turn, &self.publishing_turn);
+        let found = async {
+            let _turn = turn.lock().await;
+            loop {
+                let freed = self.freed.notified();
+                match find() {
+                    Err(UsageError::TooManyChannels { .. }) => {}
+                    found => return found,
+                }
+                if !self.make_room() && is_publisher {
+                    self.state.lock().error = Some((Instant::now(), self.full().into()));
+                }
+                let _ = timeout(RETIRE_NEXT, freed).await;
+            }
+        };
+        let found = timeout_at(until, found).await;
+        Ok(found.unwrap_or_else(|_| Err(self.full()))?)
+    }
+
+    /// Publishers leave a few channels to consumers and repairs, unless they have none at all.
+    fn start_for_publishing(
+        &self,
+    ) -> Result<(impl Future<Output = Result<Channel, Error>> + use<>, Seat), UsageError> {
+        let reserve = (self.channel_max() / 8).min(32);
+        let is_full = self.connection.open_channels() + reserve >= self.channel_max();
+        if is_full && self.seats_taken() > 0 && self.connection.is_open() {
+            return Err(self.full());
+        }
+        let _counted = self.seats.clone();
+        Ok((self.connection.start_channel()?, Seat { _counted }))
+    }
+
+    fn reuse(&self, options: &ConfirmOptions) -> Option<(ConfirmChannel, Seat)> {
+        let take_idle = || loop {
+            let (_, channel, seat) = {
+                let idle = &mut self.state.lock().idle;
+                idle.remove(idle.iter().position(|it| it.0 == *options)?)?
+            };
+            if channel.close_reason().is_none() {
+                return Some((channel, seat));
+            }
+        };
+        take_idle().or_else(|| {
+            let has_retired = self.seats_taken() >= ENOUGH && self.retire(Opening::is_unused);
+            has_retired.then(take_idle)?
+        })
+    }
+
+    /// Closes an idle channel, or retires a shared one. Returns `false` if there is neither.
+    fn make_room(&self) -> bool {
+        let idle = self.state.lock().idle.pop_front();
+        idle.is_some() || self.retire(Opening::is_unused) || self.retire(Opening::is_done)
+    }
+
+    /// Retires the next shared channel that fits. Returns `false` if none does.
+    fn retire(&self, fits: fn(&Opening<Lease>) -> bool) -> bool {
+        let retired = {
+            let mut state = self.state.lock();
+            let last = &state.last_retired;
+            let later = state.shared.range(last.clone()..).filter(|it| it.0 != last);
+            let mut exchanges = later.chain(state.shared.range(..=last.clone()));
+            let found = exchanges.find(|(_, channels)| channels.iter().any(|it| fits(&it.1)));
+            found.map(|it| it.0.clone()).and_then(|exchange| {
+                state.last_retired = exchange.clone();
+                state.take(&exchange, fits)
+            })
+        };
+        retired.is_some()
+    }
+
+    fn seats_taken(&self) -> usize {
+        Arc::strong_count(&self.seats) - 1
+    }
+
+    fn full(&self) -> UsageError {
+        let max = self.channel_max;
+        UsageError::TooManyChannels { max }
+    }
+
+    /// Records for `Health` whether a publisher got its channel. A blocked or lost connection has its own report.
+    fn noted<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
+        let error = result.as_ref().err();
+        let error =
+            error.filter(|_| self.connection.is_open() && self.connection.blocked().is_none());
+        self.state.lock().error = error.map(|error| (Instant::now(), error.duplicate()));
+        result
+    }
+}
+
+impl State {
+    fn take(
+        &mut self,
+        exchange: &ShortStr<'static>,
+        fits: impl Fn(&Opening<Lease>) -> bool,
+    ) -> Option<Opening<Lease>> {
+        let channels = self.shared.get_mut(exchange)?;
+        let (_, taken) = channels.remove(channels.iter().position(|it| fits(&it.1))?);
+        if channels.is_empty() {
+            self.shared.remove(exchange);
+        }
+        Some(taken)
+    }
+}
+
+impl Lease {
+    fn is_usable(&self) -> bool {
+        !self.is_discarded.load(Ordering::Relaxed) && self.channel.close_reason().is_none()
+    }
+}
+
+impl Opened<Lease> {
+    /// Keeps later publishes to `exchange` from using the channel. It closes when its last user is done.
+    pub(in crate::client) fn discard(&self, exchange: &ShortStr<'static>) {
+        self.is_discarded.store(true, Ordering::Relaxed);
+        if let Some(pool) = self.pool.upgrade() {
+            let shared = pool.state.lock().take(exchange, |it| self.is_of(it));
+            drop(shared);
+        }
+    }
+
+    pub(in crate::client) fn is_blocked(&self) -> bool {
+        (self.pool.upgrade()).is_some_and(|pool| pool.connection.blocked().is_some())
+    }
+}
+
+impl Deref for Lease {
+    type Target = ConfirmChannel;
+
+    #[inline]
+    fn deref(&self) -> &ConfirmChannel {
+        &self.channel
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        // Otherwise the channel closes, which is what a waiting consumer needs.
+        if let Some(pool) = self.pool.upgrade()
+            && self.is_usable()
+            && self.channel.status().in_flight == 0
+            && pool.urgent_turn.try_lock().is_ok()
+        {
+            let idle = (
+                self.options.clone(),
+                self.channel.clone(),
+                self.seat.clone(),
+            );
+            let surplus = {
+                let all = &mut pool.state.lock().idle;
+                all.push_back(idle);
+                (all.len() > MAX_IDLE).then(|| all.pop_front())
+            };
+            drop(surplus);
+            pool.freed.notify_waiters();
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! What every open connection needs, and the connections beside the main one.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::errors::Verdict;
+use super::links::{Phase, Session, Side};
+use super::pool::Pool;
+use super::shared::Shared;
+use crate::client::event::ClientEvent;
+use crate::config::ConnectOptions;
+use crate::driver::Event;
+
+/// The time between two looks for what nobody uses any more.
+const TIDY: Duration = Duration::from_secs(10);
+
+/// Looks after a connection until it ends. `expires` is when its secret does.
+pub(super) async fn tend(
+    shared: &Shared,
+    session: &Session,
+    pool: &Pool,
+    expires: Option<Instant>,
+) {
+    let (connection, options) = (&pool.connection, &shared.options);
+    let note_blocked = || {
+        let mut pools = session.publishing_pools();
+        let is_blocked =
+            |pool: Arc<Pool>| pool.connection.is_open() && pool.connection.blocked().is_some();
+        shared.recorder.blocked(pools.any(is_blocked));
+    };
+    let watch = async {
+        let mut events = connection.events();
+        note_blocked();
+        while let Some(event) = events.next().await {
+            // A lagging subscriber can miss `Blocked` or `Unblocked`.
+            note_blocked();
+            let Event::ChannelClosed { closed, .. } = event else {
+                continue;
+            };
+            pool.channel_closed();
+            if Verdict::of_close(&closed) == Verdict::Expired {
+                tracing::warn!(%closed, "closing the connection: its secret has expired");
+                // The connection is closed even if `close` returns an error.
+                let _ = connection.close().await;
+            }
+        }
+    };
+    let renew = async {
+        let Some((provider, expires)) = options.provider().zip(expires) else {
+            return std::future::pending().await;
+        };
+        let report = |error| {
+            let error = Arc::new(error);
+            options.report(ClientEvent::NotRenewed { error });
+        };
+        (provider.keep_fresh(connection, expires, options.call_deadline(), report)).await
+    };
+    let tidy = async {
+        loop {
+            sleep(TIDY).await;
+            pool.trim();
+            shared.suspects.forget_old();
+        }
+    };
+    tokio::select! {
+        () = watch => {}
+        never = renew => match never {},
+        () = tidy => {}
+    }
+    note_blocked();
+}
+
+/// Opens the second connection when it is wanted, and keeps it. `connect` leads to the node of the main connection.
+pub(super) async fn keep_second(
+    shared: &Shared,
+    session: &Session,
+    connect: &ConnectOptions,
+) -> Infallible {
+    let mut backoff = shared.options.connect_backoff();
+    loop {
+        if !shared.options.publishes_separately() {
+            session.second.wanted().await;
+        }
+        let delay = backoff.next();
+        if let Some((pool, expires)) = open(shared, &session.second, connect, delay).await {
+            let began = Instant::now();
+            tend(shared, session, &pool, expires).await;
+            backoff.reset_if_lasted(began.elapsed());
+            sleep(backoff.next()).await;
+        }
+        session.second.set(Phase::Unused);
+    }
+}
+
+/// Opens the spare connection when it is wanted, and closes it when nobody uses it.
+pub(super) async fn keep_spare(
+    shared: &Shared,
+    session: &Session,
+    connect: &ConnectOptions,
+) -> Infallible {
+    let mut backoff = shared.options.connect_backoff();
+    loop {
+        session.spare.wanted().await;
+        if let Some((pool, expires)) = open(shared, &session.spare, connect, backoff.next()).await {
+            let unused = async {
+                sleep(TIDY).await;
+                while pool.connection.open_channels() > 0 {
+                    sleep(TIDY).await;
+                }
+                let _ = pool.connection.close().await;
+            };
+            tokio::select! {
+                () = tend(shared, session, &pool, expires) => {}
+                () = unused => {}
+            }
+            // This connection is there to be lost. Those who use it have their own backoff.
+            backoff.reset();
+            sleep(backoff.next()).await;
+        }
+        session.spare.set(Phase::Unused);
+    }
+}
+
+/// Makes one attempt. After a failure, waits for `retry_in`.
+async fn open(
+    shared: &Shared,
+    side: &Side,
+    connect: &ConnectOptions,
+    retry_in: Duration,
+) -> Option<(Arc<Pool>, Option<Instant>)> {
+    let options = &shared.options;
+    match options.attempt(connect.clone()).await {
+        Ok(link) => {
+            let pool = Pool::new(link.connection, options.call_deadline());
+            side.set(Phase::Open(pool.clone()));
+            Some((pool, link.expires))
+        }
+        Err(error) => {
+            side.set(Phase::Failed(format!("{error:#}")));
+            options.report_failure(error, retry_in);
+            sleep(retry_in).await;
+            None
+        }
+    }
+}

@@ -1,0 +1,332 @@
+//! Decides what to declare or delete next. There is no I/O here, and time is an argument.
+//!
+//! A *step* declares or deletes one item, for a call of the application or as a *repair* of a recorded item. A new
+//! connection begins with a repair of every item. The steps of calls follow when the client is ready.
+
+mod endings;
+mod jobs;
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::description::Item;
+pub(in crate::client) use super::job::Action;
+use super::key::Key;
+use super::order::{Id, Order};
+use super::record::Record;
+use super::repairs::Repairs;
+use super::undeclared::NotDeclared;
+use crate::client::event::ClientEvent;
+use crate::client::session::backoff::Backoff;
+use crate::error::{Error, Operation};
+
+/// The ids below are for the repairs that are made before the client is ready, which come before all calls.
+const FIRST_CALL: Id = 1 << 63;
+
+/// How long publishers and consumers wait for an item that they have missed.
+pub(super) const HEALING: Duration = Duration::from_secs(5);
+
+/// The items of a call that have failed, or why the call has ended without a connection.
+pub(in crate::client) type Report = Result<Vec<(Arc<Item>, Error)>, Error>;
+
+/// What the writer does after it has released the plan's lock.
+pub(super) enum Effect {
+    Report(oneshot::Sender<Report>, Report),
+    Event(ClientEvent),
+    StillMissing(NotDeclared),
+}
+
+pub(super) struct Plan {
+    pub(super) record: Record,
+    pub(super) effects: Vec<Effect>,
+    /// The deadline of a method. A call also ends if it makes no progress for this long.
+    deadline: Duration,
+    repairs: Repairs,
+    steps: BTreeMap<Id, Step>,
+    /// Keyed by the id of the first step.
+    calls: BTreeMap<Id, Call>,
+    /// No call is overdue before this time.
+    next_overdue: Option<Instant>,
+    next_early_id: Id,
+    next_id: Id,
+    link: Link,
+}
+
+/// The part of the plan that ends with the connection.
+#[derive(Default)]
+struct Link {
+    phase: Phase,
+    order: Order,
+    /// The steps that may start.
+    ready: BTreeSet<Id>,
+    /// The steps that may start and may cost a connection. They run one at a time, so that the culprit is known.
+    trials: BTreeSet<Id>,
+    sleeping: BTreeSet<(Instant, Id)>,
+    running: BTreeMap<Id, Running>,
+    /// When the broker has last answered.
+    answered_at: Option<Instant>,
+}
+
+#[derive(Default, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Disconnected,
+    Restoring,
+    Ready,
+}
+
+struct Step {
+    key: Key,
+    item: Arc<Item>,
+    action: Action,
+    /// `None` for a repair.
+    call: Option<Id>,
+    deletes_after: Option<Range<Id>>,
+    /// Whether the step's own call names its queue as a server-named one.
+    is_server_named: bool,
+    care: Care,
+    /// The value of `next_id` when the step was last sent, while it has no answer.
+    sent_before: Option<Id>,
+    first_sent: Option<Instant>,
+    backoff: Backoff,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Care {
+    /// The step can share a job with others.
+    None,
+    /// A job with several steps has failed.
+    Alone,
+    /// The step may have cost a connection.
+    OnSpare,
+    /// Like `OnSpare`, but only the main connection can try it.
+    OnMain,
+}
+
+struct Running {
+    steps: Vec<Id>,
+    since: Instant,
+    is_trial: bool,
+}
+
+struct Call {
+    steps: Range<Id>,
+    failures: BTreeMap<Id, (Arc<Item>, Error)>,
+    /// Moves on with each answer of the broker.
+    until: Instant,
+    reply: oneshot::Sender<Report>,
+}
+
+impl Step {
+    fn new(key: Key, item: Arc<Item>, action: Action) -> Self {
+        Step {
+            key,
+            item,
+            action,
+            call: None,
+            deletes_after: None,
+            is_server_named: false,
+            care: Care::None,
+            sent_before: None,
+            first_sent: None,
+            backoff: Backoff::steady(),
+        }
+    }
+
+    fn is_trial(&self) -> bool {
+        matches!(self.care, Care::OnSpare | Care::OnMain)
+    }
+}
+
+impl Plan {
+    pub(super) fn new(deadline: Duration) -> Self {
+        Plan {
+            record: Record::default(),
+            effects: Vec::new(),
+            deadline,
+            repairs: Repairs::default(),
+            steps: BTreeMap::new(),
+            calls: BTreeMap::new(),
+            next_overdue: None,
+            next_early_id: 0,
+            next_id: FIRST_CALL,
+            link: Link::default(),
+        }
+    }
+
+    /// Takes on a call. `items` are in the order of their declaration.
+    pub(super) fn submit(
+        &mut self,
+        action: Action,
+        mut items: Vec<(Key, Arc<Item>)>,
+        reply: oneshot::Sender<Report>,
+        now: Instant,
+    ) {
+        if items.is_empty() {
+            return self.effects.push(Effect::Report(reply, Ok(Vec::new())));
+        }
+        self.end_overdue_calls(now);
+        if action == Action::Delete {
+            items.reverse();
+        }
+        let server_named = items.iter().filter(|(_, item)| item.is_server_named());
+        let server_named: HashSet<Key> = server_named.map(|(key, _)| key.clone()).collect();
+        let (first, until) = (self.next_id, now + self.deadline);
+        let mut rank_start: (u8, Id) = (u8::MAX, first);
+        for (key, item) in items {
+            let id = self.next_id;
+            self.next_id += 1;
+            if key.rank() != rank_start.0 {
+                rank_start = (key.rank(), id);
+            }
+            let step = Step {
+                call: Some(first),
+                deletes_after: (action == Action::Delete).then_some(first..rank_start.1),
+                is_server_named: key.queue().is_some_and(|it| server_named.contains(it)),
+                ..Step::new(key, item, action)
+            };
+            self.steps.insert(id, step);
+            if self.link.phase == Phase::Ready {
+                self.line_up(id);
+            }
+        }
+        let call = Call {
+            steps: first..self.next_id,
+            failures: BTreeMap::new(),
+            until,
+            reply,
+        };
+        self.calls.insert(first, call);
+        self.next_overdue.get_or_insert(until);
+    }
+
+    /// Ends the calls that have waited too long for a connection.
+    pub(super) fn end_overdue_calls(&mut self, now: Instant) {
+        if self.link.phase == Phase::Ready || self.next_overdue.is_none_or(|at| at > now) {
+            return;
+        }
+        let overdue = self.calls.iter().filter(|(_, call)| call.until <= now);
+        for id in overdue.map(|(id, _)| *id).collect::<Vec<_>>() {
+            if let Some(Call { steps, reply, .. }) = self.calls.remove(&id) {
+                steps.for_each(|id| drop(self.steps.remove(&id)));
+                let error = Error::timeout(Operation::Connect, self.deadline);
+                self.effects.push(Effect::Report(reply, Err(error)));
+            }
+        }
+        self.next_overdue = self.calls.values().map(|call| call.until).min();
+    }
+
+    /// Begins to restore the record on a new connection.
+    pub(super) fn connected(&mut self, now: Instant) {
+        self.link.phase = Phase::Restoring;
+        self.link.answered_at = Some(now);
+        self.record.forget_exclusive_names();
+        for (_, repair) in self.repairs.iter_mut() {
+            repair.is_queued = false;
+            repair.has_failed &= repair.is_costly;
+        }
+        for key in self.record.keys() {
+            self.repair(&key);
+        }
+    }
+
+    /// Returns until when the client waits for the restoration if no more answers come, or `None` if it is complete.
+    pub(super) fn restoring_until(&self) -> Option<Instant> {
+        self.steps.range(..FIRST_CALL).next()?;
+        Some(self.link.answered_at? + self.deadline / 4 * 3)
+    }
+
+    /// Lets the steps of calls start.
+    pub(super) fn admit_calls(&mut self, now: Instant) {
+        self.end_overdue_calls(now);
+        self.link.phase = Phase::Ready;
+        let waiting = self.steps.range(FIRST_CALL..).map(|(id, _)| *id);
+        for id in waiting.collect::<Vec<_>>() {
+            self.line_up(id);
+        }
+    }
+
+    /// Declares an item again because somebody has missed it. Returns whether it is worth waiting for.
+    pub(super) fn check(&mut self, key: &Key, now: Instant) -> bool {
+        let Some(node) = self.record.get_mut(key) else {
+            return false;
+        };
+        match self.repairs.get(key) {
+            Some(repair) if repair.has_failed => return false,
+            Some(_) => node.missed_at = Some(now),
+            None => {
+                node.missed_at = Some(now);
+                self.repair(key);
+            }
+        }
+        true
+    }
+
+    /// Returns until when to wait for a missed item and its bindings, or `None` if there is nothing to wait for.
+    pub(super) fn healing_until(&self, key: &Key) -> Option<Instant> {
+        let until = self.record.get(key)?.missed_at? + HEALING;
+        let is_healing = match self.repairs.get(key) {
+            Some(repair) => !repair.has_failed,
+            None => (self.record.bindings_of(key)).any(|it| self.repairs.get(it).is_some()),
+        };
+        is_healing.then_some(until)
+    }
+
+    /// The items that the broker may lack. While the client is not ready, only those that have failed.
+    pub(super) fn not_restored(&self) -> Vec<Arc<Item>> {
+        let is_ready = self.link.phase == Phase::Ready;
+        let keys = self.repairs.iter().filter(|it| is_ready || it.1.has_failed);
+        let mut keys: Vec<&Key> = keys.map(|(key, _)| key).collect();
+        keys.sort_unstable();
+        let nodes = keys.into_iter().filter_map(|key| self.record.get(key));
+        nodes.map(|node| node.item.clone()).collect()
+    }
+
+    pub(super) fn forget(&mut self, key: &Key) {
+        for key in self.record.forget(key) {
+            self.repairs.remove(&key);
+        }
+    }
+
+    /// Queues a repair of a recorded item.
+    fn repair(&mut self, key: &Key) {
+        let Some(node) = self.record.get(key) else {
+            return;
+        };
+        let next_id = match self.link.phase {
+            Phase::Disconnected => return,
+            Phase::Restoring => &mut self.next_early_id,
+            Phase::Ready => &mut self.next_id,
+        };
+        if self.repairs.want(key) {
+            let id = std::mem::replace(next_id, *next_id + 1);
+            let mut step = Step::new(key.clone(), node.item.clone(), Action::Declare);
+            if self.repairs.get(key).is_some_and(|it| it.is_costly) {
+                step.care = Care::OnSpare;
+            }
+            self.steps.insert(id, step);
+            self.line_up(id);
+        }
+    }
+
+    fn line_up(&mut self, id: Id) {
+        if let Some(step) = self.steps.get(&id)
+            && (self.link.order).add(id, &step.key, step.deletes_after.clone())
+        {
+            self.make_ready(id);
+        }
+    }
+
+    fn make_ready(&mut self, id: Id) {
+        match self.steps.get(&id).map(Step::is_trial) {
+            Some(true) => self.link.trials.insert(id),
+            Some(false) => self.link.ready.insert(id),
+            None => false,
+        };
+    }
+}

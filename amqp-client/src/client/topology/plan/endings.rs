@@ -1,0 +1,319 @@
+//! What follows when a job or the connection ends.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use amqp_codec::ShortStr;
+use tokio::time::Instant;
+
+use super::{Action, Care, Effect, Link, Plan, Step};
+use crate::client::event::ClientEvent;
+use crate::client::session::errors::{Verdict, accuses, gone_kinds, refuses_transient_queues};
+use crate::client::topology::job::Ending;
+use crate::client::topology::key::Key;
+use crate::client::topology::order::Id;
+use crate::client::topology::repairs::Retry;
+use crate::client::topology::undeclared::NotDeclared;
+use crate::error::{Closed, Error, ErrorKind, UsageError};
+
+/// How long a step waits for a locked queue. The broker releases an exclusive queue when it notices that the old
+/// connection is lost.
+const LOCKED: Duration = Duration::from_secs(5);
+
+impl Plan {
+    pub(in crate::client::topology) fn job_ended(&mut self, job: Id, ending: Ending, now: Instant) {
+        // `disconnected` needs the jobs that had no answer.
+        if matches!(ending, Ending::Interrupted) {
+            return;
+        }
+        let steps = self.link.running.remove(&job).map(|job| job.steps);
+        let steps = steps.unwrap_or_default();
+        for &id in &steps {
+            match &ending {
+                Ending::Done(name) => self.succeed(id, name.clone(), now),
+                Ending::NoChannel(error) => self.give_up(id, error.duplicate(), now),
+                Ending::Failed(error) if steps.len() == 1 => self.fail(id, error.duplicate(), now),
+                // The broker does not say which step has failed.
+                Ending::Failed(_) => self.again(id, Care::Alone),
+                Ending::NoSpare | Ending::Interrupted => self.again(id, Care::OnMain),
+            }
+        }
+    }
+
+    /// Looks for the step that has cost the main connection. The steps of calls wait for the next one.
+    pub(in crate::client::topology) fn disconnected(&mut self, closed: &Arc<Closed>, now: Instant) {
+        let running = self.link.running.values().flat_map(|job| &job.steps);
+        let running = running.filter_map(|id| Some((*id, self.steps.get(id)?)));
+        let accused =
+            running.filter(|(_, step)| step.care != Care::OnSpare && step.may_cause(closed));
+        let accused: Vec<(Id, bool)> = accused.map(|(id, step)| (id, step.is_trial())).collect();
+        let is_certain = accused.len() == 1 || refuses_transient_queues(closed);
+        for (id, is_trial) in accused {
+            let Some(step) = self.steps.get_mut(&id) else {
+                continue;
+            };
+            if !is_trial {
+                step.care = Care::OnSpare;
+            }
+            // A repair gets its first trial before the client is ready, so that one error leaves no gap.
+            if is_trial || is_certain && step.call.is_some() {
+                self.fail(id, UsageError::ConnectionClosed(closed.clone()).into(), now);
+            } else if step.call.is_none()
+                && let Some(repair) = self.repairs.get_mut(&step.key)
+            {
+                repair.is_costly = true;
+            }
+        }
+        for (key, repair) in self.repairs.iter_mut().filter(|it| it.1.is_unanswered) {
+            let method = self
+                .record
+                .get(key)
+                .map(|it| Action::Declare.method(&it.item));
+            repair.is_costly |= method.is_some_and(|method| accuses(closed, method, None));
+        }
+        self.link = Link::default();
+        self.steps.retain(|_, step| {
+            step.sent_before = None;
+            step.call.is_some()
+        });
+        self.next_overdue = self.calls.values().map(|call| call.until).min();
+        self.end_overdue_calls(now);
+    }
+
+    fn succeed(&mut self, id: Id, name: Option<ShortStr<'static>>, now: Instant) {
+        let Some(step) = self.steps.get(&id) else {
+            return;
+        };
+        let (key, sent_before) = (step.key.clone(), step.sent_before.unwrap_or(id));
+        match step.action {
+            Action::Declare => self.declared(id, name),
+            Action::Delete => self.forget(&key),
+        }
+        // One answer serves all the calls that were waiting when the step was sent.
+        let mut next = Some(id);
+        while let Some(id) = next.filter(|next| *next == id || *next < sent_before) {
+            self.note_answer(id, now);
+            next = self.remove(id);
+        }
+    }
+
+    fn declared(&mut self, id: Id, name: Option<ShortStr<'static>>) {
+        let Some(Step {
+            key, item, call, ..
+        }) = self.steps.get(&id)
+        else {
+            return;
+        };
+        let (key, name) = (key.clone(), name.filter(|_| item.is_server_named()));
+        let old_name = self.record.get(&key).map(|node| node.name.clone());
+        // A repair must not bring back what the application has given up meanwhile.
+        if call.is_none() && old_name.is_none() || !self.record.remember(&key, item, name.clone()) {
+            return;
+        }
+        let is_new = old_name.as_ref() != Some(&name);
+        if let (true, Key::Queue(local), Some(name)) = (is_new, key.clone(), name) {
+            let event = ClientEvent::QueueNamed { local, name };
+            self.effects.push(Effect::Event(event));
+        }
+        let is_queued = self.repairs.get(&key).map(|repair| repair.is_queued);
+        if is_queued == Some(false) {
+            self.repairs.remove(&key);
+        }
+        // An exchange or queue that was gone has lost its bindings.
+        if is_new || is_queued.is_some() {
+            for binding in self.record.bindings_of(&key).cloned().collect::<Vec<_>>() {
+                self.repair(&binding);
+            }
+        }
+    }
+
+    /// Repeats a failed step, or gives it up.
+    fn fail(&mut self, id: Id, error: Error, now: Instant) {
+        let Some(step) = self.steps.get_mut(&id) else {
+            return;
+        };
+        let (mut verdict, kind) = (Verdict::of(&error), error.kind());
+        if step.is_trial() && kind == ErrorKind::ChannelClosed {
+            // Only the connection that owns an exclusive queue can use it.
+            if verdict == Verdict::Locked && step.care == Care::OnSpare {
+                return self.again(id, Care::OnMain);
+            }
+            step.care = Care::Alone;
+        }
+        if kind == ErrorKind::ConnectionClosed
+            && !error.closed().is_some_and(|it| step.may_cause(it))
+        {
+            verdict = Verdict::Unavailable;
+        }
+        let node = self.record.get_mut(&step.key);
+        if verdict == Verdict::Gone
+            && step.item.is_server_named()
+            && node.is_some_and(|node| node.name.take().is_some())
+        {
+            let care = step.care;
+            return self.again(id, care);
+        }
+        let patience = match verdict {
+            Verdict::Locked => LOCKED,
+            Verdict::Unavailable | Verdict::Expired if step.call.is_some() => self.deadline,
+            Verdict::Unavailable | Verdict::Expired | Verdict::Gone | Verdict::Refused => {
+                Duration::ZERO
+            }
+        };
+        match step.first_sent.map(|at| at + patience) {
+            Some(until) if now < until && kind != ErrorKind::Timeout => {
+                step.sent_before = None;
+                let at = until.min(now + step.backoff.next());
+                self.link.sleeping.insert((at, id));
+            }
+            _ => self.give_up(id, error, now),
+        }
+    }
+
+    fn again(&mut self, id: Id, care: Care) {
+        if let Some(step) = self.steps.get_mut(&id) {
+            (step.care, step.sent_before) = (care, None);
+            self.make_ready(id);
+        }
+    }
+
+    /// Ends a step with an error, and the steps of other calls that wait to do the same.
+    pub(super) fn give_up(&mut self, id: Id, error: Error, now: Instant) {
+        let mut next = Some(id);
+        while let Some(id) = next {
+            if error.closed().is_some() {
+                self.note_answer(id, now);
+            }
+            let Some(step) = self.steps.get(&id) else {
+                return;
+            };
+            let (key, action) = (step.key.clone(), step.action);
+            let retry_at = match step.call {
+                Some(call) => {
+                    self.fail_call(call, id, &error, now);
+                    Some(now)
+                }
+                None => self.fail_repair(id, &error, now),
+            };
+            if let (Action::Declare, Some(at)) = (action, retry_at) {
+                self.check_ends(&key, &error, at);
+            }
+            next = self.remove(id);
+        }
+    }
+
+    fn fail_call(&mut self, call: Id, id: Id, error: &Error, now: Instant) {
+        let (Some(call), Some(step)) = (self.calls.get_mut(&call), self.steps.get(&id)) else {
+            return;
+        };
+        let mut failed = vec![id];
+        // A silent broker must not cost one deadline for each of many items.
+        if step.action == Action::Delete || now >= call.until {
+            let others = self.steps.range(call.steps.clone());
+            let unsent = others.filter(|it| *it.0 != id && it.1.sent_before.is_none());
+            failed.extend(unsent.map(|(id, _)| *id));
+        }
+        for id in &failed {
+            let failure = |step: &Step| (*id, (step.item.clone(), error.duplicate()));
+            call.failures.extend(self.steps.get(id).map(failure));
+        }
+        // From the last to the first, so that none of them becomes ready.
+        for id in failed.into_iter().skip(1).rev() {
+            self.remove(id);
+        }
+    }
+
+    /// Returns the time of the next attempt.
+    fn fail_repair(&mut self, id: Id, error: &Error, now: Instant) -> Option<Instant> {
+        let step = self.steps.get(&id)?;
+        let repair = self.repairs.get_mut(&step.key)?;
+        (repair.is_costly, repair.is_queued) = (step.is_trial(), false);
+        repair.is_unanswered = error.kind() == ErrorKind::Timeout;
+        let failure = NotDeclared::new(&step.item, error.duplicate());
+        self.effects.push(match repair.has_failed {
+            true => Effect::StillMissing(failure),
+            false => Effect::Event(ClientEvent::NotRestored(Arc::new(failure))),
+        });
+        let is_refused = error.closed().map(Verdict::of_close) == Some(Verdict::Refused);
+        let retry = match step.care {
+            Care::OnMain if is_refused => Retry::Never,
+            Care::OnMain | Care::OnSpare => Retry::Slowly,
+            Care::None | Care::Alone if is_refused => Retry::Slowly,
+            Care::None | Care::Alone => Retry::Soon,
+        };
+        self.repairs.failed(&step.key, retry, now)
+    }
+
+    /// If a binding has missed one of its ends, schedules a repair of that end.
+    fn check_ends(&mut self, binding: &Key, error: &Error, at: Instant) {
+        let Some(closed) = error
+            .closed()
+            .filter(|it| Verdict::of_close(it) == Verdict::Gone)
+        else {
+            return;
+        };
+        let (queue, exchange) = gone_kinds(closed);
+        for end in binding.ends() {
+            let may_be_gone = if end.queue().is_some() {
+                queue
+            } else {
+                exchange
+            };
+            if may_be_gone && self.record.get(end).is_some() {
+                self.repairs.want_at(end, at);
+            }
+        }
+    }
+
+    fn note_answer(&mut self, id: Id, now: Instant) {
+        if id < super::FIRST_CALL {
+            self.link.answered_at = Some(now);
+        }
+        let call = self.steps.get(&id).and_then(|step| step.call);
+        if let Some(call) = call.and_then(|call| self.calls.get_mut(&call)) {
+            call.until = now + self.deadline;
+        }
+    }
+
+    /// Removes a step, and ends its call if it was the last. Returns a step of another call that would do the same, and
+    /// that may start now.
+    pub(super) fn remove(&mut self, id: Id) -> Option<Id> {
+        let step = self.steps.remove(&id)?;
+        self.link.ready.remove(&id);
+        self.link.trials.remove(&id);
+        let freed = self.link.order.remove(id);
+        let is_twin = |id: &Id| self.steps.get(id).is_some_and(|it| it.repeats(&step));
+        let twin = freed.iter().copied().find(is_twin);
+        freed.into_iter().for_each(|id| self.make_ready(id));
+        if let Some(first) = step.call
+            && let Some(call) = self.calls.get(&first)
+            && self.steps.range(call.steps.clone()).next().is_none()
+            && let Some(call) = self.calls.remove(&first)
+        {
+            let failures = call.failures.into_values().collect();
+            self.effects.push(Effect::Report(call.reply, Ok(failures)));
+        }
+        twin
+    }
+}
+
+impl Step {
+    fn repeats(&self, other: &Step) -> bool {
+        let has_same_queue = self.is_server_named == other.is_server_named;
+        self.call.is_some()
+            && other.call.is_some()
+            && (self.action, &self.key) == (other.action, &other.key)
+            && has_same_queue
+            && self.item.asks_the_same(&other.item)
+    }
+
+    /// Whether the broker may have closed a connection because of this step.
+    fn may_cause(&self, closed: &Closed) -> bool {
+        let name = match &self.key {
+            Key::Queue(name) if !self.item.is_server_named() => Some(name),
+            Key::Queue(_) | Key::Exchange(_) | Key::Binding(_) => None,
+        };
+        accuses(closed, self.action.method(&self.item), name)
+            && (!refuses_transient_queues(closed) || self.item.is_transient_and_shared())
+    }
+}

@@ -1,0 +1,164 @@
+//! Puts the steps that may start into jobs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{Action, Care, FIRST_CALL, Plan, Running};
+use crate::api::QueueDeclare;
+use crate::client::topology::description::Item;
+use crate::client::topology::job::Job;
+use crate::client::topology::key::Key;
+use crate::client::topology::order::Id;
+use crate::client::topology::undeclared::unnamed_queue_error;
+
+/// The number of steps in one job. A queue has a job of its own, because its process may keep the channel waiting.
+const BATCH: usize = 128;
+
+/// The number of steps in flight. After a lost connection each of them may need a trial.
+const WINDOW: usize = 256;
+
+/// A job that has run for this long no longer holds up others.
+const HANGING: Duration = Duration::from_secs(2);
+
+impl Plan {
+    /// Returns the next job to run. `lanes` is the number of channels that jobs should use at the same time.
+    pub(in crate::client::topology) fn next_job(
+        &mut self,
+        lanes: usize,
+        now: Instant,
+    ) -> Option<Job> {
+        self.wake(now);
+        let running = || self.link.running.values();
+        let busy = || running().filter(|job| now < job.since + HANGING);
+        let room = WINDOW.saturating_sub(busy().map(|job| job.steps.len()).sum());
+        let has_lane = busy().count() < lanes && running().count() < WINDOW && room > 0;
+        if !running().any(|job| job.is_trial) {
+            while let Some(id) = self.link.trials.pop_first() {
+                if let Some(item) = self.begin(id, now) {
+                    return self.job(vec![id], vec![item], now);
+                }
+            }
+        }
+        let (mut ids, mut items) = (Vec::<Id>::new(), Vec::new());
+        while has_lane
+            && ids.len() < room.min(BATCH)
+            && let Some(&id) = self.link.ready.first()
+            && (ids.first()).is_none_or(|first| self.can_share(*first) && self.can_share(id))
+        {
+            self.link.ready.remove(&id);
+            if let Some(item) = self.begin(id, now) {
+                ids.push(id);
+                items.push(item);
+            }
+        }
+        self.job(ids, items, now)
+    }
+
+    /// When there may be a next job although nothing else has happened.
+    pub(in crate::client::topology) fn next_wake(&self, now: Instant) -> Option<Instant> {
+        let link = &self.link;
+        let hanging = link.running.values().map(|job| job.since + HANGING);
+        let hanging = hanging.filter(|at| *at > now && !link.ready.is_empty());
+        let sleeping = link.sleeping.first().map(|(at, _)| *at);
+        hanging.chain(sleeping).chain(self.repairs.next_due()).min()
+    }
+
+    fn wake(&mut self, now: Instant) {
+        while let Some(key) = self.repairs.take_due(now) {
+            self.repair(&key);
+        }
+        while let Some(&(at, id)) = self.link.sleeping.first()
+            && at <= now
+        {
+            self.link.sleeping.pop_first();
+            self.make_ready(id);
+        }
+    }
+
+    fn can_share(&self, id: Id) -> bool {
+        self.steps.get(&id).is_some_and(|step| {
+            step.action == Action::Declare
+                && step.care == Care::None
+                && !matches!(step.key, Key::Queue(_))
+        })
+    }
+
+    /// Returns the item to send for a step. Returns `None` if the step has ended without the broker.
+    fn begin(&mut self, id: Id, now: Instant) -> Option<Arc<Item>> {
+        let step = self.steps.get_mut(&id)?;
+        if step.call.is_none() {
+            // The application may have declared or deleted the item since the repair was queued.
+            let found = self
+                .repairs
+                .get_mut(&step.key)
+                .zip(self.record.get(&step.key));
+            let Some((repair, node)) = found else {
+                self.remove(id);
+                return None;
+            };
+            (repair.is_queued, repair.is_unanswered) = (false, false);
+            step.item = node.item.clone();
+        }
+        let queue = step.key.queue().and_then(|key| self.record.get(key));
+        if step.care == Care::OnSpare
+            && (step.item.is_exclusive() || queue.is_some_and(|it| it.item.is_exclusive()))
+        {
+            step.care = Care::OnMain;
+        }
+        let named = queue.filter(|queue| queue.item.is_server_named());
+        let is_server_named = named.is_some() || step.is_server_named;
+        let item = match (
+            step.action,
+            &*step.item,
+            named.and_then(|it| it.name.clone()),
+        ) {
+            _ if !is_server_named => step.item.clone(),
+            // The queue may still hold messages. Its name is reserved, so only a passive declaration is allowed.
+            (Action::Declare, Item::Queue { local, .. }, Some(name))
+                if step.item.is_server_named() =>
+            {
+                let (local, declare) = (local.clone(), QueueDeclare::new(name).passive());
+                Arc::new(Item::Queue { local, declare })
+            }
+            (Action::Declare, Item::Queue { .. }, _) => step.item.clone(),
+            (_, item, Some(name)) => Arc::new(item.with_queue_name(name)),
+            // The local name is no fallback, because an unrelated queue at the broker may have it.
+            (Action::Declare, _, None) => {
+                self.give_up(id, unnamed_queue_error(), now);
+                return None;
+            }
+            (Action::Delete, _, None) => {
+                let key = named.map(|_| step.key.clone());
+                key.iter().for_each(|key| self.forget(key));
+                self.remove(id);
+                return None;
+            }
+        };
+        step.sent_before = Some(self.next_id);
+        step.first_sent.get_or_insert(now);
+        Some(item)
+    }
+
+    fn job(&mut self, steps: Vec<Id>, mut items: Vec<Arc<Item>>, now: Instant) -> Option<Job> {
+        let id = *steps.first()?;
+        let step = self.steps.get(&id)?;
+        let job = Job {
+            id,
+            action: step.action,
+            last: items.pop()?,
+            earlier: items,
+            on_spare: step.care == Care::OnSpare,
+            // The client is not ready before the restoration has ended.
+            within: self.deadline / if id < FIRST_CALL { 2 } else { 1 },
+        };
+        let running = Running {
+            steps,
+            since: now,
+            is_trial: step.is_trial(),
+        };
+        self.link.running.insert(id, running);
+        Some(job)
+    }
+}

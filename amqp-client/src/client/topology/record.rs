@@ -1,0 +1,119 @@
+//! The items that the application has declared, and that the broker should therefore have.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use amqp_codec::ShortStr;
+use tokio::time::Instant;
+
+use super::description::Item;
+use super::key::Key;
+
+#[derive(Default)]
+pub(super) struct Record {
+    nodes: HashMap<Key, Node>,
+    /// The bindings from and to each exchange or queue, which need not be in the record itself.
+    bindings: HashMap<Key, BTreeSet<Key>>,
+    /// Counts the successful declarations.
+    clock: u64,
+    pub(super) has_server_named: bool,
+    pub(super) has_delayed: bool,
+}
+
+pub(super) struct Node {
+    pub(super) item: Arc<Item>,
+    /// The name that the server has chosen for a queue. `None` while such a queue is not restored.
+    pub(super) name: Option<ShortStr<'static>>,
+    /// When the item was first declared, and when last, by the clock of the record.
+    first: u64,
+    pub(super) last: u64,
+    /// When a publisher or consumer has last missed the item.
+    pub(super) missed_at: Option<Instant>,
+}
+
+impl Record {
+    pub(super) fn get(&self, key: &Key) -> Option<&Node> {
+        self.nodes.get(key)
+    }
+
+    pub(super) fn get_mut(&mut self, key: &Key) -> Option<&mut Node> {
+        self.nodes.get_mut(key)
+    }
+
+    pub(super) fn bindings_of(&self, end: &Key) -> impl Iterator<Item = &Key> + use<'_> {
+        self.bindings.get(end).into_iter().flatten()
+    }
+
+    /// All keys, each after those that it depends on.
+    pub(super) fn keys(&self) -> Vec<Key> {
+        let mut nodes: Vec<_> = self.nodes.iter().collect();
+        nodes.sort_unstable_by_key(|(key, node)| (key.rank(), node.first));
+        nodes.into_iter().map(|(key, _)| key.clone()).collect()
+    }
+
+    /// Records a successful declaration in place of the earlier one. A passive one only replaces another passive one.
+    /// Returns whether the record has taken it.
+    pub(super) fn remember(
+        &mut self,
+        key: &Key,
+        item: &Arc<Item>,
+        name: Option<ShortStr<'static>>,
+    ) -> bool {
+        let old = self.nodes.get(key);
+        if old.is_some_and(|old| item.is_passive() && !old.item.is_passive()) {
+            return false;
+        }
+        self.clock += 1;
+        self.has_server_named |= item.is_server_named();
+        self.has_delayed |= item.delays_messages();
+        let node = Node {
+            item: item.clone(),
+            name,
+            first: old.map_or(self.clock, |old| old.first),
+            last: self.clock,
+            missed_at: old.and_then(|old| old.missed_at),
+        };
+        if self.nodes.insert(key.clone(), node).is_none() {
+            for end in key.ends() {
+                let bindings = self.bindings.entry(end.clone()).or_default();
+                bindings.insert(key.clone());
+            }
+        }
+        true
+    }
+
+    /// The broker deletes exclusive queues with their connection. Other queues may still exist under their names.
+    pub(super) fn forget_exclusive_names(&mut self) {
+        let exclusive = self.nodes.values_mut().filter(|it| it.item.is_exclusive());
+        exclusive.for_each(|node| node.name = None);
+    }
+
+    /// Removes an item, and everything that the broker deletes with it: the bindings of an exchange or queue, and
+    /// auto-delete exchanges that lose their last binding. Returns all their keys.
+    pub(super) fn forget(&mut self, key: &Key) -> Vec<Key> {
+        let (mut gone, mut pending) = (Vec::new(), vec![key.clone()]);
+        while let Some(key) = pending.pop() {
+            self.nodes.remove(&key);
+            pending.extend(self.bindings.remove(&key).into_iter().flatten());
+            for end in key.ends() {
+                if let Some(bindings) = self.bindings.get_mut(end)
+                    && bindings.remove(&key)
+                    && bindings.is_empty()
+                {
+                    self.bindings.remove(end);
+                }
+            }
+            let source = key.ends().first();
+            pending.extend(source.filter(|it| self.is_auto_deleted(it)).cloned());
+            gone.push(key);
+        }
+        gone
+    }
+
+    fn is_auto_deleted(&self, exchange: &Key) -> bool {
+        let is_from_it = |binding: &Key| binding.ends().first() == Some(exchange);
+        self.get(exchange)
+            .is_some_and(|it| it.item.is_auto_delete())
+            && !self.bindings_of(exchange).any(is_from_it)
+    }
+}

@@ -1,0 +1,126 @@
+//! The recorded items that the broker may lack, and when each is tried again.
+
+use std::collections::{BTreeSet, HashMap};
+
+use tokio::time::Instant;
+
+use super::key::Key;
+use crate::client::session::backoff::Backoff;
+
+#[derive(Default)]
+pub(super) struct Repairs {
+    items: HashMap<Key, Repair>,
+    due: BTreeSet<(Instant, Key)>,
+}
+
+/// Lives until the item is declared, across connections.
+pub(super) struct Repair {
+    /// A step for the item waits for its turn.
+    pub(super) is_queued: bool,
+    /// The item has failed on this connection, or has cost the last one.
+    pub(super) has_failed: bool,
+    /// The item may have cost a connection.
+    pub(super) is_costly: bool,
+    /// The last attempt got no answer.
+    pub(super) is_unanswered: bool,
+    is_given_up: bool,
+    retry_at: Option<Instant>,
+    steady: Backoff,
+    slow: Backoff,
+}
+
+/// When to try a failed item again.
+pub(super) enum Retry {
+    Soon,
+    Slowly,
+    Never,
+}
+
+impl Repairs {
+    pub(super) fn get(&self, key: &Key) -> Option<&Repair> {
+        self.items.get(key)
+    }
+
+    pub(super) fn get_mut(&mut self, key: &Key) -> Option<&mut Repair> {
+        self.items.get_mut(key)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Key, &Repair)> {
+        self.items.iter()
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&Key, &mut Repair)> {
+        self.items.iter_mut()
+    }
+
+    /// Notes that the broker may lack an item. Returns whether the caller must queue a step for it. An item that costs
+    /// connections keeps to its delay.
+    pub(super) fn want(&mut self, key: &Key) -> bool {
+        let repair = self.entry(key);
+        if repair.is_queued || repair.is_given_up || repair.is_costly && repair.retry_at.is_some() {
+            return false;
+        }
+        repair.is_queued = true;
+        self.set_timer(key, None);
+        true
+    }
+
+    /// Like [`want`](Self::want), but at a later time. Does nothing if the item is under repair already.
+    pub(super) fn want_at(&mut self, key: &Key, at: Instant) {
+        if !self.items.contains_key(key) {
+            self.entry(key);
+            self.set_timer(key, Some(at));
+        }
+    }
+
+    /// Returns the time of the next attempt.
+    pub(super) fn failed(&mut self, key: &Key, retry: Retry, now: Instant) -> Option<Instant> {
+        let repair = self.items.get_mut(key)?;
+        let at = match retry {
+            Retry::Soon => Some(now + repair.steady.next()),
+            Retry::Slowly => Some(now + repair.slow.next()),
+            Retry::Never => None,
+        };
+        (repair.has_failed, repair.is_given_up) = (true, at.is_none());
+        self.set_timer(key, at);
+        at
+    }
+
+    pub(super) fn remove(&mut self, key: &Key) {
+        self.set_timer(key, None);
+        self.items.remove(key);
+    }
+
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        self.due.first().map(|(at, _)| *at)
+    }
+
+    pub(super) fn take_due(&mut self, now: Instant) -> Option<Key> {
+        let (_, key) = self.due.first().filter(|(at, _)| *at <= now)?.clone();
+        self.set_timer(&key, None);
+        Some(key)
+    }
+
+    fn entry(&mut self, key: &Key) -> &mut Repair {
+        self.items.entry(key.clone()).or_insert_with(|| Repair {
+            is_queued: false,
+            has_failed: false,
+            is_costly: false,
+            is_unanswered: false,
+            is_given_up: false,
+            retry_at: None,
+            steady: Backoff::steady(),
+            slow: Backoff::slow(),
+        })
+    }
+
+    fn set_timer(&mut self, key: &Key, at: Option<Instant>) {
+        let Some(repair) = self.items.get_mut(key) else {
+            return;
+        };
+        if let Some(old) = std::mem::replace(&mut repair.retry_at, at) {
+            self.due.remove(&(old, key.clone()));
+        }
+        self.due.extend(at.map(|at| (at, key.clone())));
+    }
+}

@@ -1,0 +1,272 @@
+//! The one writer of the topology. Calls add to its plan, and one task runs the plan's jobs.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use amqp_codec::ShortStr;
+use amqp_codec::content::Property;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+
+use super::description::{Item, QueueFacts, Topology};
+use super::job::Ending;
+use super::key::Key;
+use super::plan::{Action, Effect, Plan, Report};
+use super::record::Node;
+use super::undeclared::unnamed_queue_error;
+use crate::api::Channel;
+use crate::client::options::ClientOptions;
+use crate::client::session::links::Session;
+use crate::config::NEVER;
+use crate::error::{Chain, Closed, Error, ErrorKind};
+use crate::message::{Message, Publication};
+
+/// The number of channels on which the writer works at the same time, if the connection has four times as many.
+const LANES: usize = 32;
+
+pub(in crate::client) struct Writer {
+    plan: Mutex<Plan>,
+    options: ClientOptions,
+    /// These spare most publishers the lock.
+    has_server_named: AtomicBool,
+    has_delayed: AtomicBool,
+    /// Wakes the task.
+    work: Notify,
+    /// Wakes those who wait for an item.
+    progress: Notify,
+}
+
+impl Writer {
+    pub(in crate::client) fn new(options: ClientOptions) -> Self {
+        Writer {
+            plan: Mutex::new(Plan::new(options.call_deadline())),
+            options,
+            has_server_named: AtomicBool::new(false),
+            has_delayed: AtomicBool::new(false),
+            work: Notify::new(),
+            progress: Notify::new(),
+        }
+    }
+
+    // ----- the task -----
+
+    /// Runs jobs until the main connection ends.
+    pub(in crate::client) async fn write(&self, session: &Arc<Session>) {
+        let connection = &session.main.connection;
+        let lanes = (session.main.channel_max() / 4).clamp(1, LANES);
+        let mut jobs = JoinSet::new();
+        // The channels of the jobs that have just ended.
+        let mut free: Vec<Channel> = Vec::new();
+        let mut has_had_channel = false;
+        while connection.is_open() {
+            while let Some(job) = self.update(|plan, now| plan.next_job(lanes, now)) {
+                let channel = if job.on_spare { None } else { free.pop() };
+                let session = session.clone();
+                jobs.spawn(async move { (job.id, job.run(&session, channel).await) });
+            }
+            free.clear();
+            let wake = self.plan.lock().next_wake(Instant::now());
+            let (job, (ending, channel)) = tokio::select! {
+                biased;
+                Some(Ok(ended)) = jobs.join_next() => ended,
+                _ = connection.closed() => break,
+                () = self.work.notified() => continue,
+                () = sleep_until(wake.unwrap_or_else(|| Instant::now() + NEVER)) => continue,
+            };
+            // Without heartbeats, nothing else would tell that a new connection is dead.
+            if let Ending::NoChannel(error) = &ending
+                && error.kind() == ErrorKind::Timeout
+                && !has_had_channel
+                && self.plan.lock().restoring_until().is_some()
+            {
+                tracing::warn!(error = %format_args!("{error:#}"), "closing the connection: the broker does not answer");
+                // The connection is closed even if `close` returns an error.
+                let _ = connection.close().await;
+                break;
+            }
+            has_had_channel |= matches!(ending, Ending::Done(_) | Ending::Failed(_));
+            free.extend(channel);
+            self.update(|plan, now| plan.job_ended(job, ending, now));
+            self.progress.notify_waiters();
+        }
+        // A job that has its answer is not the reason why the connection has ended.
+        while let Some(ended) = jobs.join_next().await {
+            if let Ok((job, (ending, _))) = ended {
+                self.update(|plan, now| plan.job_ended(job, ending, now));
+            }
+        }
+    }
+
+    pub(in crate::client) fn connected(&self) {
+        self.update(Plan::connected);
+    }
+
+    /// Waits until each recorded item is declared or has failed, or until the broker has been silent for too long.
+    pub(in crate::client) async fn restored(&self) {
+        self.wait(Plan::restoring_until).await;
+    }
+
+    pub(in crate::client) fn admit_calls(&self) {
+        self.update(Plan::admit_calls);
+        self.work.notify_one();
+    }
+
+    pub(in crate::client) fn disconnected(&self, closed: &Arc<Closed>) {
+        self.update(|plan, now| plan.disconnected(closed, now));
+    }
+
+    // ----- changes -----
+
+    /// Adds a call to the plan, and waits for its end. The call goes on if the future is dropped.
+    pub(in crate::client) async fn change(&self, action: Action, topology: Topology) -> Report {
+        let (items, (reply, mut report)) = (topology.into_items(), oneshot::channel());
+        self.update(|plan, now| plan.submit(action, items, reply, now));
+        self.work.notify_one();
+        loop {
+            match timeout(self.options.call_deadline(), &mut report).await {
+                Ok(report) => return report.map_err(Error::other)?,
+                Err(_) => self.update(Plan::end_overdue_calls),
+            }
+        }
+    }
+
+    /// Declares a recorded item again because the caller has missed it. Returns whether it may be back soon.
+    pub(in crate::client) fn check(&self, key: &Key) -> bool {
+        let is_coming = self.update(|plan, now| plan.check(key, now));
+        self.work.notify_one();
+        is_coming
+    }
+
+    /// If an item was missed just now, waits a few seconds at most until it is back with its bindings.
+    pub(in crate::client) async fn healed(&self, key: &Key) {
+        self.wait(|plan| plan.healing_until(key)).await;
+    }
+
+    /// Waits for the next successful declaration of an item.
+    pub(in crate::client) async fn declared(&self, key: &Key) {
+        let last = |plan: &Plan| plan.record.get(key).map_or(0, |node| node.last);
+        let (before, never) = (last(&self.plan.lock()), Instant::now() + NEVER);
+        self.wait(|plan| (last(plan) <= before).then_some(never))
+            .await;
+    }
+
+    /// Removes `queue` from the topology if it is an auto-delete queue. Called when the application has cancelled its
+    /// last consumer of the queue. The broker deletes the queue at that point, so the client must not restore it.
+    pub(in crate::client) fn forget_if_auto_delete(&self, queue: &ShortStr<'static>) {
+        let key = Key::Queue(queue.clone());
+        self.update(|plan, _| {
+            if (plan.record.get(&key)).is_some_and(|node| node.item.is_auto_delete()) {
+                plan.forget(&key);
+            }
+        });
+    }
+
+    fn update<T>(&self, change: impl FnOnce(&mut Plan, Instant) -> T) -> T {
+        let (result, effects) = {
+            let plan = &mut *self.plan.lock();
+            let result = change(plan, Instant::now());
+            (self.has_server_named).store(plan.record.has_server_named, Ordering::Relaxed);
+            (self.has_delayed).store(plan.record.has_delayed, Ordering::Relaxed);
+            (result, std::mem::take(&mut plan.effects))
+        };
+        for effect in effects {
+            match effect {
+                // Sending fails if the caller has dropped its future.
+                Effect::Report(reply, report) => drop(reply.send(report)),
+                Effect::Event(event) => self.options.report(event),
+                Effect::StillMissing(error) => {
+                    tracing::debug!(error = %Chain(&error), "still not restored");
+                }
+            }
+        }
+        result
+    }
+
+    /// Waits for as long as `until` returns a time in the future.
+    async fn wait(&self, until: impl Fn(&Plan) -> Option<Instant>) {
+        loop {
+            let progress = self.progress.notified();
+            let until = until(&self.plan.lock());
+            match until.filter(|until| Instant::now() < *until) {
+                Some(until) => drop(timeout_at(until, progress).await),
+                None => return,
+            }
+        }
+    }
+
+    // ----- questions -----
+
+    /// Returns the name of a queue at the broker. This name equals the local name unless the queue is server-named.
+    ///
+    /// # Errors
+    /// Fails if the queue is server-named and not restored. The local name is not a safe fallback, because an unrelated
+    /// queue at the broker may have that name.
+    pub(in crate::client) fn name(&self, local: &ShortStr<'_>) -> Result<ShortStr<'static>, Error> {
+        match self.server_named(local) {
+            Some(name) => name.ok_or_else(unnamed_queue_error),
+            None => Ok(local.clone().into_owned()),
+        }
+    }
+
+    /// Returns `None` unless the queue is server-named, and `Some(None)` while such a queue is not restored.
+    pub(in crate::client) fn server_named(
+        &self,
+        local: &ShortStr<'_>,
+    ) -> Option<Option<ShortStr<'static>>> {
+        self.queue(local, |node| {
+            node.item.is_server_named().then(|| node.name.clone())
+        })
+    }
+
+    pub(in crate::client) fn facts(&self, local: &ShortStr<'_>) -> QueueFacts {
+        let facts = self.queue(local, |node| match &*node.item {
+            Item::Queue { declare, .. } => Some(QueueFacts::of(declare)),
+            Item::Exchange(_) | Item::Binding(_) => None,
+        });
+        facts.unwrap_or_default()
+    }
+
+    fn queue<T>(&self, local: &ShortStr<'_>, read: impl FnOnce(&Node) -> Option<T>) -> Option<T> {
+        let key = Key::Queue(local.clone().into_owned());
+        read(self.plan.lock().record.get(&key)?)
+    }
+
+    /// Whether the client has declared this exchange as one of the delayed-message plugin.
+    #[inline]
+    pub(in crate::client) fn delays(&self, exchange: &ShortStr<'static>) -> bool {
+        let is_delayed = || {
+            let (key, plan) = (Key::Exchange(exchange.clone()), self.plan.lock());
+            (plan.record.get(&key)).is_some_and(|node| node.item.delays_messages())
+        };
+        self.has_delayed.load(Ordering::Relaxed) && is_delayed()
+    }
+
+    /// Whether [`rename`](Self::rename) may be needed: the message has a `reply_to`, and a server-named queue was
+    /// declared.
+    #[inline]
+    pub(in crate::client) fn may_rename(&self, message: &Message) -> bool {
+        self.has_server_named.load(Ordering::Relaxed)
+            && message.encoded_properties().has(Property::ReplyTo)
+    }
+
+    /// If `reply_to` is the local name of a server-named queue, replaces it with the queue's name at the broker.
+    /// Returns `None` if that queue is not restored.
+    pub(in crate::client) fn rename(&self, publication: Publication) -> Option<Publication> {
+        let reply_to = publication.message.properties().reply_to;
+        match reply_to.and_then(|local| self.server_named(&local)) {
+            Some(name) => Some(Publication {
+                message: publication.message.reply_to(name?),
+                ..publication
+            }),
+            None => Some(publication),
+        }
+    }
+
+    /// Returns a description of each item that the broker may lack.
+    pub(in crate::client) fn not_restored(&self) -> Vec<String> {
+        let items = self.plan.lock().not_restored();
+        items.iter().map(ToString::to_string).collect()
+    }
+}
