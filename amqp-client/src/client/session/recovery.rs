@@ -15,6 +15,7 @@ use super::shared::{Handle, Shared};
 use super::upkeep;
 use crate::client::event::{ClientEvent, State};
 use crate::client::options::{ClientOptions, Link};
+use crate::client::topology::plan::SILENT_QUEUE;
 use crate::error::{Error, ErrorKind, HandshakeError, Operation};
 
 /// Opens the first connection. Retries for as long as [`ClientOptions::first_connect`] allows.
@@ -174,10 +175,12 @@ async fn become_ready(shared: &Shared, session: &Arc<Session>) -> Infallible {
 async fn wait_for_consume_attempts(shared: &Shared, session: u64) {
     let all_attempted = async {
         for feed in shared.subscriptions.all() {
-            feed.wait_for(|status| status.tried_session.is_none_or(|tried| tried >= session))
-                .await;
+            let tried = feed.wait_for(|it| it.tried_session.is_none_or(|tried| tried >= session));
+            if timeout(SILENT_QUEUE, tried).await.is_err() {
+                // The others have had that time too.
+                break;
+            }
         }
     };
-    // An unanswered basic.consume delays the recovery by at most `call_deadline`.
     let _ = timeout(shared.options.call_deadline(), all_attempted).await;
 }

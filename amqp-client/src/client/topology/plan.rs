@@ -31,6 +31,10 @@ const FIRST_CALL: Id = 1 << 63;
 /// How long publishers and consumers wait for an item that they have missed.
 pub(super) const HEALING: Duration = Duration::from_secs(5);
 
+/// How long a queue that does not answer keeps the client from getting ready. A quorum queue without a majority stays
+/// silent for half a minute.
+pub(in crate::client) const SILENT_QUEUE: Duration = Duration::from_secs(5);
+
 /// The items of a call that have failed, or why the call has ended without a connection.
 pub(in crate::client) type Report = Result<Vec<(Arc<Item>, Error)>, Error>;
 
@@ -238,7 +242,12 @@ impl Plan {
     /// Returns until when the client waits for the restoration if no more answers come, or `None` if it is complete.
     pub(super) fn restoring_until(&self) -> Option<Instant> {
         self.steps.range(..FIRST_CALL).next()?;
-        Some(self.link.answered_at? + self.deadline / 4 * 3)
+        let mut running = self.link.running.keys().filter_map(|id| self.steps.get(id));
+        let patience = match running.all(|step| matches!(step.key, Key::Queue(_))) {
+            true => SILENT_QUEUE,
+            false => self.deadline,
+        };
+        Some(self.link.answered_at? + patience.min(self.deadline / 4 * 3))
     }
 
     /// Lets the steps of calls start.

@@ -67,6 +67,7 @@ impl Writer {
                 jobs.spawn(async move { (job.id, job.run(&session, channel).await) });
             }
             free.clear();
+            self.progress.notify_waiters();
             let wake = self.plan.lock().next_wake(Instant::now());
             let (job, (ending, channel)) = tokio::select! {
                 biased;
@@ -89,7 +90,6 @@ impl Writer {
             has_had_channel |= matches!(ending, Ending::Done(_) | Ending::Failed(_));
             free.extend(channel);
             self.update(|plan, now| plan.job_ended(job, ending, now));
-            self.progress.notify_waiters();
         }
         // A job that has its answer is not the reason why the connection has ended.
         while let Some(ended) = jobs.join_next().await {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Action, Care, FIRST_CALL, Plan, Running};
+use super::{Action, Care, FIRST_CALL, Phase, Plan, Running};
 use crate::api::QueueDeclare;
 use crate::client::topology::description::Item;
 use crate::client::topology::job::Job;
@@ -34,19 +34,17 @@ impl Plan {
         let busy = || running().filter(|job| now < job.since + HANGING);
         let room = WINDOW.saturating_sub(busy().map(|job| job.steps.len()).sum());
         let has_lane = busy().count() < lanes && running().count() < WINDOW && room > 0;
-        if !running().any(|job| job.is_trial) {
-            while let Some(id) = self.link.trials.pop_first() {
-                if let Some(item) = self.begin(id, now) {
-                    return self.job(vec![id], vec![item], now);
-                }
-            }
-        }
+        let may_try = !running().any(|job| job.is_trial);
         let (mut ids, mut items) = (Vec::<Id>::new(), Vec::new());
-        while has_lane
-            && ids.len() < room.min(BATCH)
-            && let Some(&id) = self.link.ready.first()
-            && (ids.first()).is_none_or(|first| self.can_share(*first) && self.can_share(id))
-        {
+        while ids.len() < room.clamp(1, BATCH) {
+            let trial = self.link.trials.first().filter(|_| may_try);
+            let next = trial.or(self.link.ready.first().filter(|_| has_lane));
+            let fits =
+                |id: &Id| (ids.first()).is_none_or(|it| self.can_share(*it) && self.can_share(*id));
+            let Some(id) = next.copied().filter(fits) else {
+                break;
+            };
+            self.link.trials.remove(&id);
             self.link.ready.remove(&id);
             if let Some(item) = self.begin(id, now) {
                 ids.push(id);
@@ -62,11 +60,18 @@ impl Plan {
         let hanging = link.running.values().map(|job| job.since + HANGING);
         let hanging = hanging.filter(|at| *at > now && !link.ready.is_empty());
         let sleeping = link.sleeping.first().map(|(at, _)| *at);
-        hanging.chain(sleeping).chain(self.repairs.next_due()).min()
+        let due = self
+            .repairs
+            .next_due()
+            .filter(|_| link.phase == Phase::Ready);
+        hanging.chain(sleeping).chain(due).min()
     }
 
     fn wake(&mut self, now: Instant) {
-        while let Some(key) = self.repairs.take_due(now) {
+        // Retries must not keep the client from getting ready.
+        while self.link.phase == Phase::Ready
+            && let Some(key) = self.repairs.take_due(now)
+        {
             self.repair(&key);
         }
         while let Some(&(at, id)) = self.link.sleeping.first()
