@@ -132,6 +132,10 @@ impl Builder {
             )
             .expect("a string takes all that is written to it");
         }
+        if self.version == Version::V4_3 {
+            // This is RabbitMQ's own default, which the packaged build has changed.
+            conf.push_str("deprecated_features.permit.transient_nonexcl_queues = false\n");
+        }
         conf.push_str(&self.config);
         conf
     }

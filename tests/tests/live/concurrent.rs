@@ -40,7 +40,7 @@ async fn call(channel: &Channel, number: u32) {
         1 => {
             let new = format!("new-{number}");
             let info = channel
-                .queue_declare(QueueDeclare::new(name(new.as_str())))
+                .queue_declare(QueueDeclare::new(name(new.as_str())).durable())
                 .await;
             let info = info.unwrap();
             assert_eq!((info.name, info.message_count), (name(new), 0));
@@ -129,7 +129,7 @@ async fn calls(broker: &'static Broker, channels: usize) {
 
     // Each channel still works.
     for (at, channel) in open.iter().enumerate() {
-        let declare = QueueDeclare::new(name(format!("after-{at}")));
+        let declare = QueueDeclare::new(name(format!("after-{at}"))).durable();
         let info = soon("an answer", channel.queue_declare(declare))
             .await
             .unwrap();

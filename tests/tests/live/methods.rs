@@ -48,7 +48,7 @@ async fn next(consumer: &mut Consumer) -> Delivery {
 }
 
 async fn queue(channel: &Channel, declare: QueueDeclare) -> QueueInfo {
-    soon("a queue", channel.queue_declare(declare))
+    soon("a queue", channel.queue_declare(declare.durable()))
         .await
         .unwrap()
 }
@@ -537,7 +537,9 @@ async fn methods_without_an_answer(broker: &'static Broker) {
     no_wait.exchange_declare(exchange("x")).unwrap();
     no_wait.exchange_declare(exchange("y")).unwrap();
     no_wait.bind(Binding::exchange("y").to("x")).unwrap();
-    no_wait.queue_declare(QueueDeclare::new("q")).unwrap();
+    no_wait
+        .queue_declare(QueueDeclare::new("q").durable())
+        .unwrap();
     no_wait.bind(Binding::queue("q").to("y")).unwrap();
     channel
         .publish("x", "", Message::new("routed"))

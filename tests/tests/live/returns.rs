@@ -189,7 +189,7 @@ async fn what_prevents_a_return(broker: &'static Broker) {
     let plain = channel(&connection).await;
     let declare = ExchangeDeclare::new(short!("unrouted"), short!("fanout"));
     plain.exchange_declare(declare).await.unwrap();
-    let unrouted = QueueDeclare::new(short!("unrouted"));
+    let unrouted = QueueDeclare::new(short!("unrouted")).durable();
     plain.queue_declare(unrouted).await.unwrap();
     let bind = plain.bind(Binding::queue("unrouted").to("unrouted")).await;
     bind.unwrap();

@@ -118,7 +118,7 @@ pub(crate) async fn connect_through(
 /// Declares a queue without arguments.
 pub(crate) async fn declare(connection: &Connection, queue: &str) {
     let channel = channel(connection).await;
-    let declare = QueueDeclare::new(name(queue));
+    let declare = QueueDeclare::new(name(queue)).durable();
     soon("a queue", channel.queue_declare(declare))
         .await
         .unwrap();
@@ -129,6 +129,7 @@ pub(crate) async fn declare(connection: &Connection, queue: &str) {
 pub(crate) async fn declare_full(connection: &Connection, queue: &str) {
     let channel = confirm_channel(connection).await;
     let declare = QueueDeclare::new(name(queue))
+        .durable()
         .argument(name("x-max-length"), 1)
         .argument(name("x-overflow"), "reject-publish");
     channel.queue_declare(declare).await.unwrap();

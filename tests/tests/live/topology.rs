@@ -141,7 +141,7 @@ async fn bindings(broker: &'static Broker) {
         // Declaring it again with the same arguments succeeds.
         channel.exchange_declare(declare).await.unwrap();
     }
-    let queue = QueueDeclare::new(short!("bound"));
+    let queue = QueueDeclare::new(short!("bound")).durable();
     channel.queue_declare(queue).await.unwrap();
 
     assert!(!routes(&channel, "direct", "a", "bound").await);
@@ -193,7 +193,7 @@ async fn exchange_bindings(broker: &'static Broker) {
     let inner = ExchangeDeclare::new(short!("inner"), short!("fanout")).internal();
     channel.exchange_declare(outer).await.unwrap();
     channel.exchange_declare(inner).await.unwrap();
-    let queue = QueueDeclare::new(short!("q"));
+    let queue = QueueDeclare::new(short!("q")).durable();
     channel.queue_declare(queue).await.unwrap();
     let bind = channel.bind(Binding::queue("q").to("inner")).await;
     bind.unwrap();
@@ -240,7 +240,7 @@ async fn deleting_what_is_missing_is_fine(broker: &'static Broker) {
         .exchange_delete(ExchangeDelete::new("none"))
         .await
         .unwrap();
-    let queue = QueueDeclare::new(short!("q"));
+    let queue = QueueDeclare::new(short!("q")).durable();
     channel.queue_declare(queue).await.unwrap();
     let unbind = channel
         .unbind(Binding::queue("q").to("amq.direct").key("none"))
@@ -253,7 +253,7 @@ async fn conditional_deletes(broker: &'static Broker) {
     let vhost = broker.vhost("topology").await;
     let connection = connect(&vhost.uri).await;
     let channel = channel(&connection).await;
-    let queue = QueueDeclare::new(short!("q"));
+    let queue = QueueDeclare::new(short!("q")).durable();
     channel.queue_declare(queue).await.unwrap();
     publish_acked(&connection, "", "q").await;
 
@@ -345,7 +345,7 @@ async fn refusals_close_their_channel_alone(broker: &'static Broker) {
     let vhost = broker.vhost("topology").await;
     let connection = connect(&vhost.uri).await;
     let survivor = channel(&connection).await;
-    let queue = QueueDeclare::new(short!("mine"));
+    let queue = QueueDeclare::new(short!("mine")).durable();
     survivor.queue_declare(queue).await.unwrap();
     let exclusive = QueueDeclare::new(short!("exclusive")).exclusive();
     let other = connect(&vhost.uri).await;
@@ -365,15 +365,19 @@ async fn refusals_close_their_channel_alone(broker: &'static Broker) {
     .await;
     refused(
         &connection,
-        declare(QueueDeclare::new(short!("mine")).durable()),
+        declare(QueueDeclare::new(short!("mine")).durable().auto_delete()),
         ReplyCode::PRECONDITION_FAILED,
-        "inequivalent arg 'durable'",
+        "inequivalent arg 'auto_delete'",
         MethodId::QUEUE_DECLARE,
     )
     .await;
     refused(
         &connection,
-        declare(QueueDeclare::new(short!("mine")).argument(short!("x-max-length"), 7)),
+        declare(
+            QueueDeclare::new(short!("mine"))
+                .durable()
+                .argument(short!("x-max-length"), 7),
+        ),
         ReplyCode::PRECONDITION_FAILED,
         "inequivalent arg 'x-max-length'",
         MethodId::QUEUE_DECLARE,

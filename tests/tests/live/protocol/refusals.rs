@@ -92,7 +92,9 @@ async fn queue_of_an_unknown_type(broker: &'static Broker) {
     // A new queue, and an existing one.
     for queue in ["new", "known"] {
         for kind in [Value::from("no-such-type"), Value::from(5)] {
-            let odd = QueueDeclare::new(name(queue)).argument(short!("x-queue-type"), kind);
+            let odd = QueueDeclare::new(name(queue))
+                .argument(short!("x-queue-type"), kind)
+                .durable();
             let channel = channel(&connection).await;
             let error = soon("a refusal", channel.queue_declare(odd)).await;
             let error = error.unwrap_err();
@@ -186,7 +188,7 @@ async fn passive_declares_without_permission(broker: &'static Broker) {
     // Names that are declared, and names that are only checked.
     let channel_of = channel(&nobody).await;
     let error = channel_of
-        .queue_declare(QueueDeclare::new(short!("mine")))
+        .queue_declare(QueueDeclare::new(short!("mine")).durable())
         .await;
     assert_eq!(code(error.unwrap_err()), Some(ReplyCode::ACCESS_REFUSED));
     let passive = |queue: &str| QueueDeclare::new(name(queue)).passive();
