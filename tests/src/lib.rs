@@ -4,6 +4,7 @@
 //! - [`peer`]: a scripted server in raw frames, over TCP or in memory with virtual time.
 //! - [`raw`]: a client in raw frames, to ask a broker without the client under test. [`drain`] reads a queue.
 //! - [`proxy`]: a TCP proxy that cuts, holds, delays and throttles at chosen bytes.
+//! - [`Relay`]: a proxy that reads frames. It adds latency, counts methods, and refuses chosen ones.
 //! - [`process`]: runs a test in a process of its own, to measure its memory.
 //! - [`wire`]: the framed connection that `peer` and `raw` share: sending, waiting with a deadline, the transcript.
 //!
@@ -21,6 +22,7 @@ pub mod process;
 pub mod proxy;
 mod queue;
 pub mod raw;
+mod relay;
 pub mod wire;
 
 pub use broker::{Broker, Version};
@@ -28,3 +30,4 @@ pub use peer::Peer;
 pub use proxy::Proxy;
 pub use queue::{Got, drain};
 pub use raw::RawClient;
+pub use relay::Relay;

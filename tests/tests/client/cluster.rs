@@ -1,7 +1,8 @@
 //! A cluster of three nodes with quorum queues under [load](crate::load). Again and again the node to which the client is connected is
 //! killed, each time when all three are in sync.
 //!
-//! `AMQP_CLUSTER_KILLS` (default 2) says how often.
+//! `AMQP_CLUSTER_KILLS` (default 2) says how often. In the end one queue loses its majority, for
+//! `AMQP_CLUSTER_OUTAGE_SECONDS` (default 40).
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -9,10 +10,11 @@ use std::time::{Duration, Instant};
 use amqp_client::client::{Client, ClientOptions};
 use amqp_client::codec::basic;
 use amqp_client::{ConnectOptions, QueueDeclare, QueueType, Topology};
-use amqp_tests::{Broker, RawClient, Version};
+use amqp_tests::proxy::Ending;
+use amqp_tests::{Broker, Proxy, RawClient, Version};
 
 use crate::load::{Load, number};
-use crate::support::{connect, message, soon};
+use crate::support::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn on_4_0() {
@@ -71,6 +73,7 @@ async fn run(version: Version) {
     }
     in_sync(&nodes).await;
     load.end(&first).await;
+    one_queue_loses_its_majority(&nodes).await;
     // A busy machine may take longer than that for one of them.
     longer.sort_unstable();
     let median = longer[longer.len() / 2];
@@ -78,6 +81,52 @@ async fn run(version: Version) {
         median <= Duration::from_secs(1),
         "longer than the probe: {longer:.1?}"
     );
+}
+
+/// Stops two members of one queue. The nodes run on, so the metadata store keeps its own majority.
+async fn one_queue_loses_its_majority(nodes: &[Broker; 3]) {
+    let proxy = Proxy::start(nodes[0].address()).await;
+    let client = connect(options(proxy.address())).await;
+    let topology = Topology::new().queue(quorum("sick")).queue(quorum("well"));
+    client.declare(topology).await.unwrap();
+    let (mut sick, mut well) = (
+        consume(&client, "sick").await,
+        consume(&client, "well").await,
+    );
+    let members = async |verb: &str| {
+        let call = format!("ok = ra:{verb}_server(quorum_queues, {{'%2F_sick', node()}})");
+        tokio::join!(nodes[1].eval(&call), nodes[2].eval(&call));
+    };
+    members("stop").await;
+    // A running consumer only waits. The error comes when it starts again.
+    proxy.cut_all(Ending::Reset);
+    let mut state = client.state();
+    soon("the loss", state.wait_for(|it| !it.is_ready()))
+        .await
+        .unwrap();
+    let (publisher, began) = (client.publisher(), Instant::now());
+    let outage = Duration::from_secs(number("AMQP_CLUSTER_OUTAGE_SECONDS", 40));
+    let (mut handled, mut slowest) = (0_u32, Duration::ZERO);
+    while began.elapsed() < outage {
+        let sent = Instant::now();
+        publisher.publish("", "well", message("tea")).await.unwrap();
+        next(&mut well).await.ack();
+        (handled, slowest) = (handled + 1, slowest.max(sent.elapsed()));
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    let (health, reconnects) = (client.health(), client.metrics().reconnects);
+    println!("{handled} messages, the slowest in {slowest:.1?}; {reconnects} reconnects; {health}");
+    assert!(!health.is_ready() && reconnects <= 2);
+    members("restart").await;
+    publisher
+        .publish("", "sick", message("milk"))
+        .await
+        .unwrap();
+    assert_eq!(
+        soon("the sick queue", sick.next()).await.unwrap().body(),
+        b"milk"
+    );
+    until("health", || client.health().is_ready()).await;
 }
 
 /// Waits until each node has all messages that the leader of each queue has now.

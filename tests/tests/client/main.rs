@@ -2,6 +2,23 @@
 //! ([`rules`]), its publishers ([`publishing`]), and disorder on a live RabbitMQ ([`chaos`]).
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests")]
 
+/// Makes a test of each function for each version.
+macro_rules! on_each_version {
+    ($($name:ident),* $(,)?) => {
+        on_each_version!(v3_10 V3_10: $($name)*);
+        on_each_version!(v4_0 V4_0: $($name)*);
+        on_each_version!(v4_3 V4_3: $($name)*);
+    };
+    ($module:ident $version:ident: $($name:ident)*) => {
+        mod $module {$(
+            #[tokio::test]
+            async fn $name() {
+                super::$name(amqp_tests::Version::$version).await;
+            }
+        )*}
+    };
+}
+
 mod chaos;
 mod cluster;
 mod consuming;
@@ -10,6 +27,7 @@ mod flood;
 mod live;
 mod load;
 mod publishing;
+mod recovery;
 mod restarts;
 mod rules;
 mod scripted;

@@ -1,0 +1,137 @@
+//! One way to prepare a message, and the limit on attempts.
+
+use amqp_client::QueueOverflow;
+use amqp_client::client::FailureReason;
+use amqp_client::codec::{basic, exchange};
+use amqp_tests::Version;
+
+use super::*;
+
+on_each_version!(
+    a_direct_reply_is_not_unroutable,
+    one_attempt_leaves_one_copy
+);
+
+async fn a_direct_reply_is_not_unroutable(version: Version) {
+    let node = amqp_tests::Broker::shared(version).await;
+    let client = connect(options(node.address())).await;
+    client.declare(durable("questions")).await.unwrap();
+    let mut requests = consume(&client, "questions").await;
+    let server = async {
+        let request = next(&mut requests).await;
+        let properties = request.properties();
+        let reply = message("42").correlation_id(properties.correlation_id.unwrap());
+        let reply_to = properties.reply_to.unwrap().into_owned();
+        client
+            .publisher()
+            .publish("", reply_to, reply)
+            .await
+            .unwrap();
+    };
+    let requester = client.requester();
+    let (reply, ()) = tokio::join!(requester.request("questions", message("?")), server);
+    assert_eq!(reply.unwrap().body(), b"42");
+}
+
+async fn one_attempt_leaves_one_copy(version: Version) {
+    let node = amqp_tests::Broker::shared(version).await;
+    let client = connect(options(node.address())).await;
+    let full = QueueDeclare::new("full").durable().max_length(0);
+    let topology = durable("roomy")
+        .queue(full.overflow(QueueOverflow::RejectPublish))
+        .exchange(fanout("both"))
+        .binding(Binding::queue("roomy").to("both"))
+        .binding(Binding::queue("full").to("both"));
+    client.declare(topology).await.unwrap();
+    for (attempts, copies) in [(0, 1), (1, 1), (3, 3)] {
+        let publisher = client.publisher().attempts(attempts);
+        let failure = publisher
+            .publish("both", "", message("tea"))
+            .await
+            .unwrap_err();
+        assert!(
+            matches!(failure.reason, FailureReason::Rejected),
+            "{failure}"
+        );
+        assert_eq!(
+            amqp_tests::drain(node.address(), "/", "roomy").await.len(),
+            copies
+        );
+    }
+}
+
+#[tokio::test]
+async fn one_attempt_waits_for_a_connection_but_does_not_repeat_an_unknown_outcome() {
+    let (broker, client) = stage().await;
+    let publisher = client.publisher().attempts(1);
+    let address = stop(broker, &client).await;
+    let publish = publisher.publish("", "work", message("tea"));
+    let restart = async {
+        let broker = start(address).await;
+        broker.queue("work").declare();
+        let cut = broker.on_publish("work").cut().always();
+        (broker, cut)
+    };
+    let (result, (_broker, cut)) = tokio::join!(publish, restart);
+    assert!(matches!(
+        result.unwrap_err().reason,
+        FailureReason::Unknown(_)
+    ));
+    assert_eq!(cut.times_applied(), 1);
+}
+
+#[tokio::test]
+async fn every_way_to_publish_survives_a_restart_of_v4_3() {
+    let node = amqp_tests::Broker::start(Version::V4_3).await;
+    let client = connect(options(node.address())).await;
+    client.declare(durable("ledger")).await.unwrap();
+    let (mut transaction, plain) = (client.transaction(), client.fire_and_forget());
+    for message in [message("kept"), message("lost").transient()] {
+        plain.publish("", "ledger", message.clone()).await.unwrap();
+        transaction.publish("", "ledger", message).await.unwrap();
+    }
+    drop(transaction.commit().await.unwrap());
+    client.close().await.unwrap();
+    node.restart().await;
+    let left = amqp_tests::drain(node.address(), "/", "ledger").await;
+    assert_eq!(
+        left.iter().map(|it| &it.body[..]).collect::<Vec<_>>(),
+        [b"kept"; 2]
+    );
+}
+
+/// The plugin returns each mandatory message that it holds back. It routes the others at once.
+#[tokio::test(start_paused = true)]
+async fn a_message_that_the_delayed_message_plugin_holds_back_is_not_mandatory() {
+    let (client, mut peer, _servers) = crate::scripted::connected().await;
+    let kind = ExchangeKind::Other("x-delayed-message".try_into().unwrap());
+    let topology = Topology::new().exchange(ExchangeDeclare::new("later", kind));
+    let server = async {
+        let channel = peer.open_channel().await;
+        peer.reply::<exchange::Declare>(channel, exchange::DeclareOk {})
+            .await;
+        peer.accept_channel_close(channel).await;
+    };
+    tokio::join!(client.declare(topology), server).0.unwrap();
+    let messages = [
+        (message("").header("x-delay", 5000), false),
+        (message("").header("x-delay", "5000"), false),
+        (message("").header("x-delay", 5000.5), false),
+        (message("").header("x-delay", 0), true),
+        (message(""), true),
+    ];
+    let (publisher, mut channel) = (client.publisher(), None);
+    for (tag, (message, is_mandatory)) in (1..).zip(messages) {
+        let server = async {
+            if channel.is_none() {
+                channel = Some(peer.open_confirm_channel().await);
+            }
+            let basic::Publish { mandatory, .. } = peer.expect_publish().await.method;
+            assert_eq!(mandatory, is_mandatory, "message {tag}");
+            peer.send_ack(channel.unwrap(), tag, false).await;
+        };
+        tokio::join!(publisher.publish("later", "", message), server)
+            .0
+            .unwrap();
+    }
+}

@@ -1,0 +1,152 @@
+//! Secrets that expire, with RabbitMQ's OAuth 2 plugin and a local signing key.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use amqp_client::client::{ClientEvent, ClientOptions};
+use amqp_client::codec::MethodId;
+use amqp_client::{ConnectOptions, Connection, Consume, Error, Message};
+use amqp_tests::Version;
+use futures_util::future::join_all;
+
+use super::*;
+
+on_each_version!(tokens_expire_under_load);
+
+const LIFETIME: Duration = Duration::from_secs(4);
+const KEY: &str = "a key that only this test knows.";
+
+async fn node(version: Version) -> amqp_tests::Broker {
+    let node = amqp_tests::Broker::builder(version)
+        .plugin("rabbitmq_auth_backend_oauth2")
+        .config("auth_backends.1 = internal\nauth_backends.2 = rabbit_auth_backend_oauth2")
+        .config("auth_oauth2.resource_server_id = rabbitmq")
+        .start()
+        .await;
+    // A channel checks the rights again at each tick.
+    node.eval(&format!(
+        "application:set_env(rabbit, channel_tick_interval, 300), \
+         Key = #{{<<\"kty\">> => <<\"oct\">>, <<\"k\">> => base64url:encode(<<\"{KEY}\">>)}}, \
+         application:set_env(rabbitmq_auth_backend_oauth2, key_config, \
+             [{{default_key, <<\"k\">>}}, {{signing_keys, #{{<<\"k\">> => {{map, Key}}}}}}])"
+    ))
+    .await;
+    node
+}
+
+/// A token that is valid for at least `LIFETIME`.
+async fn token(node: &amqp_tests::Broker) -> String {
+    let seconds = LIFETIME.as_secs() + 1;
+    let signed = node.eval(&format!(
+        "Claims = #{{<<\"sub\">> => <<\"service\">>, <<\"aud\">> => [<<\"rabbitmq\">>], \
+             <<\"exp\">> => os:system_time(second) + {seconds}, \
+             <<\"scope\">> => [<<\"rabbitmq.\", Right/binary, \":*/*\">> || Right <- [<<\"configure\">>, <<\"read\">>, <<\"write\">>]]}}, \
+         Signed = jose_jwt:sign(jose_jwk:from_oct(<<\"{KEY}\">>), #{{<<\"alg\">> => <<\"HS256\">>, <<\"kid\">> => <<\"k\">>}}, Claims), \
+         binary_to_list(element(2, jose_jws:compact(Signed)))"
+    ))
+    .await;
+    signed.trim_matches('"').to_owned()
+}
+
+/// Publishes and consumes until the client has fetched so many tokens. Every publish succeeds, and arrives.
+async fn load(client: &Client, queue: &'static str, fetched: &AtomicUsize, tokens: usize) {
+    client.declare(durable(queue)).await.unwrap();
+    let mut subscription = client.consume(Consume::new(queue)).await.unwrap();
+    let publish = async |task: usize| {
+        let mut sent = Vec::new();
+        while fetched.load(Ordering::SeqCst) < tokens {
+            sent.push(format!("{task} {}", sent.len()));
+            let message = Message::new(sent[sent.len() - 1].clone());
+            client
+                .publisher()
+                .publish("", queue, message)
+                .await
+                .unwrap();
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        sent
+    };
+    let seen = std::sync::Mutex::new(std::collections::HashSet::new());
+    let consume = async {
+        loop {
+            let delivery = next(&mut subscription).await;
+            seen.lock().unwrap().insert(delivery.body().to_vec());
+            delivery.ack();
+        }
+    };
+    let check = async {
+        let sent = soon("the tokens", join_all((0..10).map(publish)))
+            .await
+            .concat();
+        assert!(sent.len() > 100);
+        until("all messages", || seen.lock().unwrap().len() == sent.len()).await;
+    };
+    tokio::select! {
+        () = check => {}
+        () = consume => {}
+    }
+}
+
+async fn tokens_expire_under_load(version: Version) {
+    let node = node(version).await;
+    let counted = || {
+        let (node, fetched) = (node.clone(), Arc::<AtomicUsize>::default());
+        let counter = fetched.clone();
+        let fetch = move || {
+            let (node, counter) = (node.clone(), counter.clone());
+            async move {
+                counter.fetch_add(1, Ordering::SeqCst);
+                token(&node).await
+            }
+        };
+        (fetch, fetched)
+    };
+    let reconnecting = async {
+        let (fetch, fetched) = counted();
+        let options = options(node.address()).open_with(move |options| {
+            let token = fetch();
+            async move { Connection::open(options.credentials("", token.await)).await }
+        });
+        load(&connect(options).await, "reconnected", &fetched, 4).await;
+    };
+    let renewing = async {
+        let (fetch, fetched) = counted();
+        let address = node.address();
+        let login = ConnectOptions::new().address(address.ip().to_string(), address.port());
+        let options = ClientOptions::new(login.credentials("", "")).secret_provider(move || {
+            let token = fetch();
+            async move { Ok::<_, Error>((token.await, LIFETIME)) }
+        });
+        let client = connect(options.separate_connections()).await;
+        load(&client, "renewed", &fetched, 16).await;
+        let metrics = client.metrics();
+        assert_eq!((metrics.reconnects, metrics.retries), (0, 0));
+    };
+    tokio::join!(reconnecting, renewing);
+}
+
+#[tokio::test]
+async fn a_provider_that_fails_or_panics_is_asked_again() {
+    let (_broker, relay, _) = relayed(Duration::ZERO).await;
+    let calls = AtomicUsize::new(0);
+    let options = options(relay.address()).secret_provider(move || {
+        let call = calls.fetch_add(1, Ordering::SeqCst);
+        assert_ne!(call, 3, "the provider panics");
+        let secret = ("guest", Duration::ZERO);
+        std::future::ready(if call.is_multiple_of(2) {
+            Err("no token")
+        } else {
+            Ok(secret)
+        })
+    });
+    let mut events = options.events();
+    let client = connect(options).await;
+    until("a renewal", || {
+        relay.count(MethodId::CONNECTION_UPDATE_SECRET_OK) > 0
+    })
+    .await;
+    let events = std::iter::from_fn(|| events.try_recv().ok());
+    let failures = events.filter(|it| matches!(it, ClientEvent::NotRenewed { .. }));
+    assert!(failures.count() >= 3);
+    assert_eq!(client.metrics().reconnects, 0);
+}

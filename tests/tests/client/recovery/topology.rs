@@ -1,0 +1,291 @@
+//! The record and the broker agree.
+
+use std::collections::BTreeSet;
+
+use amqp_client::codec::MethodId;
+use amqp_client::{Connection, Consume, QueueDelete};
+use amqp_tests::Version;
+use futures_util::future::join_all;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use super::*;
+
+on_each_version!(a_queue_comes_back_with_its_auto_delete_exchange);
+
+async fn a_queue_comes_back_with_its_auto_delete_exchange(version: Version) {
+    let node = amqp_tests::Broker::shared(version).await;
+    let client = connect(options(node.address())).await;
+    let topology = durable("only")
+        .exchange(fanout("fleeting").auto_delete())
+        .binding(Binding::queue("only").to("fleeting"));
+    client.declare(topology).await.unwrap();
+    let operator = Connection::open(node.uri()).await.unwrap();
+    let operator = operator.open_channel().await.unwrap();
+    let delete = async || {
+        operator
+            .queue_delete(QueueDelete::new("only"))
+            .await
+            .unwrap()
+    };
+    let publish = async || {
+        client
+            .publisher()
+            .publish("fleeting", "", message("tea"))
+            .await
+            .unwrap()
+    };
+
+    // The subscription notices the loss.
+    let mut subscription = consume(&client, "only").await;
+    delete().await;
+    soon("the cancel", subscription.next_item()).await;
+    healthy(&client).await;
+    operator
+        .exchange_declare(fanout("fleeting").passive())
+        .await
+        .unwrap();
+    publish().await;
+    next(&mut subscription).await.ack();
+    drop(subscription);
+
+    // The publisher notices the loss.
+    delete().await;
+    publish().await;
+    assert_eq!(
+        amqp_tests::drain(node.address(), "/", "only").await.len(),
+        1
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn thousands_of_tasks_declare_one_server_named_queue() {
+    let (broker, relay, client) = relayed(Duration::from_millis(5)).await;
+    let tasks = (0..2000).map(|task| {
+        let (client, name) = (client.clone(), format!("x{}", task % 40));
+        let topology = Topology::new()
+            .exchange(fanout(&name))
+            .server_named_queue("mine", QueueDeclare::new("").exclusive())
+            .binding(Binding::queue("mine").to(&name));
+        tokio::spawn(async move { client.declare(topology).await.unwrap() })
+    });
+    for task in soon("the calls", join_all(tasks.collect::<Vec<_>>())).await {
+        task.unwrap();
+    }
+    for exchange in (0..40).map(|number| format!("x{number}")) {
+        client
+            .publisher()
+            .publish(&exchange, "", message("tea"))
+            .await
+            .unwrap();
+    }
+    let name = client.queue_name("mine").unwrap();
+    assert_eq!(broker.queue(&name.to_string_lossy()).ready(), 40);
+    assert!(relay.count(MethodId::QUEUE_DECLARE) < 500);
+}
+
+#[tokio::test]
+async fn ten_thousand_bindings_take_few_round_trips() {
+    let (broker, relay, client) = relayed(Duration::ZERO).await;
+    let direct = ExchangeDeclare::new("direct", ExchangeKind::Direct);
+    let keys = || (0..10_000).map(|key| key.to_string());
+    let bindings = keys().map(|key| Binding::queue("q").to("direct").key(&key));
+    let topology = bindings.fold(durable("q").exchange(direct), Topology::binding);
+    client.declare(topology).await.unwrap();
+    let broker = start(stop(broker, &client).await).await;
+    healthy(&client).await;
+    assert_eq!(relay.count(MethodId::QUEUE_BIND), 20_000);
+    assert!(relay.count(MethodId::QUEUE_BIND_OK) < 200);
+    let publisher = client.publisher();
+    for key in keys().step_by(7) {
+        publisher
+            .publish("direct", &key, message(""))
+            .await
+            .unwrap();
+    }
+    assert_eq!(broker.queue("q").ready(), 1429);
+}
+
+#[tokio::test]
+async fn the_one_bad_binding_among_many_is_named() {
+    let (_broker, _relay, client) = relayed(Duration::ZERO).await;
+    let topology = Topology::new().binding(Binding::queue("work").to("missing"));
+    let bindings = (0..300).map(|key| Binding::queue("work").to("amq.direct").key(key.to_string()));
+    let error = client
+        .declare(bindings.fold(topology, Topology::binding))
+        .await;
+    let Err(amqp_client::client::TopologyError::Parts(parts)) = error else {
+        panic!("{error:?}");
+    };
+    let names: Vec<_> = parts.iter().map(|part| &part.what).collect();
+    assert_eq!(
+        names,
+        ["the binding of 'work' to 'missing' with the key ''"]
+    );
+    for key in (0..300).map(|key| key.to_string()) {
+        client
+            .publisher()
+            .publish("amq.direct", &key, message(""))
+            .await
+            .unwrap();
+    }
+}
+
+#[tokio::test]
+async fn the_order_of_its_arguments_does_not_make_another_binding() {
+    let (broker, _relay, client) = relayed(Duration::ZERO).await;
+    let binding = || Binding::queue("q").to("amq.headers");
+    let declared = binding().argument("a", 1).argument("b", 2);
+    client
+        .declare(durable("q").binding(declared))
+        .await
+        .unwrap();
+    let deleted = binding().argument("b", 2).argument("a", 1);
+    client
+        .delete(Topology::new().binding(deleted))
+        .await
+        .unwrap();
+    let _broker = start(stop(broker, &client).await).await;
+    healthy(&client).await;
+    let matching = message("tea").header("a", 1).header("b", 2);
+    client
+        .publisher()
+        .publish("amq.headers", "", matching)
+        .await
+        .unwrap_err();
+}
+
+#[tokio::test]
+async fn many_bindings_that_keep_failing_do_not_keep_the_client_from_getting_ready() {
+    let (broker, _relay, client) = relayed(Duration::from_millis(20)).await;
+    let bindings =
+        (0..3000).map(|key| Binding::queue("work").to("amq.direct").key(key.to_string()));
+    client
+        .declare(bindings.fold(durable("q"), Topology::binding))
+        .await
+        .unwrap();
+    broker.queue("work").delete();
+    reconnected(&client, || cut(&broker)).await;
+    assert_eq!(client.health().not_ready().len(), 3000);
+    client
+        .publisher()
+        .publish("", "q", message("tea"))
+        .await
+        .unwrap();
+}
+
+const NAMES: usize = 6;
+
+/// Makes a random call of the client.
+async fn any_call(client: &Client, mut random: StdRng) {
+    let queue = format!("q{}", random.random_range(0..NAMES));
+    let exchange = format!("x{}", random.random_range(0..NAMES));
+    let binding = Binding::queue(&queue).to(&exchange);
+    let (whole, tea) = (durable(&queue).exchange(fanout(&exchange)), message("tea"));
+    match random.random_range(0..14) {
+        0..5 => drop(client.declare(whole.binding(binding)).await),
+        5 => drop(client.declare(Topology::new().binding(binding)).await),
+        6 => drop(client.delete(Topology::new().binding(binding)).await),
+        7 => drop(client.delete(whole).await),
+        8 => drop(client.consume(Consume::new(&queue)).await),
+        9 => drop(client.get(&queue).await),
+        10 => drop(client.publisher().publish(&exchange, "", tea).await),
+        11 => drop(client.fire_and_forget().publish(&exchange, "", tea).await),
+        12 => drop(client.requester().request("nobody", tea).await),
+        _ => {
+            let mut transaction = client.transaction();
+            drop(transaction.publish("", &queue, tea).await);
+            drop(transaction.commit().await);
+        }
+    }
+}
+
+/// The queues, exchanges and routes that the broker has.
+async fn truth(broker: &Broker) -> BTreeSet<String> {
+    let connection = Connection::open(broker.url()).await.unwrap();
+    let queues = || (0..NAMES).map(|number| format!("q{number}"));
+    let mut found: BTreeSet<_> = queues().filter(|it| broker.queue(it).exists()).collect();
+    for exchange in (0..NAMES).map(|number| format!("x{number}")) {
+        let channel = connection.open_channel().await.unwrap();
+        let channel = channel.confirm_select().await.unwrap();
+        let probe = amqp_client::Message::new(exchange.clone());
+        if channel
+            .publish(&exchange, "", probe)
+            .await
+            .unwrap()
+            .await
+            .is_acked()
+        {
+            let has_it = |queue: &String| {
+                let messages = broker.queue(queue).messages();
+                messages
+                    .iter()
+                    .any(|it| it.body()[..] == *exchange.as_bytes())
+            };
+            let bound = queues()
+                .filter(|it| broker.queue(it).exists())
+                .filter(has_it);
+            found.extend(bound.map(|queue| format!("{exchange} to {queue}")));
+            found.insert(exchange);
+        }
+    }
+    found
+}
+
+/// A new broker gets exactly the record, so it shows whether the record and the first broker agree.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn calls_can_be_cancelled_at_any_await_and_made_by_thousands_of_tasks() {
+    for seed in 0..crate::load::number("AMQP_CANCEL_SEEDS", 3) {
+        let (broker, relay, client) = relayed(Duration::ZERO).await;
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut tasks = Vec::new();
+        for task in 0..2000 {
+            let (client, mut polls) = (client.clone(), random.random_range(1..8));
+            let random = StdRng::from_rng(&mut random);
+            tasks.push(tokio::spawn(async move {
+                let mut call = std::pin::pin!(any_call(&client, random));
+                std::future::poll_fn(|cx| match call.as_mut().poll(cx) {
+                    std::task::Poll::Pending if polls > 1 => {
+                        polls -= 1;
+                        std::task::Poll::Pending
+                    }
+                    _ => std::task::Poll::Ready(()),
+                })
+                .await;
+            }));
+            if task % 100 == 0 {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            if task == 1000 && seed % 2 == 1 {
+                cut(&broker);
+            }
+        }
+        for task in soon("the calls", join_all(tasks)).await {
+            task.unwrap();
+        }
+        // Cancelled calls go on, so the test waits until the client is connected and silent.
+        client.declare(durable("last")).await.unwrap();
+        let changes = [
+            MethodId::QUEUE_DECLARE,
+            MethodId::QUEUE_BIND,
+            MethodId::QUEUE_UNBIND,
+            MethodId::QUEUE_DELETE,
+            MethodId::EXCHANGE_DECLARE,
+            MethodId::EXCHANGE_DELETE,
+        ];
+        let mut sent = [0; 6];
+        while std::mem::replace(&mut sent, changes.map(|it| relay.count(it))) != sent {
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+        healthy(&client).await;
+        let consumers = || (0..NAMES).map(|it| broker.queue(&format!("q{it}")));
+        until("the consumers to end", || {
+            consumers().all(|it| !it.exists() || it.consumers() + it.unacked() == 0)
+        })
+        .await;
+        let before = truth(&broker).await;
+        let broker = start(stop(broker, &client).await).await;
+        healthy(&client).await;
+        assert_eq!(before, truth(&broker).await, "seed {seed}");
+    }
+}
