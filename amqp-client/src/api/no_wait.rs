@@ -32,7 +32,7 @@ use crate::error::UsageError;
 /// # async fn example(connection: Connection) -> Result<(), amqp_client::Error> {
 /// let channel = connection.open_channel().await?;
 /// // Creates a thousand bindings in one round trip.
-/// channel.queue_declare(QueueDeclare::new("orders")).await?;
+/// channel.queue_declare(QueueDeclare::new("orders").durable()).await?;
 /// for customer in 0..1000 {
 ///     let binding = Binding::queue("orders").to("amq.topic");
 ///     channel.no_wait().bind(binding.key(format!("order.{customer}")))?;

@@ -32,6 +32,8 @@
 //! | a confirm or an ack takes too long | fails with `Unknown` at the deadline | if its ack is late, the broker closes the channel (RabbitMQ 4.3 cancels the consumer, and only on a quorum queue): see the next two rows | see the next two rows |
 //! | the broker closes a channel | is repeated with the same id, or fails with `Invalid` if it caused the close | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on a new channel |
 //! | the broker cancels a consumer | continues | stays valid; on RabbitMQ 4.3 it is delivered again, and an ack returns [`Settled::ComesAgain`] | continues when the queue exists |
+//! | a queue is unavailable | to other queues continues; RabbitMQ may close the connection once | as below if the connection closes | backs off, and continues when the queue is back |
+//! | the token expires | as in the next row | as in the next row | as in the next row |
 //! | the connection is lost | is repeated with the same id on the next connection | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on the next connection |
 //! | the broker restarts | as above, after the topology is restored | as above, if queue and message are durable | as above, after the topology is restored |
 //! | the broker blocks publishers | waits; fails at the deadline with [`NotSentReason::Blocked`], or with `Unknown` if it was sent before connection.blocked arrived | can be acked, but see below | continues, but see below |
@@ -48,7 +50,7 @@
 //!
 //! When RabbitMQ is low on memory or disk space, it blocks each connection that publishes. RabbitMQ reads nothing from
 //! a blocked connection, not even acks, so subscriptions stall when they reach their prefetch limit. To keep draining
-//! the queues while publishers are blocked, use separate clients for consuming and publishing.
+//! the queues while publishers are blocked, set [`ClientOptions::separate_connections`].
 //!
 //! A message that is published again after an unknown outcome may arrive twice. Both copies have the same id, so
 //! consumers can recognise the duplicate. If no later attempt is acked, the publish fails with `Unknown`. There is one

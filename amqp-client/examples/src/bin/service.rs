@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use amqp_client::client::{FailureReason, Unroutable};
-use amqp_client::{Client, Message, Publisher, QueueDeclare, Topology};
+use amqp_client::{Client, ClientOptions, Message, Publisher, QueueDeclare, Topology};
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::{get, post};
@@ -35,7 +35,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             recorder.run_upkeep();
         }
     });
-    let client = Client::connect(amqp_examples::broker().await?).await?;
+    // While the broker blocks publishers, the service's consumers and declarations go on.
+    let options = ClientOptions::try_from(amqp_examples::broker().await?)?.separate_connections();
+    let client = Client::connect(options).await?;
     let publisher = client
         .publisher()
         .deadline(Duration::from_secs(5))

@@ -174,7 +174,7 @@ impl QueueDeclare {
     }
 
     /// Sets how long a delivery may stay unsettled (`x-consumer-timeout`, in whole milliseconds; RabbitMQ 3.12 and
-    /// later).
+    /// later). RabbitMQ 4.3 refuses it on a classic queue.
     pub fn consumer_timeout(self, timeout: Duration) -> Self {
         self.checked_argument(short!("x-consumer-timeout"), millis(timeout))
     }

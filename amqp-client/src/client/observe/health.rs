@@ -43,7 +43,7 @@ pub struct Health {
 pub enum NotReady {
     /// The client is not connected, for this reason.
     Connection(String),
-    /// A publisher could not open a channel in the last ten seconds, for this reason.
+    /// A publisher has got no channel in the last ten seconds, for this reason.
     Channel(String),
     /// The application has a subscription to this queue, but the subscription currently has no consumer at the broker.
     Consumer(ShortStr<'static>),

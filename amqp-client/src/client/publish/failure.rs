@@ -65,7 +65,8 @@ pub enum FailureReason {
     /// The message did not reach the broker.
     NotSent(NotSentReason),
     /// The message, exchange or routing key is invalid, for example because the exchange does not exist. Repeating the
-    /// same publish would fail again.
+    /// same publish would fail again. If a missing exchange is in the client's topology, the publisher first has it
+    /// declared again, and repeats the publish.
     ///
     /// If the exchange was deleted while several messages to it were in flight, the broker may have routed the earlier
     /// messages. The broker does not say how many. If you publish the messages again later, keep their ids.
