@@ -369,15 +369,20 @@ impl Client {
         let _ = timeout(options.close_deadline(), settled).await;
         // Stores the connections, so that other calls of `close` also wait until they have closed.
         let mut closing = self.handle.closing.lock().await;
-        closing.extend(self.handle.close());
+        let [main, second, spare] = self.handle.close();
+        closing.extend(main.into_iter().chain(second));
+        // Its consumers have ended, and a queue that does not answer would hold up its close.
+        if let Some(spare) = spare {
+            tokio::spawn(async move { spare.close().await });
+        }
         let close = async |index: usize| match closing.get(index) {
             Some(connection) => connection.close().await,
             None => Ok(()),
         };
-        let (main, second, spare) = tokio::join!(close(0), close(1), close(2));
+        let (main, second) = tokio::join!(close(0), close(1));
         // Reading the metrics also reports their final values to the `metrics` crate.
         self.metrics();
-        main.and(second).and(spare)
+        main.and(second)
     }
 }
 

@@ -2,7 +2,7 @@
 //! killed, each time when all three are in sync.
 //!
 //! `AMQP_CLUSTER_KILLS` (default 2) says how often. In the end one queue loses its majority, for
-//! `AMQP_CLUSTER_OUTAGE_SECONDS` (default 40).
+//! `AMQP_CLUSTER_OUTAGE_SECONDS` (default 10). RabbitMQ needs 65 seconds to answer with an error.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -105,7 +105,7 @@ async fn one_queue_loses_its_majority(nodes: &[Broker; 3]) {
         .await
         .unwrap();
     let (publisher, began) = (client.publisher(), Instant::now());
-    let outage = Duration::from_secs(number("AMQP_CLUSTER_OUTAGE_SECONDS", 40));
+    let outage = Duration::from_secs(number("AMQP_CLUSTER_OUTAGE_SECONDS", 10));
     let (mut handled, mut slowest) = (0_u32, Duration::ZERO);
     while began.elapsed() < outage {
         let sent = Instant::now();
@@ -116,7 +116,7 @@ async fn one_queue_loses_its_majority(nodes: &[Broker; 3]) {
     }
     let (health, reconnects) = (client.health(), client.metrics().reconnects);
     println!("{handled} messages, the slowest in {slowest:.1?}; {reconnects} reconnects; {health}");
-    assert!(!health.is_ready() && reconnects <= 2);
+    assert!(!health.is_ready() && reconnects <= 2, "{health}");
     members("restart").await;
     publisher
         .publish("", "sick", message("milk"))

@@ -445,7 +445,6 @@ async fn an_attempt_to_connect_that_never_ends_is_given_up() {
     ready(&client).await;
 }
 
-/// As while it blocks the connection.
 #[tokio::test(start_paused = true)]
 async fn a_subscription_goes_on_after_the_broker_did_not_answer() {
     let (options, mut servers) = scripted();
@@ -457,9 +456,25 @@ async fn a_subscription_goes_on_after_the_broker_did_not_answer() {
     drop(peer);
     let mut peer = servers.accept().await;
     let _unanswered = next_method::<basic::Consume>(&mut peer).await.unwrap();
+    let reason = short!("low on memory");
+    peer.send(0, connection::Blocked { reason }).await;
     accept_consumer(&mut peer).await;
+    peer.send(0, connection::Unblocked {}).await;
     until("the consumer", || client.health().is_ready()).await;
     assert!(subscription.error().is_none());
+}
+
+/// As a quorum queue without a majority does.
+#[tokio::test(start_paused = true)]
+async fn a_consumer_that_gets_no_answer_moves_to_the_spare_connection() {
+    let (client, mut peer, mut servers) = connected().await;
+    let (_subscription, _) = tokio::join!(consume(&client, "work"), accept_consumer(&mut peer));
+    drop(peer);
+    let mut main = servers.accept().await;
+    let _unanswered = next_method::<basic::Consume>(&mut main).await.unwrap();
+    let mut spare = servers.accept().await;
+    accept_consumer(&mut spare).await;
+    until("the consumer", || client.health().is_ready()).await;
 }
 
 /// The repair has the old arguments. The application's call must not end it, unless it succeeds.

@@ -49,7 +49,10 @@ impl Client {
             }
             let (name, channel) = (shared.topology.name(queue)?, pool.channel().await?);
             let get = channel.get(name.clone());
-            let got = shared.suspects.watch(reading.clone(), name, get).await?;
+            let got = shared
+                .suspects
+                .watch(reading.clone(), name, &pool.connection, get)
+                .await?;
             Ok((channel, got))
         };
         let (channel, got) = shared.read_queue(reading, attempt).await?;

@@ -233,7 +233,10 @@ pub(super) async fn open(
     sent.method.queue = name.clone();
     let channel = pool.channel().await?;
     let reading = (MethodId::BASIC_CONSUME, consume.method.queue.clone());
-    let consumer = (shared.suspects.watch(reading, name, channel.consume(sent))).await?;
+    let consumer = (shared
+        .suspects
+        .watch(reading, name, &pool.connection, channel.consume(sent)))
+    .await?;
     Ok(Source::new(consume.clone(), channel, Some(consumer)))
 }
 

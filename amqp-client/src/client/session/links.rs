@@ -52,16 +52,12 @@ impl Session {
             .flatten()
     }
 
-    /// Opens no more connections. Returns those beside the main one.
-    pub(super) fn end(&self) -> Vec<Connection> {
-        let phases = [&self.second, &self.spare].map(|side| side.0.send_replace(Phase::Ended));
-        let connections = phases.into_iter().filter_map(|phase| match phase {
-            Phase::Open(pool) if pool.connection.is_open() => Some(pool.connection.clone()),
-            Phase::Open(_) | Phase::Unused | Phase::Wanted | Phase::Failed(_) | Phase::Ended => {
-                None
-            }
-        });
-        connections.collect()
+    /// Opens no more connections. Returns the second and the spare one.
+    pub(super) fn end(&self) -> [Option<Connection>; 2] {
+        [&self.second, &self.spare].map(|side| match side.0.send_replace(Phase::Ended) {
+            Phase::Open(pool) => Some(pool.connection.clone()).filter(Connection::is_open),
+            Phase::Unused | Phase::Wanted | Phase::Failed(_) | Phase::Ended => None,
+        })
     }
 }
 

@@ -124,7 +124,7 @@ async fn recover(shared: &Shared, mut first: Option<(Link, Arc<Session>)>) {
         shared.suspects.accuse(&closed);
         shared.topology.disconnected(&closed);
         shared.recorder.blocked(false);
-        for connection in session.end() {
+        for connection in session.end().into_iter().flatten() {
             tokio::spawn(async move { connection.close().await });
         }
         drop((shared.session.send_replace(None), session, link));

@@ -94,8 +94,8 @@ impl Shared {
         changed
     }
 
-    /// Closes the client. Returns its connections, the main one first.
-    pub(in crate::client) fn close(&self) -> Vec<Connection> {
+    /// Closes the client. Returns its main, second and spare connection.
+    pub(in crate::client) fn close(&self) -> [Option<Connection>; 3] {
         let old = self.state.send_replace(State::Closed);
         if !old.is_closed() {
             self.options.report(ClientEvent::Closed);
@@ -106,8 +106,8 @@ impl Shared {
             State::Ready(connection) => Some(connection),
             State::Connecting | State::Recovering(_) | State::Closed => None,
         };
-        let sides = session.iter().flat_map(|session| session.end());
-        main.into_iter().chain(sides).collect()
+        let [second, spare] = session.map(|it| it.end()).unwrap_or_default();
+        [main, second, spare]
     }
 
     pub(in crate::client) async fn closed(&self) {

@@ -1,5 +1,8 @@
-//! The queues whose basic.consume or basic.get has cost a connection. They are read over the spare connection until the
-//! broker answers.
+//! The queues whose basic.consume or basic.get has cost a connection, or has timed out. They are read over the spare
+//! connection until the broker answers.
+//!
+//! A timeout counts because the error is still to come. RabbitMQ needs a minute to give up on a quorum queue, and if
+//! another channel hangs too, it resets the connection without a reason.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -9,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::errors::accuses;
+use crate::api::Connection;
 use crate::error::{Closed, Error, ErrorKind};
 
 /// A queue that nobody has tried for this long is forgotten.
@@ -23,7 +27,7 @@ pub(in crate::client) type Reading = (MethodId, ShortStr<'static>);
 #[derive(Default)]
 pub(in crate::client) struct Suspects(Mutex<HashMap<Reading, Unanswered>>);
 
-/// A call that timed out or was cancelled stays unanswered, because the broker may still close the connection for it.
+/// A call that was cancelled stays unanswered, because the broker may still close the connection for it.
 struct Unanswered {
     name_at_broker: ShortStr<'static>,
     since: Instant,
@@ -40,6 +44,7 @@ impl Suspects {
         &self,
         reading: Reading,
         name_at_broker: ShortStr<'static>,
+        connection: &Connection,
         call: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         let since = Instant::now();
@@ -53,9 +58,15 @@ impl Suspects {
             calls.insert(reading.clone(), unanswered);
         }
         let result = call.await;
-        let kind = result.as_ref().err().map(Error::kind);
-        if !matches!(kind, Some(ErrorKind::ConnectionClosed | ErrorKind::Timeout)) {
-            self.0.lock().remove(&reading);
+        match result.as_ref().err().map(Error::kind) {
+            Some(ErrorKind::ConnectionClosed) => {}
+            Some(ErrorKind::Timeout) => {
+                let is_blocked = connection.blocked().is_some();
+                if let Some(call) = self.0.lock().get_mut(&reading) {
+                    call.is_suspect |= !is_blocked;
+                }
+            }
+            Some(_) | None => drop(self.0.lock().remove(&reading)),
         }
         result
     }

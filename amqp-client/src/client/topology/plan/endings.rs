@@ -64,12 +64,9 @@ impl Plan {
                 repair.is_costly = true;
             }
         }
-        for (key, repair) in self.repairs.iter_mut().filter(|it| it.1.is_unanswered) {
-            let method = self
-                .record
-                .get(key)
-                .map(|it| Action::Declare.method(&it.item));
-            repair.is_costly |= method.is_some_and(|method| accuses(closed, method, None));
+        // A broker whose channels hang can reset the connection without a reason.
+        for (_, repair) in self.repairs.iter_mut() {
+            repair.is_costly |= repair.is_unanswered;
         }
         self.link = Link::default();
         self.steps.retain(|_, step| {
