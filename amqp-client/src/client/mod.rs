@@ -203,8 +203,8 @@ impl Client {
         }
     }
 
-    /// Declares a topology, and declares it again after each reconnect. The client also declares a part again if a
-    /// subscription, a publish or a binding finds that it is gone.
+    /// Declares a topology, and declares it again after each reconnect. The client also declares a part again if it
+    /// [finds the part gone](crate::guide::running#partial-failures).
     ///
     /// A part of the topology is not restored if it was never declared successfully, if [`delete`](Self::delete) has
     /// deleted it, or if it is an auto-delete queue whose last subscription was dropped.

@@ -175,7 +175,8 @@ impl ClientOptions {
     }
 
     /// Sets how long a subscription tries to restart its consumer while the broker refuses basic.consume, for example
-    /// because the queue does not exist or is unavailable. After this time the subscription ends, and
+    /// because the queue does not exist or is unavailable. The first attempt that fails after this time ends
+    /// the subscription, and
     /// [`Subscription::error`](super::Subscription::error) returns the reason. Default: 5 minutes. The timer restarts
     /// if the connection is lost for another reason, or if the broker has blocked it.
     pub fn give_up_consuming(mut self, after: Duration) -> Self {

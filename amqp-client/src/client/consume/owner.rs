@@ -5,14 +5,14 @@ use std::time::SystemTime;
 
 use amqp_codec::MethodId;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::ending;
 use super::feed::{Feed, Interruption};
 use super::source::Source;
 use super::stream::{self, Bookmark};
 use crate::client::event::ClientEvent;
-use crate::client::session::backoff::Backoff;
+use crate::client::session::backoff::{Backoff, pause};
 use crate::client::session::errors::Verdict;
 use crate::client::session::links::Session;
 use crate::client::session::pool::Pool;
@@ -20,6 +20,7 @@ use crate::client::session::shared::{Route, Shared};
 use crate::client::session::suspects::Reading;
 use crate::client::topology::description::QueueFacts;
 use crate::client::topology::key::Key;
+use crate::config::NEVER;
 use crate::driver::ConsumerEnd;
 use crate::error::{CloseCause, Error, ErrorKind};
 
@@ -158,12 +159,15 @@ impl Owner {
         let key = Key::Queue(queue.clone());
         let mut refused_since: Option<Instant> = None;
         loop {
+            // No delay goes beyond the time to give up.
+            let patience = shared.options.give_up_consuming_after().min(NEVER);
+            let until = refused_since.map_or_else(|| Instant::now() + NEVER, |at| at + patience);
             let was_declared = tokio::select! {
-                () = sleep(self.backoff.next()) => false,
+                _ = pause(self.backoff.next(), until) => false,
                 _ = self.pool.connection.closed() => false,
                 () = shared.topology.declared(&key) => true,
             };
-            let session = self.choose_connection().await;
+            let session = self.choose_connection(until).await;
             let started = self.bookmark.resume(&shared, &self.pool).await;
             self.feed.replace(started.as_ref().ok().cloned());
             self.feed
@@ -194,14 +198,14 @@ impl Owner {
     }
 
     /// Sets the pool for the next attempt. If the queue has cost a connection, waits for the longer backoff first.
-    async fn choose_connection(&mut self) -> Arc<Session> {
+    async fn choose_connection(&mut self, until: Instant) -> Arc<Session> {
         loop {
             let mut session = wait_for_session(&self.shared).await;
             if self.shared.suspects.contains(&self.reading) {
                 // The client gets ready without this subscription.
                 self.feed.update(|status| status.tried_session = None);
                 drop(session);
-                sleep(self.costly_backoff.next()).await;
+                pause(self.costly_backoff.next(), until).await;
                 session = wait_for_session(&self.shared).await;
             }
             let route = Route::Reading(&self.reading);

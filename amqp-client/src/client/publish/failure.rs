@@ -66,7 +66,7 @@ pub enum FailureReason {
     NotSent(NotSentReason),
     /// The message, exchange or routing key is invalid, for example because the exchange does not exist. Repeating the
     /// same publish would fail again. If a missing exchange is in the client's topology, the publisher first has it
-    /// declared again, and repeats the publish.
+    /// declared again, and repeats the publish unless its options forbid a duplicate.
     ///
     /// If the exchange was deleted while several messages to it were in flight, the broker may have routed the earlier
     /// messages. The broker does not say how many. If you publish the messages again later, keep their ids.

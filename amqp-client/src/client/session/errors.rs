@@ -126,6 +126,16 @@ pub(in crate::client) fn gone_kinds(closed: &Closed) -> (bool, bool) {
     )
 }
 
+/// Returns the exchange that a publish has missed, if that is why the broker has closed a channel.
+pub(super) fn missed_exchange(closed: &Closed) -> Option<ShortStr<'static>> {
+    let text = closed.text.to_string_lossy();
+    let (_, rest) = text.split_once(" - no exchange '")?;
+    let name = ShortStr::try_from(rest.rsplit_once("' in vhost '")?.0).ok()?;
+    let is_missed = closed.method == Some(MethodId::BASIC_PUBLISH)
+        && Verdict::of_close(closed) == Verdict::Gone;
+    is_missed.then(|| name.into_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::Verdict::{Expired, Gone, Locked, Refused, Unavailable};

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::errors::Verdict;
+use super::errors::{Verdict, missed_exchange};
 use super::links::{Phase, Session, Side};
 use super::pool::Pool;
 use super::shared::Shared;
 use crate::client::event::ClientEvent;
+use crate::client::topology::key::Key;
 use crate::config::ConnectOptions;
 use crate::driver::Event;
 
@@ -41,6 +42,10 @@ pub(super) async fn tend(
                 continue;
             };
             pool.channel_closed();
+            // Not every way to publish waits for an outcome.
+            if let Some(exchange) = missed_exchange(&closed) {
+                shared.topology.check(&Key::Exchange(exchange));
+            }
             if Verdict::of_close(&closed) == Verdict::Expired {
                 tracing::warn!(%closed, "closing the connection: its secret has expired");
                 // The connection is closed even if `close` returns an error.

@@ -134,7 +134,7 @@ impl Topology {
 }
 
 impl Item {
-    fn key(&self) -> Key {
+    pub(super) fn key(&self) -> Key {
         match self {
             Item::Exchange(declare) => Key::Exchange(declare.method.exchange.clone()),
             Item::Queue { local, .. } => Key::Queue(local.clone()),

@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::culprits::Culprits;
 use super::description::Item;
 pub(in crate::client) use super::job::Action;
 use super::key::Key;
@@ -51,6 +52,7 @@ pub(super) struct Plan {
     /// The deadline of a method. A call also ends if it makes no progress for this long.
     deadline: Duration,
     repairs: Repairs,
+    culprits: Culprits,
     steps: BTreeMap<Id, Step>,
     /// Keyed by the id of the first step.
     calls: BTreeMap<Id, Call>,
@@ -154,6 +156,7 @@ impl Plan {
             effects: Vec::new(),
             deadline,
             repairs: Repairs::default(),
+            culprits: Culprits::default(),
             steps: BTreeMap::new(),
             calls: BTreeMap::new(),
             next_overdue: None,
@@ -192,6 +195,10 @@ impl Plan {
                 call: Some(first),
                 deletes_after: (action == Action::Delete).then_some(first..rank_start.1),
                 is_server_named: key.queue().is_some_and(|it| server_named.contains(it)),
+                care: match self.culprits.contains(&key, &item) {
+                    true => Care::OnSpare,
+                    false => Care::None,
+                },
                 ..Step::new(key, item, action)
             };
             self.steps.insert(id, step);
@@ -265,13 +272,20 @@ impl Plan {
         let Some(node) = self.record.get_mut(key) else {
             return false;
         };
-        match self.repairs.get(key) {
-            Some(repair) if repair.has_failed => return false,
-            Some(_) => node.missed_at = Some(now),
-            None => {
-                node.missed_at = Some(now);
-                self.repair(key);
-            }
+        if self
+            .repairs
+            .get(key)
+            .is_some_and(|repair| repair.has_failed)
+        {
+            return false;
+        }
+        node.missed_at = Some(now);
+        if self
+            .repairs
+            .get(key)
+            .is_none_or(|repair| repair.is_waiting())
+        {
+            self.repair(key);
         }
         true
     }

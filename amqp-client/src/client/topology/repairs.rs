@@ -36,6 +36,13 @@ pub(super) enum Retry {
     Never,
 }
 
+impl Repair {
+    /// Whether the next attempt waits for its timer.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.retry_at.is_some()
+    }
+}
+
 impl Repairs {
     pub(super) fn get(&self, key: &Key) -> Option<&Repair> {
         self.items.get(key)

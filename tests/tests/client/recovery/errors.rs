@@ -165,6 +165,21 @@ async fn a_declaration_outlasts_a_temporary_error() {
     assert_eq!(client.metrics().reconnects, 1);
 }
 
+#[tokio::test]
+async fn a_refused_declaration_that_is_repeated_costs_one_connection() {
+    let (_broker, relay, client) = relayed(Duration::ZERO).await;
+    relay.close_if(|method| {
+        let text = "COMMAND_INVALID - unknown exchange type 'fanout'";
+        (method.id() == MethodId::EXCHANGE_DECLARE)
+            .then(|| (ReplyCode::COMMAND_INVALID, text.into()))
+    });
+    for _ in 0..3 {
+        client.declare(exchanges(1)).await.unwrap_err();
+        healthy(&client).await;
+    }
+    assert_eq!(client.metrics().reconnects, 1);
+}
+
 async fn a_server_named_queue_that_is_down_is_not_replaced(version: Version) {
     let node = amqp_tests::Broker::shared(version).await;
     let proxy = amqp_tests::Proxy::start(node.address()).await;
@@ -222,4 +237,8 @@ async fn a_transient_queue_fails_once_with_advice_on_v4_3() {
         .await
         .unwrap();
     assert_eq!(relay.count(MethodId::CONNECTION_OPEN), 2);
+    let another = Topology::new().queue(QueueDeclare::new("another"));
+    client.declare(another).await.unwrap_err();
+    healthy(&client).await;
+    assert_eq!(client.metrics().reconnects, 1);
 }

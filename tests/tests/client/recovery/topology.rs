@@ -58,6 +58,68 @@ async fn a_queue_comes_back_with_its_auto_delete_exchange(version: Version) {
     );
 }
 
+#[tokio::test]
+async fn whoever_misses_a_part_brings_it_back() {
+    let (broker, client) = stage().await;
+    let binding = || Binding::queue("q").to("x");
+    client
+        .declare(durable("q").exchange(fanout("x")).binding(binding()))
+        .await
+        .unwrap();
+    let operator = Connection::open(broker.url()).await.unwrap();
+    let operator = operator.open_channel().await.unwrap();
+    let operator = operator.confirm_select().await.unwrap();
+    for way in ["batch", "transaction", "plain", "queue", "binding"] {
+        broker.queue("q").delete();
+        if way != "queue" {
+            operator
+                .exchange_delete(amqp_client::ExchangeDelete::new("x"))
+                .await
+                .unwrap();
+        }
+        let (mut batch, mut transaction) = (client.publisher().batch(), client.transaction());
+        match way {
+            "batch" => {
+                batch.add("x", "", message(""));
+                drop(batch.commit().await);
+            }
+            "transaction" => {
+                transaction.publish("x", "", message("")).await.unwrap();
+                transaction.commit().await.unwrap_err();
+            }
+            "plain" => client
+                .fire_and_forget()
+                .publish("x", "", message(""))
+                .await
+                .unwrap(),
+            "queue" => drop(
+                client
+                    .publisher()
+                    .publish("", "q", message(""))
+                    .await
+                    .unwrap_err(),
+            ),
+            _ => client
+                .declare(Topology::new().binding(binding().key("new")))
+                .await
+                .unwrap(),
+        }
+        until(way, || {
+            broker.queue("q").exists() && client.health().is_ready()
+        })
+        .await;
+        assert!(
+            operator
+                .publish("x", "", message(""))
+                .await
+                .unwrap()
+                .await
+                .is_acked()
+        );
+        assert_eq!(broker.queue("q").ready(), 1, "{way}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_of_tasks_declare_one_server_named_queue() {
     let (broker, relay, client) = relayed(Duration::from_millis(5)).await;

@@ -136,6 +136,18 @@ impl<'p> Call<'p> {
     fn record_outcome(&mut self, outcome: &Outcome, channel: &Opened<Lease>) -> FailureReason {
         self.nacked |= matches!(outcome, Outcome::Nacked(_));
         match outcome {
+            // The default exchange returns a message only if its queue is gone.
+            Outcome::Returned(returned) if returned.publication.exchange.is_empty() => {
+                let queue = Key::Queue(returned.publication.routing_key.clone());
+                let topology = &self.publisher.client.topology;
+                // The local name of a server-named queue is no routing key.
+                if topology
+                    .server_named(&returned.publication.routing_key)
+                    .is_none()
+                {
+                    topology.check(&queue);
+                }
+            }
             Outcome::Nacked(publication) if self.publisher.options.new_channel_after_nack => {
                 channel.discard(&publication.exchange);
             }

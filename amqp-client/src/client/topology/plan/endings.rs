@@ -82,6 +82,9 @@ impl Plan {
             return;
         };
         let (key, sent_before) = (step.key.clone(), step.sent_before.unwrap_or(id));
+        if step.is_trial() {
+            self.culprits.remove(&key, &step.item);
+        }
         match step.action {
             Action::Declare => self.declared(id, name),
             Action::Delete => self.forget(&key),
@@ -193,7 +196,9 @@ impl Plan {
                 None => self.fail_repair(id, &error, now),
             };
             if let (Action::Declare, Some(at)) = (action, retry_at) {
-                self.check_ends(&key, &error, at);
+                for end in self.missed_ends(&key, &error) {
+                    self.repairs.want_at(&end, at);
+                }
             }
             next = self.remove(id);
         }
@@ -203,6 +208,12 @@ impl Plan {
         let (Some(call), Some(step)) = (self.calls.get_mut(&call), self.steps.get(&id)) else {
             return;
         };
+        if let Some(closed) = error
+            .closed()
+            .filter(|_| error.kind() == ErrorKind::ConnectionClosed)
+        {
+            self.culprits.add(&step.key, closed);
+        }
         let mut failed = vec![id];
         // A silent broker must not cost one deadline for each of many items.
         if step.action == Action::Delete || now >= call.until {
@@ -241,25 +252,30 @@ impl Plan {
         self.repairs.failed(&step.key, retry, now)
     }
 
-    /// If a binding has missed one of its ends, schedules a repair of that end.
-    fn check_ends(&mut self, binding: &Key, error: &Error, at: Instant) {
+    /// Returns the recorded ends of a binding that may be gone, to judge by its error.
+    pub(in crate::client::topology) fn missed_ends(
+        &self,
+        binding: &Key,
+        error: &Error,
+    ) -> Vec<Key> {
         let Some(closed) = error
             .closed()
             .filter(|it| Verdict::of_close(it) == Verdict::Gone)
         else {
-            return;
+            return Vec::new();
         };
         let (queue, exchange) = gone_kinds(closed);
-        for end in binding.ends() {
-            let may_be_gone = if end.queue().is_some() {
+        let may_be_gone = |end: &&Key| {
+            if end.queue().is_some() {
                 queue
             } else {
                 exchange
-            };
-            if may_be_gone && self.record.get(end).is_some() {
-                self.repairs.want_at(end, at);
             }
-        }
+        };
+        let ends = binding.ends().iter().filter(may_be_gone);
+        ends.filter(|end| self.record.get(end).is_some())
+            .cloned()
+            .collect()
     }
 
     fn note_answer(&mut self, id: Id, now: Instant) {
