@@ -89,10 +89,11 @@ impl FireAndForget {
 /// Each message gets an id, and is persistent unless it is marked as [transient](Message::transient). It is mandatory
 /// only if it says so.
 ///
-/// The transaction has its own channel, which the first publish opens, and which it keeps until it is dropped.
-/// After a failed commit, or if the channel has
-/// ended with nothing to commit, the next publish opens a new channel. RabbitMQ does not guarantee that a transaction is atomic if it involves several queues, or if a node
-/// fails. Publisher confirms are faster than transactions.
+/// The transaction has its own channel, which the first publish opens, and which it keeps until it is dropped. After a
+/// failed commit, or if the channel has ended with nothing to commit, the next publish opens a new channel.
+///
+/// RabbitMQ does not guarantee that a transaction is atomic if it involves several queues, or if a node fails.
+/// Publisher confirms are faster than transactions.
 ///
 /// ```no_run
 /// # async fn example(client: amqp_client::Client) -> Result<(), Box<dyn std::error::Error>> {
