@@ -22,7 +22,8 @@ async fn main() -> ExitCode {
             eprintln!("RabbitMQ {version} is not known here: 3.10, 4.0, 4.3");
             return ExitCode::from(2);
         };
-        let broker = Arc::new(Broker::start(node).await);
+        let node = Broker::builder(node).permit_transient_queues();
+        let broker = Arc::new(node.start().await);
         let mut line = vec![
             "amqp-conformance".to_owned(),
             "--url".to_owned(),

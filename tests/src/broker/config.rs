@@ -22,6 +22,7 @@ pub struct Builder {
     /// The port for connections between the nodes of a cluster.
     pub(super) cluster: Option<Ports>,
     cookie: String,
+    transient_queues: bool,
     config: String,
 }
 
@@ -32,6 +33,7 @@ impl Builder {
             plugins: Vec::new(),
             tls: None,
             cluster: None,
+            transient_queues: false,
             cookie: Alphanumeric.sample_string(&mut rand::rng(), 32),
             config: String::new(),
         }
@@ -42,6 +44,14 @@ impl Builder {
     pub fn config(mut self, lines: &str) -> Self {
         self.config.push_str(lines);
         self.config.push('\n');
+        self
+    }
+
+    /// Lets RabbitMQ 4.3 declare queues that are neither durable nor exclusive. By default it refuses them, as RabbitMQ's
+    /// own builds do.
+    #[must_use]
+    pub fn permit_transient_queues(mut self) -> Self {
+        self.transient_queues = true;
         self
     }
 
@@ -133,8 +143,12 @@ impl Builder {
             .expect("a string takes all that is written to it");
         }
         if self.version == Version::V4_3 {
-            // This is RabbitMQ's own default, which the packaged build has changed.
-            conf.push_str("deprecated_features.permit.transient_nonexcl_queues = false\n");
+            let permit = self.transient_queues;
+            writeln!(
+                conf,
+                "deprecated_features.permit.transient_nonexcl_queues = {permit}"
+            )
+            .expect("a string takes all that is written to it");
         }
         conf.push_str(&self.config);
         conf

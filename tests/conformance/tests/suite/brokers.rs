@@ -44,7 +44,8 @@ async fn conforms(version: Version, runs: usize) {
     // One of its own: some of the checks hurt.
     let certificates = Certificates::generate();
     let node = Broker::builder(version).tls(&certificates.node(false));
-    let broker = Arc::new(node.start().await);
+    // The specification has rules for transient queues.
+    let broker = Arc::new(node.permit_transient_queues().start().await);
     assert_tls_is_told(broker.tls_address()).await;
     let vhost = broker.vhost("conformance").await;
     let target = Target::parse(&vhost.uri).expect("the harness makes URIs");
