@@ -156,6 +156,36 @@ async fn worker() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn parked() {
+    let broker = Broker::start().await.unwrap();
+    let (jobs, parked) = (broker.queue("jobs"), broker.queue("jobs.parked"));
+    jobs.declare();
+    jobs.put("tea\x1b");
+    let client = amqp_client::Client::connect(broker.url()).await.unwrap();
+    let worker = client.worker("jobs").retries(1, std::time::Duration::ZERO);
+    let stop = async { drop(parked.wait_for(1).await) };
+    worker.run(async |_| Err("no"), stop).await.unwrap();
+    let run = |arguments: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_parked"));
+        let output = command
+            .env("AMQP_URL", broker.url())
+            .args(arguments)
+            .output()
+            .unwrap();
+        (
+            output.status.success(),
+            String::from_utf8(output.stdout).unwrap(),
+        )
+    };
+    let listed = "\"tea\\u{1b}\" with the key \"jobs\" failed 2 times: \"no\"\n1 parked\n";
+    assert_eq!(run(&["jobs"]), (true, listed.into()));
+    assert_eq!(run(&["jobs", "--replya"]), (false, String::new()));
+    assert_eq!((jobs.ready(), parked.ready()), (0, 1));
+    assert_eq!(run(&["jobs", "--replay"]), (true, "1 replayed\n".into()));
+    assert_eq!((jobs.ready(), parked.ready()), (1, 0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn service() {
     let broker = Broker::start().await.unwrap();
     let mut service = RunningExample::start(env!("CARGO_BIN_EXE_service"), &broker);

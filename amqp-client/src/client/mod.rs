@@ -98,7 +98,8 @@ use amqp_codec::ShortStr;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-pub use consume::delivery::{Delivery, Settled};
+pub use consume::delivery::*;
+pub use consume::failure::HandlerError;
 pub use consume::feed::Interruption;
 pub use consume::subscription::{Item, Subscription};
 pub use consume::worker::Worker;
@@ -111,7 +112,7 @@ pub use publish::publisher::{Batch, POSSIBLE_DUPLICATE, PublishSink, Publisher, 
 pub use publish::unconfirmed::{FireAndForget, Transaction};
 pub use rpc::requester::{REQUEST_FAILED, RequestFailure, Requester};
 pub use rpc::server::Server;
-pub use topology::description::Topology;
+pub use topology::description::*;
 pub use topology::undeclared::{NotDeclared, TopologyError};
 
 use crate::api::Consume;

@@ -22,6 +22,7 @@ macro_rules! on_each_version {
 mod chaos;
 mod cluster;
 mod consuming;
+mod deployment;
 mod events;
 mod flood;
 mod live;

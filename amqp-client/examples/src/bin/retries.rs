@@ -4,8 +4,7 @@
 //! last retry the message is parked: the worker moves it to the queue `orders.parked` for manual inspection.
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_client::client::Delivery;
@@ -25,24 +24,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             .await?;
     }
 
-    let attempts = Arc::new(Mutex::new(HashMap::new()));
-    let handle = move |order: Arc<Delivery>| {
-        let attempts = attempts.clone();
-        async move {
-            let text = String::from_utf8_lossy(order.body()).into_owned();
-            let attempt = {
-                let mut attempts = attempts.lock().map_err(|_| "a handler panicked")?;
-                let attempt = attempts.entry(text.clone()).or_insert(0);
-                *attempt += 1;
-                *attempt
-            };
-            let fails = text == "poison" || (text.contains("fails once") && attempt == 1);
-            println!(
-                "attempt {attempt} of '{text}': {}",
-                if fails { "failed" } else { "done" }
-            );
-            if fails { Err("no stock") } else { Ok(()) }
-        }
+    let handle = async |order: Arc<Delivery>| {
+        let (text, attempt) = (String::from_utf8_lossy(order.body()), order.attempt());
+        let fails = text == "poison" || (text.contains("fails once") && attempt == 1);
+        println!(
+            "attempt {attempt} of '{text}': {}",
+            if fails { "failed" } else { "done" }
+        );
+        if fails { Err("no stock") } else { Ok(()) }
     };
     // The worker runs until the message "poison" is parked.
     let mut parked = client.consume(Consume::new("orders.parked")).await?;

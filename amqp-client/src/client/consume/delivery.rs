@@ -3,6 +3,7 @@
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use amqp_codec::ShortStr;
 use bytes::Bytes;
@@ -35,6 +36,7 @@ pub struct Delivery {
     fate: Mutex<Fate>,
     /// See [`keep_if_from_stream`](Self::keep_if_from_stream).
     is_kept: bool,
+    attempt: AtomicU32,
 }
 
 /// The result of an ack, requeue or reject. The program does not need to treat any variant as an error.
@@ -92,6 +94,7 @@ impl Delivery {
             since: Instant::now(),
             fate: Mutex::new(fate),
             is_kept: false,
+            attempt: AtomicU32::new(1),
         }
     }
 
@@ -124,6 +127,12 @@ impl Delivery {
     /// has a dead-letter exchange.
     pub fn reject(&self) -> Settled {
         self.settle(Verdict::Reject)
+    }
+
+    /// The number of this attempt of a [`Worker`](crate::client::Worker) to handle the message: 1 at first, 2 for the
+    /// first retry, and so on. A redelivery by the broker does not count. Outside a worker it is 1.
+    pub fn attempt(&self) -> u32 {
+        self.attempt.load(Ordering::Relaxed)
     }
 
     /// Creates a span for processing the message. With the feature `opentelemetry`, the span belongs to the trace in
@@ -172,6 +181,13 @@ impl Delivery {
     pub(super) fn is_from_stream(&self) -> bool {
         self.source.is_stream()
     }
+
+    pub(super) fn set_attempt(&self, attempt: u32) {
+        self.attempt.store(attempt, Ordering::Relaxed);
+    }
+
+    /// Records that the handler has failed. `kind` is one of a few fixed words.
+    pub(in crate::client) fn record_failure(&self, _kind: &'static str) {}
 
     pub(super) fn set_route(&mut self, exchange: &ShortStr<'_>, routing_key: &ShortStr<'_>) {
         self.message.message_mut().set_route(exchange, routing_key);

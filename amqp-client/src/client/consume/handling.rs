@@ -1,33 +1,74 @@
 //! Runs the application's handler concurrently for the deliveries from a queue.
 
+use std::convert::Infallible;
 use std::fmt::Display;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::delivery::Delivery;
+use super::failure::Failed;
 use crate::api::Consume;
 use crate::client::{Client, user_code};
 use crate::error::Error;
 
-/// Consumes from `queue` and spawns a task for each delivery. At most `concurrency` tasks run at the same time. When
-/// `stop` completes, stops taking deliveries and waits for the running tasks and the end of the consumer.
+/// The options that a worker and a server have in common.
+#[derive(Debug)]
+pub(in crate::client) struct Handling {
+    pub(in crate::client) queue: String,
+    /// A prefetch of 0 stands for the concurrency.
+    pub(in crate::client) consume: Consume,
+    pub(in crate::client) concurrency: u16,
+    pub(in crate::client) time_limit: Option<Duration>,
+}
+
+impl Handling {
+    pub(in crate::client) fn new(queue: String) -> Self {
+        Handling {
+            consume: Consume::new(&queue).prefetch(0),
+            queue,
+            concurrency: 10,
+            time_limit: None,
+        }
+    }
+
+    /// Returns the options of the consumer.
+    pub(in crate::client) fn consume(&self) -> Result<Consume, Error> {
+        let method = self.consume.method()?;
+        if method.no_ack {
+            let error = "a worker or server needs acks: with no_ack, a stop would lose messages";
+            return Err(Error::other(error));
+        }
+        if method.queue.as_bytes() != self.queue.as_bytes() {
+            let error = "the consume options of a worker or server must keep its queue";
+            return Err(Error::other(error));
+        }
+        Ok(match self.consume.prefetch {
+            0 => self.consume.clone().prefetch(self.concurrency),
+            _ => self.consume.clone(),
+        })
+    }
+}
+
+/// Consumes, and spawns a task for each delivery. At most `tasks` tasks run at the same time. When `stop` completes,
+/// stops taking deliveries and waits for the running tasks and the end of the consumer.
 ///
 /// # Errors
 /// Fails if the consumer cannot be started, or if the broker refuses to restart it for longer than
 /// `ClientOptions::give_up_consuming` allows.
 pub(in crate::client) async fn each<F>(
     client: &Client,
-    queue: &str,
-    concurrency: u16,
-    handle: impl Fn(Delivery) -> F,
+    consume: Consume,
+    tasks: u16,
+    mut handle: impl FnMut(Delivery) -> F,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Error>
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let consume = Consume::new(queue).prefetch(concurrency);
     let mut subscription = client.consume(consume).await?;
     let mut running = JoinSet::new();
     // A worker's tasks retry refused publishes until `stop` is dropped (see `Worker::run`). This block therefore drops
@@ -43,8 +84,8 @@ where
                 () = &mut closing => break,
                 Some(_) = running.join_next() => {}
                 // The prefetch alone does not limit the number of tasks, because old tasks may still be running when
-                // the broker delivers `concurrency` more messages after a reconnect.
-                delivery = subscription.next(), if running.len() < concurrency.into() => match delivery {
+                // the broker delivers more messages after a reconnect.
+                delivery = subscription.next(), if running.len() < tasks.into() => match delivery {
                     Some(delivery) => _ = running.spawn(handle(delivery)),
                     None => break,
                 },
@@ -56,17 +97,30 @@ where
         .await
 }
 
-/// Runs the handler for a delivery. If it fails or panics, even before it returns a future, returns the error as text.
+/// Runs the handler for a delivery. A panic is a failure, even before the handler returns a future.
 pub(in crate::client) async fn run<H, F, T, E>(
     handle: &Arc<H>,
     delivery: &Arc<Delivery>,
-) -> Result<T, String>
+    time_limit: Option<Duration>,
+) -> Result<T, Failed>
 where
     H: Fn(Arc<Delivery>) -> F + Send + Sync + 'static,
     F: Future<Output = Result<T, E>> + Send + 'static,
     T: Send + 'static,
     E: Display + Send + 'static,
 {
-    let (handle, delivery) = (handle.clone(), delivery.clone());
-    user_code::run(async move { handle(delivery).await }).await
+    let (handle, handed) = (handle.clone(), delivery.clone());
+    // The timer is in the handler's task, so that a late handler has ended before its message is tried again.
+    let call = async move {
+        let result = match time_limit {
+            Some(limit) => {
+                (timeout(limit, handle(handed)).await).map_err(|_| Failed::timeout(limit))?
+            }
+            None => handle(handed).await,
+        };
+        result.map_err(|error| Failed::error(&error))
+    };
+    let result = user_code::run(async { Ok::<_, Infallible>(call.await) }).await;
+    let result = result.unwrap_or_else(|text| Err(Failed::panic(text)));
+    result.inspect_err(|failed| delivery.record_failure(failed.kind))
 }

@@ -6,15 +6,20 @@
 
 pub(super) mod delivery;
 mod ending;
+pub(super) mod existing;
+pub(super) mod failure;
 pub(super) mod feed;
 mod get;
 pub(super) mod handling;
 mod life;
 mod owner;
+mod places;
 mod position;
+mod replay;
 mod retries;
 mod route;
 mod source;
 mod stream;
 pub(super) mod subscription;
+mod turns;
 pub(super) mod worker;

@@ -3,7 +3,9 @@
 use amqp_codec::{LongStr, ShortStr, Table};
 
 use super::delivery::Delivery;
+use super::places;
 use crate::message::Message;
+use crate::proto;
 
 const EXCHANGE: &str = "x-first-exchange";
 const ROUTING_KEY: &str = "x-first-routing-key";
@@ -17,20 +19,38 @@ pub(super) fn record(copy: Message, delivery: &Delivery) -> Message {
         )
 }
 
-/// Gives a copy the route of its original. `own_queues` are the worker's queues for failed messages.
-///
-/// A publisher can set any header. But a message to an ordinary exchange arrives with the name of that exchange, unless
-/// a queue has dead-lettered it, and the broker records that queue in `x-death`.
-pub(super) fn restore(delivery: &mut Delivery, own_queues: [&str; 2]) {
-    if delivery.exchange().is_empty()
-        && delivery.header(EXCHANGE).is_some()
-        // If the headers cannot be decoded, `deaths` misses entries.
-        && let Ok(headers) = delivery.headers()
-        && (delivery.deaths().iter()).all(|death| own_queues.contains(&death.queue.as_str()))
-        && let (Some(exchange), Some(key)) = (name(&headers, EXCHANGE), name(&headers, ROUTING_KEY))
-    {
+/// Gives a copy from the worker of `queue` the route of its original.
+pub(super) fn restore(delivery: &mut Delivery, queue: &str) {
+    if let Some((exchange, key)) = recorded(delivery, queue) {
         delivery.set_route(&exchange, &key);
     }
+}
+
+/// Removes a route that the worker of `queue` may not have written. After a replay it would look genuine.
+pub(super) fn remove_unless_genuine(
+    headers: &mut Table<'_>,
+    parked: &proto::Delivery,
+    queue: &str,
+) {
+    if recorded(parked, queue).is_none() {
+        headers.remove(EXCHANGE);
+        headers.remove(ROUTING_KEY);
+    }
+}
+
+/// A publisher can set any header. But a message to an ordinary exchange arrives with the name of that exchange, unless
+/// a queue has dead-lettered it, and the broker records that queue in `x-death`.
+fn recorded(
+    delivery: &proto::Delivery,
+    queue: &str,
+) -> Option<(ShortStr<'static>, ShortStr<'static>)> {
+    if !delivery.exchange().is_empty() || delivery.header(EXCHANGE).is_none() {
+        return None;
+    }
+    // If the headers cannot be decoded, `deaths` misses entries.
+    let headers = delivery.headers().ok()?;
+    let is_own = (delivery.deaths().iter()).all(|death| places::belongs_to(queue, &death.queue));
+    (name(&headers, EXCHANGE).zip(name(&headers, ROUTING_KEY))).filter(|_| is_own)
 }
 
 fn name(headers: &Table<'_>, header: &str) -> Option<ShortStr<'static>> {

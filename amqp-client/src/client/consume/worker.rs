@@ -2,25 +2,31 @@
 //! message, which means that it moves the message to a separate queue for manual inspection.
 
 use std::fmt::Display;
+use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
-use amqp_codec::ShortStr;
 use tokio::sync::watch;
 use tracing::Instrument;
 
 use super::delivery::Delivery;
-use super::handling;
+use super::handling::{self, Handling};
+use super::places::{Places, Schedule};
 use super::retries::Failures;
+use super::turns::{KeyOf, Turns};
+use super::{existing, route};
+use crate::api::{Consume, QueueDeclare};
 use crate::client::Client;
 use crate::error::Error;
+use crate::proto::STREAM_OFFSET;
 
 /// Handles the messages of a queue. Returned by [`Client::worker`].
 ///
-/// A message is acked when its handler succeeds. If the handler fails or panics, the message waits in the queue
-/// `NAME.retry`, and is then handled again. `NAME` is the name of the worker's queue. If the last retry fails, the
-/// worker *parks* the message by moving it to the queue `NAME.parked` for manual inspection. The worker declares both
-/// queues.
+/// A message is acked when its handler succeeds. If the handler fails or panics, the message waits in a retry queue
+/// such as `NAME.retry`, and is then handled again. `NAME` is the name of the worker's queue. If the last retry fails,
+/// or the failure is [permanent](crate::client::HandlerError::permanent), the worker *parks* the message by moving it to
+/// the queue `NAME.parked` for manual inspection. The worker declares these queues, or uses those that
+/// [an operator has made](crate::guide::retries#queues-that-an-operator-has-made). `NAME` itself must exist.
 ///
 /// To move a failed message, the worker publishes a copy, and acks the original only after the broker has confirmed the
 /// copy. A message may therefore be handled twice, but is never lost. A failed message counts towards
@@ -34,7 +40,8 @@ use crate::error::Error;
 /// for the worker's own headers. In that case the worker logs an error and parks the message at once, without its
 /// headers. The parked message keeps its body and its other properties, and gets the header `x-headers-dropped`.
 ///
-/// A worker does not handle [server-named queues](crate::Topology::server_named_queue), because retries need a fixed name.
+/// Retry queues need a fixed name, so only a worker that [dead-letters](Self::dead_letter_failures) can handle a
+/// [server-named queue](crate::Topology::server_named_queue).
 ///
 /// ```no_run
 /// use std::sync::Arc;
@@ -56,10 +63,11 @@ use crate::error::Error;
 #[must_use = "nothing is consumed until it runs"]
 pub struct Worker {
     client: Client,
-    queue: String,
-    concurrency: u16,
-    retries: i64,
-    delay: Duration,
+    handling: Handling,
+    /// `None` is the default.
+    schedule: Option<Schedule>,
+    dead_letters: bool,
+    key_of: Option<KeyOf>,
 }
 
 impl Client {
@@ -67,10 +75,10 @@ impl Client {
     pub fn worker(&self, queue: impl Into<String>) -> Worker {
         Worker {
             client: self.clone(),
-            queue: queue.into(),
-            concurrency: 10,
-            retries: 5,
-            delay: Duration::from_secs(30),
+            handling: Handling::new(queue.into()),
+            schedule: None,
+            dead_letters: false,
+            key_of: None,
         }
     }
 }
@@ -78,16 +86,69 @@ impl Client {
 impl Worker {
     /// Sets the maximum number of messages that are handled at the same time. Default: 10.
     pub fn concurrency(mut self, messages: u16) -> Self {
-        self.concurrency = messages.max(1);
+        self.handling.concurrency = messages.max(1);
+        self
+    }
+
+    /// Sets how many unacked messages the broker delivers. Default, and for 0: as many as the concurrency. More keep
+    /// fast handlers busy. Fewer limit the concurrency too.
+    pub fn prefetch(self, messages: u16) -> Self {
+        self.consume_options(|consume| consume.prefetch(messages))
+    }
+
+    /// Changes the options of the consumer, such as its priority or its tag. [`run`](Self::run) refuses `no_ack`.
+    pub fn consume_options(mut self, change: impl FnOnce(Consume) -> Consume) -> Self {
+        self.handling.consume = change(self.handling.consume);
+        self
+    }
+
+    /// Sets how long one attempt may take. A handler that takes longer is dropped at its next `await`, and has failed.
+    /// By default there is no limit.
+    pub fn time_limit(mut self, limit: Duration) -> Self {
+        self.handling.time_limit = Some(limit);
         self
     }
 
     /// Sets how many times a failed message is retried, and the delay before each retry. Default: 5 retries, each after
-    /// 30 seconds. The delay is an argument of the queue `NAME.retry`, so delete that queue before you change the
-    /// delay.
+    /// 30 seconds.
     pub fn retries(mut self, retries: u32, delay: Duration) -> Self {
-        self.retries = retries.into();
-        self.delay = delay;
+        self.schedule = Some(Schedule {
+            retries: retries.into(),
+            delays: vec![delay],
+        });
+        self
+    }
+
+    /// Retries a failed message once for each of these delays, in place of [`retries`](Self::retries). Each different
+    /// delay costs a queue, and [`run`](Self::run) refuses more than 20.
+    pub fn retry_delays(mut self, delays: &[Duration]) -> Self {
+        self.schedule = Some(Schedule {
+            retries: delays.len().try_into().unwrap_or(i64::MAX),
+            delays: delays.to_vec(),
+        });
+        self
+    }
+
+    /// Rejects a failed message, so that the queue's own dead-letter exchange gets it. The worker declares and
+    /// publishes nothing. **A queue without such an exchange drops the message**, and a stream keeps it.
+    ///
+    /// There are no retries unless you set some. They wait in the worker, and count towards the concurrency. A stop
+    /// requeues them.
+    pub fn dead_letter_failures(mut self) -> Self {
+        self.dead_letters = true;
+        self
+    }
+
+    /// Handles the messages that have the same key one after the other, in the order of their delivery. A retry that
+    /// waits in a queue [leaves that order](crate::guide::retries#order).
+    ///
+    /// A message that waits for its turn counts towards the [prefetch](Self::prefetch), and is still handled after a
+    /// stop. The messages for which `key` panics have one key.
+    pub fn ordered_by<K: Hash>(
+        mut self,
+        key: impl Fn(&Delivery) -> K + Send + Sync + 'static,
+    ) -> Self {
+        self.key_of = Some(KeyOf::new(key));
         self
     }
 
@@ -96,8 +157,9 @@ impl Worker {
     /// [guide](crate::guide::consuming#how-a-consumer-ends) says when other consumers take over.
     ///
     /// # Errors
-    /// Fails if the queue is server-named, if a queue could not be declared or consumed from, or if the broker has
-    /// refused the consumer for [too long](crate::client::ClientOptions::give_up_consuming).
+    /// Fails if an option is invalid, if the queue is missing, server-named or cannot be consumed from, if a queue for
+    /// failed messages is missing and cannot be declared, or if the broker has refused the consumer for
+    /// [too long](crate::client::ClientOptions::give_up_consuming).
     ///
     /// # Cancel safety
     /// Dropping the future stops the handlers. The broker redelivers the messages that were being handled.
@@ -110,45 +172,97 @@ impl Worker {
         F: Future<Output = Result<(), E>> + Send + 'static,
         E: Display + Send + 'static,
     {
-        let local = ShortStr::try_from(&self.queue);
-        if local.is_ok_and(|local| self.client.handle.topology.server_named(&local).is_some()) {
-            let error = "a worker cannot handle a queue that the server names";
-            return Err(Error::other(error));
-        }
+        let Worker {
+            client,
+            handling,
+            schedule,
+            dead_letters,
+            key_of,
+        } = self;
+        let consume = handling.consume()?;
+        let schedule = schedule.unwrap_or_else(|| Schedule {
+            retries: if dead_letters { 0 } else { 5 },
+            delays: vec![Duration::from_secs(30)],
+        });
+        let places = match dead_letters {
+            true => None,
+            false => Some(places(&client, &handling.queue, &consume, &schedule).await?),
+        };
         let (running, stopped) = watch::channel(());
         let stop = async move {
             stop.await;
             drop(running);
         };
-        let failures = Arc::new(Failures::new(
-            &self.client,
-            &self.queue,
-            self.retries,
-            self.delay,
+        let failures = Arc::new(Failures {
+            client: client.clone(),
+            publisher: client.publisher().aside(),
+            queue: handling.queue,
+            schedule,
+            places,
             stopped,
-        ));
-        failures.declare().await?;
+        });
+        let tasks = match key_of {
+            Some(_) => handling.concurrency.max(consume.prefetch),
+            None => handling.concurrency,
+        };
+        let mut turns = key_of.map(|key_of| Turns::new(key_of, handling.concurrency));
         let handle = Arc::new(handle);
         let handle = |mut delivery: Delivery| {
             delivery.keep_if_from_stream();
-            failures.restore_route(&mut delivery);
-            let span = delivery.process_span();
-            process(Arc::new(delivery), handle.clone(), failures.clone()).instrument(span)
+            route::restore(&mut delivery, &failures.queue);
+            let (span, delivery) = (delivery.process_span(), Arc::new(delivery));
+            let turn = turns.as_mut().map(|turns| turns.take(&delivery));
+            let (handle, failures) = (handle.clone(), failures.clone());
+            async move {
+                let work =
+                    process(&delivery, &handle, &failures, handling.time_limit).instrument(span);
+                match turn {
+                    Some(turn) => turn.run(&delivery, work, || failures.is_stopping()).await,
+                    None => work.await,
+                }
+            }
         };
-        handling::each(&self.client, &self.queue, self.concurrency, handle, stop).await
+        handling::each(&client, consume, tasks, handle, stop).await
     }
 }
 
-async fn process<H, F, E>(delivery: Arc<Delivery>, handle: Arc<H>, failures: Arc<Failures>)
-where
+/// Declares or finds the queues for the failed messages of `queue`.
+async fn places(
+    client: &Client,
+    queue: &str,
+    consume: &Consume,
+    schedule: &Schedule,
+) -> Result<Places, Error> {
+    let (topology, name) = (&client.handle.topology, &consume.method.queue);
+    if topology.server_named(name).is_some() {
+        let error = "a worker cannot handle a queue that the server names";
+        return Err(Error::other(error));
+    }
+    // A misspelled name must leave no queues behind.
+    existing::check(client, QueueDeclare::new(queue)).await?;
+    let is_stream = topology.facts(name).is_stream == Some(true)
+        || consume.method.arguments.contains_key(STREAM_OFFSET);
+    let waits_in_queues = schedule.retries > 0 && !is_stream;
+    Places::new(client, queue, waits_in_queues.then_some(schedule)).await
+}
+
+async fn process<H, F, E>(
+    delivery: &Arc<Delivery>,
+    handle: &Arc<H>,
+    failures: &Failures,
+    time_limit: Option<Duration>,
+) where
     H: Fn(Arc<Delivery>) -> F + Send + Sync + 'static,
     F: Future<Output = Result<(), E>> + Send + 'static,
     E: Display + Send + 'static,
 {
-    let mut retried: i64 = 0;
-    while let Err(error) = handling::run(&handle, &delivery).await {
-        if !failures.retries_in_place(&delivery, &error, retried).await {
-            failures.retry_or_park(&delivery, &error, retried).await;
+    let mut retried = failures.earlier_failures(delivery);
+    loop {
+        delivery.set_attempt(retried.saturating_add(1).try_into().unwrap_or(u32::MAX));
+        let Err(failed) = handling::run(handle, delivery, time_limit).await else {
+            break;
+        };
+        if !failures.retries_in_worker(delivery, &failed, retried).await {
             break;
         }
         retried += 1;

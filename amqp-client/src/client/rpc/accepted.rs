@@ -1,31 +1,50 @@
 //! Which requests the broker is known to accept. No method tells its limit for the size of a message.
 
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use amqp_codec::ShortStr;
 use amqp_codec::content::Property;
 use parking_lot::Mutex;
 
-use crate::message::Message;
+use crate::message::{Message, Publication};
 
 /// A size that no operator is expected to forbid.
 const SMALL: usize = 16 << 10;
+
+/// The exchanges are forgotten when there are more.
+const MAX_EXCHANGES: usize = 4096;
 
 #[derive(Default)]
 pub(super) struct Accepted {
     size: AtomicUsize,
     user_id: Mutex<Option<ShortStr<'static>>>,
+    exchanges: Mutex<HashSet<ShortStr<'static>>>,
 }
 
 impl Accepted {
-    pub(super) fn covers(&self, request: &Message) -> bool {
+    pub(super) fn covers(&self, publication: &Publication) -> bool {
+        let (exchange, request) = (&publication.exchange, &publication.message);
         let user_id = request.encoded_properties().short_str(Property::UserId);
         request.body().len() <= self.size.load(Ordering::Relaxed).max(SMALL)
             && user_id.is_none_or(|id| self.user_id.lock().as_ref().is_some_and(|it| *it == id))
             && !has_bad_routing_keys(request)
+            && self.covers_exchange(exchange)
     }
 
-    pub(super) fn add(&self, request: &Message) {
+    /// A user may lack the right to the default exchange too, but that hurts only the requests to other exchanges.
+    fn covers_exchange(&self, exchange: &ShortStr<'static>) -> bool {
+        let exchanges = self.exchanges.lock();
+        exchanges.contains(exchange) || exchange.is_empty() && exchanges.is_empty()
+    }
+
+    pub(super) fn add(&self, publication: &Publication) {
+        let mut exchanges = self.exchanges.lock();
+        if exchanges.len() >= MAX_EXCHANGES {
+            exchanges.clear();
+        }
+        exchanges.insert(publication.exchange.clone());
+        let request = &publication.message;
         self.size.fetch_max(request.body().len(), Ordering::Relaxed);
         if let Some(id) = request.encoded_properties().short_str(Property::UserId) {
             *self.user_id.lock() = Some(id.into_owned());

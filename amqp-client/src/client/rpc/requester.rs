@@ -35,7 +35,8 @@ pub const REQUEST_FAILED: &str = "x-request-failed";
 /// After a reconnect, requests wait until replies can be received again.
 ///
 /// A request that the broker refuses closes its channel. A request therefore gets a channel of its own if it is larger
-/// than 16 KiB and than all that the broker has accepted, or if it has a new `user_id`. It then fails alone.
+/// than 16 KiB and than all that the broker has accepted, or if it has a new `user_id` or exchange. It then fails
+/// alone.
 ///
 /// ```no_run
 /// use amqp_client::{Client, Message};
@@ -50,6 +51,7 @@ pub const REQUEST_FAILED: &str = "x-request-failed";
 pub struct Requester {
     client: Arc<Handle>,
     deadline: Duration,
+    exchange: String,
     request_channel: Arc<Slot<RequestChannel>>,
 }
 
@@ -71,6 +73,7 @@ impl Requester {
         Requester {
             client,
             deadline: Duration::from_secs(30),
+            exchange: String::new(),
             request_channel: Arc::default(),
         }
     }
@@ -83,6 +86,14 @@ impl Requester {
     #[must_use]
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline.min(MAX_TTL);
+        self
+    }
+
+    /// Sends the requests to this exchange, in place of the default exchange. The `queue` of a
+    /// [`request`](Self::request) is then its routing key. If several servers answer, the first reply counts.
+    #[must_use]
+    pub fn exchange(mut self, exchange: &str) -> Self {
+        exchange.clone_into(&mut self.exchange);
         self
     }
 
@@ -110,7 +121,7 @@ impl Requester {
         let message = message.reply_to(DIRECT_REPLY_TO).correlation_id(&id);
         let mut invalid = None;
         let mut request = Publication {
-            exchange: ShortStr::EMPTY,
+            exchange: owned("exchange", self.exchange.as_str(), &mut invalid),
             routing_key: owned("queue", queue, &mut invalid),
             message,
         };
@@ -134,7 +145,7 @@ impl Requester {
     ) -> Result<api::Delivery, RequestFailure> {
         let until = record.began() + self.deadline;
         loop {
-            let channel = timeout_at(until, self.channel_for(&request.message)).await;
+            let channel = timeout_at(until, self.channel_for(request)).await;
             let operation = Operation::Reply(MethodId::CHANNEL_OPEN);
             let channel = channel.unwrap_or_else(|_| Err(Error::timeout(operation, self.deadline)));
             let channel = match channel.map_err(|error| self.client.why_no_channel(error)) {
@@ -151,7 +162,7 @@ impl Requester {
     }
 
     /// Returns the shared channel, or a new one if the broker may refuse the request.
-    async fn channel_for(&self, request: &Message) -> Result<Opened<RequestChannel>, Error> {
+    async fn channel_for(&self, request: &Publication) -> Result<Opened<RequestChannel>, Error> {
         let open = |accepted: Arc<Accepted>| {
             let client = self.client.0.clone();
             let open = move |pool| RequestChannel::open(pool, accepted.clone());
@@ -171,6 +182,7 @@ impl fmt::Debug for Requester {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Requester")
             .field("deadline", &self.deadline)
+            .field("exchange", &self.exchange)
             .finish_non_exhaustive()
     }
 }
@@ -242,7 +254,7 @@ impl RequestChannel {
                 let outcome = confirm.await;
                 if outcome.is_acked() {
                     record.confirmed();
-                    self.accepted.add(&request.message);
+                    self.accepted.add(request);
                 }
                 check_outcome(&outcome)
             });
@@ -269,7 +281,7 @@ impl RequestChannel {
         let reply = replied.map_err(|_| AskError::Failed(RequestFailure::NoReply(None)))??;
         // A reply proves that the request was delivered, even if the confirm has not arrived yet.
         record.confirmed();
-        self.accepted.add(&request.message);
+        self.accepted.add(request);
         let headers = reply.headers().unwrap_or_default();
         match headers.get(REQUEST_FAILED).and_then(|it| it.as_bool()) {
             Some(true) => {
@@ -375,8 +387,11 @@ impl fmt::Display for RequestFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             _ if f.alternate() => Chain(self).fmt(f),
-            RequestFailure::NotPublished(reason) => {
+            RequestFailure::NotPublished(reason @ FailureReason::Unroutable { .. }) => {
                 write!(f, "no server has the request: {reason}")
+            }
+            RequestFailure::NotPublished(reason) => {
+                write!(f, "the request was not published: {reason}")
             }
             RequestFailure::Failed(error) => {
                 write!(f, "the server failed: {}", OneLine(&short_text(error)))

@@ -7,11 +7,12 @@ use std::time::Duration;
 use tracing::Instrument;
 
 use super::requester::REQUEST_FAILED;
-use crate::api::QueueDeclare;
+use crate::api::{Consume, QueueDeclare};
 use crate::client::consume::delivery::Delivery;
-use crate::client::consume::handling;
+use crate::client::consume::existing::{self, Presence};
+use crate::client::consume::handling::{self, Handling};
 use crate::client::publish::failure::FailureReason;
-use crate::client::topology::description::Topology;
+use crate::client::topology::undeclared::TopologyError;
 use crate::client::{Client, Publisher};
 use crate::error::{Chain, Error};
 use crate::message::Message;
@@ -31,7 +32,8 @@ const QUEUE_EXPIRES: Duration = Duration::from_secs(60);
 ///
 /// The server declares its queue. The broker deletes the queue when no server has consumed from it for a minute. During
 /// that minute, requests wait in the queue, so a restarted server can still answer them. Once the queue is deleted,
-/// requests fail immediately.
+/// requests fail immediately. If the queue exists with other arguments, or the user may not declare it, the server uses
+/// it as it is.
 ///
 /// ```no_run
 /// use std::sync::Arc;
@@ -53,17 +55,15 @@ const QUEUE_EXPIRES: Duration = Duration::from_secs(60);
 #[must_use = "a server answers no requests until `run` is awaited"]
 pub struct Server {
     client: Client,
-    queue: String,
-    concurrency: u16,
+    handling: Handling,
 }
 
 impl Client {
-    /// Returns a server, which declares a queue and answers the requests in it.
+    /// Returns a server, which answers the requests in a queue.
     pub fn server(&self, queue: impl Into<String>) -> Server {
         Server {
             client: self.clone(),
-            queue: queue.into(),
-            concurrency: 10,
+            handling: Handling::new(queue.into()),
         }
     }
 }
@@ -71,7 +71,25 @@ impl Client {
 impl Server {
     /// Sets the maximum number of requests that are handled at the same time. Default: 10.
     pub fn concurrency(mut self, requests: u16) -> Self {
-        self.concurrency = requests.max(1);
+        self.handling.concurrency = requests.max(1);
+        self
+    }
+
+    /// Sets how many unacked requests the broker delivers. Default, and for 0: as many as the concurrency.
+    pub fn prefetch(self, requests: u16) -> Self {
+        self.consume_options(|consume| consume.prefetch(requests))
+    }
+
+    /// Changes the options of the consumer, such as its priority or its tag. [`run`](Self::run) refuses `no_ack`.
+    pub fn consume_options(mut self, change: impl FnOnce(Consume) -> Consume) -> Self {
+        self.handling.consume = change(self.handling.consume);
+        self
+    }
+
+    /// Sets how long a handler may take. One that takes longer is dropped at its next `await`, and the requester gets
+    /// an error reply. By default there is no limit.
+    pub fn time_limit(mut self, limit: Duration) -> Self {
+        self.handling.time_limit = Some(limit);
         self
     }
 
@@ -79,8 +97,8 @@ impl Server {
     /// finished.
     ///
     /// # Errors
-    /// The queue could not be declared or consumed from, or the broker has refused the consumer for [too
-    /// long](crate::client::ClientOptions::give_up_consuming).
+    /// An option is invalid, the queue is missing and cannot be declared, it cannot be consumed from, or the broker has
+    /// refused the consumer for [too long](crate::client::ClientOptions::give_up_consuming).
     ///
     /// # Cancel safety
     /// Dropping the future stops the handlers. The broker delivers their requests again.
@@ -93,30 +111,44 @@ impl Server {
         F: Future<Output = Result<Message, E>> + Send + 'static,
         E: Display + Send + 'static,
     {
-        let queue = QueueDeclare::new(&self.queue)
+        let Server { client, handling } = self;
+        let consume = handling.consume()?;
+        let queue = QueueDeclare::new(&handling.queue)
             .durable()
             .expires(QUEUE_EXPIRES);
-        self.client.declare(Topology::new().queue(queue)).await?;
+        if let Presence::Missing(refusal) = existing::declare(&client, queue).await? {
+            return Err(TopologyError::Parts(vec![refusal]).into());
+        }
         // Replies are not mandatory, so the broker drops a reply whose requester is gone.
-        let publisher = self.client.publisher().not_mandatory();
+        let publisher = client.publisher().not_mandatory();
         let answer = Arc::new(answer);
         let handle = |request: Delivery| {
             let span = request.process_span();
-            reply(Arc::new(request), answer.clone(), publisher.clone()).instrument(span)
+            reply(
+                Arc::new(request),
+                answer.clone(),
+                publisher.clone(),
+                handling.time_limit,
+            )
+            .instrument(span)
         };
-        handling::each(&self.client, &self.queue, self.concurrency, handle, stop).await
+        handling::each(&client, consume, handling.concurrency, handle, stop).await
     }
 }
 
-async fn reply<H, F, E>(request: Arc<Delivery>, answer: Arc<H>, publisher: Publisher)
-where
+async fn reply<H, F, E>(
+    request: Arc<Delivery>,
+    answer: Arc<H>,
+    publisher: Publisher,
+    time_limit: Option<Duration>,
+) where
     H: Fn(Arc<Delivery>) -> F + Send + Sync + 'static,
     F: Future<Output = Result<Message, E>> + Send + 'static,
     E: Display + Send + 'static,
 {
-    let reply = handling::run(&answer, &request)
+    let reply = handling::run(&answer, &request, time_limit)
         .await
-        .unwrap_or_else(error_reply);
+        .unwrap_or_else(|failed| error_reply(failed.text, &failed.with_causes));
     let properties = request.properties();
     if let Some(reply_to) = &properties.reply_to
         && !request.was_requeued()
@@ -132,7 +164,8 @@ where
         if let Err(failure) = &published
             && let FailureReason::Invalid(error) = &failure.reason
         {
-            published = publish(error_reply(format!("the reply is invalid: {error:#}"))).await;
+            let error = format!("the reply is invalid: {error:#}");
+            published = publish(error_reply(error.clone(), &error)).await;
         }
         if let Err(failure) = published {
             tracing::warn!(failure = %Chain(&failure), "failed to publish the reply to a request");
@@ -141,9 +174,9 @@ where
     request.ack();
 }
 
-/// Logs the error of a failed request, and returns the reply that reports the error.
-fn error_reply(error: String) -> Message {
-    tracing::warn!(%error, "a request failed");
+/// Returns the reply that reports an error. Its causes are only logged, because the requester may be a stranger.
+fn error_reply(error: String, with_causes: &str) -> Message {
+    tracing::warn!(error = ?with_causes, "a request failed");
     Message::new(error)
         .content_type("text/plain")
         .header(REQUEST_FAILED, true)

@@ -3,6 +3,6 @@
 mod contract;
 mod ending;
 mod failures;
-mod queue;
+pub(crate) mod queue;
 mod reports;
 mod streams;

@@ -17,23 +17,23 @@ use tokio::task::JoinHandle;
 
 use crate::support::*;
 
-pub(super) struct Queue {
-    pub(super) name: String,
-    pub(super) node: Broker,
-    pub(super) declare: QueueDeclare,
-    pub(super) operator: ConfirmChannel,
+pub(crate) struct Queue {
+    pub(crate) name: String,
+    pub(crate) node: Broker,
+    pub(crate) declare: QueueDeclare,
+    pub(crate) operator: ConfirmChannel,
     /// Between the broker and the clients under test.
-    pub(super) proxy: Proxy,
+    pub(crate) proxy: Proxy,
     connection: Connection,
     kind: QueueType,
 }
 
 impl Queue {
-    pub(super) async fn new(version: Version, kind: QueueType) -> Self {
+    pub(crate) async fn new(version: Version, kind: QueueType) -> Self {
         Queue::with(version, kind, |it| it).await
     }
 
-    pub(super) async fn with(
+    pub(crate) async fn with(
         version: Version,
         kind: QueueType,
         arguments: impl FnOnce(QueueDeclare) -> QueueDeclare,
@@ -41,7 +41,7 @@ impl Queue {
         Queue::on(Broker::shared(version).await.clone(), kind, arguments).await
     }
 
-    pub(super) async fn on(
+    pub(crate) async fn on(
         node: Broker,
         kind: QueueType,
         arguments: impl FnOnce(QueueDeclare) -> QueueDeclare,
@@ -65,22 +65,22 @@ impl Queue {
         }
     }
 
-    pub(super) async fn client(&self) -> Client {
+    pub(crate) async fn client(&self) -> Client {
         self.client_with_events().await.0
     }
 
-    pub(super) async fn client_with_events(&self) -> (Client, broadcast::Receiver<ClientEvent>) {
+    pub(crate) async fn client_with_events(&self) -> (Client, broadcast::Receiver<ClientEvent>) {
         let options = options(self.proxy.address());
         let events = options.events();
         (connect(options).await, events)
     }
 
-    pub(super) fn consume(&self) -> Consume {
+    pub(crate) fn consume(&self) -> Consume {
         Consume::new(&self.name)
     }
 
     /// Uses a new channel. One that has published to a deleted stream can ack messages that the new stream lacks.
-    pub(super) async fn fill(&self, numbers: Range<u32>) {
+    pub(crate) async fn fill(&self, numbers: Range<u32>) {
         let channel = self.connection.open_channel().await.unwrap();
         let channel = channel.confirm_select().await.unwrap();
         for number in numbers {
@@ -93,7 +93,7 @@ impl Queue {
             .unwrap();
     }
 
-    pub(super) async fn publish(&self, exchange: &str, key: &str, message: Message) {
+    pub(crate) async fn publish(&self, exchange: &str, key: &str, message: Message) {
         let confirm = self
             .operator
             .publish(exchange, key, message.mandatory())
@@ -103,7 +103,7 @@ impl Queue {
 
     /// Deletes the queue, and declares it again when the client has lost its consumer. If the queue is back any
     /// sooner, RabbitMQ 3.10 can move the consumer to it and send no cancel.
-    pub(super) async fn replace(&self, client: &Client) {
+    pub(crate) async fn replace(&self, client: &Client) {
         self.operator
             .queue_delete(QueueDelete::new(&self.name))
             .await
@@ -115,14 +115,14 @@ impl Queue {
             .unwrap();
     }
 
-    pub(super) async fn while_disconnected(&self, act: impl Future<Output = ()>) {
+    pub(crate) async fn while_disconnected(&self, act: impl Future<Output = ()>) {
         self.proxy.refuse(true).await;
         self.proxy.cut_all(Ending::Reset);
         act.await;
         self.proxy.refuse(false).await;
     }
 
-    pub(super) async fn until_ready(&self, count: u32) {
+    pub(crate) async fn until_ready(&self, count: u32) {
         let info = || self.operator.queue_declare(self.declare.clone().passive());
         soon("the ready messages", async {
             while info().await.unwrap().message_count != count {
@@ -133,7 +133,7 @@ impl Queue {
     }
 
     /// Takes all messages, and returns their numbers in ascending order.
-    pub(super) async fn rest(&self) -> Vec<u32> {
+    pub(crate) async fn rest(&self) -> Vec<u32> {
         if self.kind != QueueType::Stream {
             return sorted(
                 self.drain("")
@@ -164,22 +164,22 @@ impl Queue {
     }
 
     /// Takes all messages from the queue whose name has this suffix.
-    pub(super) async fn drain(&self, suffix: &str) -> Vec<amqp_tests::Got> {
+    pub(crate) async fn drain(&self, suffix: &str) -> Vec<amqp_tests::Got> {
         amqp_tests::drain(self.node.address(), "/", &format!("{}{suffix}", self.name)).await
     }
 }
 
-pub(super) fn number(body: &[u8]) -> u32 {
+pub(crate) fn number(body: &[u8]) -> u32 {
     std::str::from_utf8(body).unwrap().parse().unwrap()
 }
 
-pub(super) fn sorted(mut numbers: Vec<u32>) -> Vec<u32> {
+pub(crate) fn sorted(mut numbers: Vec<u32>) -> Vec<u32> {
     numbers.sort();
     numbers
 }
 
 /// Acks so many deliveries, and returns their numbers.
-pub(super) async fn ack(subscription: &mut Subscription, count: usize) -> Vec<u32> {
+pub(crate) async fn ack(subscription: &mut Subscription, count: usize) -> Vec<u32> {
     let mut numbers = Vec::new();
     for _ in 0..count {
         let delivery = next(subscription).await;
@@ -189,14 +189,14 @@ pub(super) async fn ack(subscription: &mut Subscription, count: usize) -> Vec<u3
     numbers
 }
 
-pub(super) struct Running {
+pub(crate) struct Running {
     stop: oneshot::Sender<()>,
     task: JoinHandle<()>,
 }
 
 impl Running {
     /// Returns when the worker consumes.
-    pub(super) async fn start<F>(
+    pub(crate) async fn start<F>(
         worker: Worker,
         handle: impl Fn(Arc<Delivery>) -> F + Send + Sync + 'static,
     ) -> Self
@@ -215,23 +215,29 @@ impl Running {
     }
 
     /// Stops the worker now. The future waits for its end.
-    pub(super) fn stop(self) -> impl Future<Output = ()> {
+    pub(crate) fn stop(self) -> impl Future<Output = ()> {
         drop(self.stop);
         async { soon("the end of the worker", self.task).await.unwrap() }
     }
 }
 
 /// What handlers have seen.
-#[derive(Clone, Default)]
-pub(super) struct Seen<T>(Arc<std::sync::Mutex<Vec<T>>>);
+#[derive(Clone)]
+pub(crate) struct Seen<T>(Arc<std::sync::Mutex<Vec<T>>>);
+
+impl<T> Default for Seen<T> {
+    fn default() -> Self {
+        Seen(Arc::default())
+    }
+}
 
 impl<T: Clone> Seen<T> {
-    pub(super) fn push(&self, item: T) {
+    pub(crate) fn push(&self, item: T) {
         self.0.lock().unwrap().push(item);
     }
 
     /// Returns all items as soon as there are `count` or more.
-    pub(super) async fn at_least(&self, count: usize) -> Vec<T> {
+    pub(crate) async fn at_least(&self, count: usize) -> Vec<T> {
         until("the handlers", || self.0.lock().unwrap().len() >= count).await;
         self.0.lock().unwrap().clone()
     }

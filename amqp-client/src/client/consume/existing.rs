@@ -1,0 +1,61 @@
+//! Gets a worker or a server its queues, whether the client declares them or an operator has.
+
+use std::sync::Arc;
+
+use amqp_codec::MethodId;
+
+use crate::api::QueueDeclare;
+use crate::client::Client;
+use crate::client::session::errors::Verdict;
+use crate::client::session::pool::Pool;
+use crate::client::topology::description::Topology;
+use crate::client::topology::undeclared::{NotDeclared, TopologyError};
+use crate::error::Error;
+
+/// What became of a declaration.
+pub(in crate::client) enum Presence {
+    /// The queue is in the client's topology.
+    Declared,
+    /// The broker has refused the declaration. The queue exists, or the user may not ask.
+    Foreign(NotDeclared),
+    /// The broker has refused the declaration, and the queue does not exist.
+    Missing(NotDeclared),
+}
+
+/// Declares a queue. If the user may not, or the queue has other arguments, finds out whether it exists.
+pub(in crate::client) async fn declare(
+    client: &Client,
+    queue: QueueDeclare,
+) -> Result<Presence, Error> {
+    let refusal = match client.declare(Topology::new().queue(queue.clone())).await {
+        Ok(()) => return Ok(Presence::Declared),
+        Err(TopologyError::Parts(mut parts)) => match parts.pop_if(|it| is_refusal(&it.error)) {
+            Some(refusal) => refusal,
+            None => return Err(TopologyError::Parts(parts).into()),
+        },
+        Err(error) => return Err(error.into()),
+    };
+    match check(client, queue).await {
+        Ok(()) => Ok(Presence::Foreign(refusal)),
+        Err(error) if Verdict::of(&error) == Verdict::Gone => Ok(Presence::Missing(refusal)),
+        Err(error) => Err(error),
+    }
+}
+
+/// Fails if the queue does not exist. Since RabbitMQ 4.2.6 the question needs a right, so a refusal is no failure.
+pub(super) async fn check(client: &Client, queue: QueueDeclare) -> Result<(), Error> {
+    let reading = (MethodId::QUEUE_DECLARE, queue.method()?.queue.clone());
+    let queue = &queue.passive();
+    let ask = |pool: Arc<Pool>| async move {
+        let channel = pool.channel().await?;
+        channel.queue_declare(queue.clone()).await
+    };
+    match client.handle.read_queue(&reading, ask).await {
+        Err(error) if !is_refusal(&error) => Err(error),
+        _ => Ok(()),
+    }
+}
+
+fn is_refusal(error: &Error) -> bool {
+    error.closed().map(Verdict::of_close) == Some(Verdict::Refused)
+}

@@ -1,0 +1,182 @@
+//! The queues for the failed messages of a worker.
+//!
+//! A queue expires messages only at its head, so each delay has a queue of its own: `NAME.retry.1`, `NAME.retry.2` and
+//! so on. There the delay is the time to live of the message, so that it can change. `NAME.retry` has its delay as an
+//! argument, and serves a worker with one delay for as long as that argument fits.
+
+use std::time::Duration;
+
+use super::existing::{self, Presence};
+use crate::api::{DeadLetterStrategy, QueueDeclare, QueueOverflow, QueueType};
+use crate::client::Client;
+use crate::client::topology::description::Topology;
+use crate::client::topology::undeclared::NotDeclared;
+use crate::error::Error;
+use crate::message::MAX_TTL;
+
+/// Each costs a quorum queue.
+const MAX_DELAYS: usize = 20;
+
+/// How often a message is retried, and when.
+#[derive(Debug)]
+pub(super) struct Schedule {
+    pub(super) retries: i64,
+    /// The last delay is repeated.
+    pub(super) delays: Vec<Duration>,
+}
+
+impl Schedule {
+    /// The delay for a message that has had `retried` retries, or `None` if it gets no more.
+    pub(super) fn delay(&self, retried: i64) -> Option<Duration> {
+        let listed = usize::try_from(retried)
+            .ok()
+            .and_then(|it| self.delays.get(it));
+        (listed.or(self.delays.last()).copied()).filter(|_| retried < self.retries)
+    }
+
+    /// The different delays, shortest first.
+    fn steps(&self) -> Result<Vec<Duration>, Error> {
+        let mut steps = self.delays.clone();
+        steps.sort();
+        steps.dedup();
+        if steps.len() > MAX_DELAYS {
+            let error = format!("a worker can have at most {MAX_DELAYS} different delays");
+            return Err(Error::other(error));
+        }
+        if steps.len() > 1 && steps.last() > Some(&MAX_TTL) {
+            let error = format!("the delay of a retry can be at most {MAX_TTL:?}");
+            return Err(Error::other(error));
+        }
+        Ok(steps)
+    }
+}
+
+/// A queue for a copy, and the time to live that the copy needs there.
+pub(super) type Place<'p> = (&'p str, Option<Duration>);
+
+#[derive(Default)]
+pub(super) struct Places {
+    /// The numbered queues that can be used, each with its delay, shortest first.
+    numbered: Vec<(Duration, String)>,
+    /// `NAME.retry`, if it is used.
+    fixed: Option<String>,
+    parked: String,
+    /// The queues that the worker has declared itself.
+    pub(super) declared: Topology,
+}
+
+pub(super) fn parked_name(queue: &str) -> String {
+    format!("{queue}.parked")
+}
+
+/// Whether `other` is one of the queues for the failed messages of `queue`, in this deployment or an earlier one.
+pub(super) fn belongs_to(queue: &str, other: &str) -> bool {
+    let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+    other.strip_prefix(queue).is_some_and(|suffix| {
+        matches!(suffix, ".retry" | ".parked")
+            || suffix.strip_prefix(".retry.").is_some_and(is_number)
+    })
+}
+
+impl Places {
+    /// Declares or finds the queues. `schedule` is `None` if no retry waits in a queue.
+    pub(super) async fn new(
+        client: &Client,
+        queue: &str,
+        schedule: Option<&Schedule>,
+    ) -> Result<Self, Error> {
+        let mut places = Places {
+            parked: parked_name(queue),
+            ..Places::default()
+        };
+        if let Some(schedule) = schedule {
+            places
+                .add_retries(client, queue, &schedule.steps()?)
+                .await?;
+        }
+        let parked = QueueDeclare::new(&places.parked).durable();
+        match places.add(client, parked).await? {
+            Presence::Missing(refusal) => Err(missing(&refusal)),
+            Presence::Declared | Presence::Foreign(_) => Ok(places),
+        }
+    }
+
+    async fn add_retries(
+        &mut self,
+        client: &Client,
+        queue: &str,
+        steps: &[Duration],
+    ) -> Result<(), Error> {
+        if let [delay] = steps {
+            let name = format!("{queue}.retry");
+            let declare = retry_queue(&name, queue).message_ttl(*delay);
+            let presence = self.add(client, declare).await?;
+            self.fixed = (!matches!(presence, Presence::Missing(_))).then_some(name);
+            if let Presence::Declared = presence {
+                return Ok(());
+            }
+        }
+        for (delay, number) in steps.iter().zip(1..) {
+            let name = format!("{queue}.retry.{number}");
+            match self.add(client, retry_queue(&name, queue)).await? {
+                Presence::Missing(refusal) if self.for_retry(*delay).is_empty() => {
+                    return Err(missing(&refusal));
+                }
+                Presence::Missing(_) => {
+                    tracing::warn!(queue = ?name, ?delay, "a retry queue is missing, so its retries wait in another one, and the delay can differ");
+                    continue;
+                }
+                // A policy may do what the argument would.
+                Presence::Foreign(NotDeclared {
+                    argument: Some(argument),
+                    ..
+                }) => {
+                    tracing::warn!(queue = ?name, ?argument, "a retry queue differs from the worker's own: it must dead-letter to the worker's queue");
+                }
+                Presence::Declared | Presence::Foreign(_) => {}
+            }
+            self.numbered.push((*delay, name));
+        }
+        Ok(())
+    }
+
+    async fn add(&mut self, client: &Client, declare: QueueDeclare) -> Result<Presence, Error> {
+        let presence = existing::declare(client, declare.clone()).await?;
+        if let Presence::Declared = presence {
+            self.declared = std::mem::take(&mut self.declared).queue(declare);
+        }
+        Ok(presence)
+    }
+
+    /// The queues in which a retry can wait, best first. A user without rights on them cannot ask which exist.
+    pub(super) fn for_retry(&self, delay: Duration) -> Vec<Place<'_>> {
+        let numbered = (self.numbered.iter().rev()).filter(|(step, _)| *step <= delay);
+        // Others may have made a `NAME.retry` that does not dead-letter. It would drop a message that expires.
+        let fixed = self.fixed.as_deref().map(|name| (name, None));
+        let numbered = numbered.map(|(_, name)| (name.as_str(), Some(delay)));
+        numbered.chain(fixed).collect()
+    }
+
+    pub(super) fn parked(&self) -> Place<'_> {
+        (&self.parked, None)
+    }
+}
+
+/// With at-least-once dead-lettering, the retry queue keeps a message while the worker's queue is full.
+fn retry_queue(name: &str, queue: &str) -> QueueDeclare {
+    QueueDeclare::new(name)
+        .durable()
+        .queue_type(QueueType::Quorum)
+        .dead_letter_strategy(DeadLetterStrategy::AtLeastOnce)
+        .overflow(QueueOverflow::RejectPublish)
+        .dead_letter_exchange("")
+        .dead_letter_routing_key(queue)
+}
+
+fn missing(refusal: &NotDeclared) -> Error {
+    let text = format!("{refusal}, and does not exist (have it made, or use dead_letter_failures)");
+    match refusal.error.closed() {
+        Some(closed) => Error::closed_because(text, closed),
+        None => Error::other(text),
+    }
+}

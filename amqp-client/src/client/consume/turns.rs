@@ -1,0 +1,96 @@
+//! Lets the deliveries that have the same key take turns.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::hash::{BuildHasher, Hash, RandomState};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::{Semaphore, oneshot};
+
+use super::delivery::Delivery;
+
+/// The application's function for the key of a delivery. Two keys with the same hash only wait for each other.
+pub(super) struct KeyOf(Box<dyn Fn(&Delivery) -> u64 + Send + Sync>);
+
+impl KeyOf {
+    pub(super) fn new<K: Hash>(key: impl Fn(&Delivery) -> K + Send + Sync + 'static) -> Self {
+        let hasher = RandomState::new();
+        KeyOf(Box::new(move |delivery| {
+            catch_unwind(AssertUnwindSafe(|| hasher.hash_one(key(delivery)))).unwrap_or(0)
+        }))
+    }
+}
+
+impl fmt::Debug for KeyOf {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("KeyOf")
+    }
+}
+
+pub(super) struct Turns {
+    key_of: KeyOf,
+    /// For each key, the end of its latest turn. A value says that the message went back to the queue.
+    latest: HashMap<u64, oneshot::Receiver<()>>,
+    /// The size of `latest` at which the turns that are over are forgotten.
+    sweep_at: usize,
+    /// Deliveries that wait for their turn do not count towards the concurrency.
+    running: Arc<Semaphore>,
+}
+
+impl Turns {
+    pub(super) fn new(key_of: KeyOf, concurrency: u16) -> Self {
+        Turns {
+            key_of,
+            latest: HashMap::new(),
+            sweep_at: 0,
+            running: Arc::new(Semaphore::new(concurrency.into())),
+        }
+    }
+
+    /// Queues a delivery behind the earlier ones that have its key.
+    pub(super) fn take(&mut self, delivery: &Delivery) -> Turn {
+        if self.latest.len() >= self.sweep_at {
+            (self.latest).retain(|_, end| end.try_recv() == Err(TryRecvError::Empty));
+            self.sweep_at = 2 * self.latest.len() + 16;
+        }
+        let (went_back, end) = oneshot::channel();
+        Turn {
+            earlier: self.latest.insert((self.key_of.0)(delivery), end),
+            went_back,
+            running: self.running.clone(),
+        }
+    }
+}
+
+pub(super) struct Turn {
+    earlier: Option<oneshot::Receiver<()>>,
+    went_back: oneshot::Sender<()>,
+    running: Arc<Semaphore>,
+}
+
+impl Turn {
+    /// Waits for the turn, and runs `work`, unless the broker has taken the delivery back meanwhile.
+    pub(super) async fn run(
+        self,
+        delivery: &Delivery,
+        work: impl Future<Output = ()>,
+        is_stopping: impl Fn() -> bool,
+    ) {
+        let follows_back = match self.earlier {
+            Some(earlier) => earlier.await.is_ok(),
+            None => false,
+        };
+        let _permit = self.running.acquire().await;
+        if follows_back {
+            delivery.requeue();
+        } else if delivery.is_outstanding() {
+            work.await;
+        }
+        // The later ones must not overtake a message that is left to the next worker.
+        if delivery.was_requeued() && is_stopping() {
+            let _ = self.went_back.send(());
+        }
+    }
+}

@@ -1,0 +1,1 @@
+//! Errors keep their cause, and come early.

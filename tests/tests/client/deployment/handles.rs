@@ -1,0 +1,1 @@
+//! Ackers, deliveries built by hand, and changes of the prefetch.

@@ -1,0 +1,6 @@
+//! Deployments that others have set up, and the mistakes that people make in them.
+
+mod errors;
+mod handles;
+mod inputs;
+mod workers;
