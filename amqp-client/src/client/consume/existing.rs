@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use amqp_codec::MethodId;
+use amqp_codec::{MethodId, ShortStr};
 
-use crate::api::QueueDeclare;
+use crate::api::{Consume, QueueDeclare, StreamOffset};
 use crate::client::Client;
 use crate::client::session::errors::Verdict;
 use crate::client::session::pool::Pool;
@@ -53,6 +53,34 @@ pub(super) async fn check(client: &Client, queue: QueueDeclare) -> Result<(), Er
     match client.handle.read_queue(&reading, ask).await {
         Err(error) if !is_refusal(&error) => Err(error),
         _ => Ok(()),
+    }
+}
+
+/// Whether a queue is known to be a stream. RabbitMQ refuses a consumer with an offset on any other queue, and logs that.
+pub(super) async fn is_stream(client: &Client, queue: &ShortStr<'static>) -> bool {
+    if let Some(is_stream) = client.handle.topology.facts(queue).is_stream {
+        return is_stream;
+    }
+    let probe = |pool: Arc<Pool>| async move {
+        if !pool.connection.server().is_rabbitmq() {
+            return Ok(false);
+        }
+        let consume = Consume::new(queue.clone())
+            .prefetch(1)
+            .stream_offset(StreamOffset::Next);
+        let channel = pool.channel().await?;
+        channel.consume(consume).await.map(|_| true)
+    };
+    let reading = (MethodId::BASIC_CONSUME, queue.clone());
+    (client.handle.read_queue(&reading, probe).await).unwrap_or(false)
+}
+
+/// The error for a queue that is [`Presence::Missing`].
+pub(in crate::client) fn missing(refusal: &NotDeclared, remedy: &str) -> Error {
+    let text = format!("{refusal}, and does not exist ({remedy})");
+    match refusal.error.closed() {
+        Some(closed) => Error::closed_because(text, closed),
+        None => Error::other(text),
     }
 }
 

@@ -17,6 +17,8 @@ use crate::message::MAX_TTL;
 /// Each costs a quorum queue.
 const MAX_DELAYS: usize = 20;
 
+const REMEDY: &str = "have it made, or use dead_letter_failures";
+
 /// How often a message is retried, and when.
 #[derive(Debug)]
 pub(super) struct Schedule {
@@ -96,7 +98,7 @@ impl Places {
         }
         let parked = QueueDeclare::new(&places.parked).durable();
         match places.add(client, parked).await? {
-            Presence::Missing(refusal) => Err(missing(&refusal)),
+            Presence::Missing(refusal) => Err(existing::missing(&refusal, REMEDY)),
             Presence::Declared | Presence::Foreign(_) => Ok(places),
         }
     }
@@ -120,10 +122,14 @@ impl Places {
             let name = format!("{queue}.retry.{number}");
             match self.add(client, retry_queue(&name, queue)).await? {
                 Presence::Missing(refusal) if self.for_retry(*delay).is_empty() => {
-                    return Err(missing(&refusal));
+                    return Err(existing::missing(&refusal, REMEDY));
+                }
+                Presence::Missing(_) if self.fixed.is_some() => {
+                    tracing::warn!(queue = ?name, "a retry queue is missing, so retries wait in the one without a number, for its x-message-ttl: for ever if it has none");
+                    continue;
                 }
                 Presence::Missing(_) => {
-                    tracing::warn!(queue = ?name, ?delay, "a retry queue is missing, so its retries wait in another one, and the delay can differ");
+                    tracing::warn!(queue = ?name, ?delay, "a retry queue is missing, so its retries wait in a lower one, where shorter ones can be late");
                     continue;
                 }
                 // A policy may do what the argument would.
@@ -171,12 +177,4 @@ fn retry_queue(name: &str, queue: &str) -> QueueDeclare {
         .overflow(QueueOverflow::RejectPublish)
         .dead_letter_exchange("")
         .dead_letter_routing_key(queue)
-}
-
-fn missing(refusal: &NotDeclared) -> Error {
-    let text = format!("{refusal}, and does not exist (have it made, or use dead_letter_failures)");
-    match refusal.error.closed() {
-        Some(closed) => Error::closed_because(text, closed),
-        None => Error::other(text),
-    }
 }

@@ -1,18 +1,29 @@
 //! Moves parked messages back to their worker.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use amqp_codec::MethodId;
 use parking_lot::Mutex;
 
 use super::retries::{ERROR, HEADERS_DROPPED, RETRIES, copy};
 use super::{existing, places, route};
-use crate::api::{Channel, Consume, QueueDeclare};
+use crate::api::{self, Channel, Consume, QueueDeclare};
+use crate::client::publish::failure::PublishFailure;
 use crate::client::session::pool::Pool;
+use crate::client::session::shared::Route;
 use crate::client::{Client, Publisher};
 use crate::error::Error;
 use crate::message::Message;
 use crate::proto;
+
+/// The most messages that are moved at once, and the size at which no more are taken.
+const ROUND: (u64, usize) = (64, 8 << 20);
+
+/// How long a message that was not replayed may take to be parked anew.
+const PUT_BACK: Duration = Duration::from_secs(2);
+
+const DELIVERY_COUNT: &str = "x-delivery-count";
 
 impl Client {
     /// Moves the messages that the [`Worker`](crate::client::Worker) of `queue` has parked back to `queue`, oldest
@@ -21,24 +32,30 @@ impl Client {
     /// A message leaves `NAME.parked` only after the broker has confirmed its copy. The call takes only as many
     /// messages as were parked when it began, so it ends even if the worker parks them again.
     ///
+    /// The call goes on after a reconnect within the [RPC deadline](crate::ConnectOptions::rpc_deadline) of its start.
+    /// A lost connection can duplicate up to 64 messages. Calls that run at the same time share the messages.
+    ///
     /// # Errors
     /// Fails if one of the two queues is missing, if the user may not read `NAME.parked` or write to the default
-    /// exchange, or if a copy is not confirmed. The remaining messages stay parked, and one of them may also be in
-    /// `queue`.
+    /// exchange, or if a copy is not confirmed. The remaining messages stay parked.
     ///
-    /// All readers of a stream would get the copies. The call fails if the client's topology says that `queue` is one.
+    /// Fails if `queue` is a stream, because all its readers would get the copies. To find that out, the client needs
+    /// the queue in its topology, or the read right on it.
     ///
     /// # Cancel safety
     /// Dropping the future has the same effect as an error.
     pub async fn replay_parked(&self, queue: &str) -> Result<u64, Error> {
         let (shared, consume) = (&self.handle.0, Consume::new(queue));
-        if shared.topology.facts(&consume.method()?.queue).is_stream == Some(true) {
+        if existing::is_stream(self, &consume.method()?.queue).await {
             return Err(Error::other(
                 "parked messages cannot be replayed to a stream: all its readers would get them",
             ));
         }
         // A message that is taken and put back can count against a delivery limit.
         existing::check(self, QueueDeclare::new(queue)).await?;
+        shared
+            .on_connection(Route::Aside, check_write_right)
+            .await?;
         let parked = Consume::new(places::parked_name(queue));
         let replay = &Replay {
             publisher: self.publisher().aside(),
@@ -57,6 +74,24 @@ impl Client {
     }
 }
 
+/// RabbitMQ checks the right when a message arrives, and routes it only at the commit.
+async fn check_write_right(pool: Arc<Pool>) -> Result<(), Error> {
+    if pool.connection.server().is_rabbitmq() {
+        let mut channel = pool.channel().await?.tx_select().await?;
+        channel.publish("", "", Message::new("")).await?;
+        channel.rollback().await?;
+    }
+    Ok(())
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("the replay to the queue {queue:?}, which may be full, stopped after {moved} messages")]
+struct Stopped {
+    queue: String,
+    moved: u64,
+    source: PublishFailure,
+}
+
 struct Replay<'q> {
     publisher: Publisher,
     queue: &'q str,
@@ -64,7 +99,7 @@ struct Replay<'q> {
 }
 
 /// What an attempt on the next connection must know.
-#[derive(Default)]
+#[derive(Default, Clone, Copy)]
 struct Progress {
     moved: u64,
     /// How many messages were parked at first.
@@ -73,27 +108,86 @@ struct Progress {
 
 impl Replay<'_> {
     async fn run(&self, channel: &Channel) -> Result<(), Error> {
-        let parked = places::parked_name(self.queue);
-        while !self.is_done()
-            && let Some(got) = channel.get(&parked).await?
-        {
-            let total = u64::from(got.message_count) + 1;
-            self.progress.lock().total.get_or_insert(total);
-            let message = self.fresh_copy(&got.delivery);
-            if let Err(failure) = self.publisher.publish("", self.queue, message).await {
-                // If this fails, the end of the channel puts the message back.
-                let _ = got.delivery.requeue();
-                return Err(Error::other(failure));
+        loop {
+            let taken = self.take(channel).await?;
+            if taken.is_empty() {
+                return Ok(());
             }
-            got.delivery.ack()?;
-            self.progress.lock().moved += 1;
+            let mut batch = self.publisher.batch();
+            for parked in &taken {
+                batch.add("", self.queue, self.fresh_copy(parked));
+            }
+            let mut stopped: Option<PublishFailure> = None;
+            let mut acked: Result<(), Error> = Ok(());
+            for (parked, mut result) in taken.iter().zip(batch.commit().await) {
+                if let (Err(failure), None) = (&result, &stopped) {
+                    result = self
+                        .publisher
+                        .publish_again((*failure.publication).clone())
+                        .await;
+                }
+                match result {
+                    Ok(_) => {
+                        acked = acked.and(parked.ack().map_err(Error::from));
+                        self.progress.lock().moved += u64::from(acked.is_ok());
+                    }
+                    Err(failure) => {
+                        stopped.get_or_insert(failure);
+                        self.put_back(parked).await;
+                    }
+                }
+            }
+            if let Some(source) = stopped {
+                let (queue, moved) = (self.queue.to_owned(), self.progress.lock().moved);
+                return Err(Error::other(Stopped {
+                    queue,
+                    moved,
+                    source,
+                }));
+            }
+            acked?;
         }
-        Ok(())
     }
 
-    fn is_done(&self) -> bool {
-        let progress = self.progress.lock();
-        progress.total == Some(progress.moved)
+    /// Takes the messages of one round. The rounds grow from one message, so that an early failure touches few.
+    async fn take(&self, channel: &Channel) -> Result<Vec<api::Delivery>, Error> {
+        let (queue, Progress { moved, total }) =
+            (places::parked_name(self.queue), *self.progress.lock());
+        let mut most = moved
+            .clamp(1, ROUND.0)
+            .min(total.unwrap_or(u64::MAX) - moved);
+        let (mut taken, mut size) = (Vec::new(), 0);
+        while most > 0
+            && size < ROUND.1
+            && let Some(got) = channel.get(&queue).await?
+        {
+            self.progress
+                .lock()
+                .total
+                .get_or_insert(u64::from(got.message_count) + 1);
+            (most, size) = (most - 1, size + got.delivery.size());
+            taken.push(got.delivery);
+        }
+        Ok(taken)
+    }
+
+    /// Before RabbitMQ 4.3, a quorum queue drops a message that has gone back too often. A copy counts from zero.
+    async fn put_back(&self, parked: &api::Delivery) {
+        let (queue, message) = (places::parked_name(self.queue), Message::from(parked));
+        let is_copied = parked.delivery_count() > 0
+            && (self
+                .publisher
+                .clone()
+                .deadline(PUT_BACK)
+                .publish("", queue, message.without_header(DELIVERY_COUNT))
+                .await)
+                .is_ok();
+        // If this fails, the end of the channel puts the message back.
+        let _ = if is_copied {
+            parked.ack()
+        } else {
+            parked.requeue()
+        };
     }
 
     fn fresh_copy(&self, parked: &proto::Delivery) -> Message {
@@ -102,7 +196,7 @@ impl Replay<'_> {
             return copy(parked, None).header(HEADERS_DROPPED, true);
         };
         route::remove_unless_genuine(&mut headers, parked, self.queue);
-        for header in [RETRIES, ERROR, "x-delivery-count", "x-acquired-count"] {
+        for header in [RETRIES, ERROR, DELIVERY_COUNT, "x-acquired-count"] {
             headers.remove(header);
         }
         copy(parked, Some(headers))

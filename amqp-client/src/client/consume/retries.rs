@@ -15,7 +15,7 @@ use super::route;
 use crate::client::publish::failure::{FailureReason, NotSentReason, PublishFailure, Published};
 use crate::client::session::backoff::Backoff;
 use crate::client::{Client, Publisher};
-use crate::error::{Chain, UsageError};
+use crate::error::{Chain, OneLine, UsageError};
 use crate::message::Message;
 use crate::outcome::UnknownReason;
 use crate::proto::{self, STREAM_OFFSET};
@@ -138,7 +138,7 @@ impl Failures {
         while delivery.is_outstanding()
             && let Err(failure) = publish().await
         {
-            tracing::warn!(failure = %Chain(&failure), "cannot move a failed message to the retry or parked queue");
+            tracing::warn!(failure = %Chain(&failure), queue = %OneLine(&failure.publication.routing_key), "cannot move a failed message to the retry or parked queue");
             // If the publish was refused or held up, waits and publishes again, because a requeue would cause an immediate
             // redelivery. Requeues the delivery after any other failure, or if the worker stops during the wait.
             let is_refused = matches!(

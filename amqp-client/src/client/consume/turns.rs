@@ -84,7 +84,7 @@ impl Turn {
         };
         let _permit = self.running.acquire().await;
         if follows_back {
-            delivery.requeue();
+            delivery.give_up();
         } else if delivery.is_outstanding() {
             work.await;
         }

@@ -17,7 +17,7 @@ use super::turns::{KeyOf, Turns};
 use super::{existing, route};
 use crate::api::{Consume, QueueDeclare};
 use crate::client::Client;
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::proto::STREAM_OFFSET;
 
 /// Handles the messages of a queue. Returned by [`Client::worker`].
@@ -29,7 +29,7 @@ use crate::proto::STREAM_OFFSET;
 /// [an operator has made](crate::guide::retries#queues-that-an-operator-has-made). `NAME` itself must exist.
 ///
 /// To move a failed message, the worker publishes a copy, and acks the original only after the broker has confirmed the
-/// copy. A message may therefore be handled twice, but is never lost. A failed message counts towards
+/// copy. A message may therefore be handled twice, but the move never loses it. A failed message counts towards
 /// [`concurrency`](Self::concurrency) until it has been moved.
 ///
 /// The handler sees the first exchange and routing key at each attempt. If the handler settles a delivery itself, the
@@ -84,7 +84,7 @@ impl Client {
 }
 
 impl Worker {
-    /// Sets the maximum number of messages that are handled at the same time. Default: 10.
+    /// Sets the maximum number of messages that are handled at the same time, at least 1. Default: 10.
     pub fn concurrency(mut self, messages: u16) -> Self {
         self.handling.concurrency = messages.max(1);
         self
@@ -243,7 +243,16 @@ async fn places(
     let is_stream = topology.facts(name).is_stream == Some(true)
         || consume.method.arguments.contains_key(STREAM_OFFSET);
     let waits_in_queues = schedule.retries > 0 && !is_stream;
-    Places::new(client, queue, waits_in_queues.then_some(schedule)).await
+    match Places::new(client, queue, waits_in_queues.then_some(schedule)).await {
+        // A stream needs no retry queue.
+        Err(error)
+            if error.kind() == ErrorKind::ChannelClosed
+                && existing::is_stream(client, name).await =>
+        {
+            Places::new(client, queue, None).await
+        }
+        places => places,
+    }
 }
 
 async fn process<H, F, E>(

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use amqp_codec::ReplyCode;
 use tracing::Instrument;
 
 use super::requester::REQUEST_FAILED;
@@ -12,9 +13,8 @@ use crate::client::consume::delivery::Delivery;
 use crate::client::consume::existing::{self, Presence};
 use crate::client::consume::handling::{self, Handling};
 use crate::client::publish::failure::FailureReason;
-use crate::client::topology::undeclared::TopologyError;
 use crate::client::{Client, Publisher};
-use crate::error::{Chain, Error};
+use crate::error::{Chain, Error, UsageError};
 use crate::message::Message;
 
 /// How long the queue of a [`Server`] exists after its last consumer has ended.
@@ -117,7 +117,10 @@ impl Server {
             .durable()
             .expires(QUEUE_EXPIRES);
         if let Presence::Missing(refusal) = existing::declare(&client, queue).await? {
-            return Err(TopologyError::Parts(vec![refusal]).into());
+            return Err(existing::missing(
+                &refusal,
+                "check the name, or have it made",
+            ));
         }
         // Replies are not mandatory, so the broker drops a reply whose requester is gone.
         let publisher = client.publisher().not_mandatory();
@@ -163,6 +166,7 @@ async fn reply<H, F, E>(
         let mut published = publish(reply).await;
         if let Err(failure) = &published
             && let FailureReason::Invalid(error) = &failure.reason
+            && !is_forbidden(error)
         {
             let error = format!("the reply is invalid: {error:#}");
             published = publish(error_reply(error.clone(), &error)).await;
@@ -172,6 +176,10 @@ async fn reply<H, F, E>(
         }
     }
     request.ack();
+}
+
+fn is_forbidden(error: &UsageError) -> bool {
+    matches!(error, UsageError::ChannelClosed(closed) if closed.code == ReplyCode::ACCESS_REFUSED)
 }
 
 /// Returns the reply that reports an error. Its causes are only logged, because the requester may be a stranger.
