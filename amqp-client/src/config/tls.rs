@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::auth::Secret;
+use crate::error::NoControls;
 
 /// The TLS options of a connection. They need the feature `rustls`.
 ///
@@ -27,8 +28,9 @@ use crate::auth::Secret;
 /// );
 /// ```
 ///
-/// PEM files are read again for each connection, so new connections pick up a renewed certificate. `Debug` shows the
-/// file paths, but never a certificate or key.
+/// Certificates and keys can be in [PEM or DER](crate::guide::security#certificates-and-keys). Files are read again for
+/// each connection, so new connections pick up a renewed certificate. `Debug` shows the file paths, but never a
+/// certificate or key.
 #[derive(Debug, Clone, Default)]
 #[must_use]
 pub struct Tls {
@@ -98,7 +100,7 @@ pub enum TlsConfigError {
     #[error("amqps was asked for, but amqp-client was built without its feature `rustls`")]
     FeatureMissing,
     /// A PEM file cannot be read.
-    #[error("cannot read {}: {text}", path.display())]
+    #[error("cannot read {}: {text}", NoControls(path.display()))]
     File {
         /// The path of the file.
         path: PathBuf,
@@ -115,6 +117,17 @@ pub enum TlsConfigError {
         /// A description of the problem.
         text: String,
     },
+    /// A file is in a format that must be converted first, such as PKCS#12.
+    #[error("{origin} is in {format}: convert it with `{command}`")]
+    #[non_exhaustive]
+    Format {
+        /// The file's path, or "the PEM in memory".
+        origin: String,
+        /// The name of the format.
+        format: &'static str,
+        /// A command that converts it to PEM.
+        command: &'static str,
+    },
     /// The PEM has no certificate.
     #[error("there is no certificate in {origin}")]
     NoCertificate {
@@ -122,7 +135,9 @@ pub enum TlsConfigError {
         origin: String,
     },
     /// The PEM has no private key, or only an encrypted one.
-    #[error("there is no unencrypted private key in {origin}")]
+    #[error(
+        "there is no unencrypted private key in {origin}: decrypt an encrypted one with `openssl pkey -in FILE -out plain.key`"
+    )]
     NoKey {
         /// The file's path, or "the PEM in memory".
         origin: String,
@@ -155,7 +170,7 @@ pub enum TlsConfigError {
         text: String,
     },
     /// The name is neither a host name nor an IP address, so no certificate can be valid for it.
-    #[error("`{name}` is neither a host name nor an IP address")]
+    #[error("`{}` is neither a host name nor an IP address", NoControls(name))]
     ServerName {
         /// The name.
         name: String,
@@ -200,7 +215,7 @@ impl Tls {
     }
 
     /// Sets the PEM files that contain the client's certificate and its unencrypted private key. Any intermediate
-    /// certificates must follow the client's certificate in its file. Both paths may name the same file.
+    /// certificates belong in the file of the client's certificate, in any order. Both paths may name the same file.
     pub fn client_certificate_files(
         mut self,
         certificate: impl AsRef<Path>,
@@ -270,7 +285,13 @@ impl Tls {
 
 impl Pem {
     pub(crate) fn file(path: impl AsRef<Path>) -> Self {
-        Pem::File(path.as_ref().to_owned())
+        let bytes: &[u8] = path.as_ref().as_os_str().as_encoded_bytes();
+        // Errors show paths, so a key in place of its path must not count as one. The second marker is in base64.
+        let has = |marker: &[u8]| bytes.windows(marker.len()).any(|it| it == marker);
+        match has(b"-----BEGIN ") || has(b"LS0tLS1CRUdJTi") {
+            true => Pem::memory(bytes.to_vec()),
+            false => Pem::File(path.as_ref().to_owned()),
+        }
     }
 
     fn memory(pem: impl Into<Secret>) -> Self {
@@ -282,7 +303,7 @@ impl Pem {
 impl fmt::Display for Pem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Pem::File(path) => path.display().fmt(f),
+            Pem::File(path) => NoControls(path.display()).fmt(f),
             Pem::Memory(_) => f.write_str("the PEM in memory"),
         }
     }

@@ -25,8 +25,11 @@ use tokio_rustls::rustls::{
 };
 
 use crate::config::{Tls, TlsConfigError};
-use crate::error::{CloseCause, TlsError, TlsReason};
+use crate::error::{CloseCause, NO_COMMON_ALGORITHM, TlsError, TlsReason};
 
+mod der;
+mod identity;
+mod pem;
 mod setup;
 
 /// The name that a server's certificate must be valid for.
@@ -98,7 +101,7 @@ impl Connector {
                     true => TlsReason::Plaintext,
                     false => classify_error(&error, self.hints()),
                 };
-                Err(TlsError::new(reason, error))
+                Err(tls_error(reason, error))
             }
         }
     }
@@ -122,8 +125,46 @@ pub(super) fn post_handshake_error(cause: &CloseCause, hints: Hints) -> Option<T
     };
     match classify_error(&error, hints) {
         TlsReason::Transport => None,
-        reason => Some(TlsError::new(reason, error)),
+        reason => Some(tls_error(reason, error)),
     }
+}
+
+fn tls_error(reason: TlsReason, error: io::Error) -> TlsError {
+    let advice: Option<&str> = match rustls_error(&error) {
+        Some(Error::InvalidCertificate(error)) => advice_for(error),
+        Some(Error::AlertReceived(
+            AlertDescription::HandshakeFailure | AlertDescription::InsufficientSecurity,
+        )) if reason == TlsReason::Alert => Some(NO_COMMON_ALGORITHM),
+        Some(Error::PeerIncompatible(_)) if reason == TlsReason::Other => Some(NO_COMMON_ALGORITHM),
+        _ => None,
+    };
+    TlsError::new(reason, error, advice)
+}
+
+/// Says what is wrong with a server's certificate, and how to mend it.
+fn advice_for(error: &CertificateError) -> Option<&'static str> {
+    // rustls does not export the type of these errors.
+    let is = |name: &str| matches!(error, CertificateError::Other(it) if it.to_string() == name);
+    Some(match error {
+        CertificateError::UnknownIssuer => {
+            "give the authority's certificate to `Tls::ca_file` or `cacertfile`"
+        }
+        CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
+            "it has no subjectAltName, and the common name does not count: reissue it with one"
+        }
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "its signature algorithm is not supported: an authority on the curve P-521 needs the feature `aws-lc`, and \
+             a certificate with SHA-1 must be reissued"
+        }
+        _ if is("CaUsedAsEndEntity") => {
+            "it is marked as a certificate authority: reissue it with `-addext basicConstraints=critical,CA:FALSE`"
+        }
+        _ if is("UnsupportedCertVersion") => {
+            "it or an intermediate certificate is of X.509 version 1: reissue it as version 3, with a subjectAltName"
+        }
+        _ => return None,
+    })
 }
 
 /// Clones an I/O error, including the rustls error that it wraps, if any.

@@ -3,7 +3,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{Chain, HandshakeError, TlsError};
+use super::{Chain, HandshakeError, NoControls, TlsError};
 
 /// The client could not open a connection to any address.
 #[derive(Debug, thiserror::Error)]
@@ -96,9 +96,13 @@ impl fmt::Display for Attempt {
             address,
             error,
         } = self;
-        let error = Chain(error);
+        let error: &dyn fmt::Display = match error {
+            AttemptError::Tls(error) if error.is_self_explanatory() => error,
+            error => &Chain(error),
+        };
+        let host: String = NoControls(host).to_string();
         match address {
-            Some(address) if address.ip().to_string() != *host => {
+            Some(address) if address.ip().to_string() != host => {
                 write!(f, "{host} ({address}): {error}")
             }
             Some(address) => write!(f, "{address}: {error}"),

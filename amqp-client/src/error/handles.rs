@@ -2,24 +2,30 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use amqp_codec::{MethodId, TooLong};
+use amqp_codec::MethodId;
 
 use super::connect::list;
 use super::{
-    Attempt, AttemptError, Chain, Closed, ConnectError, HandshakeError, Initiator, NotSent,
-    PublishError, TlsError, UsageError,
+    Attempt, AttemptError, Chain, Closed, ConnectError, HandshakeError, NotSent, TlsError,
+    UsageError,
 };
 use crate::config::ConfigError;
 use crate::counts::Counts;
-use crate::error::RequestError;
 use crate::message::Publication;
 use crate::outcome::Outcome;
 use crate::uri::UriError;
 
+mod commit;
+mod convert;
+mod label;
+
+pub use commit::CommitError;
+
 /// The error type of the asynchronous handles, such as `Connection` and `Channel`. [`kind`](Error::kind) returns the
 /// category of the error, and [`source`](std::error::Error::source) returns the typed cause.
 ///
-/// Formatting with `{}` shows only this error. `{:#}` appends the causes on the same line.
+/// `{}` shows what has failed and names the cause in a few words, as in "the call cannot be made (reserved name)".
+/// `{:#}` appends the causes in full, on the same line.
 pub struct Error(Box<Repr>);
 
 /// The category of an [`Error`].
@@ -38,7 +44,8 @@ pub enum ErrorKind {
     ConnectionClosed,
     /// The channel is not open any more. See [`Error::closed`].
     ChannelClosed,
-    /// A deadline has passed. For the connect deadline, the source is [`ConnectError`].
+    /// A deadline has passed. For the connect deadline, the source is [`ConnectError`]. If a `Client` got no
+    /// connection in time, the text, the source and [`Error::attempts`] tell why its last attempt has failed.
     Timeout,
     /// The call is invalid, and nothing was sent. Source: [`UsageError`].
     Usage,
@@ -82,51 +89,54 @@ impl fmt::Display for Operation {
 
 #[derive(Debug, thiserror::Error)]
 enum Repr {
-    #[error("the URI cannot be used")]
+    #[error("the URI cannot be used ({})", label::uri(.0))]
     Uri(#[source] UriError),
-    #[error("the options cannot be used")]
+    #[error("the options cannot be used ({})", label::config(.0))]
     Config(#[source] ConfigError),
-    #[error("cannot connect")]
+    #[error("cannot connect ({})", label::attempts(.0.attempts()))]
     Connect(#[source] ConnectError),
-    #[error("connecting took longer than {after:?}")]
+    #[error("connecting took longer than {after:?} ({})", label::attempts(.error.attempts()))]
     ConnectTimeout {
         after: Duration,
         #[source]
         error: ConnectError,
     },
-    #[error("the connection was not opened")]
+    #[cfg(feature = "client")]
+    #[error(transparent)]
+    NoConnection(NoConnection),
+    #[error("the connection was not opened ({})", label::handshake(.error))]
     Handshake {
         #[source]
         error: HandshakeError,
         /// The failed connection attempts. The list is empty if the caller opened the transport.
         attempts: Vec<Attempt>,
     },
-    #[error("the connection is not open")]
+    #[error("the connection is not open ({})", label::closed(.0))]
     ConnectionClosed(#[source] Arc<Closed>),
     #[cfg(feature = "client")]
     #[error("{0}")]
     ClosedBecause(String, #[source] Arc<Closed>),
-    #[error("the channel is not open")]
+    #[error("the channel is not open ({})", label::closed(.0))]
     ChannelClosed(#[source] Arc<Closed>),
     #[error("{operation} took longer than {after:?}")]
     Timeout {
         operation: Operation,
         after: Duration,
     },
-    #[error("the call cannot be made")]
+    #[error("the call cannot be made ({})", .0.label())]
     Usage(#[source] UsageError),
-    #[error("the message was not sent")]
+    #[error("the message was not sent ({})", label::not_sent(.reason))]
     NotSent {
         #[source]
         reason: NotSent,
         publication: Box<Publication>,
     },
     #[cfg(feature = "serde")]
-    #[error("the body cannot be converted to or from JSON")]
+    #[error("the body cannot be converted to or from JSON ({})", label::json(.0))]
     Json(#[source] serde_json::Error),
-    #[error("the commit failed")]
+    #[error("the commit failed ({})", label::commit(.0))]
     Commit(#[source] CommitError),
-    #[error("the message was not acked")]
+    #[error("the message was not acked ({})", label::outcome(.0))]
     Outcome(#[source] Outcome),
     #[error("not all messages were acked")]
     NotAcked(#[source] NotAcked),
@@ -134,51 +144,36 @@ enum Repr {
     Other(Box<dyn std::error::Error + Send + Sync>),
 }
 
+/// A client got no connection in time. The text includes that of `last`, so the source skips it.
+#[cfg(feature = "client")]
+#[derive(Debug, Clone)]
+struct NoConnection {
+    after: Duration,
+    last: Arc<Error>,
+}
+
+#[cfg(feature = "client")]
+impl fmt::Display for NoConnection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let NoConnection { after, last } = self;
+        write!(
+            f,
+            "connecting took longer than {after:?}; last attempt: {last}"
+        )
+    }
+}
+
+#[cfg(feature = "client")]
+impl std::error::Error for NoConnection {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        self.last.source()
+    }
+}
+
 /// The outcome counts for a group of publishes in which at least one publish was not acked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{} of {} publishes were not acked: {} returned, {} nacked, {} unknown", .0.settled() - .0.acked, .0.settled(), .0.returned, .0.nacked, .0.unknown)]
 pub struct NotAcked(pub Counts);
-
-/// Why a commit did not succeed.
-#[derive(Debug, Clone, thiserror::Error)]
-#[non_exhaustive]
-pub enum CommitError {
-    /// The channel ended before the broker processed the commit. No part of the transaction took effect.
-    #[error("the transaction was not committed")]
-    NotCommitted(#[source] UsageError),
-    /// The broker refused the commit. RabbitMQ may still have applied a part of the transaction: if one queue rejects a
-    /// message (`x-overflow=reject-publish`), other queues may have received their messages.
-    #[error("the broker refused the commit")]
-    Refused(#[source] Arc<Closed>),
-    /// It is unknown whether the transaction took effect. The commit was sent, but no reply arrived before the deadline
-    /// passed or the channel or connection ended.
-    #[error("it is unknown whether the transaction was committed")]
-    Unknown(#[source] Arc<Error>),
-}
-
-impl CommitError {
-    /// Classifies a commit that got no commit-ok, based on how the channel or connection ended.
-    pub(crate) fn from_request(error: RequestError) -> Self {
-        match error {
-            RequestError::ChannelClosed { closed, .. } if closed.initiator == Initiator::Server => {
-                match closed.method {
-                    Some(MethodId::TX_COMMIT) => CommitError::Refused(closed),
-                    // An earlier method failed, and the broker ignored the commit.
-                    Some(method) if method.name().is_some() => {
-                        CommitError::NotCommitted(UsageError::ChannelClosed(closed))
-                    }
-                    Some(_) | None => CommitError::unknown(UsageError::ChannelClosed(closed)),
-                }
-            }
-            RequestError::Usage(error) => CommitError::NotCommitted(error),
-            ended => CommitError::unknown(ended),
-        }
-    }
-
-    pub(crate) fn unknown(error: impl Into<Error>) -> Self {
-        CommitError::Unknown(Arc::new(error.into()))
-    }
-}
 
 impl Error {
     /// Wraps an application error, for use in a function that must return this error type.
@@ -190,7 +185,16 @@ impl Error {
         Repr::Timeout { operation, after }.into()
     }
 
-    /// The broker has closed the connection. `text` says which call has caused that.
+    /// A client got no connection in time. `last` is the error of its last attempt, if one has failed.
+    #[cfg(feature = "client")]
+    pub(crate) fn no_connection(after: Duration, last: Option<Arc<Error>>) -> Self {
+        match last {
+            Some(last) => Repr::NoConnection(NoConnection { after, last }).into(),
+            None => Error::timeout(Operation::Connect, after),
+        }
+    }
+
+    /// The connection has ended. `text` says which call has caused that, or what was lost with it.
     #[cfg(feature = "client")]
     pub(crate) fn closed_because(text: String, closed: &Closed) -> Self {
         Repr::ClosedBecause(text, Arc::new(closed.clone())).into()
@@ -203,6 +207,7 @@ impl Error {
             Repr::ConnectionClosed(closed) => Repr::ConnectionClosed(closed.clone()).into(),
             Repr::ChannelClosed(closed) => Repr::ChannelClosed(closed.clone()).into(),
             Repr::Timeout { operation, after } => Error::timeout(*operation, *after),
+            Repr::NoConnection(error) => Repr::NoConnection(error.clone()).into(),
             Repr::Usage(error) => Repr::Usage(error.clone()).into(),
             _ => Error::other(format!("{self:#}")),
         }
@@ -244,6 +249,8 @@ impl Error {
             Repr::ClosedBecause(..) => ErrorKind::ConnectionClosed,
             Repr::ChannelClosed(_) => ErrorKind::ChannelClosed,
             Repr::ConnectTimeout { .. } | Repr::Timeout { .. } => ErrorKind::Timeout,
+            #[cfg(feature = "client")]
+            Repr::NoConnection(_) => ErrorKind::Timeout,
             Repr::Usage(_) => ErrorKind::Usage,
             Repr::NotSent { .. } => ErrorKind::NotSent,
             #[cfg(feature = "serde")]
@@ -266,6 +273,8 @@ impl Error {
     pub fn operation(&self) -> Option<Operation> {
         match &*self.0 {
             Repr::ConnectTimeout { .. } => Some(Operation::Connect),
+            #[cfg(feature = "client")]
+            Repr::NoConnection(_) => Some(Operation::Connect),
             Repr::Timeout { operation, .. } => Some(*operation),
             Repr::Commit(CommitError::Unknown(error)) => error.operation(),
             _ => None,
@@ -291,6 +300,8 @@ impl Error {
             Repr::Handshake { error, .. } => error.closed(),
             #[cfg(feature = "serde")]
             Repr::Json(_) => None,
+            #[cfg(feature = "client")]
+            Repr::NoConnection(_) => None,
             Repr::Uri(_)
             | Repr::Config(_)
             | Repr::Connect(_)
@@ -316,6 +327,8 @@ impl Error {
         match &*self.0 {
             Repr::Connect(error) | Repr::ConnectTimeout { error, .. } => error.attempts(),
             Repr::Handshake { attempts, .. } => attempts,
+            #[cfg(feature = "client")]
+            Repr::NoConnection(error) => error.last.attempts(),
             _ => &[],
         }
     }
@@ -348,7 +361,12 @@ impl fmt::Display for Error {
             return self.0.fmt(f);
         }
         Chain(&*self.0).fmt(f)?;
-        match &*self.0 {
+        let last: &Repr = match &*self.0 {
+            #[cfg(feature = "client")]
+            Repr::NoConnection(error) => &error.last.0,
+            own => own,
+        };
+        match last {
             Repr::Handshake { attempts, .. } if attempts.len() > 1 => {
                 write!(f, " (all attempts: {})", list(attempts))
             }
@@ -369,253 +387,5 @@ impl std::error::Error for Error {
     }
 }
 
-impl From<Repr> for Error {
-    fn from(repr: Repr) -> Self {
-        Error(Box::new(repr))
-    }
-}
-
-impl From<UriError> for Error {
-    fn from(error: UriError) -> Self {
-        Repr::Uri(error).into()
-    }
-}
-
-impl From<std::convert::Infallible> for Error {
-    fn from(never: std::convert::Infallible) -> Self {
-        match never {}
-    }
-}
-
-impl From<ConfigError> for Error {
-    fn from(error: ConfigError) -> Self {
-        Repr::Config(error).into()
-    }
-}
-
-impl From<HandshakeError> for Error {
-    fn from(error: HandshakeError) -> Self {
-        Repr::Handshake {
-            error,
-            attempts: Vec::new(),
-        }
-        .into()
-    }
-}
-
-impl From<PublishError> for Error {
-    fn from(error: PublishError) -> Self {
-        let PublishError {
-            reason,
-            publication,
-        } = error;
-        Repr::NotSent {
-            reason,
-            publication,
-        }
-        .into()
-    }
-}
-
-#[cfg(feature = "serde")]
-impl From<serde_json::Error> for Error {
-    fn from(error: serde_json::Error) -> Self {
-        Repr::Json(error).into()
-    }
-}
-
-impl From<CommitError> for Error {
-    fn from(error: CommitError) -> Self {
-        Repr::Commit(error).into()
-    }
-}
-
-impl From<NotAcked> for Error {
-    fn from(error: NotAcked) -> Self {
-        Repr::NotAcked(error).into()
-    }
-}
-
-impl Outcome {
-    /// Converts the outcome to a `Result`, so that `?` can be used. Returns `Ok` if the broker acked the message.
-    /// Otherwise, call [`into_publication`](Error::into_publication) on the error to get the message back.
-    ///
-    /// ```no_run
-    /// use amqp_client::{ConfirmChannel, Error, Message};
-    ///
-    /// # async fn example(channel: ConfirmChannel) -> Result<(), Error> {
-    /// let order = Message::new("{}").persistent().mandatory();
-    /// channel.publish("orders", "order.created", order).await?.await.into_result()?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// Returns [`ErrorKind::NotAcked`] for every outcome except `Acked`.
-    pub fn into_result(self) -> Result<(), Error> {
-        match self {
-            Outcome::Acked => Ok(()),
-            outcome => Err(Repr::Outcome(outcome).into()),
-        }
-    }
-}
-
-/// Converts the error that a consumer returns when its channel ends.
-impl From<Arc<Closed>> for Error {
-    fn from(closed: Arc<Closed>) -> Self {
-        Repr::ChannelClosed(closed).into()
-    }
-}
-
-impl From<TooLong> for Error {
-    fn from(error: TooLong) -> Self {
-        UsageError::from(error).into()
-    }
-}
-
-impl From<UsageError> for Error {
-    fn from(error: UsageError) -> Self {
-        match error {
-            UsageError::ConnectionClosed(closed) => Repr::ConnectionClosed(closed),
-            UsageError::ChannelClosed(closed) => Repr::ChannelClosed(closed),
-            error => Repr::Usage(error),
-        }
-        .into()
-    }
-}
-
-impl From<RequestError> for Error {
-    fn from(error: RequestError) -> Self {
-        match error {
-            RequestError::ConnectionClosed { closed, .. } => Repr::ConnectionClosed(closed).into(),
-            RequestError::ChannelClosed { closed, .. } => Repr::ChannelClosed(closed).into(),
-            RequestError::Usage(error) => error.into(),
-        }
-    }
-}
-
 #[cfg(test)]
-mod tests {
-    use amqp_codec::{ReplyCode, ShortStr};
-
-    use super::*;
-    use crate::error::{CloseCause, Step};
-    use crate::message::Message;
-    use crate::outcome::UnknownReason;
-
-    fn closed() -> Arc<Closed> {
-        let text = ShortStr::from_static("NOT_FOUND - no exchange 'x'");
-        let method = MethodId::BASIC_PUBLISH;
-        Arc::new(Closed::by_server(ReplyCode::NOT_FOUND, &text, method))
-    }
-
-    fn closed_by_reset() -> Arc<Closed> {
-        let reset = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
-        let cause = CloseCause::Io(reset.into());
-        Arc::new(Closed::by_transport(cause))
-    }
-
-    fn publication() -> Box<Publication> {
-        Box::new(Publication {
-            exchange: ShortStr::default(),
-            routing_key: ShortStr::default(),
-            message: Message::new(""),
-        })
-    }
-
-    #[test]
-    fn an_error_does_not_repeat_its_source() {
-        let unsent = PublishError {
-            reason: UsageError::ChannelClosed(closed()).into(),
-            publication: publication(),
-        };
-        let unknown = Outcome::Unknown {
-            publication: publication(),
-            reason: UnknownReason::ChannelClosed(closed_by_reset()),
-        };
-        let step = Step::Open;
-        let no_reply = Error::timeout(
-            Operation::Reply(MethodId::TX_COMMIT),
-            Duration::from_secs(30),
-        );
-        let errors: [(Error, &str); 9] = [
-            (Error::other("no token"), "no token"),
-            (
-                CommitError::unknown(no_reply).into(),
-                "the commit failed: it is unknown whether the transaction was committed: the reply to tx.commit took \
-                 longer than 30s",
-            ),
-            (
-                unsent.into(),
-                "the message was not sent: the channel is closed by the server: 404 NOT_FOUND - no exchange 'x' (at \
-                 basic.publish)",
-            ),
-            (
-                unknown.into_result().unwrap_err(),
-                "the message was not acked: it is unknown whether the broker has the message: the channel ended before the \
-                 confirm came: closed by the transport: the transport failed: connection reset",
-            ),
-            (
-                CommitError::Refused(closed_by_reset()).into(),
-                "the commit failed: the broker refused the commit: closed by the transport: the transport failed: connection \
-                 reset",
-            ),
-            (
-                HandshakeError::Closed {
-                    step,
-                    closed: closed(),
-                }
-                .into(),
-                "the connection was not opened: the connection ended after connection.open: closed by the server: 404 \
-                 NOT_FOUND - no exchange 'x' (at basic.publish)",
-            ),
-            (
-                UsageError::ChannelClosed(closed()).into(),
-                "the channel is not open: closed by the server: 404 NOT_FOUND - no exchange 'x' (at basic.publish)",
-            ),
-            (
-                TooLong { len: 300 }.into(),
-                "the call cannot be made: the string has 300 bytes, and at most 255 can be sent",
-            ),
-            (
-                Error::timeout(Operation::Confirms, Duration::from_secs(1)),
-                "the confirms took longer than 1s",
-            ),
-        ];
-        for (error, expected) in errors {
-            assert_eq!(format!("{error:#}"), expected);
-            let mut next: Option<&dyn std::error::Error> = Some(&error);
-            while let Some(error) = next {
-                next = error.source();
-                if let Some(source) = next {
-                    let (text, source) = (error.to_string(), source.to_string());
-                    assert!(!text.contains(&source), "{text:?} repeats {source:?}");
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn a_failed_commit_tells_how_its_channel_ended() {
-        for usage in [
-            UsageError::ChannelClosed(closed()),
-            UsageError::ConnectionClosed(closed()),
-        ] {
-            let errors: [Error; 3] = [
-                usage.clone().into(),
-                CommitError::unknown(usage.clone()).into(),
-                CommitError::NotCommitted(usage).into(),
-            ];
-            for error in errors {
-                assert_eq!(error.closed(), Some(&*closed()), "{error:#}");
-            }
-        }
-    }
-
-    #[test]
-    fn a_failed_commit_tells_what_took_too_long() {
-        let operation = Operation::Reply(MethodId::TX_COMMIT);
-        let late = CommitError::unknown(Error::timeout(operation, Duration::from_secs(1)));
-        assert_eq!(Error::from(late).operation(), Some(operation));
-    }
-}
+mod tests;

@@ -14,7 +14,7 @@ pub use closed::{CloseCause, Closed, Initiator, IoError, Violation};
 pub use handshake::{HandshakeError, Step};
 #[cfg(feature = "tokio")]
 pub(crate) use text::Chain;
-pub(crate) use text::{OneLine, short_text};
+pub(crate) use text::{NoControls, OneLine, short_text};
 
 pub use amqp_codec::link::TuneError;
 
@@ -22,6 +22,8 @@ pub use amqp_codec::link::TuneError;
 pub use connect::{Attempt, AttemptError, ConnectError, Phase};
 #[cfg(feature = "tokio")]
 pub use handles::{CommitError, Error, ErrorKind, NotAcked, Operation};
+#[cfg(feature = "rustls")]
+pub(crate) use tls::NO_COMMON_ALGORITHM;
 #[cfg(feature = "tokio")]
 pub use tls::{TlsError, TlsReason};
 

@@ -35,6 +35,19 @@ impl fmt::Display for OneLine<'_> {
     }
 }
 
+/// Displays a user's text, such as a path, on one line. Unlike [`OneLine`], it keeps the backslashes of Windows.
+pub(crate) struct NoControls<T>(pub(crate) T);
+
+impl<T: fmt::Display> fmt::Display for NoControls<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text: String = self.0.to_string();
+        text.chars().try_for_each(|char| match char.is_control() {
+            true => write!(f, "{}", char.escape_debug()),
+            false => write!(f, "{char}"),
+        })
+    }
+}
+
 /// Truncates `text` to at most 255 bytes, at a character boundary.
 pub(crate) fn short_text(text: &str) -> ShortStr<'static> {
     let longest = text.len().min(ShortStr::MAX_LEN);

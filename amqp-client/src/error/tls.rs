@@ -1,6 +1,9 @@
 use std::fmt;
 use std::io;
 
+#[cfg(any(feature = "client", feature = "rustls"))]
+pub(crate) const NO_COMMON_ALGORITHM: &str = "probably no algorithm is in common; a server key on the curve P-521 needs the feature `aws-lc`";
+
 /// TLS failed before the connection was open.
 ///
 /// The source is an I/O error. If rustls detected the problem, that I/O error wraps a `rustls::Error`.
@@ -8,6 +11,8 @@ use std::io;
 pub struct TlsError {
     reason: TlsReason,
     source: io::Error,
+    /// The exact cause and the remedy, if they are known.
+    advice: Option<&'static str>,
 }
 
 /// Why TLS failed.
@@ -50,8 +55,30 @@ pub enum TlsReason {
 
 impl TlsError {
     #[cfg(feature = "rustls")]
-    pub(crate) fn new(reason: TlsReason, source: io::Error) -> Self {
-        TlsError { reason, source }
+    pub(crate) fn new(reason: TlsReason, source: io::Error, advice: Option<&'static str>) -> Self {
+        TlsError {
+            reason,
+            source,
+            advice,
+        }
+    }
+
+    /// Whether the source adds nothing but the internal names of rustls.
+    pub(super) fn is_self_explanatory(&self) -> bool {
+        self.reason == TlsReason::CertificateInvalid && self.advice.is_some()
+    }
+
+    /// For an alert or another error of the protocol: whether it says that the two ends have no algorithm in common.
+    #[cfg(feature = "client")]
+    pub(crate) fn lacks_common_algorithm(&self) -> bool {
+        self.advice == Some(NO_COMMON_ALGORITHM)
+    }
+
+    /// Whether the transport has failed or ended. A reason that names the client's certificate is then a guess.
+    #[cfg(feature = "client")]
+    pub(crate) fn is_from_transport(&self) -> bool {
+        // tokio-rustls gives this kind to all errors of rustls.
+        self.source.kind() != io::ErrorKind::InvalidData
     }
 
     /// Why TLS failed.
@@ -60,10 +87,13 @@ impl TlsError {
     }
 }
 
-/// Shows only the [`TlsReason`].
+/// Shows the [`TlsReason`], and the remedy if it is known.
 impl fmt::Display for TlsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.reason.fmt(f)
+        match self.advice {
+            Some(advice) => write!(f, "{} ({advice})", self.reason),
+            None => self.reason.fmt(f),
+        }
     }
 }
 

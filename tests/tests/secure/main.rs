@@ -22,6 +22,8 @@ macro_rules! on_each_broker {
 }
 
 mod addresses;
+mod certificates;
+mod early;
 mod login;
 mod node;
 mod pki;

@@ -48,6 +48,19 @@ impl Authority {
         authority
     }
 
+    /// An authority that this one certifies. It has no file.
+    pub(crate) fn intermediate(&self, name: &str) -> Self {
+        let key: KeyPair = KeyPair::generate().unwrap();
+        let mut parameters: CertificateParams = CertificateParams::default();
+        parameters.distinguished_name.push(DnType::CommonName, name);
+        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        Authority {
+            directory: self.directory.clone(),
+            pem: parameters.signed_by(&key, &self.issuer).unwrap().pem(),
+            issuer: Issuer::new(parameters, key),
+        }
+    }
+
     /// Its own certificate.
     pub(crate) fn ca(&self) -> PathBuf {
         self.directory.join("ca.pem")

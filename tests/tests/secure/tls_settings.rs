@@ -185,7 +185,7 @@ fn der(files: &Certified) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'stati
 }
 
 #[allow(deprecated, reason = "rustls advises against ring from 0.23.48 on")]
-fn provider() -> Arc<crypto::CryptoProvider> {
+pub(crate) fn provider() -> Arc<crypto::CryptoProvider> {
     Arc::new(crypto::ring::default_provider())
 }
 
@@ -348,6 +348,8 @@ async fn the_platforms_authorities() {
             let directory = TempDir::new().unwrap();
             let authority = Authority::new("The tests", directory.path());
             authority.server(&["localhost"], Validity::Now);
+            // With the byte order mark of a Windows editor.
+            std::fs::write(authority.ca(), format!("\u{feff}{}", authority.ca_pem())).unwrap();
             let child = Command::new(std::env::current_exe().unwrap())
                 .args(["--exact", "tls_settings::the_platforms_authorities"])
                 .env(CHILD, directory.path())

@@ -100,7 +100,7 @@ async fn a_channel_that_was_refused_long_ago() {
     publish.await.unwrap_err();
     assert_eq!(
         client.health().to_string(),
-        "not ready: no channel for a publisher (the call cannot be made: all 1 channels of the connection are open)"
+        "not ready: no channel for a publisher (the call cannot be made (too many channels): all 1 channels of the connection are open)"
     );
     tokio::time::pause();
     tokio::time::advance(Duration::from_secs(11)).await;

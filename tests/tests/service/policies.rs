@@ -88,7 +88,7 @@ async fn a_transaction_whose_channel_dies_fails_its_commit_and_the_next_one_is_n
         .publish("", "work", message("late"))
         .await
         .unwrap_err();
-    let FailureReason::NotSent(NotSentReason::Disconnected) = failure.reason else {
+    let FailureReason::NotSent(NotSentReason::NoChannel(_)) = failure.reason else {
         panic!("{failure}");
     };
     let error = transaction.commit().await.unwrap_err();

@@ -8,7 +8,7 @@ use amqp_codec::ShortStr;
 use crate::client::event::State;
 use crate::client::session::links::Session;
 use crate::client::session::shared::Shared;
-use crate::error::{OneLine, short_text};
+use crate::error::{NoControls, OneLine, short_text};
 
 /// The health of a client, for example to answer a health check. Returned by [`Client::health`](crate::client::Client::health).
 ///
@@ -81,8 +81,8 @@ impl Health {
             State::Ready(_) => {
                 causes.push(NotReady::Connection("the connection has ended".to_owned()));
             }
-            State::Connecting => causes.push(NotReady::Connection("connecting".to_owned())),
-            State::Recovering(closed) => causes.push(NotReady::Connection(closed.to_string())),
+            State::Connecting => causes.push(no_connection(client, "connecting")),
+            State::Recovering(closed) => causes.push(no_connection(client, closed)),
             State::Closed => causes.push(NotReady::Connection("the client is closed".to_owned())),
         }
         for feed in client.subscriptions.all() {
@@ -143,11 +143,24 @@ impl Health {
     }
 }
 
+fn no_connection(client: &Shared, state: impl fmt::Display) -> NotReady {
+    NotReady::Connection(match client.last_failure() {
+        Some(error) => format!(
+            "{state}; last attempt: {}",
+            NoControls(format!("{error:#}"))
+        ),
+        None => state.to_string(),
+    })
+}
+
 fn of_connections(client: &Shared, session: &Session) -> Vec<NotReady> {
     let mut causes = Vec::new();
     if client.options.publishes_separately()
         && let Some(why) = session.second.trouble()
     {
+        let why: String = client
+            .last_failure()
+            .map_or(why, |error| format!("{error:#}"));
         causes.push(NotReady::Connection(format!("for publishing: {why}")));
     }
     let pools = || {

@@ -77,7 +77,7 @@ pub enum FailureReason {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum NotSentReason {
-    /// The client was not connected.
+    /// The client was not connected, because of an outage. [Health](crate::client::Client::health) names its cause.
     Disconnected,
     /// The client is closed.
     ClientClosed,
@@ -87,6 +87,9 @@ pub enum NotSentReason {
     Full,
     /// No channel could be opened, or the channel has closed, for this reason.
     NoChannel(Arc<Error>),
+    /// The client was not connected, and its last attempt has failed for this reason, which waiting cannot change. For
+    /// example, the broker refuses the password. The client still tries again.
+    CannotConnect(Arc<Error>),
 }
 
 impl PublishFailure {
@@ -239,7 +242,9 @@ impl fmt::Display for FailureReason {
                 write!(f, "it is unknown whether a queue has the message: {reason}")
             }
             FailureReason::NotSent(reason) => write!(f, "the message was not sent: {reason}"),
-            FailureReason::Invalid(_) => f.write_str("the message cannot be published"),
+            FailureReason::Invalid(error) => {
+                write!(f, "the message cannot be published ({})", error.label())
+            }
         }
     }
 }
@@ -257,20 +262,26 @@ impl StdError for FailureReason {
 
 impl fmt::Display for NotSentReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
+        let text: &str = match self {
+            _ if f.alternate() => return Chain(self).fmt(f),
+            NotSentReason::CannotConnect(error) => {
+                return write!(f, "the client is not connected: {error}");
+            }
+            NotSentReason::NoChannel(error) => return write!(f, "no channel is open: {error}"),
             NotSentReason::Disconnected => "the client is not connected",
             NotSentReason::ClientClosed => "the client is closed",
             NotSentReason::Blocked => "the broker has blocked the connection",
             NotSentReason::Full => "too many messages wait to be sent or confirmed",
-            NotSentReason::NoChannel(_) => "no channel is open",
-        })
+        };
+        f.write_str(text)
     }
 }
 
+/// `Display` already shows the error of a variant, so `source` skips it.
 impl StdError for NotSentReason {
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
         match self {
-            NotSentReason::NoChannel(error) => Some(error),
+            NotSentReason::NoChannel(error) | NotSentReason::CannotConnect(error) => error.source(),
             NotSentReason::Disconnected
             | NotSentReason::ClientClosed
             | NotSentReason::Blocked
@@ -309,7 +320,7 @@ mod tests {
         let errors: [(Box<dyn StdError>, String); 6] = [
             (
                 Box::new(failure(invalid.clone())),
-                format!("message '7': the message cannot be published: the channel is {closed}"),
+                format!("message '7': the message cannot be published (code 404): the channel is {closed}"),
             ),
             (
                 Box::new(failure(no_channel)),
@@ -324,7 +335,7 @@ mod tests {
             ),
             (
                 Box::new(RequestFailure::NotPublished(invalid.clone())),
-                format!("no server has the request: the message cannot be published: the channel is {closed}"),
+                format!("no server has the request: the message cannot be published (code 404): the channel is {closed}"),
             ),
             (
                 Box::new(RequestFailure::NoReply(Some(refused()))),
@@ -332,7 +343,7 @@ mod tests {
             ),
             (
                 Box::new(Error::from(RequestFailure::NotPublished(invalid))),
-                format!("no server has the request: the message cannot be published: the channel is {closed}"),
+                format!("no server has the request: the message cannot be published (code 404): the channel is {closed}"),
             ),
         ];
         for (error, all) in errors {

@@ -158,7 +158,7 @@ impl Transaction {
                     );
                 // A new channel would commit only the later part of a transaction.
                 if sent.is_ok() || self.is_pending || !has_ended {
-                    return sent;
+                    return sent.map_err(|reason| cut_off(&client, channel, reason));
                 }
                 self.channel = None;
             }
@@ -210,6 +210,20 @@ fn check(invalid: Invalid) -> Result<(), FailureReason> {
 
 fn no_channel(client: &Shared, error: Error) -> FailureReason {
     FailureReason::NotSent(client.why_no_channel(error))
+}
+
+/// A transaction does not outlive its connection, so the client may be connected again when a publish fails.
+fn cut_off(client: &Shared, channel: &TxChannel, reason: FailureReason) -> FailureReason {
+    let (FailureReason::NotSent(NotSentReason::Disconnected), Some(closed)) =
+        (&reason, channel.close_reason())
+    else {
+        return reason;
+    };
+    let text: String = "the transaction was lost with its connection".to_owned();
+    FailureReason::NotSent(match client.pool_now() {
+        Some(_) => NotSentReason::NoChannel(Arc::new(Error::closed_because(text, &closed))),
+        None => client.why_no_connection(),
+    })
 }
 
 /// Sends a copy of the message.

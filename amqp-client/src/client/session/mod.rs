@@ -5,6 +5,7 @@ pub(super) mod credentials;
 pub(super) mod errors;
 pub(super) mod lazy;
 pub(super) mod links;
+mod mistakes;
 pub(super) mod pool;
 pub(super) mod random;
 pub(super) mod recovery;

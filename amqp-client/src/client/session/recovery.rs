@@ -5,24 +5,25 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backoff::Backoff;
 use super::links::Session;
+use super::mistakes::{Failure, is_mistake};
 use super::pool::Pool;
 use super::shared::{Handle, Shared};
 use super::upkeep;
 use crate::client::event::{ClientEvent, State};
 use crate::client::options::{ClientOptions, Link};
 use crate::client::topology::plan::SILENT_QUEUE;
-use crate::error::{Error, ErrorKind, HandshakeError, Operation};
+use crate::error::Error;
 
 /// Opens the first connection. Retries for as long as [`ClientOptions::first_connect`] allows.
 ///
 /// # Errors
-/// Returns the error of the last attempt. Does not retry if the options are invalid, the credentials are wrong, or the
-/// virtual host does not exist.
+/// Returns the error of the last attempt. Does not retry after a [mistake](is_mistake).
 pub(in crate::client) async fn connect_first(options: &ClientOptions) -> Result<Link, Error> {
     let limit = options.first_connect_limit();
     if limit.is_zero() {
@@ -30,39 +31,25 @@ pub(in crate::client) async fn connect_first(options: &ClientOptions) -> Result<
     }
     let until = Instant::now() + limit;
     let mut backoff = options.connect_backoff();
+    let mut last: Option<Arc<Error>> = None;
     loop {
         let error = match timeout_at(until, options.attempt(options.next_addresses())).await {
             Ok(Ok(link)) => return Ok(link),
             Ok(Err(error)) => error,
-            Err(_) => Error::timeout(Operation::Connect, limit),
+            Err(_) => return Err(Error::no_connection(limit, last)),
         };
         let delay = backoff.next();
-        if is_final(&error) || Instant::now() + delay >= until {
+        if is_mistake(&error) || Instant::now() + delay >= until {
             return Err(error);
         }
-        options.report_failure(error, delay);
-        tokio::time::sleep(delay).await;
+        let error: Arc<Error> = last.insert(Arc::new(error)).clone();
+        report_and_wait(options, error, delay).await;
     }
 }
 
-/// Whether the error is caused by the configuration, so that retrying cannot help.
-fn is_final(error: &Error) -> bool {
-    match error.kind() {
-        ErrorKind::Config => true,
-        ErrorKind::Handshake => {
-            matches!(
-                error.handshake(),
-                Some(
-                    HandshakeError::CredentialsRefused(_)
-                        | HandshakeError::VirtualHostRefused(_)
-                        | HandshakeError::Authentication(_)
-                        | HandshakeError::Tune(_)
-                        | HandshakeError::LoginTooLarge { .. }
-                )
-            )
-        }
-        _ => false,
-    }
+async fn report_and_wait(options: &ClientOptions, error: Arc<Error>, retry_in: Duration) {
+    options.report(ClientEvent::AttemptFailed { error, retry_in });
+    tokio::time::sleep(retry_in).await;
 }
 
 /// Starts the task that keeps the client connected until it is closed. With a `first` connection, the client is ready
@@ -101,7 +88,7 @@ async fn recover(shared: &Shared, mut first: Option<(Link, Arc<Session>)>) {
         let (link, session) = match first.take() {
             Some(first) => first,
             None => {
-                let link = connect_again(options, &mut backoff).await;
+                let link = connect_again(shared, &mut backoff).await;
                 let session = new_session(shared, number, &link);
                 (link, session)
             }
@@ -137,15 +124,19 @@ async fn recover(shared: &Shared, mut first: Option<(Link, Arc<Session>)>) {
     }
 }
 
-async fn connect_again(options: &ClientOptions, backoff: &mut Backoff) -> Link {
+async fn connect_again(shared: &Shared, backoff: &mut Backoff) -> Link {
+    let options: &ClientOptions = &shared.options;
     loop {
-        let error = match options.attempt(options.next_addresses()).await {
+        let attempt = options.attempt(options.next_addresses()).await;
+        let attempt: Result<Link, Arc<Error>> = attempt.map_err(Arc::new);
+        shared.set_last_failure(attempt.as_ref().err().map(|error| Failure {
+            error: error.clone(),
+            is_mistake: is_mistake(error),
+        }));
+        match attempt {
             Ok(link) => return link,
-            Err(error) => error,
-        };
-        let delay = backoff.next();
-        options.report_failure(error, delay);
-        tokio::time::sleep(delay).await;
+            Err(error) => report_and_wait(options, error, backoff.next()).await,
+        }
     }
 }
 

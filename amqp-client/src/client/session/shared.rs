@@ -6,12 +6,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use amqp_codec::{ReplyCode, ShortStr};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backoff::{Backoff, pause};
 use super::errors::{Verdict, accuses};
 use super::links::Session;
+use super::mistakes::Failure;
 use super::pool::Pool;
 use super::random::Ids;
 use super::suspects::{Reading, Suspects};
@@ -23,7 +25,7 @@ use crate::client::options::ClientOptions;
 use crate::client::publish::failure::NotSentReason;
 use crate::client::topology::key::Key;
 use crate::client::topology::writer::Writer;
-use crate::error::{Closed, Error, Operation, UsageError};
+use crate::error::{Closed, Error, UsageError};
 
 /// How long a caller that can do without the second connection waits for it.
 const SECOND_WAIT: Duration = Duration::from_secs(5);
@@ -59,6 +61,8 @@ pub(in crate::client) struct Shared {
     /// The number of deliveries that were settled after the broker had taken them back.
     pub(in crate::client) late_settlements: AtomicU64,
     pub(in crate::client) recorder: Recorder,
+    /// The last attempt to open a connection that calls wait for, unless it has succeeded.
+    last_failure: Mutex<Option<Failure>>,
 }
 
 impl Shared {
@@ -76,7 +80,23 @@ impl Shared {
             ids: Ids::new(),
             late_settlements: AtomicU64::new(0),
             recorder: Recorder::new(),
+            last_failure: Mutex::new(None),
         }
+    }
+
+    pub(super) fn set_last_failure(&self, failure: Option<Failure>) {
+        // An application's error is dropped outside of the lock.
+        let old: Option<Failure> = std::mem::replace(&mut self.last_failure.lock(), failure);
+        drop(old);
+    }
+
+    pub(in crate::client) fn last_failure(&self) -> Option<Arc<Error>> {
+        Some(self.last_failure.lock().as_ref()?.error.clone())
+    }
+
+    /// Returns the error for a call that has waited for a connection until its deadline.
+    pub(in crate::client) fn no_connection(&self) -> Error {
+        Error::no_connection(self.options.call_deadline(), self.last_failure())
     }
 
     /// Changes the state, unless the client is closed. Returns whether the state was changed.
@@ -202,13 +222,12 @@ impl Shared {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let within = self.options.call_deadline();
-        let until = Instant::now() + within;
-        let mut error = Error::timeout(Operation::Connect, within);
+        let until = Instant::now() + self.options.call_deadline();
+        let mut last: Option<Error> = None;
         let (mut quick, mut slow) = (Backoff::quick(), Backoff::slow());
         while let Ok(pool) = timeout_at(until, self.pool(route)).await {
             let pool = pool.ok_or_else(client_closed)?;
-            error = match act(pool.clone()).await {
+            let error: Error = match act(pool.clone()).await {
                 Ok(done) => return Ok(done),
                 Err(error) => error,
             };
@@ -218,15 +237,18 @@ impl Shared {
                 _ if is_lost && !has_cost => quick.next(),
                 Verdict::Unavailable if has_cost => slow.next(),
                 Verdict::Unavailable | Verdict::Expired => quick.next(),
-                Verdict::Gone | Verdict::Locked | Verdict::Refused => break,
+                Verdict::Gone | Verdict::Locked | Verdict::Refused => return Err(error),
             };
             if !*self.consuming.borrow() && matches!(route, Route::Reading(_))
                 || !pause(delay, until).await
             {
-                break;
+                return Err(error);
             }
+            last = Some(error);
         }
-        Err(error)
+        // If an attempt has failed since the call's own error, it matters more why the client has not come back.
+        let last: Option<Error> = last.filter(|_| self.last_failure().is_none());
+        Err(last.unwrap_or_else(|| self.no_connection()))
     }
 
     /// Like [`on_connection`](Self::on_connection). If the queue is gone but in the topology, brings it back first.
@@ -264,9 +286,13 @@ impl Shared {
     }
 
     pub(in crate::client) fn why_no_connection(&self) -> NotSentReason {
-        match self.state.borrow().is_closed() {
-            true => NotSentReason::ClientClosed,
-            false => NotSentReason::Disconnected,
+        if self.state.borrow().is_closed() {
+            return NotSentReason::ClientClosed;
+        }
+        match &*self.last_failure.lock() {
+            Some(last) if last.is_mistake => NotSentReason::CannotConnect(last.error.clone()),
+            // Programs recognise an outage by this variant, which has no room for a cause.
+            Some(_) | None => NotSentReason::Disconnected,
         }
     }
 

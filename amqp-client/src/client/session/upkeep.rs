@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::errors::{Verdict, missed_exchange};
 use super::links::{Phase, Session, Side};
+use super::mistakes::{Failure, is_mistake};
 use super::pool::Pool;
 use super::shared::Shared;
 use crate::client::event::ClientEvent;
@@ -90,7 +91,8 @@ pub(super) async fn keep_second(
             session.second.wanted().await;
         }
         let delay = backoff.next();
-        if let Some((pool, expires)) = open(shared, &session.second, connect, delay).await {
+        if let Some((pool, expires)) = open(shared, session, &session.second, connect, delay).await
+        {
             let began = Instant::now();
             tend(shared, session, &pool, expires).await;
             backoff.reset_if_lasted(began.elapsed());
@@ -109,7 +111,9 @@ pub(super) async fn keep_spare(
     let mut backoff = shared.options.connect_backoff();
     loop {
         session.spare.wanted().await;
-        if let Some((pool, expires)) = open(shared, &session.spare, connect, backoff.next()).await {
+        if let Some((pool, expires)) =
+            open(shared, session, &session.spare, connect, backoff.next()).await
+        {
             let unused = async {
                 sleep(TIDY).await;
                 while pool.connection.open_channels() > 0 {
@@ -132,12 +136,21 @@ pub(super) async fn keep_spare(
 /// Makes one attempt. After a failure, waits for `retry_in`.
 async fn open(
     shared: &Shared,
+    session: &Session,
     side: &Side,
     connect: &ConnectOptions,
     retry_in: Duration,
 ) -> Option<(Arc<Pool>, Option<Instant>)> {
     let options = &shared.options;
-    match options.attempt(connect.clone()).await {
+    let attempt = options.attempt(connect.clone()).await;
+    // In all other cases, calls do without this connection.
+    if options.publishes_separately() && std::ptr::eq(side, &session.second) {
+        shared.set_last_failure(attempt.as_ref().err().map(|error| Failure {
+            error: Arc::new(error.duplicate()),
+            is_mistake: is_mistake(error),
+        }));
+    }
+    match attempt {
         Ok(link) => {
             let pool = Pool::new(link.connection, options.call_deadline());
             side.set(Phase::Open(pool.clone()));

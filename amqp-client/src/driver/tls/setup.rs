@@ -1,6 +1,5 @@
 //! Builds a rustls configuration from the TLS options.
 
-use std::fs;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -10,16 +9,15 @@ use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
 use tokio_rustls::rustls::crypto::{self, CryptoProvider};
-use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use tokio_rustls::rustls::sign::CertifiedKey;
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{
     ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 
+use super::identity::client_certificate;
+use super::pem::{Contents, malformed};
 use super::{CertificateRequest, Connector};
-use crate::auth::Secret;
 use crate::config::{self, Pem, Tls, TlsConfigError, TlsVersion, Verify};
 
 /// How long the platform's root certificates are cached before they are read again.
@@ -121,10 +119,9 @@ fn roots(tls: &Tls) -> Result<Arc<RootCertStore>, TlsConfigError> {
     }
     let mut roots = RootCertStore::empty();
     for pem in &tls.roots {
-        for certificate in certificates(pem)? {
-            roots
-                .add(certificate)
-                .map_err(|error| malformed(pem, error))?;
+        for (number, certificate) in (1..).zip(Contents::read(pem)?.certificates()?) {
+            let damaged = |_| malformed(pem, format!("certificate {number} is damaged"));
+            roots.add(certificate).map_err(damaged)?;
         }
     }
     Ok(Arc::new(roots))
@@ -140,7 +137,14 @@ fn platform_roots() -> Result<Arc<RootCertStore>, TlsConfigError> {
     {
         return Ok(roots.clone());
     }
-    let found = rustls_native_certs::load_native_certs();
+    let mut found = rustls_native_certs::load_native_certs();
+    // This variable names a user's file, of which the crate may miss a part, such as a certificate after a BOM.
+    if let Some(path) = std::env::var_os("SSL_CERT_FILE")
+        && let Ok(mut more) = Contents::read(&Pem::file(path)).and_then(Contents::certificates)
+    {
+        more.retain(|certificate| !found.certs.contains(certificate));
+        found.certs.append(&mut more);
+    }
     let mut roots = RootCertStore::empty();
     // Skips the platform certificates that rustls cannot parse.
     let (_, unusable) = roots.add_parsable_certificates(found.certs);
@@ -163,80 +167,6 @@ fn platform_roots() -> Result<Arc<RootCertStore>, TlsConfigError> {
         });
     }
     Ok(roots)
-}
-
-// ----- the client's certificate -----
-
-fn client_certificate(
-    tls: &Tls,
-    provider: &CryptoProvider,
-) -> Result<Option<Arc<CertifiedKey>>, TlsConfigError> {
-    let (Some(certificate), Some(key)) = (&tls.certificate, &tls.key) else {
-        return Ok(None);
-    };
-    let chain = certificates(certificate)?;
-    let key = private_key(key)?;
-    match CertifiedKey::from_der(chain, key, provider) {
-        Ok(certified) => Ok(Some(Arc::new(certified))),
-        Err(error) => Err(TlsConfigError::ClientCertificate {
-            text: error.to_string(),
-        }),
-    }
-}
-
-// ----- PEM -----
-
-fn certificates(pem: &Pem) -> Result<Vec<CertificateDer<'static>>, TlsConfigError> {
-    let bytes = read(pem)?;
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(bytes.reveal()).collect();
-    let certificates = certificates.map_err(|error| malformed(pem, describe_pem_error(&error)))?;
-    if certificates.is_empty() {
-        return Err(TlsConfigError::NoCertificate {
-            origin: pem.to_string(),
-        });
-    }
-    Ok(certificates)
-}
-
-fn private_key(pem: &Pem) -> Result<PrivateKeyDer<'static>, TlsConfigError> {
-    let bytes = read(pem)?;
-    PrivateKeyDer::from_pem_slice(bytes.reveal()).map_err(|error| match error {
-        pem::Error::NoItemsFound => TlsConfigError::NoKey {
-            origin: pem.to_string(),
-        },
-        error => malformed(pem, describe_pem_error(&error)),
-    })
-}
-
-fn read(pem: &Pem) -> Result<Arc<Secret>, TlsConfigError> {
-    match pem {
-        Pem::Memory(bytes) => Ok(bytes.clone()),
-        Pem::File(path) => match fs::read(path) {
-            Ok(bytes) => Ok(Arc::new(Secret::from(bytes))),
-            Err(error) => Err(TlsConfigError::File {
-                path: path.clone(),
-                kind: error.kind(),
-                text: error.to_string(),
-            }),
-        },
-    }
-}
-
-fn malformed(pem: &Pem, error: impl std::fmt::Display) -> TlsConfigError {
-    TlsConfigError::Malformed {
-        origin: pem.to_string(),
-        text: error.to_string(),
-    }
-}
-
-/// Describes a PEM error. The description never quotes the input, because the input may be a private key.
-fn describe_pem_error(error: &pem::Error) -> &'static str {
-    match error {
-        pem::Error::MissingSectionEnd { .. } => "a section does not end",
-        pem::Error::IllegalSectionStart { .. } => "the BEGIN line of a section is malformed",
-        pem::Error::Base64Decode(_) => "a section is not in base64",
-        _ => "it is not in PEM",
-    }
 }
 
 // ----- disabled certificate verification -----

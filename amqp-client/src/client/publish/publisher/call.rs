@@ -238,9 +238,9 @@ impl<'p> Call<'p> {
             FailureReason::Rejected => true,
             FailureReason::Unknown(_) => !self.publisher.options.report_unknown,
             FailureReason::NotSent(NotSentReason::ClientClosed) => false,
-            FailureReason::NotSent(NotSentReason::Disconnected) => {
-                self.publisher.options.wait_for_connection
-            }
+            FailureReason::NotSent(
+                NotSentReason::Disconnected | NotSentReason::CannotConnect(_),
+            ) => self.publisher.options.wait_for_connection,
             FailureReason::NotSent(_) => true,
         }
     }

@@ -1,0 +1,78 @@
+//! Tells a mistake in the setup from an outage, by the error of an attempt to connect.
+
+use std::sync::Arc;
+
+use amqp_codec::ReplyCode;
+
+use crate::error::{Attempt, AttemptError, Error, ErrorKind, HandshakeError, TlsError, TlsReason};
+
+/// A failed attempt to connect, kept for the calls that get no connection.
+#[derive(Clone)]
+pub(super) struct Failure {
+    pub(super) error: Arc<Error>,
+    pub(super) is_mistake: bool,
+}
+
+/// Whether waiting cannot change the result of this attempt.
+pub(super) fn is_mistake(error: &Error) -> bool {
+    let attempts: &[Attempt] = error.attempts();
+    let is_unanimous: bool = attempts.iter().all(|attempt| match &attempt.error {
+        AttemptError::Handshake(error) => is_wrong_server(error),
+        AttemptError::Tls(error) => is_wrong_tls(error),
+        // A name may get its address later, as that of a container does.
+        AttemptError::Resolve(_)
+        | AttemptError::NoAddress
+        | AttemptError::Connect(_)
+        | AttemptError::Timeout { .. } => false,
+    });
+    match error.handshake() {
+        Some(error) => is_wrong_login(error) || is_wrong_server(error) && is_unanimous,
+        None => error.kind() == ErrorKind::Config || error.kind() == ErrorKind::Tls && is_unanimous,
+    }
+}
+
+/// One node gives these answers for its whole cluster.
+fn is_wrong_login(error: &HandshakeError) -> bool {
+    matches!(
+        error,
+        HandshakeError::CredentialsRefused(_)
+            | HandshakeError::VirtualHostRefused(_)
+            | HandshakeError::Authentication(_)
+            | HandshakeError::Tune(_)
+            | HandshakeError::LoginTooLarge { .. }
+    )
+}
+
+/// These answers count for one address only. The end of a stream is no answer: a broker that stops gives the same.
+fn is_wrong_server(error: &HandshakeError) -> bool {
+    match error {
+        HandshakeError::Protocol(_)
+        | HandshakeError::TlsExpected
+        | HandshakeError::NotAmqp(_)
+        | HandshakeError::Version { .. } => true,
+        HandshakeError::Closed { closed, .. } => {
+            [ReplyCode::ACCESS_REFUSED, ReplyCode::NOT_ALLOWED].contains(&closed.code)
+        }
+        _ => false,
+    }
+}
+
+fn is_wrong_tls(error: &TlsError) -> bool {
+    match error.reason() {
+        TlsReason::CertificateExpired
+        | TlsReason::WrongName
+        | TlsReason::UnknownAuthority
+        | TlsReason::WrongSignature
+        | TlsReason::CertificateRevoked
+        | TlsReason::CertificateInvalid
+        | TlsReason::NoCommonVersion
+        | TlsReason::Plaintext
+        | TlsReason::NotTls => true,
+        // A proxy whose broker is down also ends the connection after it has asked for a certificate.
+        TlsReason::ClientCertificateRequired | TlsReason::ClientCertificateRefused => {
+            !error.is_from_transport()
+        }
+        TlsReason::Alert | TlsReason::Other => error.lacks_common_algorithm(),
+        TlsReason::CertificateNotYetValid | TlsReason::Transport => false,
+    }
+}

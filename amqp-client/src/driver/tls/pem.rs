@@ -1,0 +1,279 @@
+//! Reads certificates and keys as people save them.
+//!
+//! The parser of rustls needs each marker at the start of a line, and skips what it does not recognise. This one finds
+//! the markers anywhere, and fails on the remains of a section. No error quotes the input, which may be a key.
+
+use std::fs;
+use std::sync::Arc;
+
+use tokio_rustls::rustls::pki_types::pem::{PemObject, SectionKind};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use zeroize::Zeroizing;
+
+use super::der::{self, Certificate, INTEGER, OCTET_STRING, SEQUENCE};
+use crate::auth::Secret;
+use crate::config::{Pem, TlsConfigError};
+
+const BEGIN: &str = "-----BEGIN ";
+const END: &str = "-----END ";
+const DASHES: &str = "-----";
+
+/// The name of a format that is not read, and a command that converts it.
+type Format = (&'static str, &'static str);
+
+const PKCS_12: Format = ("PKCS#12", "openssl pkcs12 -in FILE -nodes -out client.pem");
+const PKCS_7: Format = (
+    "PKCS#7",
+    "openssl pkcs7 -in FILE -print_certs -out certs.pem",
+);
+const PKCS_7_DER: Format = (
+    "PKCS#7",
+    "openssl pkcs7 -inform DER -in FILE -print_certs -out certs.pem",
+);
+/// Its settings can forbid the use of the certificate, so they must not be ignored.
+const TRUSTED: Format = (
+    "OpenSSL's format with trust settings",
+    "openssl x509 -in FILE -out cert.pem",
+);
+const JKS: Format = (
+    "the format of a Java key store",
+    "keytool -exportcert -rfc -keystore FILE -alias NAME",
+);
+
+/// What one file, or one value in memory, contains.
+pub(super) struct Contents<'p> {
+    pub(super) origin: &'p Pem,
+    certificates: Vec<CertificateDer<'static>>,
+    /// The first key that is not encrypted.
+    key: Option<Secret>,
+}
+
+impl<'p> Contents<'p> {
+    pub(super) fn read(origin: &'p Pem) -> Result<Self, TlsConfigError> {
+        let mut contents: Contents<'p> = Contents {
+            origin,
+            certificates: Vec::new(),
+            key: None,
+        };
+        let bytes: Arc<Secret> = bytes_of(origin)?;
+        let text: Zeroizing<String> = plain_text(bytes.reveal());
+        // Kubernetes keeps a whole file in base64, and a web form often has a section without its markers.
+        match decode(&text) {
+            Some(decoded) => contents.add(decoded.reveal(), &plain_text(decoded.reveal()))?,
+            None => contents.add(bytes.reveal(), &text)?,
+        }
+        Ok(contents)
+    }
+
+    pub(super) fn has_certificate(&self) -> bool {
+        !self.certificates.is_empty()
+    }
+
+    pub(super) fn certificates(self) -> Result<Vec<CertificateDer<'static>>, TlsConfigError> {
+        let origin: String = self.origin.to_string();
+        match self.has_certificate() {
+            true => Ok(self.certificates),
+            false => Err(TlsConfigError::NoCertificate { origin }),
+        }
+    }
+
+    pub(super) fn key(self) -> Result<PrivateKeyDer<'static>, TlsConfigError> {
+        let origin: String = self.origin.to_string();
+        let key: Secret = self.key.ok_or(TlsConfigError::NoKey { origin })?;
+        let key = PrivateKeyDer::try_from(key.reveal()).map(|key| key.clone_key());
+        key.map_err(|_| malformed(self.origin, "the key is damaged"))
+    }
+
+    fn add(&mut self, bytes: &[u8], text: &str) -> Result<(), TlsConfigError> {
+        match bytes {
+            [0xfe, 0xed, 0xfe, 0xed, ..] => Err(self.needs_converting(JKS)),
+            // A long length, or the version of a short key, tells DER from a text that begins with "0".
+            [SEQUENCE, 0x80..=0x83, ..] | [SEQUENCE, _, INTEGER, ..] => self.add_der(bytes),
+            _ => self.add_pem(text),
+        }
+    }
+
+    fn add_der(&mut self, mut rest: &[u8]) -> Result<(), TlsConfigError> {
+        // These two formats may have an indefinite length, so only their first field is read.
+        let header: usize = 2 + rest.get(1).map_or(0, |it| it.saturating_sub(0x80).into());
+        match rest.get(header..).unwrap_or_default() {
+            [INTEGER, 1, 3, ..] => return Err(self.needs_converting(PKCS_12)),
+            [6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 7, ..] => {
+                return Err(self.needs_converting(PKCS_7_DER));
+            }
+            _ => {}
+        }
+        while !rest.trim_ascii().is_empty() {
+            let damaged = || {
+                malformed(
+                    self.origin,
+                    "its DER is damaged, or is neither a certificate nor a key",
+                )
+            };
+            let value: der::Value<'_> = der::take(&mut rest).ok_or_else(damaged)?;
+            match der::fields(value.content).map(|fields| fields.map(|it| it.tag)) {
+                Some([INTEGER, _]) => {
+                    _ = self.key.get_or_insert_with(|| value.whole.to_vec().into())
+                }
+                // An encrypted key.
+                Some([SEQUENCE, OCTET_STRING]) => {}
+                _ if Certificate::parse(value.whole).is_some() => {
+                    self.certificates.push(value.whole.to_vec().into());
+                }
+                _ => return Err(damaged()),
+            }
+        }
+        Ok(())
+    }
+
+    fn add_pem(&mut self, text: &str) -> Result<(), TlsConfigError> {
+        let origin: &Pem = self.origin;
+        let mut pieces = text.split(BEGIN);
+        let mut gap: &str = pieces.next().unwrap_or_default();
+        for (number, piece) in (1_usize..).zip(pieces) {
+            let damaged = |problem: &str| malformed(origin, format!("section {number} {problem}"));
+            // A word in front of the marker may be meant to disable the section.
+            if has_remains(gap) || gap.ends_with(|it: char| it.is_ascii_alphanumeric()) {
+                return Err(damaged(
+                    "has a damaged BEGIN line, or follows a damaged section",
+                ));
+            }
+            let (label, body, rest) = section(piece)
+                .ok_or_else(|| damaged("has no END line that fits its BEGIN line"))?;
+            let decoded = || decode(body).ok_or_else(|| damaged("is not in base64"));
+            match label {
+                "CERTIFICATE" | "X509 CERTIFICATE" => {
+                    let der: Secret = decoded()?;
+                    Certificate::parse(der.reveal())
+                        .ok_or_else(|| damaged("is a damaged certificate"))?;
+                    self.certificates.push(der.reveal().to_vec().into());
+                }
+                // RFC 1421 marks an encrypted key with a header.
+                "PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY"
+                    if self.key.is_none() && !body.contains(",ENCRYPTED") =>
+                {
+                    self.key = Some(decoded()?);
+                }
+                "PKCS7" => return Err(self.needs_converting(PKCS_7)),
+                "TRUSTED CERTIFICATE" => return Err(self.needs_converting(TRUSTED)),
+                _ if decode(body).is_some_and(|it| is_certificate(it.reveal(), label)) => {
+                    return Err(damaged(
+                        "is a certificate, but its label is not CERTIFICATE",
+                    ));
+                }
+                // Parameters, requests, revocation lists, and encrypted or further keys.
+                _ => {}
+            }
+            gap = rest;
+        }
+        match has_remains(gap) {
+            true => Err(malformed(
+                origin,
+                "the last section has a damaged BEGIN line, or none",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    fn needs_converting(&self, (format, command): Format) -> TlsConfigError {
+        let origin: String = self.origin.to_string();
+        TlsConfigError::Format {
+            origin,
+            format,
+            command,
+        }
+    }
+}
+
+/// A revocation list can have the outline of a certificate.
+fn is_certificate(der: &[u8], label: &str) -> bool {
+    !label.ends_with("CRL") && Certificate::parse(der).is_some()
+}
+
+fn bytes_of(origin: &Pem) -> Result<Arc<Secret>, TlsConfigError> {
+    match origin {
+        Pem::Memory(bytes) => Ok(bytes.clone()),
+        Pem::File(path) => match fs::read(path) {
+            Ok(bytes) => Ok(Arc::new(Secret::from(bytes))),
+            Err(error) => Err(TlsConfigError::File {
+                path: path.clone(),
+                kind: error.kind(),
+                text: error.to_string(),
+            }),
+        },
+    }
+}
+
+/// Returns the ASCII of `bytes`, without escapes and without the lines that begin with `#`. Leaving out all other bytes
+/// also decodes UTF-16, and removes byte order marks.
+fn plain_text(bytes: &[u8]) -> Zeroizing<String> {
+    // The text never outgrows its buffer, so no copy of a key is left behind.
+    let mut text: Zeroizing<String> = Zeroizing::new(String::with_capacity(bytes.len()));
+    let (mut is_escaped, mut is_blank, mut is_comment) = (false, true, false);
+    for byte in bytes {
+        let char: char = match byte {
+            b'\\' => {
+                is_escaped = true;
+                continue;
+            }
+            b'n' | b'r' if is_escaped => '\n',
+            b't' if is_escaped => ' ',
+            // The end of a no-break space, in UTF-8 too.
+            0xa0 => ' ',
+            0 | 0x80.. => continue,
+            ascii => char::from(*ascii),
+        };
+        let ends_line: bool = matches!(char, '\n' | '\r');
+        is_comment = !ends_line && (is_comment || is_blank && char == '#');
+        is_blank = ends_line || is_blank && char.is_ascii_whitespace();
+        is_escaped = false;
+        if !is_comment {
+            text.push(char);
+        }
+    }
+    text
+}
+
+/// Splits the text after a `BEGIN` into the label, the body, and what follows the section.
+fn section(piece: &str) -> Option<(&str, &str, &str)> {
+    let (label, rest) = piece.split_once(DASHES)?;
+    let (body, rest) = rest.split_once(END)?;
+    Some((label, body, rest.strip_prefix(label)?.strip_prefix(DASHES)?))
+}
+
+/// Whether the text between two sections has a piece of a marker, or the first line of a body.
+fn has_remains(gap: &str) -> bool {
+    let is_body = |word: &str| word.starts_with("MI") && word.len() >= 60;
+    let markers: [&str; 4] = [
+        "-----BEG",
+        "-----END",
+        "BEGIN CERTIFICATE",
+        "END CERTIFICATE",
+    ];
+    markers.iter().any(|it| gap.contains(it)) || gap.split(|it| !is_base64(it)).any(is_body)
+}
+
+fn is_base64(char: char) -> bool {
+    char.is_ascii_alphanumeric() || matches!(char, '+' | '/' | '=')
+}
+
+/// Decodes base64. rustls has a decoder whose time does not depend on a key, but offers it only for PEM.
+fn decode(body: &str) -> Option<Secret> {
+    let digits = || body.chars().filter(|it| !it.is_ascii_whitespace());
+    if !digits().all(is_base64) {
+        return None;
+    }
+    let mut pem: Zeroizing<String> = Zeroizing::new(String::with_capacity(body.len() + 64));
+    pem.push_str("-----BEGIN PRIVATE KEY-----\n");
+    pem.extend(digits());
+    pem.push_str("\n-----END PRIVATE KEY-----\n");
+    let (_, bytes) = <(SectionKind, Vec<u8>)>::from_pem_slice(pem.as_bytes()).ok()?;
+    Some(bytes.into())
+}
+
+pub(super) fn malformed(origin: &Pem, text: impl Into<String>) -> TlsConfigError {
+    TlsConfigError::Malformed {
+        origin: origin.to_string(),
+        text: text.into(),
+    }
+}

@@ -1,0 +1,62 @@
+//! The error of a commit.
+
+use std::fmt;
+use std::sync::Arc;
+
+use amqp_codec::MethodId;
+
+use super::Error;
+use crate::error::{Chain, Closed, Initiator, RequestError, UsageError};
+
+/// Why a commit did not succeed. `{:#}` also shows the causes.
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum CommitError {
+    /// The channel ended before the broker processed the commit. No part of the transaction took effect.
+    NotCommitted(#[source] UsageError),
+    /// The broker refused the commit. RabbitMQ may still have applied a part of the transaction: if one queue rejects a
+    /// message (`x-overflow=reject-publish`), other queues may have received their messages.
+    Refused(#[source] Arc<Closed>),
+    /// It is unknown whether the transaction took effect. The commit was sent, but no reply arrived before the deadline
+    /// passed or the channel or connection ended.
+    Unknown(#[source] Arc<Error>),
+}
+
+impl CommitError {
+    /// Classifies a commit that got no commit-ok, based on how the channel or connection ended.
+    pub(crate) fn from_request(error: RequestError) -> Self {
+        match error {
+            RequestError::ChannelClosed { closed, .. } if closed.initiator == Initiator::Server => {
+                match closed.method {
+                    Some(MethodId::TX_COMMIT) => CommitError::Refused(closed),
+                    // An earlier method failed, and the broker ignored the commit.
+                    Some(method) if method.name().is_some() => {
+                        CommitError::NotCommitted(UsageError::ChannelClosed(closed))
+                    }
+                    Some(_) | None => CommitError::unknown(UsageError::ChannelClosed(closed)),
+                }
+            }
+            RequestError::Usage(error) => CommitError::NotCommitted(error),
+            ended => CommitError::unknown(ended),
+        }
+    }
+
+    pub(crate) fn unknown(error: impl Into<Error>) -> Self {
+        CommitError::Unknown(Arc::new(error.into()))
+    }
+}
+
+impl fmt::Display for CommitError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            _ if f.alternate() => Chain(self).fmt(f),
+            CommitError::NotCommitted(error) => {
+                write!(f, "the transaction was not committed ({})", error.label())
+            }
+            CommitError::Refused(_) => f.write_str("the broker refused the commit"),
+            CommitError::Unknown(_) => {
+                f.write_str("it is unknown whether the transaction was committed")
+            }
+        }
+    }
+}

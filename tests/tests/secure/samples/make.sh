@@ -1,0 +1,24 @@
+#!/bin/sh
+# Makes the samples that rcgen cannot make, with OpenSSL 3.0. Their keys protect nothing.
+set -eu
+cd "$(dirname "$0")"
+curve() { openssl genpkey -algorithm EC -pkeyopt "ec_paramgen_curve:$1" -out "$2"; }
+self_signed() { openssl req -x509 -days 36500 -subj /CN=localhost "$@"; }
+name=subjectAltName=DNS:localhost
+leaf=basicConstraints=critical,CA:FALSE
+
+curve P-256 p256.key
+curve P-521 p521.key
+self_signed -key p256.key -addext $name -out own-ca.pem
+self_signed -key p256.key -addext $name -addext $leaf -out self-signed.pem
+self_signed -key p256.key -addext $leaf -out common-name-only.pem
+openssl req -x509 -days 36500 -subj /CN=P-521 -key p521.key -out p521.pem
+self_signed -key p256.key -addext $name -addext $leaf -CA p521.pem -CAkey p521.key -out by-p521.pem
+openssl req -new -subj /CN=localhost -key p256.key | openssl x509 -req -days 36500 -signkey p256.key -out v1.pem
+
+openssl genrsa -traditional -aes128 -passout pass:sample -out encrypted-pkcs1.key 2048
+openssl pkcs8 -topk8 -in p256.key -passout pass:sample -out encrypted-pkcs8.key
+openssl pkcs8 -topk8 -in p256.key -passout pass:sample -outform DER -out encrypted-pkcs8.der
+openssl pkcs12 -export -in self-signed.pem -inkey p256.key -passout pass:sample -out client.p12
+openssl crl2pkcs7 -nocrl -certfile self-signed.pem -out bundle.p7b
+openssl crl2pkcs7 -nocrl -certfile self-signed.pem -outform DER -out bundle-der.p7b
