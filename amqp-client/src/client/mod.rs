@@ -116,7 +116,7 @@ pub use topology::description::*;
 pub use topology::undeclared::{NotDeclared, TopologyError};
 
 use crate::api::Consume;
-use crate::error::Error;
+use crate::error::{Error, Operation};
 use options::Link;
 use session::recovery;
 use session::shared::{Handle, Shared, client_closed};
@@ -142,7 +142,7 @@ impl Client {
     ///
     /// # Errors
     /// Returns the error of the last attempt. The client stops trying at the [time limit](ClientOptions::first_connect)
-    /// for the first connection, or when the broker refuses the credentials or the virtual host.
+    /// for the first connection, or at a [mistake in the setup](crate::guide::running#when-connecting-fails).
     ///
     /// # Cancel safety
     /// Dropping the future ends the attempts.
@@ -248,7 +248,10 @@ impl Client {
         tokio::select! {
             biased;
             () = self.handle.closed() => Err(client_closed()),
-            report = self.handle.topology.change(action, topology) => report,
+            report = self.handle.topology.change(action, topology) => report.map_err(|error| match error.operation() {
+                Some(Operation::Connect) => self.handle.no_connection(),
+                _ => error,
+            }),
         }
     }
 

@@ -241,7 +241,8 @@ impl Publisher {
     }
 
     /// Makes publishes fail immediately with [`NotSentReason::Disconnected`](crate::client::NotSentReason::Disconnected) while
-    /// the client is not connected. By default a publish waits for a connection until the deadline passes.
+    /// the client is not connected, or with [`CannotConnect`](crate::client::NotSentReason::CannotConnect) if the
+    /// broker refuses it. By default a publish waits for a connection until the deadline passes.
     #[must_use]
     pub fn fail_while_disconnected(self) -> Self {
         self.with(|options| options.wait_for_connection = false)

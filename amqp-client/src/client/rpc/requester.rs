@@ -150,7 +150,11 @@ impl Requester {
             let channel = channel.unwrap_or_else(|_| Err(Error::timeout(operation, self.deadline)));
             let channel = match channel.map_err(|error| self.client.why_no_channel(error)) {
                 Ok(channel) => channel,
-                Err(NotSentReason::Disconnected) if Instant::now() < until => continue,
+                Err(NotSentReason::Disconnected | NotSentReason::CannotConnect(_))
+                    if Instant::now() < until =>
+                {
+                    continue;
+                }
                 Err(reason) => return Err(not_sent(reason)),
             };
             match channel.ask(&self.client, id, request, until, record).await {

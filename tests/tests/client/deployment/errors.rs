@@ -10,7 +10,7 @@ use amqp_broker::Broker;
 use amqp_client::client::{Client, ClientOptions, Transaction};
 use amqp_client::config::{Tls, Verify};
 use amqp_client::error::{CommitError, Error, ErrorKind, HandshakeError, Operation};
-use amqp_client::{ConnectOptions, Connection, Consume};
+use amqp_client::{ConnectOptions, Connection, Consume, QueueDeclare, Topology};
 use amqp_codec::MethodId;
 use amqp_tests::address::private_host;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -178,6 +178,7 @@ async fn failures(client: &Client) -> Vec<Box<dyn StdError>> {
     let mut batch = publisher.batch();
     batch.add("", "work", message("tea"));
     let tea = || message("tea");
+    let queue = || Topology::new().queue(QueueDeclare::new("work"));
     vec![
         (publisher.publish("", "work", tea()).await.unwrap_err()).into(),
         (impatient.publish("", "work", tea()).await.unwrap_err()).into(),
@@ -187,6 +188,8 @@ async fn failures(client: &Client) -> Vec<Box<dyn StdError>> {
         requester.request("work", tea()).await.unwrap_err().into(),
         (client.consume(Consume::new("work")).await.unwrap_err()).into(),
         client.get("work").await.unwrap_err().into(),
+        client.declare(queue()).await.unwrap_err().into(),
+        client.delete(queue()).await.unwrap_err().into(),
     ]
 }
 
