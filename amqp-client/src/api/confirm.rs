@@ -47,6 +47,15 @@ impl Confirm {
         self.seq.0
     }
 
+    /// Makes the span report an unknown outcome if the caller stops waiting.
+    #[cfg(feature = "client")]
+    pub(crate) fn needed(mut self) -> Self {
+        if let Some(waiting) = &mut self.waiting {
+            waiting.span.on_drop(Some("unknown"));
+        }
+        self
+    }
+
     #[inline]
     fn complete(&mut self, outcome: &Outcome) {
         if let Some(Waiting { core, span }) = self.waiting.take() {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use amqp_codec::{MethodId, ReplyCode, ShortStr, TooLong, basic};
+use amqp_codec::{ReplyCode, ShortStr, TooLong, basic};
 
 use super::checked;
 use super::declare::Destination;
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::driver::View;
 use crate::error::{Closed, Error};
-use crate::proto::{ChannelId, DeliveryTag, Reply};
+use crate::proto::{ChannelId, DeliveryTag};
 
 impl<M> Channel<M> {
     /// Returns the channel's id. A later channel that reuses the channel number has a different id.
@@ -171,7 +171,8 @@ impl<M> Channel<M> {
     /// not affected.
     ///
     /// # Errors
-    /// The server reports 404 if the queue does not exist, and 405 if the queue belongs to another connection.
+    /// The server reports 404 if the queue does not exist, and 405 if the queue belongs to another connection. With a
+    /// stream, RabbitMQ closes the connection (540).
     ///
     /// # Cancel safety
     /// If the future is dropped, a method that was already sent still takes effect.
@@ -188,7 +189,8 @@ impl<M> Channel<M> {
     ///
     /// # Errors
     /// The server reports 405 if the queue belongs to another connection. It reports 406 if the queue has consumers and
-    /// [`QueueDelete::if_unused`] is set, or has ready messages and [`QueueDelete::if_empty`] is set.
+    /// [`QueueDelete::if_unused`] is set, or has ready messages and [`QueueDelete::if_empty`] is set. These two
+    /// options work only on classic queues.
     ///
     /// # Cancel safety
     /// If the future is dropped, a method that was already sent still takes effect.
@@ -304,7 +306,7 @@ impl<M> Channel<M> {
     /// Gets one message from a queue (basic.get), or `None` if the queue is empty.
     ///
     /// # Errors
-    /// The server reports 404 if the queue does not exist.
+    /// The server reports 404 if the queue does not exist. With a stream, RabbitMQ closes the connection (540).
     ///
     /// # Cancel safety
     /// If the future is dropped, the message is requeued.
@@ -334,15 +336,11 @@ impl<M> Channel<M> {
     }
 
     async fn send_get(&self, get: basic::Get<'_>, on_drop: OnDrop) -> Result<Option<Got>, Error> {
-        let call = self.core.send(|view, request| view.get(request, &get))?;
-        let deadline = self.core.deadlines().rpc;
-        match call.reply_or_timeout(deadline, MethodId::BASIC_GET).await? {
-            Reply::Got(Some((message, message_count))) => Ok(Some(Got {
-                delivery: Delivery::new(self.core.clone(), message, on_drop),
-                message_count,
-            })),
-            _ => Ok(None),
-        }
+        let got = self.core.get(&get).await?;
+        Ok(got.map(|(message, message_count)| Got {
+            delivery: Delivery::new(self.core.clone(), message, on_drop),
+            message_count,
+        }))
     }
 
     /// Requeues all unsettled deliveries of the channel (basic.recover with requeue). The broker may redeliver the

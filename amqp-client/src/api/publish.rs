@@ -114,18 +114,29 @@ impl<M: Mode> Channel<M> {
         if let Some(SlowPath::Refused(reason)) = slow_path.map(|slow_path| *slow_path) {
             return Err(PublishError::new(reason, unsent.take()));
         }
-        self.send(&mut unsent)
+        self.send_or(&mut unsent, PublishSpan::refused)
             .map_err(|reason| PublishError::new(reason, unsent.take()))
     }
 
-    /// Publishes a message if it can be sent without waiting. Otherwise the message stays in `unsent`.
+    /// Publishes a message if it can be sent without waiting. Otherwise the message stays in `unsent`, and the caller
+    /// tries again unless the reason is final.
+    #[cfg(feature = "client")]
     #[inline]
     pub(crate) fn send(&self, unsent: &mut Unsent) -> Result<M::Sent, NotSent> {
+        self.send_or(unsent, PublishSpan::postponed)
+    }
+
+    /// `no_room` ends the span if the message would have to wait.
+    #[inline]
+    fn send_or(&self, unsent: &mut Unsent, no_room: fn(PublishSpan)) -> Result<M::Sent, NotSent> {
         let span = PublishSpan::begin(self.core.id().number, unsent);
         match self.core.publish(unsent) {
             Ok(published) => Ok(M::sent(&self.core, published, span)),
             Err(reason) => {
-                span.refused();
+                match reason.is_temporary() {
+                    true => no_room(span),
+                    false => span.refused(),
+                }
                 Err(reason)
             }
         }
@@ -175,12 +186,13 @@ impl<M: Mode> Publish<'_, M> {
     /// Sets `slow_path` after the first attempt to send has failed. If the reason is temporary, stores a future that
     /// waits until the message can be sent. Otherwise stores the reason.
     #[cold]
-    fn enter_slow_path(&mut self, reason: NotSent, span: PublishSpan) {
+    fn enter_slow_path(&mut self, reason: NotSent, mut span: PublishSpan) {
         let Channel { core, mode } = self.channel;
         let slow_path = match reason.is_temporary() {
             true => {
                 let unsent = Unsent::new(self.unsent.take());
                 let published = core.clone().publish_within(unsent, reason, mode.wait());
+                span.on_drop(Some("refused"));
                 SlowPath::Waiting(Box::pin(published), span)
             }
             false => {
@@ -202,7 +214,8 @@ impl<M: Mode> Publish<'_, M> {
         // Once the result is returned, `unsent` is empty, so another poll panics.
         Poll::Ready(
             match (self.slow_path.take().map(|slow_path| *slow_path), published) {
-                (Some(SlowPath::Waiting(_, span)), Some(Ok(published))) => {
+                (Some(SlowPath::Waiting(_, mut span)), Some(Ok(published))) => {
+                    span.on_drop(None);
                     Ok(M::sent(&self.channel.core, published, span))
                 }
                 (Some(SlowPath::Waiting(_, span)), Some(Err(error))) => {
@@ -215,5 +228,13 @@ impl<M: Mode> Publish<'_, M> {
                 (Some(SlowPath::Waiting(..)) | None, _) => return Poll::Pending,
             },
         )
+    }
+}
+
+impl<M> std::fmt::Debug for Publish<'_, M> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Publish")
+            .field("channel", self.channel)
+            .finish_non_exhaustive()
     }
 }

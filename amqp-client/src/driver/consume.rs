@@ -2,17 +2,40 @@
 
 use std::task::{Context, Poll};
 
-use amqp_codec::ShortStr;
+use amqp_codec::{MethodId, ShortStr, basic};
+use tracing::Instrument;
 
 use super::call::Call;
 use super::handle::{ChannelCore, View};
 #[cfg(feature = "client")]
 use super::state::Unread;
 use super::state::{Bounds, ConsumerEnd, DeliveryBatch, State};
-use crate::error::UsageError;
-use crate::proto::{ConsumerId, Delivery, RequestId};
+use super::trace;
+use crate::error::{Error, UsageError};
+use crate::proto::{ConsumerId, Delivery, Reply, RequestId};
 
 impl ChannelCore {
+    /// Gets one message, and the number of messages left in the queue.
+    pub(crate) async fn get(&self, get: &basic::Get<'_>) -> Result<Option<(Delivery, u32)>, Error> {
+        let span = trace::receive_span(self.id(), &get.queue);
+        let reply = async {
+            let call = self.send(|view, request| view.get(request, get))?;
+            call.reply_or_timeout(self.deadlines().rpc, MethodId::BASIC_GET)
+                .await
+        };
+        match reply.instrument(span.clone()).await {
+            Ok(Reply::Got(Some(got))) => {
+                trace::received(&span, &got.0);
+                Ok(Some(got))
+            }
+            Ok(_) => Ok(None),
+            Err(error) => {
+                trace::fail(&span, &format!("{:?}", error.kind()));
+                Err(error)
+            }
+        }
+    }
+
     /// Starts a consumer. `send` sends basic.consume. `taken` will hold the deliveries that the consumer's handle has
     /// taken from the connection's state but has not yielded yet.
     pub(crate) fn start_consumer(

@@ -3,11 +3,14 @@
 
 use std::collections::HashMap;
 
+use amqp_codec::Table;
+use opentelemetry::Context;
 use opentelemetry::global::get_text_map_propagator;
+use opentelemetry::trace::{SpanContext, TraceContextExt};
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 
-use crate::message::Unsent;
+use crate::message::{Message, Unsent};
 use crate::proto::Delivery;
 
 /// Puts the context of the span into the message, unless the message already has a trace context. For example, a
@@ -30,13 +33,46 @@ pub(super) fn inject(span: &Span, unsent: &mut Unsent) {
     *unsent = Unsent::new(publication);
 }
 
-/// Makes the span a child of the message's trace context, if the message has a trace context.
+/// Links the span of a publish to the trace context that its message already has, if any. The span is then not the
+/// origin of the message, so the conventions give it another kind.
+pub(super) fn link(span: &Span, message: &Message) {
+    let headers = message.headers_checked().ok().flatten();
+    let origin = origin(&headers.unwrap_or_default());
+    if origin.is_valid() {
+        span.record("otel.kind", "client");
+        span.add_link(origin);
+    }
+}
+
+pub(super) fn link_delivery(span: &Span, delivery: &Delivery) {
+    span.add_link(origin(&delivery.headers().unwrap_or_default()));
+}
+
+/// Makes the span a child of the message's trace context, if the message has a trace context. Links keep the
+/// connection to that context and to the current span, which would otherwise be the parent.
 pub(super) fn extract(delivery: &Delivery, span: &Span) {
+    if span.is_disabled() {
+        return;
+    }
     let headers = delivery.headers().unwrap_or_default();
-    let text = |name: &str| Some((name.to_owned(), headers.get_str(name)?.to_owned()));
-    let names = get_text_map_propagator(|it| it.fields().map(str::to_owned).collect::<Vec<_>>());
-    let headers: HashMap<_, _> = names.iter().filter_map(|name| text(name)).collect();
-    let context = get_text_map_propagator(|it| it.extract(&headers));
+    let origin = origin(&headers);
+    if origin.is_valid() {
+        span.add_link(origin);
+        span.add_link(Span::current().context().span().span_context().clone());
+    }
     // The error is ignored, because `set_parent` fails whenever no `tracing` subscriber records the span.
-    let _ = span.set_parent(context);
+    let _ = span.set_parent(read(&headers, &Context::current()));
+}
+
+/// Returns the span in which a message was created. It is invalid if the headers name none.
+fn origin(headers: &Table<'_>) -> SpanContext {
+    read(headers, &Context::new()).span().span_context().clone()
+}
+
+fn read(headers: &Table<'_>, base: &Context) -> Context {
+    let text = |name: &str| Some((name.to_owned(), headers.get_str(name)?.to_owned()));
+    get_text_map_propagator(|propagator| {
+        let fields: HashMap<String, String> = propagator.fields().filter_map(text).collect();
+        propagator.extract_with_context(base, &fields)
+    })
 }

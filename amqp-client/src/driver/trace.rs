@@ -22,19 +22,35 @@ macro_rules! message_target {
 
 /// The span of a publish, which lasts until the outcome is known. If no subscriber has enabled the span, this type
 /// holds only a null pointer.
-pub(crate) struct PublishSpan(Option<Box<Span>>);
+pub(crate) struct PublishSpan(Option<Box<Enabled>>);
+
+struct Enabled {
+    span: Span,
+    /// The `outcome` and `error.type` of a span that is dropped before it has an outcome.
+    on_drop: Option<&'static str>,
+}
 
 impl PublishSpan {
     /// Starts the span if a subscriber has enabled it.
     #[inline]
     pub(crate) fn begin(channel: u16, unsent: &mut Unsent) -> Self {
-        let span = match tracing::level_enabled!(Level::DEBUG) {
+        let enabled = match tracing::level_enabled!(Level::DEBUG) {
             true => begin_publish(channel, unsent.publication()),
             false => None,
         };
         #[cfg(feature = "opentelemetry")]
-        super::context::inject(span.as_deref().unwrap_or(&Span::current()), unsent);
-        PublishSpan(span)
+        match &enabled {
+            Some(enabled) => super::context::inject(&enabled.span, unsent),
+            None => super::context::inject(&Span::current(), unsent),
+        }
+        PublishSpan(enabled)
+    }
+
+    /// Sets the failure that the span reports if it is dropped. `None` means that a drop is no failure.
+    pub(crate) fn on_drop(&mut self, failure: Option<&'static str>) {
+        if let Some(enabled) = &mut self.0 {
+            enabled.on_drop = failure;
+        }
     }
 
     /// Ends the span with the outcome of the publish.
@@ -46,16 +62,35 @@ impl PublishSpan {
     }
 
     /// Ends the span of a publish that was not sent.
-    pub(crate) fn refused(self) {
-        if let Some(span) = self.0 {
-            span.record("outcome", "refused");
-            span.record("error.type", "refused");
+    pub(crate) fn refused(mut self) {
+        self.on_drop(Some("refused"));
+    }
+
+    /// Ends the span of a publish that was not sent, but will be.
+    #[cfg(feature = "client")]
+    pub(crate) fn postponed(self) {
+        if let Some(enabled) = self.0 {
+            enabled.span.record("outcome", "postponed");
         }
     }
 }
 
+impl Drop for Enabled {
+    fn drop(&mut self) {
+        if let Some(failure) = self.on_drop {
+            self.span.record("outcome", failure);
+            fail(&self.span, failure);
+        }
+    }
+}
+
+pub(super) fn fail(span: &Span, kind: &str) {
+    span.record("error.type", kind);
+    span.record("otel.status_code", "error");
+}
+
 #[cold]
-fn begin_publish(channel: u16, publication: &Publication) -> Option<Box<Span>> {
+fn begin_publish(channel: u16, publication: &Publication) -> Option<Box<Enabled>> {
     let Publication {
         exchange,
         routing_key,
@@ -89,30 +124,38 @@ fn begin_publish(channel: u16, publication: &Publication) -> Option<Box<Span>> {
         messaging.operation.name = "publish",
         messaging.operation.r#type = "send",
         messaging.destination.name = %destination,
-        messaging.rabbitmq.destination.routing_key = %OneLine(routing_key),
+        messaging.destination.anonymous = is_anonymous(&destination).then_some(true),
+        messaging.rabbitmq.destination.routing_key = unless_empty(routing_key),
         messaging.message.id = properties.message_id.as_ref().map(id),
         messaging.message.conversation_id = properties.correlation_id.as_ref().map(id),
         messaging.message.body.size = message.body().len(),
         channel,
         mandatory = message.is_mandatory(),
         outcome = Empty,
-        error.r#type = Empty,
+        "error.type" = Empty,
+        otel.status_code = Empty,
     );
-    Some(Box::new(span))
+    #[cfg(feature = "opentelemetry")]
+    super::context::link(&span, message);
+    Some(Box::new(Enabled {
+        span,
+        on_drop: None,
+    }))
 }
 
 #[cold]
-fn end_publish(span: Option<Box<Span>>, channel: u16, seq: PublishSeq, outcome: &Outcome) {
+fn end_publish(enabled: Option<Box<Enabled>>, channel: u16, seq: PublishSeq, outcome: &Outcome) {
     let name = match outcome {
         Outcome::Acked => "acked",
         Outcome::Returned(_) => "returned",
         Outcome::Nacked(_) => "nacked",
         Outcome::Unknown { .. } => "unknown",
     };
-    if let Some(span) = span {
-        span.record("outcome", name);
+    if let Some(mut enabled) = enabled {
+        enabled.on_drop = None;
+        enabled.span.record("outcome", name);
         if !outcome.is_acked() {
-            span.record("error.type", name);
+            fail(&enabled.span, name);
         }
     }
     tracing::trace!(target: message_target!(), channel, seq = seq.0, outcome = name, "settled");
@@ -145,6 +188,44 @@ pub(crate) fn rpc_span(channel: ChannelId, operation: Operation) -> Span {
         messaging.system = "rabbitmq",
         channel = channel.number,
     )
+}
+
+/// Creates the span of basic.get.
+pub(super) fn receive_span(channel: ChannelId, queue: &ShortStr<'_>) -> Span {
+    let queue = OneLine(queue);
+    tracing::debug_span!(
+        "receive",
+        otel.name = name("get", &queue),
+        otel.kind = "client",
+        messaging.system = "rabbitmq",
+        messaging.operation.name = "get",
+        messaging.operation.r#type = "receive",
+        messaging.destination.name = %queue,
+        messaging.destination.anonymous = is_anonymous(&queue).then_some(true),
+        messaging.rabbitmq.destination.routing_key = Empty,
+        messaging.rabbitmq.message.delivery_tag = Empty,
+        messaging.message.id = Empty,
+        channel = channel.number,
+        "error.type" = Empty,
+        otel.status_code = Empty,
+    )
+}
+
+/// Adds the message that basic.get has returned to its span.
+pub(super) fn received(span: &Span, delivery: &proto::Delivery) {
+    if span.is_disabled() {
+        return;
+    }
+    let (key, tag) = (delivery.routing_key(), delivery.tag().number());
+    let id = delivery.message_id().unwrap_or_default();
+    span.record(
+        "messaging.rabbitmq.destination.routing_key",
+        unless_empty(&key),
+    );
+    span.record("messaging.rabbitmq.message.delivery_tag", tag);
+    span.record("messaging.message.id", unless_empty(&id));
+    #[cfg(feature = "opentelemetry")]
+    super::context::link_delivery(span, delivery);
 }
 
 /// The level of the spans for processing a delivery. With the feature `opentelemetry`, these spans link the
@@ -183,12 +264,15 @@ fn delivery_span(delivery: &proto::Delivery, queue: &ShortStr<'_>) -> Span {
         messaging.operation.name = "process",
         messaging.operation.r#type = "process",
         messaging.destination.name = %source,
-        messaging.rabbitmq.destination.routing_key = %OneLine(&routing_key),
+        messaging.destination.anonymous = is_anonymous(&source).then_some(true),
+        messaging.rabbitmq.destination.routing_key = unless_empty(&routing_key),
         messaging.rabbitmq.message.delivery_tag = delivery.tag().number(),
         messaging.message.id = properties.message_id.as_ref().map(id),
         messaging.message.conversation_id = properties.correlation_id.as_ref().map(id),
         messaging.message.body.size = delivery.body().len(),
         channel = delivery.tag().channel().number,
+        "error.type" = Empty,
+        otel.status_code = Empty,
     )
 }
 
@@ -219,23 +303,35 @@ pub(crate) fn settle_span(
         messaging.operation.name = operation,
         messaging.operation.r#type = "settle",
         messaging.destination.name = %source,
+        messaging.destination.anonymous = is_anonymous(&source).then_some(true),
+        messaging.rabbitmq.destination.routing_key = unless_empty(&routing_key),
         messaging.rabbitmq.message.delivery_tag = delivery.tag().number(),
-        messaging.message.id = properties.message_id.as_ref().map(|id| tracing::field::display(OneLine(id))),
+        messaging.message.id = properties.message_id.as_ref().and_then(unless_empty),
+        messaging.message.conversation_id = properties.correlation_id.as_ref().and_then(unless_empty),
+        "error.type" = Empty,
+        otel.status_code = Empty,
     )
 }
 
 /// Returns the name of a span. Omits a destination with a server-generated name, to keep the number of distinct span
 /// names small.
 fn name(operation: &str, destination: &dyn fmt::Display) -> String {
-    let destination = destination.to_string();
-    let is_temporary = |prefix| destination.contains(prefix);
-    match ["amq.gen-", "amq.rabbitmq.reply-to"]
-        .into_iter()
-        .any(is_temporary)
-    {
+    match is_anonymous(destination) {
         true => operation.to_owned(),
         false => format!("{operation} {destination}"),
     }
+}
+
+/// Whether the destination has a name that the server has generated.
+fn is_anonymous(destination: &dyn fmt::Display) -> bool {
+    let destination = destination.to_string();
+    ["amq.gen-", "amq.rabbitmq.reply-to"]
+        .into_iter()
+        .any(|prefix| destination.contains(prefix))
+}
+
+fn unless_empty(text: &ShortStr<'_>) -> Option<impl tracing::Value> {
+    (!text.is_empty()).then(|| tracing::field::display(OneLine(text)))
 }
 
 /// The destination of a message, shown as `exchange:routing_key`. Empty parts are omitted.

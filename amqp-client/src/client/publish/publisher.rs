@@ -465,10 +465,19 @@ impl Publisher {
         let renamed = self.client.topology.rename(publication);
         let publication = renamed.ok_or(FailureReason::NotSent(NotSentReason::Disconnected))?;
         match timeout_at(until, channel.publish_again(publication)).await {
-            Ok(Ok(confirm)) => Ok(confirm),
+            Ok(Ok(confirm)) => Ok(confirm.needed()),
             Ok(Err(error)) => Err(not_sent(error.reason, channel, &error.publication)),
             Err(_) => Err(no_room(channel)),
         }
+    }
+}
+
+/// Leaves out the default headers, whose values can be secrets.
+impl std::fmt::Debug for Publisher {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Publisher")
+            .field("deadline", &self.options.deadline)
+            .finish_non_exhaustive()
     }
 }
 
