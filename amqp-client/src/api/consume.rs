@@ -87,7 +87,7 @@ impl Consume {
     }
 
     /// Turns acks off, so the server removes each message as soon as it is sent. Messages can be lost if the connection
-    /// fails.
+    /// fails. With a stream, RabbitMQ closes the connection (540).
     pub fn no_ack(mut self) -> Self {
         self.method.no_ack = true;
         self
@@ -95,6 +95,7 @@ impl Consume {
 
     /// Limits the unsettled deliveries of this consumer (basic.qos). The broker sends more when some of them are acked,
     /// requeued or rejected. Default: 100. A value of 0 means no limit. Consumers without acks have no limit.
+    /// A stream refuses 0 (406).
     ///
     /// The client buffers deliveries up to this limit, regardless of their size. Choose a small limit for a slow
     /// consumer of large messages.
@@ -105,6 +106,10 @@ impl Consume {
 
     /// Requests exclusive access to the queue. Starting the consumer fails if the queue already has a consumer. While
     /// this consumer exists, the broker refuses other consumers.
+    ///
+    /// **Only classic queues do that.** Quorum queues and streams ignore the flag, and report no error. For a quorum
+    /// queue, use a [single active consumer](crate::QueueDeclare::single_active_consumer). `Client::consume` logs a
+    /// warning if it knows the queue to be a stream, or finds that it already has a consumer.
     pub fn exclusive(mut self) -> Self {
         self.method.exclusive = true;
         self
@@ -117,7 +122,8 @@ impl Consume {
     }
 
     /// Sets the priority of the consumer (RabbitMQ: `x-priority`). Lower-priority consumers get messages only while all
-    /// higher-priority consumers are at their prefetch limit. The priority may be negative. Default: 0.
+    /// higher-priority consumers are at their prefetch limit. The priority may be negative. Default: 0. A stream
+    /// refuses a consumer with a priority (406).
     pub fn priority(self, priority: i32) -> Self {
         self.argument(short!("x-priority"), priority)
     }
@@ -352,5 +358,14 @@ impl Stream for Consumer {
 impl Drop for Consumer {
     fn drop(&mut self) {
         self.core.drop_consumer(self.id);
+    }
+}
+
+impl std::fmt::Debug for Consumer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Consumer")
+            .field("queue", &self.queue)
+            .field("tag", &self.tag)
+            .finish_non_exhaustive()
     }
 }

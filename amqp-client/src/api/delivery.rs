@@ -12,8 +12,15 @@ use crate::error::UsageError;
 use crate::message::Message;
 use crate::proto::{self, DeliveryTag, Settle};
 
-/// A message from a queue. It derefs to [`proto::Delivery`], which provides the body, properties, exchange and routing
-/// key.
+/// A message that a [`Channel`](crate::Channel) has received. It derefs to [`proto::Delivery`], which provides the
+/// body, properties, exchange and routing key.
+///
+/// The subscriptions, workers and servers of a `Client` hand out another type,
+#[cfg_attr(
+    feature = "client",
+    doc = "[`client::Delivery`](crate::client::Delivery)."
+)]
+#[cfg_attr(not(feature = "client"), doc = "`client::Delivery`.")]
 ///
 /// A delivery must be [acked](Self::ack), [requeued](Self::requeue) or [rejected](Self::reject), unless it was consumed
 /// without acks. Dropping a delivery does not settle it: the broker keeps the message, and delivers it again after the
@@ -133,6 +140,23 @@ impl Delivery {
     #[cfg(feature = "client")]
     pub(crate) fn message_mut(&mut self) -> &mut proto::Delivery {
         &mut self.message
+    }
+
+    /// Makes the drop do nothing.
+    #[cfg(feature = "client")]
+    pub(crate) fn disarm(&mut self) {
+        *self.settled.get_mut() = true;
+    }
+
+    /// Returns a copy without the body, whose drop takes the place of this delivery's drop.
+    #[cfg(feature = "client")]
+    pub(crate) fn detach(&self) -> Delivery {
+        Delivery {
+            message: self.message.without_body(),
+            core: self.core.clone(),
+            on_drop: self.on_drop,
+            settled: self.settled.swap(true, Ordering::Relaxed).into(),
+        }
     }
 
     /// Returns a handle that can settle the delivery but does not hold the message. After this call, dropping the

@@ -168,3 +168,11 @@ impl<'c> NoWait<'c> {
         Consumer::start_no_wait(self.core, consume)
     }
 }
+
+impl std::fmt::Debug for NoWait<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("NoWait")
+            .field("channel", &self.core.id().number)
+            .finish_non_exhaustive()
+    }
+}

@@ -50,3 +50,11 @@ impl Drop for Returns {
         }
     }
 }
+
+impl std::fmt::Debug for Returns {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Returns")
+            .field("channel", &self.core.id().number)
+            .finish_non_exhaustive()
+    }
+}

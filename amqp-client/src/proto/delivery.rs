@@ -10,6 +10,8 @@ use bytes::Bytes;
 
 use super::ids::{ChannelId, ConsumerId};
 use crate::message::Message;
+#[cfg(feature = "client")]
+use crate::message::Publication;
 
 /// Identifies a delivery in an ack, nack or reject. A tag is valid only on the channel that received the delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -115,6 +117,37 @@ impl Delivery {
         Delivery::new(tag, redelivered, content.map(|_| ()))
     }
 
+    /// Creates a delivery that no channel has received. No channel accepts its tag.
+    #[cfg(feature = "client")]
+    pub(crate) fn made_up(
+        publication: &Publication,
+        redelivered: bool,
+    ) -> Result<Self, amqp_codec::EncodeError> {
+        let Publication {
+            exchange,
+            routing_key,
+            message,
+        } = publication;
+        let strings = [exchange.as_bytes(), routing_key.as_bytes()];
+        let content = Content::new((), &strings, &message.properties(), message.body().clone())?;
+        let channel = ChannelId {
+            connection: u64::MAX,
+            incarnation: 0,
+            number: 0,
+        };
+        let tag = DeliveryTag { channel, tag: 1 };
+        Ok(Delivery::new(tag, redelivered, content))
+    }
+
+    /// Returns a copy that does not keep the body in memory.
+    #[cfg(feature = "client")]
+    pub(crate) fn without_body(&self) -> Self {
+        let strings = [EXCHANGE, ROUTING_KEY].map(|index| self.content.string(index));
+        let content = Content::new((), &strings, &self.properties(), Bytes::new());
+        let content = content.unwrap_or_else(|_| self.content.clone());
+        Delivery::new(self.tag, self.redelivered, content)
+    }
+
     /// The tag that identifies the delivery in an ack, nack or reject.
     pub fn tag(&self) -> DeliveryTag {
         self.tag
@@ -163,6 +196,16 @@ impl Delivery {
     pub fn header(&self, name: impl AsRef<[u8]>) -> Option<Value<'_>> {
         let properties = self.content.raw_properties();
         properties.header(name.as_ref(), &Limits::default())
+    }
+
+    /// Like [`header`](Self::header), for a header whose value is text: a string or a byte array in UTF-8. Returns
+    /// `None` for any other value.
+    pub fn header_str(&self, name: impl AsRef<[u8]>) -> Option<&str> {
+        let value = self.header(name)?;
+        // The value lends its bytes only for its own lifetime, but they are a part of the encoded properties.
+        let (text, encoded) = (value.as_bytes()?, self.content.encoded_properties());
+        let start = text.as_ptr().addr().checked_sub(encoded.as_ptr().addr())?;
+        std::str::from_utf8(encoded.get(start..)?.get(..text.len())?).ok()
     }
 
     /// Returns the properties, which are decoded again on each call. If you need only the message id or one header,
@@ -300,11 +343,22 @@ impl fmt::Debug for Delivery {
 /// Support for JSON bodies.
 #[cfg(feature = "serde")]
 impl Delivery {
-    /// Decodes the body as JSON. The content type is ignored.
+    /// Decodes the body as JSON in UTF-8, with or without a byte order mark. The content type is ignored.
     ///
     /// # Errors
-    /// The body is not JSON, or does not match the type `T`.
+    /// The body is not JSON, is in another encoding such as UTF-16, or does not match the type `T`.
     pub fn json<'a, T: serde::Deserialize<'a>>(&'a self) -> Result<T, serde_json::Error> {
-        serde_json::from_slice(self.body())
+        // JSON begins with an ASCII character and never contains a zero byte, so the zeros tell the encoding.
+        let encoding = match self.body() {
+            [0xEF, 0xBB, 0xBF, json @ ..] => return serde_json::from_slice(json),
+            [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => "UTF-32",
+            [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => "UTF-16",
+            [b'\t'..=b'{', 0, 0, 0, ..] | [0, 0, 0, b'\t'..=b'{', 0, 0, ..] => "UTF-32",
+            [b'\t'..=b'{', 0, ..] | [0, b'\t'..=b'{', ..] => "UTF-16",
+            json => return serde_json::from_slice(json),
+        };
+        Err(serde::de::Error::custom(format_args!(
+            "the body seems to be in {encoding}: the publisher must encode JSON as UTF-8"
+        )))
     }
 }

@@ -10,7 +10,7 @@ use amqp_client::{
 };
 use amqp_tests::Version;
 use futures_util::SinkExt;
-use opentelemetry::trace::{SpanKind, TracerProvider};
+use opentelemetry::trace::{SpanKind, Status, TracerProvider};
 use opentelemetry::{Value, global};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::{InMemorySpanExporter, SdkTracerProvider, SpanData};
@@ -96,6 +96,73 @@ async fn a_message_keeps_the_trace_that_it_has() {
     let messages = broker.queue("work").messages();
     let headers = format!("{:?}", messages[0].headers());
     assert!(headers.contains(context), "{headers}");
+
+    let delivery = client.get("work").await.unwrap().unwrap();
+    drop(delivery.process_span());
+    let spans = exporter.get_finished_spans().unwrap();
+    for (name, kind) in [
+        ("publish work", SpanKind::Client),
+        ("get work", SpanKind::Client),
+        ("process work", SpanKind::Consumer),
+    ] {
+        let span = spans.iter().find(|span| span.name == name).unwrap();
+        let links: Vec<String> = (span.links.iter())
+            .map(|link| link.span_context.span_id().to_string())
+            .collect();
+        assert_eq!(links, ["b7ad6b7169203331"], "{name}");
+        assert_eq!(span.span_kind, kind, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn exactly_the_failed_operations_have_the_status_error() {
+    let exporter = InMemorySpanExporter::default();
+    let _guard = record(&exporter, LevelFilter::TRACE);
+    let (broker, client) = stage().await;
+    // The second message finds no room at first, which is no failure.
+    let narrow = client.publisher().in_flight(1, 100);
+    let publish = || narrow.publish("", "work", message("tea"));
+    publish().await.unwrap();
+    tokio::try_join!(publish(), publish()).unwrap();
+    let unroutable = narrow.publish("", "nowhere", message("tea"));
+    unroutable.await.unwrap_err();
+    broker.queue("lost").declare();
+    let lost = broker.on_publish("lost").lose().always();
+    let mut batch = narrow.batch();
+    batch.add("", "lost", message("tea"));
+    tokio::select! {
+        _ = batch.commit() => unreachable!(),
+        _ = lost.wait_until_applied(1) => {}
+    }
+    client.get("missing").await.unwrap_err();
+
+    let mut subscription = consume(&client, "work").await;
+    for settle in [Delivery::ack, Delivery::reject] {
+        let delivery = next(&mut subscription).await;
+        delivery.process_span().in_scope(|| settle(&delivery));
+    }
+    let late = next(&mut subscription).await;
+    reconnected(&client, || cut(&broker)).await;
+    late.ack();
+
+    let mut failed: Vec<String> = Vec::new();
+    for span in exporter.get_finished_spans().unwrap() {
+        if attribute(&span, "messaging.operation.type").is_some() {
+            let kind = attribute(&span, "error.type");
+            assert_eq!(kind.is_none(), span.status == Status::Unset, "{span:?}");
+            failed.extend(kind.map(|kind| format!("{}: {kind}", span.name)));
+        }
+    }
+    assert_eq!(
+        failed,
+        [
+            "publish nowhere: returned",
+            "publish lost: unknown",
+            "get missing: ChannelClosed",
+            "process work: rejected",
+            "ack work: comes_again",
+        ]
+    );
 }
 
 /// Passes the spans of this thread to the exporter.
@@ -214,7 +281,7 @@ async fn one_trace(broker: SocketAddr) {
             );
         }
     }
-    for span in [publish, process] {
+    for span in [publish, process, ack] {
         let (key, id) = (
             "messaging.rabbitmq.destination.routing_key",
             "messaging.message.conversation_id",

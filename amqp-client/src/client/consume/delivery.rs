@@ -1,5 +1,10 @@
 //! A message that the application holds, and the ways to settle it.
 
+mod acker;
+mod builder;
+mod progress;
+mod received;
+
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -8,18 +13,26 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use amqp_codec::ShortStr;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::time::Instant;
 
-use super::life::{Life, Phase};
+pub use self::acker::Acker;
+pub use self::builder::DeliveryBuilder;
+use self::progress::{Fate, Progress};
+pub use self::progress::{Settled, Verdict};
+use self::received::Received;
 use super::source::{Source, Taken};
+use crate::client::observe::metrics::Failure;
+use crate::client::observe::trace::fail_process_span;
 use crate::client::session::shared::Shared;
-use crate::driver::{process_span, settle_span};
-use crate::error::OneLine;
-use crate::{api, proto};
+use crate::driver::process_span;
+use crate::message::Message;
+use crate::proto;
 
-/// A message from a queue. Settle it with [`ack`](Self::ack), [`requeue`](Self::requeue),
-/// [`requeue_as_failed`](Self::requeue_as_failed) or [`reject`](Self::reject). A message from a stream can only be
-/// acked. `Delivery` dereferences to [`proto::Delivery`], which provides the body and the properties.
+/// A message that a [`Client`](crate::Client) has received. Settle it with [`ack`](Self::ack),
+/// [`requeue`](Self::requeue), [`requeue_as_failed`](Self::requeue_as_failed) or [`reject`](Self::reject). A message
+/// from a stream can only be acked. `Delivery` dereferences to [`proto::Delivery`], which provides the body and the
+/// properties.
+///
+/// The consumers of a [`Channel`](crate::Channel) hand out another type, [`amqp_client::Delivery`](crate::Delivery).
 ///
 /// Dropping a delivery does not settle it. The broker keeps the message for this consumer, and delivers it again after
 /// the channel has closed. When such messages fill the prefetch limit, the subscription is
@@ -27,73 +40,32 @@ use crate::{api, proto};
 /// that, except on a stream.
 #[must_use = "a delivery stays with this consumer until it is settled"]
 pub struct Delivery {
-    message: api::Delivery,
-    /// The offset, if the message is from a stream.
-    offset: Option<u64>,
-    source: Arc<Source>,
-    client: Arc<Shared>,
-    since: Instant,
-    fate: Mutex<Fate>,
-    /// See [`keep_if_from_stream`](Self::keep_if_from_stream).
-    is_kept: bool,
+    origin: Origin,
+    keeper: Mutex<Keeper>,
     attempt: AtomicU32,
 }
 
-/// The result of an ack, requeue or reject. The program does not need to treat any variant as an error.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Settled {
-    /// The ack or nack is on its way to the broker. If the connection is lost or the delivery times out before it
-    /// arrives, the broker redelivers the message.
-    Sent,
-    /// The call came too late: the channel of the delivery has closed, or RabbitMQ 4.3 or later has cancelled its
-    /// consumer. If the queue still exists, the message is delivered again, perhaps to another consumer.
-    ComesAgain,
-    /// Nothing was sent, because the delivery was already settled or needs no ack.
-    NotOutstanding,
-    /// Nothing was sent, because a stream cannot requeue or reject. The message stays in the stream. The subscription
-    /// moves past it when the delivery is acked or dropped.
-    Unsupported,
+enum Origin {
+    Broker(Received),
+    Builder(proto::Delivery),
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verdict {
-    Ack,
-    Requeue,
-    RequeueAsFailed,
-    Reject,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
-    Held { on_drop: Option<Verdict> },
-    Settled(Verdict),
-    TakenBack,
+/// Who keeps the progress of a delivery. It moves to the heap only when an acker needs it.
+enum Keeper {
+    Itself(Progress),
+    Acker(Acker),
 }
 
 impl Delivery {
-    pub(super) fn new(client: Arc<Shared>, source: Arc<Source>, (message, offset): Taken) -> Self {
-        client
-            .recorder
-            .deliver(message.redelivered(), source.needs_acks());
-        let fate = if source.needs_acks() {
-            let requeues = source.consume.requeue_dropped && !source.is_stream();
-            Fate::Held {
-                on_drop: requeues.then_some(Verdict::Requeue),
-            }
-        } else {
-            source.move_past(offset);
-            source.life(Life::release);
-            Fate::Settled(Verdict::Ack)
-        };
+    pub(super) fn new(client: Arc<Shared>, source: Arc<Source>, taken: Taken) -> Self {
+        let (received, fate) = Received::new(client, source, taken);
+        Delivery::from_parts(Origin::Broker(received), Progress::new(fate))
+    }
+
+    fn from_parts(origin: Origin, progress: Progress) -> Self {
         Delivery {
-            message,
-            offset,
-            source,
-            client,
-            since: Instant::now(),
-            fate: Mutex::new(fate),
-            is_kept: false,
+            origin,
+            keeper: Mutex::new(Keeper::Itself(progress)),
             attempt: AtomicU32::new(1),
         }
     }
@@ -106,7 +78,9 @@ impl Delivery {
     /// Acks a message that the application had already processed, and counts it in
     /// [`Metrics::duplicates`](crate::client::Metrics::duplicates).
     pub fn ack_duplicate(&self) -> Settled {
-        self.client.recorder.duplicate();
+        if let Some(received) = self.received() {
+            received.client.recorder.duplicate();
+        }
         self.ack()
     }
 
@@ -129,6 +103,15 @@ impl Delivery {
         self.settle(Verdict::Reject)
     }
 
+    /// How the delivery was settled, by itself or by an [`Acker`]. `None` if it is not settled, or if the call came
+    /// [too late](Settled::ComesAgain). A delivery that needs no ack counts as acked.
+    pub fn verdict(&self) -> Option<Verdict> {
+        self.progress(|progress| match progress.fate {
+            Fate::Settled(verdict) => Some(verdict),
+            Fate::Held { .. } | Fate::TakenBack => None,
+        })
+    }
+
     /// The number of this attempt of a [`Worker`](crate::client::Worker) to handle the message: 1 at first, 2 for the
     /// first retry, and so on. A redelivery by the broker does not count. Outside a worker it is 1.
     pub fn attempt(&self) -> u32 {
@@ -136,157 +119,142 @@ impl Delivery {
     }
 
     /// Creates a span for processing the message. With the feature `opentelemetry`, the span belongs to the trace in
-    /// which the message was published.
+    /// which the message was published. A requeue or reject inside the span gives it the status `Error`.
     pub fn process_span(&self) -> tracing::Span {
-        process_span(&self.message, self.queue())
+        match self.received() {
+            Some(received) => process_span(self, received.queue()),
+            None => process_span(self, &ShortStr::EMPTY),
+        }
     }
 
-    /// Consumes the delivery and returns its body. The delivery cannot be settled afterwards, so this method is meant
-    /// for consumers that do not send acks.
+    /// Consumes the delivery and returns its body. Only an [`Acker`] can settle the delivery afterwards, so use
+    /// [`into_parts`](Self::into_parts) unless the consumer sends no acks.
     pub fn into_body(mut self) -> Bytes {
-        if let Fate::Held { on_drop } = self.fate.get_mut() {
+        if let Keeper::Itself(progress) = self.keeper.get_mut()
+            && let Fate::Held { on_drop } = &mut progress.fate
+        {
             on_drop.take_if(|verdict| *verdict == Verdict::Requeue);
         }
-        drop(self.message.acker());
-        self.message.message_mut().take_body()
+        if let Origin::Broker(received) = &mut self.origin {
+            received.message.disarm();
+        }
+        self.message_mut().take_body()
     }
 
     /// Whether the message is still the application's to settle.
     pub(super) fn is_outstanding(&self) -> bool {
-        let is_held = matches!(*self.fate.lock(), Fate::Held { .. });
-        is_held && (self.is_kept || !self.source.is_revoked())
+        let Progress { fate, is_kept, .. } = self.progress(|progress| *progress);
+        let is_revoked = self.received().is_some_and(|it| it.source.is_revoked());
+        matches!(fate, Fate::Held { .. }) && (is_kept || !is_revoked)
     }
 
     /// Makes the holder responsible for a message from a stream, even after its consumer has ended. The subscription
     /// does not deliver it again.
     pub(super) fn keep_if_from_stream(&mut self) {
-        self.source.move_past(self.offset);
-        self.is_kept = self.is_from_stream();
+        if let Some(received) = self.received().filter(|it| it.source.is_stream()) {
+            received.move_past();
+            self.progress(|progress| progress.is_kept = true);
+        }
     }
 
     /// Leaves the message to another consumer. A stream has none that would get it.
     pub(super) fn give_up(&self) {
-        if self.requeue() == Settled::Unsupported {
-            self.client.report_loss(self.queue(), Some(1));
+        if self.requeue() == Settled::Unsupported
+            && let Some(received) = self.received()
+        {
+            received.client.report_loss(received.queue(), Some(1));
         }
     }
 
     pub(in crate::client) fn was_requeued(&self) -> bool {
         matches!(
-            *self.fate.lock(),
-            Fate::Settled(Verdict::Requeue | Verdict::RequeueAsFailed)
+            self.verdict(),
+            Some(Verdict::Requeue | Verdict::RequeueAsFailed)
         )
     }
 
     pub(super) fn is_from_stream(&self) -> bool {
-        self.source.is_stream()
+        self.received().is_some_and(|it| it.source.is_stream())
     }
 
+    /// Begins an attempt. The failure of an earlier one is forgotten.
     pub(super) fn set_attempt(&self, attempt: u32) {
         self.attempt.store(attempt, Ordering::Relaxed);
+        self.progress(|progress| progress.failure = None);
     }
 
-    /// Records that the handler has failed. `kind` is one of a few fixed words.
-    pub(in crate::client) fn record_failure(&self, _kind: &'static str) {}
+    /// Records that the handler has failed. `kind` is "error", "panic" or "timeout". The metrics and the process span
+    /// show the failure once the delivery is settled, because a retry in place can still succeed.
+    pub(in crate::client) fn record_failure(&self, kind: &'static str) {
+        let failure = Failure::named(kind);
+        if self.progress(|progress| progress.fail(failure)) {
+            fail_process_span(failure);
+        }
+    }
 
     pub(super) fn set_route(&mut self, exchange: &ShortStr<'_>, routing_key: &ShortStr<'_>) {
-        self.message.message_mut().set_route(exchange, routing_key);
+        self.message_mut().set_route(exchange, routing_key);
     }
 
-    fn queue(&self) -> &ShortStr<'static> {
-        &self.source.consume.method.queue
+    fn received(&self) -> Option<&Received> {
+        match &self.origin {
+            Origin::Broker(received) => Some(received),
+            Origin::Builder(_) => None,
+        }
+    }
+
+    fn message_mut(&mut self) -> &mut proto::Delivery {
+        match &mut self.origin {
+            Origin::Broker(received) => received.message.message_mut(),
+            Origin::Builder(message) => message,
+        }
+    }
+
+    /// Reads or changes the progress, under its lock.
+    fn progress<R>(&self, step: impl FnOnce(&mut Progress) -> R) -> R {
+        match &mut *self.keeper.lock() {
+            Keeper::Itself(progress) => step(progress),
+            Keeper::Acker(acker) => acker.0.progress(step),
+        }
     }
 
     fn settle(&self, verdict: Verdict) -> Settled {
-        let operation = match verdict {
-            Verdict::Ack => "ack",
-            Verdict::Requeue | Verdict::RequeueAsFailed => "requeue",
-            Verdict::Reject => "reject",
-        };
-        let _span = settle_span(&self.message, self.queue(), operation).entered();
-        if let Err(settled) = self.claim(verdict) {
-            if settled == Settled::Unsupported {
-                tracing::warn!(queue = %OneLine(self.queue()), offset = self.offset, "a stream cannot {operation} a message");
+        let is_from_stream = self.is_from_stream();
+        let claimed = self.progress(|progress| progress.claim(verdict, is_from_stream));
+        if let Some(failure) = claimed.ok().and_then(|progress| progress.failure) {
+            fail_process_span(failure);
+        }
+        match (self.received(), claimed) {
+            (Some(received), Ok(progress)) => {
+                let settled = received.settle(verdict, progress);
+                if settled == Settled::ComesAgain {
+                    self.progress(|progress| progress.fate = Fate::TakenBack);
+                }
+                settled
             }
-            return settled;
+            (Some(received), Err(Settled::Unsupported)) => received.refuse(verdict),
+            (None, Ok(_)) => Settled::Sent,
+            (_, Err(settled)) => settled,
         }
-        let settled = if self.send(verdict) {
-            self.source.move_past(self.offset);
-            Settled::Sent
-        } else if self.is_kept {
-            Settled::NotOutstanding
-        } else {
-            *self.fate.lock() = Fate::TakenBack;
-            self.client.count_late_settlement();
-            Settled::ComesAgain
-        };
-        self.client.recorder.settle(self.since.elapsed());
-        // This comes last, because the owner may cancel the consumer and close the channel at once.
-        self.source.life(|life| {
-            life.has_acked |= (verdict, settled) == (Verdict::Ack, Settled::Sent);
-            life.release();
-        });
-        settled
-    }
-
-    /// The first verdict that the queue supports is final. Fails with the result for any other.
-    fn claim(&self, verdict: Verdict) -> Result<(), Settled> {
-        let mut fate = self.fate.lock();
-        match &mut *fate {
-            Fate::Settled(_) => Err(Settled::NotOutstanding),
-            Fate::TakenBack => Err(Settled::ComesAgain),
-            Fate::Held { on_drop } if verdict != Verdict::Ack && self.is_from_stream() => {
-                *on_drop = Some(Verdict::Ack);
-                Err(Settled::Unsupported)
-            }
-            Fate::Held { .. } => {
-                *fate = Fate::Settled(verdict);
-                Ok(())
-            }
-        }
-    }
-
-    /// Returns whether the verdict was sent.
-    fn send(&self, verdict: Verdict) -> bool {
-        let Delivery {
-            source, message, ..
-        } = self;
-        if source.is_revoked() {
-            // The broker does not say which deliveries have timed out. The requeue makes `ComesAgain` true for all.
-            let _ = message.requeue();
-            return false;
-        }
-        // Otherwise the ack would fetch the next message, and the next single active consumer would overtake that one.
-        if source.consume.prefetch == 1
-            && matches!(verdict, Verdict::Ack | Verdict::Reject)
-            && source.life(|life| life.phase() == Phase::Draining)
-        {
-            source.cancel();
-        }
-        let sent = match verdict {
-            Verdict::Ack => message.ack(),
-            Verdict::Requeue => message.requeue(),
-            Verdict::RequeueAsFailed => message.requeue_as_failed(),
-            Verdict::Reject => message.reject(),
-        };
-        sent.is_ok()
     }
 }
 
 impl Drop for Delivery {
     fn drop(&mut self) {
-        let fate = *self.fate.get_mut();
-        match fate {
-            Fate::Held {
-                on_drop: Some(verdict),
-            } if self.is_outstanding() => _ = self.settle(verdict),
-            Fate::Held { .. } => {
-                if !self.source.life(Life::abandon) {
-                    self.client.recorder.taken_back(1);
-                }
-                self.source.life(Life::release);
+        let (Keeper::Itself(progress), Origin::Broker(received)) =
+            (self.keeper.get_mut(), &mut self.origin)
+        else {
+            return;
+        };
+        let (Fate::Held { on_drop }, failure) = (progress.fate, progress.failure) else {
+            // This may be the copy in an acker, which has not seen the settlement.
+            return received.message.disarm();
+        };
+        match on_drop {
+            Some(verdict) if progress.is_kept || !received.source.is_revoked() => {
+                self.settle(verdict);
             }
-            Fate::Settled(_) | Fate::TakenBack => {}
+            Some(_) | None => received.abandon(failure.unwrap_or(Failure::Abandoned)),
         }
     }
 }
@@ -295,12 +263,29 @@ impl Deref for Delivery {
     type Target = proto::Delivery;
 
     fn deref(&self) -> &proto::Delivery {
-        &self.message
+        match &self.origin {
+            Origin::Broker(received) => &received.message,
+            Origin::Builder(message) => message,
+        }
     }
 }
 
 impl fmt::Debug for Delivery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.message.fmt(f)
+        (**self).fmt(f)
+    }
+}
+
+/// Converts a delivery into a message that can be published again. See [`proto::Delivery`] for details.
+impl From<&Delivery> for Message {
+    fn from(delivery: &Delivery) -> Self {
+        Message::from(&**delivery)
+    }
+}
+
+/// Converts the delivery that a handler gets.
+impl From<&Arc<Delivery>> for Message {
+    fn from(delivery: &Arc<Delivery>) -> Self {
+        Message::from(&**delivery)
     }
 }

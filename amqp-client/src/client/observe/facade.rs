@@ -5,7 +5,7 @@ use std::time::Duration;
 use metrics::{Counter, Gauge, Histogram, Unit};
 use parking_lot::Mutex;
 
-use super::metrics::{Ending, Metrics, Outcomes};
+use super::metrics::{Ending, Failure, Metrics};
 
 /// The handles of the metrics that a client exports. Counters and gauges are reported as increments, so that the
 /// installed recorder holds the sum over all clients.
@@ -13,32 +13,29 @@ pub(in crate::client) struct Facade {
     reported: Mutex<Metrics>,
     counters: Vec<(Counter, Read<u64>)>,
     gauges: Vec<(Gauge, Read<f64>)>,
-    failures: Vec<Failure>,
+    failures: Vec<FailedPublishes>,
     latency: Histogram,
     processing: Histogram,
+    failed_processing: Vec<(Failure, Histogram)>,
 }
 
 /// The metrics of the failed publishes that share an `error.type` label.
-struct Failure {
+struct FailedPublishes {
     ending: Ending,
-    count: Counter,
+    /// `None` if the message has not left the client. The conventions forbid to count it as sent.
+    sent: Option<Counter>,
     duration: Histogram,
 }
 
 const SENT: &str = "messaging.client.sent.messages";
+const CONSUMED: &str = "messaging.client.consumed.messages";
 const LATENCY: &str = "messaging.client.operation.duration";
 const PROCESSING: &str = "messaging.process.duration";
 
 type Read<T> = fn(&Metrics) -> T;
 type MetricDefinition<T> = (&'static str, Unit, &'static str, Read<T>);
 
-const COUNTERS: [MetricDefinition<u64>; 7] = [
-    (
-        "messaging.client.consumed.messages",
-        Unit::Count,
-        "Messages that were delivered",
-        |it| it.delivered,
-    ),
+const COUNTERS: [MetricDefinition<u64>; 6] = [
     (
         "amqp_client.redelivered",
         Unit::Count,
@@ -106,12 +103,13 @@ const GAUGES: [MetricDefinition<f64>; 4] = [
 ];
 
 /// The ways in which a publish can fail, each with its `error.type` label.
-const FAILURES: [(Ending, &str); 6] = [
+const FAILURES: [(Ending, &str); 7] = [
     (Ending::Unroutable, "unroutable"),
     (Ending::Rejected, "rejected"),
     (Ending::Unknown, "unknown"),
     (Ending::NotSent, "not_sent"),
     (Ending::Invalid, "invalid"),
+    (Ending::Refused, "invalid"),
     (Ending::Abandoned, "abandoned"),
 ];
 
@@ -120,8 +118,9 @@ impl Facade {
         metrics::describe_counter!(
             SENT,
             Unit::Count,
-            "Completed publishes; error.type is set if the publish failed or its outcome is unknown"
+            "Messages that were sent; error.type is set if the publish failed or its outcome is unknown"
         );
+        metrics::describe_counter!(CONSUMED, Unit::Count, "Messages that were delivered");
         metrics::describe_histogram!(
             LATENCY,
             Unit::Seconds,
@@ -130,20 +129,32 @@ impl Facade {
         metrics::describe_histogram!(
             PROCESSING,
             Unit::Seconds,
-            "The time until a delivery was settled"
+            "The time until a delivery was settled or dropped; error.type is set if it was not processed"
         );
         let system = ("messaging.system", "rabbitmq");
-        let send = [system, ("messaging.operation.name", "publish")];
-        let sent = metrics::counter!(SENT, &send);
-        let mut counters: Vec<(_, Read<u64>)> =
-            vec![(sent, |it| it.published.confirmed + it.published.sent)];
+        let [publish, consume, process] =
+            ["publish", "consume", "process"].map(|name| ("messaging.operation.name", name));
+        let send = ("messaging.operation.type", "send");
+        let mut counters: Vec<(Counter, Read<u64>)> = vec![
+            (metrics::counter!(SENT, &[system, publish]), |it| {
+                it.published.confirmed + it.published.sent
+            }),
+            (metrics::counter!(CONSUMED, &[system, consume]), |it| {
+                it.delivered
+            }),
+        ];
         let failures = FAILURES.map(|(ending, name)| {
-            let labels = [send[0], send[1], ("error.type", name)];
-            Failure {
+            let error = ("error.type", name);
+            let was_sent = !matches!(ending, Ending::NotSent | Ending::Invalid);
+            FailedPublishes {
                 ending,
-                count: metrics::counter!(SENT, &labels),
-                duration: metrics::histogram!(LATENCY, &labels),
+                sent: was_sent.then(|| metrics::counter!(SENT, &[system, publish, error])),
+                duration: metrics::histogram!(LATENCY, &[system, publish, send, error]),
             }
+        });
+        let failed_processing = Failure::ALL.map(|failure| {
+            let labels = [system, process, ("error.type", failure.name())];
+            (failure, metrics::histogram!(PROCESSING, &labels))
         });
         for (name, unit, description, count) in COUNTERS {
             metrics::describe_counter!(name, unit, description);
@@ -158,11 +169,9 @@ impl Facade {
             counters,
             gauges: gauges.into(),
             failures: failures.into(),
-            latency: metrics::histogram!(LATENCY, &send),
-            processing: metrics::histogram!(
-                PROCESSING,
-                &[system, ("messaging.operation.name", "process")]
-            ),
+            latency: metrics::histogram!(LATENCY, &[system, publish, send]),
+            processing: metrics::histogram!(PROCESSING, &[system, process]),
+            failed_processing: failed_processing.into(),
         }
     }
 
@@ -178,12 +187,6 @@ impl Facade {
         for (counter, count) in &self.counters {
             counter.increment(count(&metrics).saturating_sub(count(&reported)));
         }
-        for Failure { ending, count, .. } in &self.failures {
-            let count_in = |mut published: Outcomes| *published.of(*ending);
-            count.increment(
-                count_in(metrics.published).saturating_sub(count_in(reported.published)),
-            );
-        }
         for (gauge, state) in &self.gauges {
             gauge.increment(state(&metrics) - state(&reported));
         }
@@ -198,10 +201,18 @@ impl Facade {
         let failure = self.failures.iter().find(|it| it.ending == ending);
         if let Some(failure) = failure {
             failure.duration.record(time);
+            if let Some(sent) = &failure.sent {
+                sent.increment(1);
+            }
         }
     }
 
-    pub(in crate::client) fn record_processing(&self, time: Duration) {
-        self.processing.record(time);
+    pub(in crate::client) fn record_processing(&self, time: Duration, failure: Option<Failure>) {
+        let Some(failure) = failure else {
+            return self.processing.record(time);
+        };
+        if let Some((_, failed)) = self.failed_processing.iter().find(|it| it.0 == failure) {
+            failed.record(time);
+        }
     }
 }

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use crate::client::publish::failure::FailureReason;
+use crate::error::UsageError;
 
 /// A snapshot of the metrics of a [`Client`](crate::client::Client). Counters and histograms cover the time since the client
 /// was created. Returned by [`Client::metrics`](crate::client::Client::metrics).
 ///
 /// With the `metrics` feature, the client also reports these numbers to the recorder of the `metrics` crate. Install
-/// the recorder before you create the client. Histogram samples are reported immediately. Counters and gauges are
-/// reported every five seconds, at each call of `Client::metrics`, and when the client closes.
+/// the recorder before you create the client. Histogram samples and failures are reported immediately. The other
+/// counters and the gauges are reported every five seconds, at each call of `Client::metrics`, and when the client
+/// closes.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Metrics {
@@ -78,8 +80,50 @@ pub(in crate::client) enum Ending {
     Rejected,
     Unknown,
     NotSent,
+    /// The client has refused to send the message.
     Invalid,
+    /// The broker has refused the message as invalid.
+    Refused,
     Abandoned,
+}
+
+/// Why a delivery was not processed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::client) enum Failure {
+    Error,
+    Panic,
+    Timeout,
+    Rejected,
+    Requeued,
+    Abandoned,
+}
+
+impl Failure {
+    pub(super) const ALL: [Failure; 6] = [
+        Failure::Error,
+        Failure::Panic,
+        Failure::Timeout,
+        Failure::Rejected,
+        Failure::Requeued,
+        Failure::Abandoned,
+    ];
+
+    pub(in crate::client) fn named(name: &str) -> Self {
+        let known = Failure::ALL.into_iter().find(|it| it.name() == name);
+        known.unwrap_or(Failure::Error)
+    }
+
+    /// The value of `error.type`.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Failure::Error => "error",
+            Failure::Panic => "panic",
+            Failure::Timeout => "timeout",
+            Failure::Rejected => "rejected",
+            Failure::Requeued => "requeued",
+            Failure::Abandoned => "abandoned",
+        }
+    }
 }
 
 impl From<&FailureReason> for Ending {
@@ -89,6 +133,7 @@ impl From<&FailureReason> for Ending {
             FailureReason::Rejected => Ending::Rejected,
             FailureReason::Unknown(_) => Ending::Unknown,
             FailureReason::NotSent(_) => Ending::NotSent,
+            FailureReason::Invalid(UsageError::ChannelClosed(_)) => Ending::Refused,
             FailureReason::Invalid(_) => Ending::Invalid,
         }
     }
@@ -110,7 +155,7 @@ impl Outcomes {
             Ending::Rejected => &mut self.rejected,
             Ending::Unknown => &mut self.unknown,
             Ending::NotSent => &mut self.not_sent,
-            Ending::Invalid => &mut self.invalid,
+            Ending::Invalid | Ending::Refused => &mut self.invalid,
             Ending::Abandoned => &mut self.abandoned,
         }
     }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 #[cfg(feature = "metrics")]
 use super::facade::Facade;
-use super::metrics::{Ending, Metrics};
+use super::metrics::{Ending, Failure, Metrics};
 
 pub(in crate::client) struct Recorder {
     state: Mutex<State>,
@@ -151,13 +151,21 @@ impl Recorder {
     }
 
     /// Records that the application has settled a delivery, and how long that took.
-    pub(in crate::client) fn settle(&self, processing: Duration) {
+    #[cfg_attr(not(feature = "metrics"), expect(unused_variables))]
+    pub(in crate::client) fn settle(&self, processing: Duration, failure: Option<Failure>) {
         let mut state = self.state.lock();
         state.metrics.unacked -= 1;
         state.metrics.processing.record(processing);
         drop(state);
         #[cfg(feature = "metrics")]
-        self.facade.record_processing(processing);
+        self.facade.record_processing(processing, failure);
+    }
+
+    /// Records that the application has dropped a delivery without settling it.
+    #[cfg_attr(not(feature = "metrics"), expect(unused_variables))]
+    pub(in crate::client) fn abandon(&self, processing: Duration, failure: Failure) {
+        #[cfg(feature = "metrics")]
+        self.facade.record_processing(processing, Some(failure));
     }
 
     /// Records that the broker has taken back deliveries that the application has dropped.

@@ -1,11 +1,11 @@
-//! Counts each publish and logs its outcome. The message body is never logged.
+//! Counts each publish and logs its outcome, and marks the spans of failures. The message body is never logged.
 
 use std::time::Duration;
 
 use amqp_codec::ShortStr;
-use tracing::Level;
+use tracing::{Level, Span};
 
-use super::metrics::Ending;
+use super::metrics::{Ending, Failure};
 use super::recorder::Publishing;
 use crate::client::publish::failure::{FailureReason, PublishFailure, Published};
 use crate::client::session::shared::Shared;
@@ -138,4 +138,19 @@ fn log(publication: &Publication, latency: Duration, outcome: Result<&str, &Fail
         Ok(outcome) => log!(DEBUG, "{outcome}"),
         Err(reason) => log!(WARN, reason = %Chain(reason), "not confirmed"),
     }
+}
+
+/// Marks the current span as failed, if it is the span of processing a delivery.
+pub(in crate::client) fn fail_process_span(failure: Failure) {
+    let span = Span::current();
+    if (span.metadata())
+        .is_some_and(|it| it.name() == "process" && it.target().starts_with("amqp_client::"))
+    {
+        fail_span(&span, failure.name());
+    }
+}
+
+pub(in crate::client) fn fail_span(span: &Span, kind: &'static str) {
+    span.record("error.type", kind);
+    span.record("otel.status_code", "error");
 }

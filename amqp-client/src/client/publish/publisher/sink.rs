@@ -177,3 +177,12 @@ impl Stream for PublishSink {
         }
     }
 }
+
+impl std::fmt::Debug for PublishSink {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PublishSink")
+            .field("in_flight", &self.running.len())
+            .field("unread", &self.outcomes.len())
+            .finish_non_exhaustive()
+    }
+}

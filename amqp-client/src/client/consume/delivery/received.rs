@@ -1,0 +1,153 @@
+//! What settling a delivery does to the broker, to its consumer and to the metrics.
+
+use std::sync::Arc;
+
+use amqp_codec::ShortStr;
+use tokio::time::Instant;
+use tracing::Span;
+
+use super::progress::{Fate, Progress, Settled, Verdict};
+use crate::api;
+use crate::client::consume::life::{Life, Phase};
+use crate::client::consume::source::{Source, Taken};
+use crate::client::observe::metrics::Failure;
+use crate::client::observe::trace::{fail_process_span, fail_span};
+use crate::client::session::shared::Shared;
+use crate::driver::settle_span;
+use crate::error::OneLine;
+
+/// A message from the broker. If it needs an ack, it counts as held until [`settle`](Self::settle) or
+/// [`abandon`](Self::abandon) is called on it or on a copy, once.
+pub(super) struct Received {
+    pub(super) message: api::Delivery,
+    /// The offset, if the message is from a stream.
+    offset: Option<u64>,
+    pub(super) source: Arc<Source>,
+    pub(super) client: Arc<Shared>,
+    since: Instant,
+}
+
+impl Received {
+    pub(super) fn new(
+        client: Arc<Shared>,
+        source: Arc<Source>,
+        (message, offset): Taken,
+    ) -> (Self, Fate) {
+        client
+            .recorder
+            .deliver(message.redelivered(), source.needs_acks());
+        let fate = if source.needs_acks() {
+            let requeues = source.consume.requeue_dropped && !source.is_stream();
+            Fate::Held {
+                on_drop: requeues.then_some(Verdict::Requeue),
+            }
+        } else {
+            source.move_past(offset);
+            source.life(Life::release);
+            Fate::Settled(Verdict::Ack)
+        };
+        let received = Received {
+            message,
+            offset,
+            source,
+            client,
+            since: Instant::now(),
+        };
+        (received, fate)
+    }
+
+    /// Returns a copy without the body.
+    pub(super) fn detach(&self) -> Self {
+        Received {
+            message: self.message.detach(),
+            source: self.source.clone(),
+            client: self.client.clone(),
+            ..*self
+        }
+    }
+
+    pub(super) fn queue(&self) -> &ShortStr<'static> {
+        &self.source.consume.method.queue
+    }
+
+    pub(super) fn move_past(&self) {
+        self.source.move_past(self.offset);
+    }
+
+    pub(super) fn settle(&self, verdict: Verdict, progress: Progress) -> Settled {
+        let span = self.span(verdict).entered();
+        let settled = if self.send(verdict) {
+            self.move_past();
+            Settled::Sent
+        } else if progress.is_kept {
+            Settled::NotOutstanding
+        } else {
+            fail_span(&span, "comes_again");
+            self.client.count_late_settlement();
+            Settled::ComesAgain
+        };
+        (self.client.recorder).settle(self.since.elapsed(), progress.failure);
+        // This comes last, because the owner may cancel the consumer and close the channel at once.
+        self.source.life(|life| {
+            life.has_acked |= (verdict, settled) == (Verdict::Ack, Settled::Sent);
+            life.release();
+        });
+        settled
+    }
+
+    /// Reports a verdict that a stream does not support.
+    pub(super) fn refuse(&self, verdict: Verdict) -> Settled {
+        let span = self.span(verdict).entered();
+        fail_span(&span, "unsupported");
+        let (queue, operation) = (OneLine(self.queue()), operation(verdict));
+        tracing::warn!(%queue, offset = self.offset, "a stream cannot {operation} a message");
+        Settled::Unsupported
+    }
+
+    pub(super) fn abandon(&self, failure: Failure) {
+        fail_process_span(failure);
+        self.client.recorder.abandon(self.since.elapsed(), failure);
+        if !self.source.life(Life::abandon) {
+            self.client.recorder.taken_back(1);
+        }
+        self.source.life(Life::release);
+    }
+
+    fn span(&self, verdict: Verdict) -> Span {
+        settle_span(&self.message, self.queue(), operation(verdict))
+    }
+
+    /// Returns whether the verdict was sent.
+    fn send(&self, verdict: Verdict) -> bool {
+        let Received {
+            source, message, ..
+        } = self;
+        if source.is_revoked() {
+            // The broker does not say which deliveries have timed out. The requeue makes `ComesAgain` true for all.
+            let _ = message.requeue();
+            return false;
+        }
+        // Otherwise the ack would fetch the next message, and the next single active consumer would overtake that one.
+        if source.consume.prefetch == 1
+            && matches!(verdict, Verdict::Ack | Verdict::Reject)
+            && source.life(|life| life.phase() == Phase::Draining)
+        {
+            source.cancel();
+        }
+        let sent = match verdict {
+            Verdict::Ack => message.ack(),
+            Verdict::Requeue => message.requeue(),
+            Verdict::RequeueAsFailed => message.requeue_as_failed(),
+            Verdict::Reject => message.reject(),
+        };
+        sent.is_ok()
+    }
+}
+
+fn operation(verdict: Verdict) -> &'static str {
+    match verdict {
+        Verdict::Ack => "ack",
+        Verdict::Requeue | Verdict::RequeueAsFailed => "requeue",
+        Verdict::Reject => "reject",
+    }
+}
