@@ -45,6 +45,10 @@ struct Slot {
 pub(in crate::client) struct Status {
     /// The last session on which the subscription has tried to consume. `None` if recovery need not wait for it.
     pub(in crate::client) tried_session: Option<u64>,
+    /// The prefetch limit that the application wants.
+    pub(super) prefetch: u16,
+    /// The consumer was cancelled to change its prefetch, and the next one is on its way or waits for its turn.
+    pub(super) changing: bool,
     /// The first consumer has started.
     pub(super) started: bool,
     /// The queue has had a consumer since the subscription was made. Only then does the broker auto-delete it.
@@ -154,13 +158,14 @@ impl Feed {
             status.started && !status.dropped && (!status.stopped || self.error().is_some());
         let source = self.slot.lock().source.clone();
         let consumer = source.as_ref().and_then(|source| source.consumer.as_ref());
-        is_wanted && !consumer.is_some_and(Consumer::is_active)
+        is_wanted && !status.changing && !consumer.is_some_and(Consumer::is_active)
     }
 
     /// Whether abandoned deliveries fill the prefetch limit, so that the broker sends no more.
     pub(in crate::client) fn is_stalled(&self) -> bool {
         let source = self.slot.lock().source.clone();
-        source.is_some_and(|source| source.life(|life| life.room(self.consume.prefetch)) == Some(0))
+        source
+            .is_some_and(|source| source.life(|life| life.room(source.consume.prefetch)) == Some(0))
     }
 }
 
@@ -170,10 +175,14 @@ pub(in crate::client) struct Feeds(Mutex<Vec<Weak<Feed>>>);
 
 impl Feeds {
     pub(super) fn add(&self, consume: Consume) -> Arc<Feed> {
+        let status = Status {
+            prefetch: consume.prefetch,
+            ..Status::default()
+        };
         let feed = Arc::new(Feed {
             consume,
             slot: Mutex::default(),
-            status: watch::Sender::default(),
+            status: watch::Sender::new(status),
         });
         let mut feeds = self.0.lock();
         feeds.retain(|feed| feed.strong_count() > 0);

@@ -1,12 +1,18 @@
 //! The task that starts, replaces and ends the consumers of a subscription, whether or not the application polls.
 
+mod exclusive;
+mod prefetch;
+
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use amqp_codec::MethodId;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+pub(super) use self::prefetch::may_be_auto_delete;
+use self::prefetch::{Changes, Step};
 use super::ending;
 use super::feed::{Feed, Interruption};
 use super::source::Source;
@@ -22,7 +28,7 @@ use crate::client::topology::description::QueueFacts;
 use crate::client::topology::key::Key;
 use crate::config::NEVER;
 use crate::driver::ConsumerEnd;
-use crate::error::{CloseCause, Error, ErrorKind};
+use crate::error::{CloseCause, Closed, Error, ErrorKind};
 
 struct Owner {
     shared: Arc<Shared>,
@@ -32,6 +38,9 @@ struct Owner {
     /// The pool of the last attempt.
     pool: Arc<Pool>,
     bookmark: Bookmark,
+    changes: Changes,
+    /// Waits for the channels of replaced consumers of a stream.
+    retired: JoinSet<Arc<Closed>>,
     backoff: Backoff,
     /// The delays between the attempts that cost a connection.
     costly_backoff: Backoff,
@@ -60,12 +69,15 @@ pub(super) async fn start(shared: &Arc<Shared>, feed: &Arc<Feed>) -> Result<(), 
         feed: feed.clone(),
         facts,
         bookmark: Bookmark::new(feed.consume.clone(), facts.is_stream, &pool, since),
+        changes: Changes::new(feed.consume.prefetch),
         reading,
         pool,
+        retired: JoinSet::new(),
         backoff: Backoff::steady(),
         costly_backoff: Backoff::slow(),
         _open: shared.open_consumers.subscribe(),
     };
+    owner.warn_unless_exclusive();
     tokio::spawn(owner.run(source));
     Ok(())
 }
@@ -80,6 +92,7 @@ impl Owner {
             error = self.keep_consuming(first) => drop(feed.replace_error(Some(Arc::new(error)))),
         }
         feed.stop();
+        self.abort_change();
         if let Some(source) = feed.replace(None) {
             ending::end(&shared, &feed, &source, self.facts).await;
         }
@@ -90,8 +103,10 @@ impl Owner {
     async fn keep_consuming(&mut self, mut source: Arc<Source>) -> Error {
         loop {
             let started = Instant::now();
-            let interruption = self.serve(&source).await;
+            let interruption = self.serve(&mut source).await;
             self.feed.replace(None);
+            self.abort_change();
+            self.bookmark.rewind();
             let has_acked = source.life(|life| life.has_acked);
             ending::end_in_background(&self.shared, source, self.facts);
             if let Some(Interruption::Cancelled) = interruption {
@@ -115,18 +130,16 @@ impl Owner {
         }
     }
 
-    /// Lets the application read from a consumer until it ends. Returns `None` if it has started in the wrong place.
-    async fn serve(&mut self, source: &Source) -> Option<Interruption> {
-        let consumer = source.consumer.as_ref()?;
-        self.bookmark
-            .check(&self.shared, &self.pool, source, consumer)
-            .await
-            .ok()?;
-        self.feed.activate(source);
-        let end = tokio::select! {
-            biased;
-            end = consumer.ended() => end,
-            never = self.bookmark.watch_gaps(&self.shared, &self.pool) => match never {},
+    /// Lets the application read from a consumer, and from its successors with another prefetch, until one of them
+    /// ends. Returns `None` if a new consumer is needed although nothing was interrupted.
+    async fn serve(&mut self, source: &mut Arc<Source>) -> Option<Interruption> {
+        let end = loop {
+            self.activate(source).await?;
+            match self.watch(source).await {
+                Step::Ended(end) => break end,
+                Step::Successor(next) => self.hand_over(source, next),
+                Step::Restart => return None,
+            }
         };
         let interruption = match end {
             // A graceful close of the connection cancels its consumers first.
@@ -145,12 +158,50 @@ impl Owner {
                 self.shared.report_loss(self.feed.queue(), None);
             }
             // The buffer has the only copy of its messages. Until they are read, later ones are safer in the queue.
-            if consumer.unread().count > 0 {
+            if (source.consumer.as_ref()).is_some_and(|it| it.unread().count > 0) {
                 self.feed.update(|status| status.tried_session = None);
                 source.drained().await;
             }
         }
         Some(interruption)
+    }
+
+    /// Checks where a consumer has started, and activates it. Returns `None` if that is the wrong place.
+    async fn activate(&mut self, source: &Source) -> Option<()> {
+        let consumer = source.consumer.as_ref()?;
+        loop {
+            // The check waits for a delivery, but the prefetch of an empty queue must change before that.
+            let is_unknown = self.bookmark.is_stream().is_none();
+            tokio::select! {
+                biased;
+                checked = self.bookmark.check(&self.shared, &self.pool, source, consumer) => break checked.ok()?,
+                () = self.changes.due(&self.feed), if is_unknown => {}
+            }
+            if let Err(error) = self.bookmark.find_type(&self.shared, &self.pool).await {
+                self.postpone_change(&error);
+            }
+        }
+        self.feed.activate(source);
+        Some(())
+    }
+
+    /// Waits until an active consumer has ended, or has a successor.
+    async fn watch(&mut self, source: &Source) -> Step {
+        let Some(consumer) = &source.consumer else {
+            return Step::Restart;
+        };
+        loop {
+            tokio::select! {
+                biased;
+                end = consumer.ended() => return Step::Ended(end),
+                closed = prefetch::lost(&mut self.retired) => return Step::Ended(ConsumerEnd::ChannelClosed(closed)),
+                () = self.changes.due(&self.feed) => {}
+                never = self.bookmark.watch_gaps(&self.shared, &self.pool) => match never {},
+            }
+            if let Some(step) = self.change_prefetch(source, consumer).await {
+                return step;
+            }
+        }
     }
 
     /// Tries to start a consumer until an attempt succeeds or the broker has refused for too long.
@@ -168,7 +219,7 @@ impl Owner {
                 () = shared.topology.declared(&key) => true,
             };
             let session = self.choose_connection(until).await;
-            let started = self.bookmark.resume(&shared, &self.pool).await;
+            let started = self.resume().await;
             self.feed.replace(started.as_ref().ok().cloned());
             self.feed
                 .update(|status| status.tried_session = Some(session.number));

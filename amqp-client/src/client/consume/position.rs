@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::proto::{Delivery, STREAM_OFFSET};
 
@@ -44,6 +45,19 @@ pub(super) struct Position {
     unsettled: BTreeMap<u64, Mark>,
     last: Option<Mark>,
     gaps: Option<Gaps>,
+}
+
+/// The next offset to hand out. Consumers that follow each other without an interruption share it, because the
+/// deliveries of the earlier ones are still valid.
+#[derive(Debug, Default)]
+pub(super) struct Cursor(AtomicU64);
+
+impl Cursor {
+    /// Returns `false` if the message was passed before.
+    pub(super) fn pass(&self, mark: Mark) -> bool {
+        let next = mark.offset.saturating_add(1);
+        self.0.fetch_max(next, Ordering::Relaxed) < next
+    }
 }
 
 /// Offsets that a running consumer has skipped. Retention causes that, but so do filters and the broker's own records.

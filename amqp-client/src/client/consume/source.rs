@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::life::{Life, Phase};
-use super::position::{Mark, Position};
+use super::position::{Cursor, Mark, Position};
 use crate::api::{self, Channel, Consume, Consumer};
 
 /// What the owner, the subscription and the deliveries share of a consumer.
@@ -18,8 +18,9 @@ pub(super) struct Source {
     /// `None` for basic.get.
     pub(super) consumer: Option<Consumer>,
     /// Set before the consumer becomes active, if the queue is a stream.
-    pub(super) position: OnceLock<Arc<Mutex<Position>>>,
+    pub(super) position: OnceLock<(Arc<Mutex<Position>>, Arc<Cursor>)>,
     life: Mutex<Life>,
+    advanced: Notify,
     drained: Notify,
 }
 
@@ -34,6 +35,7 @@ impl Source {
             consumer,
             position: OnceLock::new(),
             life: Mutex::default(),
+            advanced: Notify::new(),
             drained: Notify::new(),
         })
     }
@@ -52,7 +54,17 @@ impl Source {
     }
 
     pub(super) fn advance(&self, phase: Phase) -> bool {
-        self.life(|life| life.advance(phase))
+        let has_advanced = self.life(|life| life.advance(phase));
+        self.advanced.notify_waiters();
+        has_advanced
+    }
+
+    /// Waits until the application has found the end of an active consumer's deliveries, or may take no more.
+    pub(super) async fn read_out(&self) {
+        let advanced = self.advanced.notified();
+        if self.life(|life| life.phase() == Phase::Active) {
+            advanced.await;
+        }
     }
 
     /// Waits until the application holds no delivery, and will get none.
@@ -108,13 +120,13 @@ impl Source {
         Poll::Pending
     }
 
-    /// Skips a message of a stream that the application has settled on an earlier consumer.
+    /// Skips a message of a stream that the application has settled on an earlier consumer, or still can.
     fn unless_settled_before(&self, message: api::Delivery) -> Option<Taken> {
-        let Some(position) = self.position.get() else {
+        let Some((position, cursor)) = self.position.get() else {
             return Some((message, None));
         };
         let mark = Mark::of(&message);
-        if mark.is_none_or(|mark| position.lock().deliver(mark)) {
+        if mark.is_none_or(|mark| cursor.pass(mark) && position.lock().deliver(mark)) {
             return Some((message, mark.map(|mark| mark.offset)));
         }
         // The ack only makes room for the next message, so its failure does no harm.
@@ -124,7 +136,7 @@ impl Source {
 
     /// Records that the application is done with a message of a stream.
     pub(super) fn move_past(&self, offset: Option<u64>) {
-        if let (Some(position), Some(offset)) = (self.position.get(), offset) {
+        if let (Some((position, _)), Some(offset)) = (self.position.get(), offset) {
             position.lock().settle(offset);
         }
     }

@@ -11,7 +11,7 @@ use amqp_codec::{MethodId, ReplyCode};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::position::{Mark, Position};
+use super::position::{Cursor, Mark, Position};
 use super::source::Source;
 use crate::api::{Consume, Consumer, StreamOffset};
 use crate::client::event::ClientEvent;
@@ -37,6 +37,7 @@ pub(super) struct Bookmark {
     /// `None` while the type of the queue is unknown.
     is_stream: Option<bool>,
     position: Arc<Mutex<Position>>,
+    cursor: Arc<Cursor>,
     /// The message at which the current consumer was asked to start.
     anchor: Option<Mark>,
     /// Where to start while no message is known. `None` is where the application said.
@@ -71,6 +72,7 @@ impl Bookmark {
             consume,
             is_stream,
             position: Arc::default(),
+            cursor: Arc::default(),
             anchor: None,
             start: starts_at_end.then_some(StreamOffset::Timestamp(since)),
             cancelled_at: None,
@@ -81,12 +83,33 @@ impl Bookmark {
         self.cancelled_at = Some(Instant::now());
     }
 
+    pub(super) fn is_stream(&self) -> Option<bool> {
+        self.is_stream
+    }
+
+    /// Asks the broker whether the queue is a stream, without waiting for a delivery.
+    pub(super) async fn find_type(&mut self, shared: &Shared, pool: &Pool) -> Result<(), Error> {
+        self.is_stream = match self.probe(shared, pool, StreamOffset::Next).await {
+            Ok(_) => Some(true),
+            Err(error) if is_no_stream(&error) => Some(false),
+            Err(error) => return Err(error),
+        };
+        Ok(())
+    }
+
+    /// Makes the next consumer hand out the unsettled messages again.
+    pub(super) fn rewind(&mut self) {
+        self.cursor = Arc::default();
+    }
+
     /// Starts the next consumer.
     pub(super) async fn resume(
         &mut self,
         shared: &Shared,
         pool: &Pool,
+        prefetch: u16,
     ) -> Result<Arc<Source>, Error> {
+        self.consume.prefetch = prefetch;
         if self.is_stream == Some(false) {
             return open(shared, pool, &self.consume, None).await;
         }
@@ -96,7 +119,9 @@ impl Bookmark {
             Some(anchor) => Some(StreamOffset::Offset(anchor.offset)),
             None => self.start,
         };
-        let opened = open(shared, pool, &self.consume, offset).await;
+        // A stream refuses a consumer without a limit.
+        let limit = if prefetch == 0 { u16::MAX } else { prefetch };
+        let opened = open(shared, pool, &self.consume.clone().prefetch(limit), offset).await;
         match &opened {
             Ok(_) => {
                 self.is_stream = Some(true);
@@ -151,7 +176,7 @@ impl Bookmark {
             if lost > 0 {
                 shared.report_loss(&self.consume.method.queue, Some(lost));
             }
-            source.position.get_or_init(|| self.position.clone());
+            (source.position).get_or_init(|| (self.position.clone(), self.cursor.clone()));
         }
         Ok(())
     }
@@ -209,6 +234,7 @@ impl Bookmark {
     fn start_over(&mut self, shared: &Shared) {
         // Deliveries from the old stream keep the old position.
         self.position = Arc::default();
+        self.rewind();
         self.cancelled_at = None;
         self.start = Some(StreamOffset::First);
         if self.anchor.take().is_some() {

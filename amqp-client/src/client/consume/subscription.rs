@@ -17,7 +17,8 @@ use crate::client::session::shared::Handle;
 use crate::error::Error;
 
 /// A stream of deliveries that continues after a reconnect, a cancel by the server, or an error on its channel. It
-/// always consumes with the same tag, arguments and prefetch limit.
+/// always consumes with the same tag and arguments, and keeps its prefetch limit until you
+/// [change](Self::set_prefetch) it.
 ///
 /// A delivery that the broker has taken back is not handed out. On a stream, the subscription resumes with the messages
 /// that the application has not acked. The [guide](crate::guide::consuming) describes each type of queue.
@@ -72,6 +73,33 @@ impl Subscription {
     /// The consumer tag.
     pub fn tag(&self) -> &ShortStr<'static> {
         &self.feed.consume.method.consumer_tag
+    }
+
+    /// Changes the [prefetch limit](Consume::prefetch), in the background and for all later connections. 0 means no
+    /// limit, or 65,535 on a stream. The call does nothing for a consumer without acks.
+    ///
+    /// RabbitMQ cannot change the limit of a consumer, so the client replaces the consumer. No message is lost or
+    /// repeated: those that have arrived come first, and can be settled as before. They do not count against the new
+    /// limit. A further change waits until you have read them. The [guide](crate::guide::consuming#prefetch) says what
+    /// a change does to the order.
+    ///
+    /// # Errors
+    /// The consumer is [exclusive](Consume::exclusive), and the client's topology does not rule out that the queue is
+    /// auto-delete. The broker would delete such a queue between the two consumers.
+    pub fn set_prefetch(&self, deliveries: u16) -> Result<(), Error> {
+        let method = &self.feed.consume.method;
+        if method.no_ack {
+            return Ok(());
+        }
+        if method.exclusive && owner::may_be_auto_delete(self.client.topology.facts(&method.queue))
+        {
+            return Err(Error::other(
+                "the prefetch of an exclusive consumer can change only if its queue is in the client's topology, \
+                 and is not auto-delete",
+            ));
+        }
+        self.feed.update(|status| status.prefetch = deliveries);
+        Ok(())
     }
 
     /// Waits for the next delivery. Returns `None` once the subscription has ended.

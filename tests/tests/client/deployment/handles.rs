@@ -1,1 +1,373 @@
 //! Ackers, deliveries built by hand, and changes of the prefetch.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use amqp_client::QueueType::{self, Classic, Quorum, Stream};
+use amqp_client::client::{Delivery, Interruption, Item, Settled, Subscription, Verdict};
+use amqp_client::codec::{LongStr, Value};
+use amqp_client::error::UsageError;
+use amqp_client::{Client, Connection, Consume, Message, QueueDeclare, Topology};
+use amqp_tests::proxy::Ending;
+use amqp_tests::{Broker, Proxy, Version};
+use futures_util::future::join_all;
+
+use crate::support::*;
+
+fn built(message: Message) -> Delivery {
+    Delivery::builder(message).build().unwrap()
+}
+
+#[test]
+fn a_built_delivery_has_its_parts_and_records_its_first_settlement() {
+    let order = message("tea").message_id("17").header("shop", "north");
+    let builder = Delivery::builder(order.clone());
+    let builder = builder.exchange("orders").routing_key("order.created");
+    type Settle = fn(&Delivery) -> Settled;
+    let ways: [(Settle, Verdict); 5] = [
+        (Delivery::ack, Verdict::Ack),
+        (Delivery::ack_duplicate, Verdict::Ack),
+        (Delivery::requeue, Verdict::Requeue),
+        (Delivery::requeue_as_failed, Verdict::RequeueAsFailed),
+        (Delivery::reject, Verdict::Reject),
+    ];
+    for (settle, verdict) in ways {
+        let delivery = builder.clone().redelivered().attempt(3).build().unwrap();
+        assert_eq!(delivery.exchange(), "orders");
+        assert_eq!(delivery.routing_key(), "order.created");
+        assert_eq!((delivery.redelivered(), delivery.attempt()), (true, 3));
+        assert_eq!(Message::from(&delivery), order);
+        let acker = delivery.acker();
+        assert_eq!(acker.verdict(), None);
+        assert_eq!(settle(&delivery), Settled::Sent);
+        assert_eq!(delivery.reject(), Settled::NotOutstanding);
+        drop(delivery);
+        assert_eq!(acker.verdict(), Some(verdict));
+    }
+    let plain = Arc::new(built(order.clone()));
+    assert_eq!((plain.redelivered(), plain.attempt()), (false, 1));
+    assert_eq!(Message::from(&plain), order);
+
+    let long = "x".repeat(256);
+    let error = builder.routing_key(&long).build().unwrap_err();
+    assert!(matches!(error, UsageError::StringTooLong { .. }));
+    let error = Delivery::builder(order.kind(long)).build().unwrap_err();
+    assert!(matches!(error, UsageError::InvalidProperty(_)));
+}
+
+#[test]
+fn a_header_is_text_if_it_is_utf_8() {
+    let cases: [(Value<'_>, Option<&str>); 5] = [
+        ("Köln".into(), Some("Köln")),
+        ("".into(), Some("")),
+        (Value::Bytes(LongStr::from(b"raw")), Some("raw")),
+        (LongStr::from(b"\xff").into(), None),
+        (7.into(), None),
+    ];
+    for (value, text) in cases {
+        let delivery = built(message("").header("a", "b").header("it", value));
+        assert_eq!(delivery.header_str("it"), text);
+        assert_eq!(delivery.header_str("other"), None);
+    }
+}
+
+#[test]
+fn json_may_have_a_byte_order_mark_and_other_encodings_are_named() {
+    let read = |body: Vec<u8>| built(Message::new(body)).json::<Vec<u32>>();
+    for text in ["[7]", "\u{feff}[7]", "\u{feff}\r\n[7]\r\n"] {
+        assert_eq!(read(text.into()).unwrap(), [7]);
+        let (short, wide) = (|| text.encode_utf16(), || text.chars().map(u32::from));
+        let others: [(Vec<u8>, &str); 4] = [
+            (short().flat_map(u16::to_le_bytes).collect(), "UTF-16"),
+            (short().flat_map(u16::to_be_bytes).collect(), "UTF-16"),
+            (wide().flat_map(u32::to_le_bytes).collect(), "UTF-32"),
+            (wide().flat_map(u32::to_be_bytes).collect(), "UTF-32"),
+        ];
+        for (body, encoding) in others {
+            let error = read(body).unwrap_err().to_string();
+            assert!(error.contains(encoding), "{text:?}: {error}");
+        }
+    }
+    for body in ["", "\u{feff}", "tea", "\0\0\0\0"] {
+        let error = read(body.into()).unwrap_err().to_string();
+        assert!(!error.contains("UTF"), "{body:?}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn handles_have_debug_and_show_no_header() {
+    let (broker, client) = stage().await;
+    let publisher = client.publisher().header("token", "secret");
+    let connection = Connection::open(broker.url()).await.unwrap();
+    let channel = connection.open_channel().await.unwrap();
+    let consumer = channel.consume(Consume::new("work")).await.unwrap();
+    let publish = channel.publish("", "work", message("secret"));
+    let others = (connection.events(), channel.returns(), channel.no_wait());
+    let text = format!("{publisher:?} {:?}", publisher.sink(1));
+    let text = format!("{text} {consumer:?} {publish:?} {others:?}");
+    assert!(text.contains("work") && !text.contains("secret"), "{text}");
+}
+
+#[tokio::test]
+async fn an_acker_holds_its_delivery_until_it_settles() {
+    let (broker, _) = stage().await;
+    let (client, work) = (patient(&broker).await, broker.queue("work"));
+    work.put("tea");
+    let subscription = client.consume(Consume::new("work").requeue_dropped());
+    let mut subscription = subscription.await.unwrap();
+    let late = next(&mut subscription).await.acker();
+    reconnected(&client, || cut(&broker)).await;
+    assert_eq!((late.ack(), late.verdict()), (Settled::ComesAgain, None));
+
+    // Only the last handle requeues.
+    let delivery = next(&mut subscription).await;
+    let acker = delivery.acker();
+    drop((delivery, acker.clone()));
+    assert_eq!(client.metrics().unacked, 1);
+    drop(acker);
+
+    let (body, acker) = next(&mut subscription).await.into_parts();
+    assert_eq!(body, "tea");
+    let mut closing = std::pin::pin!(client.close());
+    let early = tokio::time::timeout(Duration::from_millis(50), &mut closing);
+    assert!(early.await.is_err());
+    assert_eq!(acker.ack(), Settled::Sent);
+    assert_eq!(acker.reject(), Settled::NotOutstanding);
+    soon("the close", closing).await.unwrap();
+    assert_eq!((work.ready(), work.unacked()), (0, 0));
+    let metrics = client.metrics();
+    assert_eq!((metrics.delivered, metrics.unacked), (3, 0));
+}
+
+#[tokio::test]
+async fn changes_of_the_prefetch_keep_an_auto_delete_queue_and_do_not_pile_up() {
+    let (broker, client) = stage().await;
+    let connection = Connection::open(broker.url()).await.unwrap();
+    let operator = connection.open_channel().await.unwrap();
+    let declare = QueueDeclare::new("brief").durable().auto_delete();
+    operator.queue_declare(declare).await.unwrap();
+    let queue = broker.queue("brief");
+    for _ in 0..20 {
+        queue.put("tea");
+    }
+    let subscription = client.consume(Consume::new("brief").prefetch(2)).await;
+    let mut subscription = subscription.unwrap();
+    subscription.set_prefetch(3).unwrap();
+    let state = || (queue.unacked(), queue.consumers());
+    until("the second consumer alone", || state() == (2 + 3, 1)).await;
+    subscription.set_prefetch(10).unwrap();
+    subscription.set_prefetch(4).unwrap();
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    assert_eq!(state(), (2 + 3, 1));
+    assert!(client.health().is_ready());
+
+    let mut held: Vec<Delivery> = Vec::new();
+    for _ in 0..3 {
+        held.push(next(&mut subscription).await);
+    }
+    until("the third consumer alone", || state() == (2 + 3 + 4, 1)).await;
+    for delivery in held {
+        assert_eq!(delivery.ack(), Settled::Sent);
+    }
+
+    // The connection ends while one consumer is cancelled and the next one waits.
+    until("the acks", || state() == (2 + 4, 1)).await;
+    let _keeps_the_queue = operator.consume(Consume::new("brief").prefetch(1)).await;
+    reconnected(&client, || broker.clients()[0].cut()).await;
+    let item = soon("an item", subscription.next_item()).await.unwrap();
+    assert!(matches!(
+        item,
+        Item::Interrupted(Interruption::Connection(_))
+    ));
+    until("the fourth consumer", || state() == (4 + 1, 2)).await;
+}
+
+#[tokio::test]
+async fn an_exclusive_consumer_changes_its_prefetch_only_if_its_queue_stays() {
+    let (broker, client) = stage().await;
+    let queue = broker.queue("work");
+    for _ in 0..5 {
+        queue.put("tea");
+    }
+    let consume = Consume::new("work").exclusive().prefetch(1);
+    let subscription = client.consume(consume).await.unwrap();
+    let error = subscription.set_prefetch(2).unwrap_err();
+    assert!(format!("{error:#}").contains("topology"), "{error:#}");
+    let work = QueueDeclare::new("work").queue_type(Classic);
+    let topology = Topology::new().queue(work).passive();
+    client.declare(topology).await.unwrap();
+    subscription.set_prefetch(2).unwrap();
+    until("the second consumer", || queue.unacked() == 1 + 2).await;
+    soon("the close", client.close()).await.unwrap();
+    assert_eq!((queue.ready(), queue.unacked()), (5, 0));
+}
+
+/// A queue on a live node, and a client behind a proxy.
+struct Live {
+    node: &'static Broker,
+    kind: QueueType,
+    name: String,
+    declare: QueueDeclare,
+    operator: amqp_client::Channel,
+    proxy: Proxy,
+    client: Client,
+    _connection: Connection,
+}
+
+impl Live {
+    async fn new(kind: QueueType, name: String) -> Self {
+        let node = Broker::shared(Version::V4_3).await;
+        let connection = Connection::open(node.uri()).await.unwrap();
+        let operator = connection.open_channel().await.unwrap();
+        let declare = QueueDeclare::new(&name).durable().queue_type(kind);
+        operator.queue_declare(declare.clone()).await.unwrap();
+        let proxy = Proxy::start(node.address()).await;
+        Live {
+            client: connect(options(proxy.address())).await,
+            node,
+            kind,
+            name,
+            declare,
+            operator,
+            proxy,
+            _connection: connection,
+        }
+    }
+
+    async fn fill(&self, count: u8) {
+        let mut batch = self.client.publisher().batch();
+        for number in 0..count {
+            batch.add("", &self.name, Message::new(vec![number]));
+        }
+        assert!(batch.commit().await.iter().all(Result::is_ok));
+    }
+
+    /// An Erlang list with `field` of each consumer of the queue.
+    fn consumers(&self, field: &str) -> String {
+        format!(
+            "[{field} || Row <- ets:tab2list(consumer_created), \
+             {{{{_, _, _, <<\"{}\">>}}, Channel, _}} <- [element(1, Row)], is_process_alive(Channel)]",
+            self.name
+        )
+    }
+
+    /// Waits until the broker has one consumer, with this prefetch.
+    async fn until_prefetch(&self, prefetch: u16) {
+        let all = self.consumers(&format!("element(4, Row) == {prefetch}"));
+        let what = format!("the prefetch {prefetch} on {}", self.name);
+        soon(&what, async {
+            while self.node.eval(&all).await != "[true]" {
+                tokio::time::sleep(Duration::from_millis(30)).await;
+            }
+        })
+        .await;
+    }
+
+    /// Does nothing for a stream, which keeps its messages.
+    async fn until_ready(&self, count: u32) {
+        let info = || self.operator.queue_declare(self.declare.clone().passive());
+        soon("the ready messages", async {
+            while self.kind != Stream && info().await.unwrap().message_count != count {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        })
+        .await;
+    }
+}
+
+/// Acks these messages, which must come in order, for the first time and without an interruption.
+async fn expect(subscription: &mut Subscription, numbers: std::ops::Range<u8>) {
+    for number in numbers {
+        match soon("a delivery", subscription.next_item()).await {
+            Some(Item::Delivery(it)) => {
+                let seen = (it.body(), it.redelivered(), it.ack());
+                assert_eq!(seen, (&[number][..], false, Settled::Sent));
+            }
+            other => panic!("{other:?} in place of {number}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_new_prefetch_takes_effect_and_repeats_nothing() {
+    let cases = [Classic, Quorum, Stream].map(|kind| [(kind, "declared"), (kind, "foreign")]);
+    let run = async |(kind, origin): (QueueType, &str)| {
+        let live = Live::new(kind, format!("prefetch-{kind:?}-{origin}")).await;
+        let client = &live.client;
+        if origin == "declared" {
+            let topology = Topology::new().queue(live.declare.clone());
+            client.declare(topology).await.unwrap();
+        }
+        let mut subscription = client.consume(Consume::new(&live.name)).await.unwrap();
+        subscription.set_prefetch(2).unwrap();
+        if kind != Stream {
+            live.until_prefetch(2).await;
+        }
+        reconnected(client, || live.proxy.cut_all(Ending::Reset)).await;
+        live.until_prefetch(2).await;
+
+        live.fill(30).await;
+        let held = next(&mut subscription).await.acker();
+        subscription.set_prefetch(5).unwrap();
+        live.until_prefetch(5).await;
+        live.until_ready(30 - 2 - 5).await;
+        expect(&mut subscription, 1..10).await;
+        live.until_ready(20 - 5).await;
+        subscription.set_prefetch(1).unwrap();
+        live.until_prefetch(1).await;
+        expect(&mut subscription, 10..20).await;
+        live.until_ready(10 - 1).await;
+        subscription.set_prefetch(0).unwrap();
+        live.until_prefetch(if kind == Stream { u16::MAX } else { 0 })
+            .await;
+        expect(&mut subscription, 20..30).await;
+
+        // Changes while deliveries and acks are on their way.
+        subscription.set_prefetch(3).unwrap();
+        live.until_prefetch(3).await;
+        live.fill(100).await;
+        let mut numbers: Vec<u8> = Vec::new();
+        for count in 0..100 {
+            subscription.set_prefetch(2 + count % 7).unwrap();
+            let delivery = next(&mut subscription).await;
+            numbers.push(delivery.body()[0]);
+            assert_eq!(delivery.ack(), Settled::Sent);
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+        if kind == Quorum || (kind, origin) == (Classic, "foreign") {
+            numbers.sort();
+        }
+        assert_eq!(numbers, Vec::from_iter(0..100), "{}", live.name);
+        if kind == Stream {
+            assert_eq!(held.reject(), Settled::Unsupported);
+        }
+        assert_eq!(held.ack(), Settled::Sent);
+        soon("the close", client.close()).await.unwrap();
+        if kind != Stream {
+            let rest = amqp_tests::drain(live.node.address(), "/", &live.name).await;
+            assert_eq!(rest.len(), 0);
+        }
+    };
+    join_all(cases.into_iter().flatten().map(run)).await;
+}
+
+#[tokio::test]
+async fn a_stream_repeats_a_held_message_if_the_channel_of_a_replaced_consumer_fails() {
+    let live = Live::new(Stream, "prefetch-failure".into()).await;
+    let consume = Consume::new(&live.name).prefetch(1);
+    let mut subscription = live.client.consume(consume).await.unwrap();
+    live.fill(3).await;
+    let held = next(&mut subscription).await;
+    let channel = format!("pid_to_list(hd({}))", live.consumers("Channel"));
+    let channel = live.node.eval(&channel).await;
+    subscription.set_prefetch(2).unwrap();
+    expect(&mut subscription, 1..3).await;
+
+    let wrong_ack =
+        format!("rabbit_channel_common:do(list_to_pid({channel}), {{'basic.ack', 999, false}})");
+    live.node.eval(&wrong_ack).await;
+    let item = soon("an item", subscription.next_item()).await.unwrap();
+    assert!(matches!(item, Item::Interrupted(Interruption::Channel(_))));
+    assert_eq!(held.ack(), Settled::ComesAgain);
+    expect(&mut subscription, 0..1).await;
+}

@@ -1,0 +1,181 @@
+//! Changes the prefetch of a subscription.
+//!
+//! RabbitMQ applies basic.qos only to consumers that start later, so a successor replaces the consumer. It has a
+//! channel of its own, where it can use the same tag. The client requeues nothing: the application reads the deliveries
+//! of the old consumer first, and the old channel stays open until they are settled.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::Owner;
+use crate::api::Consumer;
+use crate::client::consume::ending;
+use crate::client::consume::feed::Feed;
+use crate::client::consume::source::Source;
+use crate::client::session::backoff::Backoff;
+use crate::client::topology::description::QueueFacts;
+use crate::driver::ConsumerEnd;
+use crate::error::{Chain, Closed, Error, Initiator, OneLine};
+
+/// The least time between two changes. Each one leaves a channel behind that takes a moment to close.
+const INTERVAL: Duration = Duration::from_millis(100);
+
+pub(super) struct Changes {
+    /// The prefetch that the application wanted when the last consumer started.
+    applied: u16,
+    not_before: Option<Instant>,
+    backoff: Backoff,
+    /// A consumer that has started, and waits until the deliveries of the current one are read.
+    successor: Option<Arc<Source>>,
+}
+
+/// What follows on a consumer.
+pub(super) enum Step {
+    Ended(ConsumerEnd),
+    Successor(Arc<Source>),
+    /// The consumer is cancelled, and has no successor.
+    Restart,
+}
+
+impl Changes {
+    pub(super) fn new(prefetch: u16) -> Self {
+        Changes {
+            applied: prefetch,
+            not_before: None,
+            backoff: Backoff::slow(),
+            successor: None,
+        }
+    }
+
+    /// Waits until it is time for a change.
+    pub(super) async fn due(&self, feed: &Feed) {
+        if let Some(not_before) = self.not_before {
+            sleep_until(not_before).await;
+        }
+        feed.wait_for(|it| it.prefetch != self.applied).await;
+    }
+}
+
+/// Whether the broker may delete the queue when it has no consumer. No method tells, so only the topology can say no.
+pub(in crate::client::consume) fn may_be_auto_delete(facts: QueueFacts) -> bool {
+    facts.auto_delete || facts.is_stream.is_none()
+}
+
+/// Waits until the broker closes a channel on which the application may hold messages of a stream. The stream does not
+/// deliver these again by itself.
+pub(super) async fn lost(retired: &mut JoinSet<Arc<Closed>>) -> Arc<Closed> {
+    while let Some(joined) = retired.join_next().await {
+        if let Some(closed) = joined.ok().filter(|it| it.initiator == Initiator::Server) {
+            return closed;
+        }
+    }
+    pending().await
+}
+
+impl Owner {
+    /// Starts a consumer with the prefetch that the application wants now.
+    pub(super) async fn resume(&mut self) -> Result<Arc<Source>, Error> {
+        let wanted = self.feed.status().prefetch;
+        let source = (self.bookmark.resume(&self.shared, &self.pool, wanted)).await?;
+        self.changes.applied = wanted;
+        Ok(source)
+    }
+
+    /// Cancels the consumer and starts its successor. Returns `None` if the consumer goes on for now.
+    pub(super) async fn change_prefetch(
+        &mut self,
+        old: &Source,
+        consumer: &Consumer,
+    ) -> Option<Step> {
+        // Two consumers at a time share the messages, which mixes up their order. But an auto-delete queue needs a
+        // consumer at all times, and each consumer of a stream gets all messages.
+        let facts = self.shared.topology.facts(self.feed.queue());
+        let overlaps = old.is_stream() || may_be_auto_delete(facts);
+        if overlaps && !self.start_successor().await {
+            return None;
+        }
+        self.feed.update(|status| status.changing = true);
+        // This fails only if the channel has ended, and the consumer with it.
+        let _ = consumer.start_cancel();
+        match timeout(self.shared.options.call_deadline(), consumer.ended()).await {
+            Ok(ConsumerEnd::Cancelled) => {}
+            Ok(end) => return Some(Step::Ended(end)),
+            Err(_) => return Some(Step::Restart),
+        }
+        if !overlaps && !self.start_successor().await {
+            self.feed.update(|status| status.changing = false);
+        }
+        // The successor reads the unread messages of a stream again.
+        if !old.is_stream()
+            && consumer.unread().count > 0
+            && let Err(end) = self.until_read(old).await
+        {
+            return Some(Step::Ended(end));
+        }
+        Some(match self.changes.successor.take() {
+            Some(successor) => Step::Successor(successor),
+            None if self.pool.connection.is_open() => Step::Restart,
+            None => Step::Ended(ConsumerEnd::Cancelled),
+        })
+    }
+
+    async fn start_successor(&mut self) -> bool {
+        match self.resume().await {
+            Ok(successor) => self.changes.successor = Some(successor),
+            Err(error) => self.postpone_change(&error),
+        }
+        self.changes.successor.is_some()
+    }
+
+    pub(super) fn postpone_change(&mut self, error: &Error) {
+        let queue = OneLine(self.feed.queue());
+        tracing::warn!(%queue, error = %Chain(error), "the prefetch was not changed yet");
+        self.changes.not_before = Some(Instant::now() + INTERVAL + self.changes.backoff.next());
+    }
+
+    /// Waits until the application has taken all deliveries of a cancelled consumer. No other change begins before
+    /// that, so at most two consumers have unread deliveries.
+    async fn until_read(&self, old: &Source) -> Result<(), ConsumerEnd> {
+        let successor = self.changes.successor.as_ref();
+        let successor_ended = async {
+            match successor.and_then(|it| it.consumer.as_ref()) {
+                Some(consumer) => consumer.ended().await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            closed = old.channel.closed() => Err(ConsumerEnd::ChannelClosed(closed)),
+            end = successor_ended => Err(end),
+            () = old.read_out() => Ok(()),
+        }
+    }
+
+    /// Makes `next` the source of the subscription.
+    pub(super) fn hand_over(&mut self, source: &mut Arc<Source>, next: Arc<Source>) {
+        self.feed.replace(Some(next.clone()));
+        self.feed.update(|status| status.changing = false);
+        self.changes.not_before = Some(Instant::now() + INTERVAL);
+        self.changes.backoff.reset();
+        let old = std::mem::replace(source, next);
+        if old.is_stream() {
+            let old = old.clone();
+            self.retired
+                .spawn(async move { old.channel.closed().await });
+        }
+        ending::end_in_background(&self.shared, old, self.facts);
+    }
+
+    /// Ends what is left of changes, after an interruption or a stop.
+    pub(super) fn abort_change(&mut self) {
+        self.retired = JoinSet::new();
+        self.feed.update(|status| status.changing = false);
+        if let Some(successor) = self.changes.successor.take() {
+            ending::end_in_background(&self.shared, successor, self.facts);
+        }
+    }
+}
