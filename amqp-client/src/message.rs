@@ -134,8 +134,8 @@ impl Message {
         self
     }
 
-    /// Sets the priority, from 0 to 255. The priority takes effect only in a queue that supports priorities
-    /// (`x-max-priority`).
+    /// Sets the priority, from 0 to 255. A classic queue needs `x-max-priority` to heed it. Quorum queues heed it since
+    /// RabbitMQ 4.0, with fewer levels. Streams ignore it.
     #[must_use]
     pub fn priority(mut self, priority: u8) -> Self {
         self.properties.set_octet(Property::Priority, priority);
@@ -156,7 +156,7 @@ impl Message {
 
     /// Sets how long the message may wait in a queue before it is dropped or dead-lettered. The TTL is sent as
     /// `expiration` in whole milliseconds, and must not exceed ten years. With a TTL of zero, the message expires
-    /// unless it can be delivered immediately.
+    /// unless it can be delivered immediately. Streams ignore the TTL.
     #[must_use]
     pub fn ttl(self, ttl: Duration) -> Self {
         self.expiration(ttl.as_millis().to_string())

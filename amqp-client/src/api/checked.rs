@@ -6,7 +6,7 @@ use amqp_codec::{ShortStr, Table, TooLong, basic, exchange, queue, short};
 use super::declare::Destination;
 use super::names::short;
 use super::{Binding, ExchangeDeclare, ExchangeDelete, QueueDeclare};
-use crate::error::UsageError;
+use crate::error::{OneLine, UsageError};
 
 pub(super) fn exchange_declare(
     declare: &ExchangeDeclare,
@@ -77,9 +77,28 @@ pub(super) fn queue_declare(declare: &QueueDeclare) -> Result<queue::Declare<'_>
     let method = declare.method()?;
     if !method.passive {
         check_not_reserved(&method.queue)?;
+        if let Some(effect) = ignored_argument(&method.arguments) {
+            tracing::warn!(queue = %OneLine(&method.queue), "{effect}: use the overflow reject-publish");
+        }
     }
     check_finite(&method.arguments)?;
     Ok(method.clone())
+}
+
+/// Describes an argument that RabbitMQ accepts but does not heed. A policy can supply one that is missing, so only
+/// those that are set count.
+fn ignored_argument(arguments: &Table<'_>) -> Option<&'static str> {
+    let [kind, overflow, strategy] =
+        ["x-queue-type", "x-overflow", "x-dead-letter-strategy"].map(|it| arguments.get_str(it));
+    match (kind, overflow?, strategy) {
+        (Some("quorum"), "reject-publish-dlx", _) => {
+            Some("a quorum queue ignores reject-publish-dlx, and drops its oldest messages")
+        }
+        (_, "drop-head", Some("at-least-once")) => {
+            Some("with drop-head, a queue dead-letters at most once")
+        }
+        _ => None,
+    }
 }
 
 pub(super) fn queue_purge<'a>(

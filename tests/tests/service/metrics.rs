@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use amqp_broker::Broker;
 use amqp_client::client::{FailureReason, Metrics, Outcomes};
-use amqp_client::{ConnectOptions, Message};
+use amqp_client::{
+    ConnectOptions, Consume, DeadLetterStrategy, Message, QueueDeclare, QueueOverflow, QueueType,
+    Topology,
+};
 use futures_util::{FutureExt, StreamExt, stream};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
 
@@ -261,6 +264,65 @@ async fn the_recorder_of_the_crate_metrics_gets_the_same_numbers_from_all_client
     assert_eq!(value("amqp_client.unacked", None), 1.0);
 }
 
+#[tokio::test]
+async fn the_metrics_follow_the_conventions() {
+    let recorder = DebuggingRecorder::new();
+    let snapshotter = recorder.snapshotter();
+    let _guard = metrics::set_default_local_recorder(&recorder);
+    let (broker, client) = stage().await;
+    let publisher = client.publisher();
+    for (exchange, key) in [("missing", "work"), ("", &"x".repeat(256))] {
+        let publish = publisher.publish(exchange, key, message("tea"));
+        publish.await.unwrap_err();
+    }
+    for _ in 0..3 {
+        broker.queue("work").put("tea");
+    }
+    let mut subscription = consume(&client, "work").await;
+    next(&mut subscription).await.reject();
+    drop(next(&mut subscription).await);
+    next(&mut subscription).await.requeue();
+    next(&mut subscription).await.ack();
+    soon("the end", client.close()).await.unwrap();
+    let unsent = publisher.publish("", "work", message("tea"));
+    unsent.await.unwrap_err();
+    client.metrics();
+
+    let seen = snapshotter.snapshot().into_vec().into_iter();
+    let mut seen: Vec<String> = seen
+        .filter_map(|(key, _, _, value)| {
+            let count = match value {
+                DebugValue::Counter(count) => count as usize,
+                DebugValue::Histogram(times) => times.len(),
+                DebugValue::Gauge(_) => 0,
+            };
+            let name = key.key().name().strip_prefix("messaging.")?;
+            let labels = key.key().labels();
+            let labels: String = labels
+                .map(|it| format!(" {}={}", it.key(), it.value()))
+                .collect();
+            let labels = labels.strip_prefix(" messaging.system=rabbitmq").unwrap();
+            let labels = labels.replace("messaging.operation.", "");
+            (count > 0).then(|| format!("{name}{labels}: {count}"))
+        })
+        .collect();
+    seen.sort();
+    assert_eq!(
+        seen,
+        [
+            "client.consumed.messages name=consume: 4",
+            "client.operation.duration name=publish type=send error.type=invalid: 2",
+            "client.operation.duration name=publish type=send error.type=not_sent: 1",
+            // Only the message to the missing exchange has left the client.
+            "client.sent.messages name=publish error.type=invalid: 1",
+            "process.duration name=process error.type=abandoned: 1",
+            "process.duration name=process error.type=rejected: 1",
+            "process.duration name=process error.type=requeued: 1",
+            "process.duration name=process: 1",
+        ]
+    );
+}
+
 /// What a recorder got since the last call, by the name and the `error.type`.
 fn reported(snapshotter: &Snapshotter) -> impl Fn(&str, Option<&str>) -> f64 {
     let seen = snapshotter.snapshot().into_vec().into_iter();
@@ -460,6 +522,49 @@ async fn names_cannot_add_lines_to_the_log() {
     let log = log.text();
     assert!(log.contains("forged"), "{log}");
     assert!(!log.contains("\nforged"), "{log}");
+}
+
+#[tokio::test]
+async fn options_that_rabbitmq_ignores_are_logged() {
+    let node = amqp_tests::Broker::shared(amqp_tests::Version::V4_3).await;
+    let log = Log::default();
+    let writer = log.clone();
+    let subscriber = tracing_subscriber::fmt()
+        .with_max_level(tracing::Level::WARN)
+        .with_writer(move || writer.clone())
+        .finish();
+    let _guard = crate::subscribe(subscriber);
+    let client = connect(options(node.address())).await;
+    let queue = |name: &str, kind: QueueType| QueueDeclare::new(name).durable().queue_type(kind);
+    let lossy = queue("ignores-strategy", QueueType::Quorum)
+        .dead_letter_exchange("")
+        .dead_letter_strategy(DeadLetterStrategy::AtLeastOnce);
+    let topology = Topology::new()
+        .queue(queue("heeds", QueueType::Classic).overflow(QueueOverflow::RejectPublishDlx))
+        .queue(queue("ignores-quorum", QueueType::Quorum).overflow(QueueOverflow::RejectPublishDlx))
+        .queue(lossy.overflow(QueueOverflow::DropHead))
+        .queue(queue("ignores-stream", QueueType::Stream));
+    client.declare(topology).await.unwrap();
+    let mut subscriptions = Vec::new();
+    for name in [
+        "heeds",
+        "ignores-quorum",
+        "ignores-quorum",
+        "ignores-stream",
+    ] {
+        let consume = Consume::new(name).exclusive();
+        subscriptions.push(client.consume(consume).await.unwrap());
+    }
+    for (queue, text) in [
+        ("ignores-quorum", "drops its oldest messages"),
+        ("ignores-strategy", "at most once"),
+        ("ignores-quorum", "not exclusive"),
+        ("ignores-stream", "not exclusive"),
+    ] {
+        let is_it = |line: &str| line.contains(queue) && line.contains(text);
+        until(text, || log.text().lines().any(is_it)).await;
+    }
+    assert!(!log.text().contains("heeds"), "{}", log.text());
 }
 
 #[derive(Clone, Default)]

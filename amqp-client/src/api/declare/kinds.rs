@@ -75,7 +75,8 @@ string_enums! {
         DropHead = "drop-head",
         /// Refuses the new message. A publisher in confirm mode gets a nack. In a transaction, the commit fails.
         RejectPublish = "reject-publish",
-        /// Refuses the new message, and dead-letters it. Classic queues only.
+        /// Refuses the new message, and dead-letters it. Classic queues only. A quorum queue accepts the value but acts
+        /// as with `DropHead`, so the client logs a warning.
         RejectPublishDlx = "reject-publish-dlx",
     }
 
@@ -84,6 +85,7 @@ string_enums! {
         /// Messages may be lost. This is the broker's default.
         AtMostOnce = "at-most-once",
         /// Messages stay in the queue until the dead-letter queues have them. Needs [`QueueOverflow::RejectPublish`].
+        /// Without that, the broker accepts the value but acts as with `AtMostOnce`.
         AtLeastOnce = "at-least-once",
     }
 

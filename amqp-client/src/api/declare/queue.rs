@@ -11,8 +11,17 @@ use crate::error::UsageError;
 /// A queue to declare (queue.declare). By default it is not durable, not exclusive, and not deleted automatically.
 ///
 /// An invalid value, such as a name that is too long, is reported by the call that declares the queue. The setters for
-/// `x-` arguments are specific to RabbitMQ. Some arguments need a certain queue type or RabbitMQ version. The broker
-/// refuses the declaration (406) if the queue exists with different arguments.
+/// `x-` arguments are specific to RabbitMQ. The broker refuses the declaration (406) if the queue exists with different
+/// arguments. RabbitMQ 4.3 also refuses an option that the type of the queue does not support:
+///
+/// | option | classic | quorum | stream |
+/// |---|---|---|---|
+/// | `max_length_bytes`, `leader_locator` | yes | yes | yes |
+/// | `message_ttl`, `expires`, `max_length`, `overflow`, `single_active_consumer` | yes | yes | no |
+/// | `dead_letter_exchange`, `dead_letter_routing_key` | yes | yes | no |
+/// | `exclusive`, `auto_delete`, `max_priority`, `lazy` | yes | no | no |
+/// | `delivery_limit`, `dead_letter_strategy`, `consumer_timeout` | no | yes | no |
+/// | `max_age` | no | no | yes |
 ///
 /// ```
 /// use amqp_client::{QueueDeclare, QueueOverflow, QueueType};
@@ -71,13 +80,14 @@ impl QueueDeclare {
     }
 
     /// Restricts the queue to the connection that declares it. The server deletes the queue when that connection ends.
+    /// Classic queues only.
     pub fn exclusive(mut self) -> Self {
         self.method.exclusive = true;
         self
     }
 
     /// Makes the broker delete the queue when its last consumer is cancelled. A queue that never had a consumer is not
-    /// deleted.
+    /// deleted. Classic queues only.
     pub fn auto_delete(mut self) -> Self {
         self.method.auto_delete = true;
         self
@@ -174,13 +184,13 @@ impl QueueDeclare {
     }
 
     /// Sets how long a delivery may stay unsettled (`x-consumer-timeout`, in whole milliseconds; RabbitMQ 3.12 and
-    /// later). RabbitMQ 4.3 refuses it on a classic queue.
+    /// later). In RabbitMQ 4.3 only quorum queues have such a timeout. It refuses the argument on other queues (406).
     pub fn consumer_timeout(self, timeout: Duration) -> Self {
         self.checked_argument(short!("x-consumer-timeout"), millis(timeout))
     }
 
     /// Keeps messages on disk rather than in memory (`x-queue-mode`). This option only affects classic queues before
-    /// RabbitMQ 3.12. Later versions always behave this way.
+    /// RabbitMQ 3.12. Later versions always behave this way. Quorum queues and streams refuse the option (406).
     pub fn lazy(self) -> Self {
         self.argument(short!("x-queue-mode"), "lazy")
     }
@@ -253,13 +263,18 @@ impl QueueDelete {
         }
     }
 
-    /// Deletes the queue only if it has no consumers.
+    /// Deletes a classic queue only if it has no consumers.
+    ///
+    /// **A stream is deleted regardless.** With a quorum queue, RabbitMQ closes the connection (540).
     pub fn if_unused(mut self) -> Self {
         self.method.if_unused = true;
         self
     }
 
-    /// Deletes the queue only if it has no ready messages.
+    /// Deletes a classic queue only if it has no ready messages.
+    ///
+    /// **A stream is deleted regardless, with its messages.** With a quorum queue, RabbitMQ closes the connection
+    /// (540).
     pub fn if_empty(mut self) -> Self {
         self.method.if_empty = true;
         self
