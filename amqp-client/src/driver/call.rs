@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use tracing::Instrument;
 
 use super::state::Shared;
-use super::trace::rpc_span;
+use super::trace::{fail, rpc_span};
 use crate::error::{Closed, Error, Initiator, Operation, UsageError};
 use crate::proto::{ChannelId, Reply, RequestError, RequestId};
 
@@ -83,7 +83,15 @@ impl Call {
         let until = Instant::now() + deadline;
         self.shared
             .with(|state| state.set_request_deadline(self.request, until.into_std()));
-        self.instrument(span).await
+        let answer = self.instrument(span.clone()).await;
+        match &answer {
+            Some(Ok(_)) => {}
+            Some(Err(RequestError::ChannelClosed { .. })) => fail(&span, "ChannelClosed"),
+            Some(Err(RequestError::ConnectionClosed { .. })) => fail(&span, "ConnectionClosed"),
+            Some(Err(RequestError::Usage(_))) => fail(&span, "Usage"),
+            None => fail(&span, "Timeout"),
+        }
+        answer
     }
 }
 

@@ -187,6 +187,8 @@ pub(crate) fn rpc_span(channel: ChannelId, operation: Operation) -> Span {
         otel.kind = "client",
         messaging.system = "rabbitmq",
         channel = channel.number,
+        "error.type" = Empty,
+        otel.status_code = Empty,
     )
 }
 
