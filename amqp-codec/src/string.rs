@@ -309,6 +309,21 @@ long_from!(
     ShortStr<'a>
 );
 
+/// Lets a call that takes a name accept a reference to one.
+impl<'a> From<&ShortStr<'a>> for ShortStr<'a> {
+    #[inline]
+    fn from(source: &ShortStr<'a>) -> Self {
+        source.clone()
+    }
+}
+
+/// Returns the string as text, with U+FFFD in place of bytes that are not UTF-8.
+impl From<&ShortStr<'_>> for String {
+    fn from(source: &ShortStr<'_>) -> Self {
+        source.to_string_lossy().into_owned()
+    }
+}
+
 impl<'a, const N: usize> TryFrom<&'a [u8; N]> for ShortStr<'a> {
     type Error = TooLong;
 

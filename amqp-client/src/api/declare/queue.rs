@@ -228,7 +228,19 @@ impl QueueDeclare {
     }
 }
 
-/// The reply to a queue declaration.
+/// The reply to a queue declaration. Calls that take a name accept a reference to its `name`:
+///
+/// ```no_run
+/// use amqp_client::{Client, Consume, Message, QueueInfo};
+///
+/// # async fn example(client: Client, queue: QueueInfo) -> Result<(), Box<dyn std::error::Error>> {
+/// let subscription = client.consume(Consume::new(&queue.name)).await?;
+/// client.publisher().publish("", &queue.name, Message::new("tea")).await?;
+/// let worker = client.worker(&queue.name);
+/// # let server = client.server(&queue.name);
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QueueInfo {
