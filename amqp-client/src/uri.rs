@@ -1,42 +1,51 @@
 //! Parses `amqp://` and `amqps://` URIs and their query parameters, following RabbitMQ's URI specification.
 //!
 //! ```text
-//! amqp[s]://[user[:password]@][host][:port][/vhost][?parameter=value&...]
+//! amqp[s]://[user[:password]@][host][:port][,host[:port]...][/vhost][?parameter=value&...]
 //! ```
 //!
 //! An absent part differs from an empty part. `amqp://host` names no virtual host, so the client uses `/`.
 //! `amqp://host/` names the virtual host "", and `amqp://host/%2f` names the virtual host `/`.
 //!
-//! The `url` crate follows the rules of web browsers. It does not distinguish an empty user name or password from an
-//! absent one, it requires a host, and it removes a virtual host called `.` or `..`. This module therefore handles
-//! these cases itself.
+//! A text may also be a list of URIs that differ only in their hosts and ports, separated by commas, semicolons or white
+//! space. A byte order mark, white space and quotation marks around the text are ignored.
 
-use std::fmt;
+// The `url` crate parses only hosts and ports, because it follows the rules of web browsers. It does not distinguish an
+// empty user name or password from an absent one, and it removes a virtual host called `.` or `..`.
+
+use std::ops::Range;
 use std::str::FromStr;
+use std::{fmt, iter};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use url::Url;
 
 use crate::auth::Secret;
 
+mod address;
 mod error;
+mod list;
 mod options;
 mod parameters;
 
+use address::Address;
 pub use error::{Part, UriError};
+use list::Piece;
 pub use parameters::Parameters;
 
 /// A parsed `amqp://` or `amqps://` URI. A part that the URI does not have is `None`.
 ///
 /// `Display` and `Debug` never show the password. Use [`Uri::to_string_with_password`] to get a string that includes
 /// it.
+///
+/// A URI can name several nodes of a cluster. [`ConnectOptions`](crate::ConnectOptions) made from it have all their
+/// addresses.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Uri {
     scheme: Scheme,
     username: Option<String>,
     password: Option<Secret>,
-    host: Option<String>,
-    port: Option<u16>,
+    /// Never empty.
+    addresses: Vec<Address>,
     vhost: Option<String>,
     parameters: Parameters,
 }
@@ -66,15 +75,15 @@ impl Uri {
         self.password.as_ref()
     }
 
-    /// The host name or IP address, if the URI has one. An internationalized name is returned in its ASCII form, and an
-    /// IPv6 address is returned without brackets.
+    /// The first host name or IP address, if the URI has one. An internationalized name is returned in its ASCII form,
+    /// and an IPv6 address is returned without brackets.
     pub fn host(&self) -> Option<&str> {
-        self.host.as_deref()
+        self.addresses.first()?.host.as_deref()
     }
 
-    /// The port, if the URI has one.
+    /// The port of the first host, if the URI has one.
     pub fn port(&self) -> Option<u16> {
-        self.port
+        self.addresses.first()?.port
     }
 
     /// The virtual host, if the URI has one: `None` for `amqp://host`, "" for `amqp://host/`.
@@ -96,14 +105,52 @@ impl Uri {
         self.text(password.as_deref())
     }
 
-    /// Whether the URIs are equal when their hosts and ports are ignored.
-    pub(crate) fn eq_ignoring_address(&self, other: &Uri) -> bool {
-        let without_address = |uri: &Uri| Uri {
-            host: None,
-            port: None,
-            ..uri.clone()
+    /// Makes one URI with the addresses of all `uris`, which must be equal in everything else.
+    fn join(mut uris: impl Iterator<Item = Result<Uri, UriError>>) -> Result<Uri, UriError> {
+        let mut first: Uri = uris.next().ok_or(UriError::EmptyList)??;
+        let mut addresses: Vec<Address> = std::mem::take(&mut first.addresses);
+        for (uri, number) in uris.zip(2..) {
+            let mut uri: Uri = uri?;
+            addresses.append(&mut uri.addresses);
+            if uri != first {
+                return Err(UriError::Differs { number });
+            }
+        }
+        // A list of addresses cannot be written with an empty entry.
+        for address in &mut addresses {
+            address.host = Some(address.host_or_default().to_owned());
+        }
+        Ok(Uri { addresses, ..first })
+    }
+
+    fn parse_one(piece: Piece<'_>) -> Result<Uri, UriError> {
+        let split: Result<(Scheme, Components<'_>), UriError> =
+            split_scheme(piece.text).map(|(scheme, rest)| (scheme, Components::split(rest)));
+        // White space is allowed only in a list of addresses. Elsewhere it is more likely a mistake than a part of a
+        // name or password.
+        let list: Range<usize> = match &split {
+            Ok((_, components)) => components.address_list(piece.text),
+            Err(_) => 0..0,
         };
-        without_address(self) == without_address(other)
+        let is_forbidden = |(at, byte): &(usize, u8)| {
+            (*byte == b' ' || byte.is_ascii_control())
+                && !(byte.is_ascii_whitespace() && list.contains(at))
+        };
+        if let Some((at, _)) = piece.text.bytes().enumerate().find(is_forbidden) {
+            let offset: usize = piece.offset.saturating_add(at);
+            return Err(UriError::Character { offset });
+        }
+        let (scheme, components) = split?;
+        if components.looks_like_split_password() {
+            return Err(UriError::UnescapedUserInfo);
+        }
+        components.parse(scheme).map_err(|error| {
+            if components.may_have_split_password() {
+                UriError::UnescapedUserInfo
+            } else {
+                error
+            }
+        })
     }
 
     fn text(&self, password: Option<&str>) -> String {
@@ -118,14 +165,8 @@ impl Uri {
         if self.username.is_some() || password.is_some() {
             text.push('@');
         }
-        match &self.host {
-            Some(address) if address.contains(':') => text.push_str(&format!("[{address}]")),
-            Some(name) => text.push_str(&encode(name)),
-            None => {}
-        }
-        if let Some(port) = self.port {
-            text.push_str(&format!(":{port}"));
-        }
+        let addresses: Vec<String> = self.addresses.iter().map(Address::to_string).collect();
+        text.push_str(&addresses.join(","));
         if let Some(vhost) = &self.vhost {
             text.push('/');
             text.push_str(&encode(vhost));
@@ -173,21 +214,18 @@ impl FromStr for Uri {
     type Err = UriError;
 
     fn from_str(text: &str) -> Result<Self, UriError> {
-        // Rejects spaces and control characters. Otherwise the `url` crate would silently remove some of them, which
-        // could change a user name or password.
-        if let Some(offset) = text.bytes().position(|byte| byte <= b' ' || byte == 0x7F) {
-            return Err(UriError::Character { offset });
-        }
-        let (scheme, rest) = split_scheme(text)?;
-        let components = Components::split(rest);
-        if components.looks_like_split_password() {
-            return Err(UriError::UnescapedUserInfo);
-        }
-        components.parse(scheme).map_err(|error| {
-            if components.may_have_split_password() {
-                UriError::UnescapedUserInfo
-            } else {
-                error
+        let whole: Piece<'_> = Piece::trimmed(text);
+        let (first, Some(rest)) = whole.split_first() else {
+            return Uri::parse_one(whole);
+        };
+        let pieces = iter::successors(Some((first, Some(rest))), |(_, rest)| {
+            rest.map(Piece::split_first)
+        });
+        Uri::join(pieces.map(|(piece, _)| Uri::parse_one(piece))).or_else(|error| {
+            // The value of a parameter may contain `,amqp://`. With an `@` it may hold a password, and values are shown.
+            match rest.text.contains('@') {
+                true => Err(error),
+                false => Uri::parse_one(whole).or(Err(error)),
             }
         })
     }
@@ -198,6 +236,16 @@ impl TryFrom<&str> for Uri {
 
     fn try_from(text: &str) -> Result<Self, UriError> {
         text.parse()
+    }
+}
+
+/// Reads a string, as [`FromStr`] does. `Uri` does not implement `Serialize`, which would have to reveal the password or
+/// lose it.
+#[cfg(feature = "serde")]
+impl<'de> serde::Deserialize<'de> for Uri {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = zeroize::Zeroizing::new(String::deserialize(deserializer)?);
+        text.parse().map_err(serde::de::Error::custom)
     }
 }
 
@@ -215,7 +263,7 @@ fn split_scheme(text: &str) -> Result<(Scheme, &str), UriError> {
 /// The text after `://`, split at the delimiters of RFC 3986.
 struct Components<'a> {
     userinfo: Option<&'a str>,
-    host_and_port: &'a str,
+    addresses: &'a str,
     path: &'a str,
     query_and_fragment: &'a str,
 }
@@ -224,15 +272,28 @@ impl<'a> Components<'a> {
     fn split(rest: &'a str) -> Self {
         let (authority, rest) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
         let (path, query_and_fragment) = rest.split_at(rest.find(['?', '#']).unwrap_or(rest.len()));
-        let (userinfo, host_and_port) = match authority.rsplit_once('@') {
-            Some((userinfo, host_and_port)) => (Some(userinfo), host_and_port),
+        let (userinfo, addresses) = match authority.rsplit_once('@') {
+            Some((userinfo, addresses)) => (Some(userinfo), addresses),
             None => (None, authority),
         };
         Components {
             userinfo,
-            host_and_port,
+            addresses,
             path,
             query_and_fragment,
+        }
+    }
+
+    /// Where the addresses are in `uri`, if there are several.
+    fn address_list(&self, uri: &str) -> Range<usize> {
+        let after: usize = self
+            .path
+            .len()
+            .saturating_add(self.query_and_fragment.len());
+        let end: usize = uri.len().saturating_sub(after);
+        match self.addresses.contains(',') {
+            true => end.saturating_sub(self.addresses.len())..end,
+            false => 0..0,
         }
     }
 
@@ -245,63 +306,36 @@ impl<'a> Components<'a> {
     /// Whether the URI looks like `user:12/secret@host`. This could mean host `user`, port 12 and virtual host
     /// `secret@host`, but a password with an unescaped `/` is more likely. The same holds for `user:p@ss/word@host`.
     fn looks_like_split_password(&self) -> bool {
-        let after_address = self.host_and_port.rsplit(']').next();
-        let has_port = after_address.is_some_and(|text| text.contains(':'));
+        let has_port = self.addresses.split(',').any(|address| {
+            let after_address = address.rsplit(']').next();
+            after_address.is_some_and(|text| text.contains(':'))
+        });
         let has_password = self.userinfo.is_some_and(|text| text.contains(':'));
         (has_port || has_password) && self.path.contains('@')
     }
 
     fn parse(&self, scheme: Scheme) -> Result<Uri, UriError> {
-        let url = self.url(scheme)?;
-        if url.fragment().is_some() {
+        let addresses: Vec<Address> = Address::parse_list(self.addresses)?;
+        if self.query_and_fragment.contains('#') {
             return Err(UriError::Fragment);
         }
-        let username = self
-            .userinfo
-            .map(|_| decode(url.username(), Part::Username))
-            .transpose()?;
-        let password = self
-            .userinfo
-            .filter(|userinfo| userinfo.contains(':'))
-            .map(|_| decode(url.password().unwrap_or_default(), Part::Password))
-            .transpose()?;
-        let host = match (self.has_host(), url.host_str()) {
-            (true, Some(host)) => Some(parse_host(host)?),
-            _ => None,
+        let (username, password) = match self.userinfo.and_then(|it| it.split_once(':')) {
+            Some((username, password)) => (Some(username), Some(password)),
+            None => (self.userinfo, None),
         };
-        // The `url` crate does not reject a backslash after the port, but treats it as the start of the path.
-        if url.port() == Some(0) || self.host_and_port.contains('\\') {
-            return Err(UriError::Port);
-        }
+        let username = username.map(|it| decode(it, Part::Username)).transpose()?;
+        let password = password.map(|it| decode(it, Part::Password)).transpose()?;
+        let query: &str = self
+            .query_and_fragment
+            .strip_prefix('?')
+            .unwrap_or_default();
         Ok(Uri {
             scheme,
             username,
             password: password.map(Secret::from),
-            host,
-            port: url.port(),
+            addresses,
             vhost: self.vhost()?,
-            parameters: Parameters::parse(url.query().unwrap_or_default(), scheme)?,
-        })
-    }
-
-    fn has_host(&self) -> bool {
-        !self.host_and_port.is_empty() && !self.host_and_port.starts_with(':')
-    }
-
-    /// Parses every component except the path. The `url` crate accepts user information and a port only together with a
-    /// host, so a missing host is replaced by a placeholder.
-    fn url(&self, scheme: Scheme) -> Result<Url, UriError> {
-        let userinfo = self.userinfo.unwrap_or_default();
-        let placeholder = if self.has_host() { "" } else { "placeholder" };
-        let text = format!(
-            "{}://{userinfo}@{placeholder}{}{}",
-            scheme.name(),
-            self.host_and_port,
-            self.query_and_fragment
-        );
-        Url::parse(&text).map_err(|error| match error {
-            url::ParseError::InvalidPort => UriError::Port,
-            _ => UriError::Host,
+            parameters: Parameters::parse(query, scheme)?,
         })
     }
 
@@ -317,32 +351,6 @@ impl<'a> Components<'a> {
             return Err(UriError::VirtualHostTooLong { len: vhost.len() });
         }
         Ok(Some(vhost))
-    }
-}
-
-/// Decodes a host from the `url` crate, which is either an IPv6 address in brackets or a percent-encoded name.
-fn parse_host(host: &str) -> Result<String, UriError> {
-    if let Some(address) = host
-        .strip_prefix('[')
-        .and_then(|host| host.strip_suffix(']'))
-    {
-        return Ok(address.to_owned());
-    }
-    let name = decode(host, Part::Host)?;
-    let name = if name.is_ascii() {
-        name
-    } else {
-        url::Host::parse(&name)
-            .map_err(|_| UriError::Host)?
-            .to_string()
-    };
-    // Allows only the characters of `reg-name` in RFC 3986: unreserved characters and sub-delims. With other
-    // characters, such as `:`, a part of the name could later be mistaken for a port or an address.
-    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=".contains(&byte);
-    if name.bytes().all(allowed) {
-        Ok(name)
-    } else {
-        Err(UriError::Host)
     }
 }
 

@@ -8,6 +8,8 @@ pub fn uri(data: &[u8]) {
     };
     match text.parse::<Uri>() {
         Ok(uri) => check_accepted(&uri),
+        // Other letters would turn the later schemes of a list into something else.
+        Err(_) if text.matches("://").count() > 1 => {}
         Err(error) => {
             // The same text with another user and password is refused with the same words, if it is refused.
             if let Err(other) = with_other_userinfo(text).parse::<Uri>() {

@@ -16,7 +16,7 @@ use crate::api::Connection;
 use crate::auth::Secret;
 use crate::config::{ConnectOptions, NEVER};
 use crate::error::{Error, Operation};
-use crate::uri::UriError;
+use crate::uri::{Uri, UriError};
 
 /// The options of a [`Client`](super::Client). A URI or [`ConnectOptions`] can be converted into them.
 ///
@@ -267,6 +267,18 @@ impl ClientOptions {
 impl From<ConnectOptions> for ClientOptions {
     fn from(options: ConnectOptions) -> Self {
         ClientOptions::new(options)
+    }
+}
+
+impl From<Uri> for ClientOptions {
+    fn from(uri: Uri) -> Self {
+        ClientOptions::new(uri.into())
+    }
+}
+
+impl From<&Uri> for ClientOptions {
+    fn from(uri: &Uri) -> Self {
+        ClientOptions::new(uri.into())
     }
 }
 

@@ -63,7 +63,7 @@ pub enum HandshakeError {
     #[error("the stream ended after the credentials were sent: probably the server refused them")]
     CredentialsProbablyRefused(#[source] Arc<Closed>),
     /// The virtual host does not exist, or the user has no permission to use it.
-    #[error("the server refused the virtual host: {0}")]
+    #[error("the server refused the virtual host: {}{}", .0, empty_name_hint(.0))]
     VirtualHostRefused(Arc<Closed>),
     /// The server's connection limit for the node, the virtual host or the user has been reached.
     #[error("the server allows no more connections: {0}")]
@@ -117,6 +117,17 @@ pub enum HandshakeError {
         #[source]
         closed: Arc<Closed>,
     },
+}
+
+/// Explains the empty virtual host, which people name by mistake. The two texts are those of RabbitMQ.
+pub(super) fn empty_name_hint(closed: &Closed) -> &'static str {
+    let text = closed.text.to_string_lossy();
+    match text.contains("vhost  not found") || text.contains("vhost '' refused") {
+        true => {
+            "; a trailing slash in a URI names the empty virtual host: for `/`, remove the slash or write `/%2f`"
+        }
+        false => "",
+    }
 }
 
 impl HandshakeError {

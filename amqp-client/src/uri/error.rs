@@ -56,7 +56,7 @@ pub enum UriError {
     )]
     UnescapedUserInfo,
     /// The URI has an unknown query parameter.
-    #[error("unknown URI parameter `{name}`")]
+    #[error("unknown URI parameter `{}`", name.escape_debug())]
     UnknownParameter {
         /// The name of the parameter.
         name: String,
@@ -90,6 +90,9 @@ pub enum UriError {
         /// The name of the parameter.
         name: &'static str,
     },
+    /// A list of hosts has an empty entry.
+    #[error("the list of hosts in the URI has an empty entry: remove the comma, or add the host")]
+    EmptyAddress,
 }
 
 /// The part of a URI that an error refers to.

@@ -1,7 +1,7 @@
 //! Converts URIs into [`ConnectOptions`]. An option that the URI does not specify keeps its default. If the URI has a
 //! user name but no password, the default password is used, as in RabbitMQ's own clients.
 
-use super::{Parameters, Scheme, Uri, UriError};
+use super::{Address, Parameters, Scheme, Uri, UriError};
 use crate::auth::Mechanism;
 use crate::config::{ConnectOptions, Pem, Tls};
 use std::sync::Arc;
@@ -15,9 +15,11 @@ impl From<Uri> for ConnectOptions {
 impl From<&Uri> for ConnectOptions {
     fn from(uri: &Uri) -> Self {
         let mut options = ConnectOptions::default();
-        if uri.host().is_some() || uri.port().is_some() {
-            let port = uri.port().unwrap_or(uri.scheme().default_port());
-            options = options.address(uri.host().unwrap_or("localhost"), port);
+        if uri.addresses != [Address::default()] {
+            for address in &uri.addresses {
+                let port: u16 = address.port.unwrap_or(uri.scheme().default_port());
+                options = options.address(address.host_or_default(), port);
+            }
         }
         if let Some(username) = uri.username() {
             options.credentials.username = username.to_owned();
@@ -69,22 +71,7 @@ impl ConnectOptions {
     /// # Ok::<(), amqp_client::UriError>(())
     /// ```
     pub fn from_uris<U: AsRef<str>>(uris: impl IntoIterator<Item = U>) -> Result<Self, UriError> {
-        let mut uris = uris.into_iter();
-        let first: Uri = uris.next().ok_or(UriError::EmptyList)?.as_ref().parse()?;
-        let mut options = ConnectOptions::from(&first);
-        options.addresses = options.addresses_or_default();
-        for (index, uri) in uris.enumerate() {
-            let uri: Uri = uri.as_ref().parse()?;
-            if !uri.eq_ignoring_address(&first) {
-                return Err(UriError::Differs {
-                    number: index.saturating_add(2),
-                });
-            }
-            options
-                .addresses
-                .extend(ConnectOptions::from(&uri).addresses_or_default());
-        }
-        Ok(options)
+        Uri::join(uris.into_iter().map(|uri| uri.as_ref().parse())).map(ConnectOptions::from)
     }
 }
 

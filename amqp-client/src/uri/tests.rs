@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::auth::Sasl;
-use crate::config::{ServerName, Verify};
+use crate::config::{ConnectOptions, ServerName, Verify};
 
 fn parse(text: &str) -> Uri {
     text.parse()
@@ -172,6 +172,15 @@ fn hosts_are_names_and_addresses() {
         ("amqp://Rabbit-1.example.COM.", "Rabbit-1.example.COM."),
         ("amqp://b%C3%BCcher.example", "xn--bcher-kva.example"),
         ("amqp://b\u{fc}cher.example", "xn--bcher-kva.example"),
+        ("amqp://B\u{dc}CHER.example", "xn--bcher-kva.example"),
+        (
+            "amqp://bu\u{308}cher\u{3002}example",
+            "xn--bcher-kva.example",
+        ),
+        ("amqp://fa\u{df}.example", "xn--fa-hia.example"),
+        ("amqp://\u{ff4d}\u{ad}q", "mq"),
+        ("amqp://\u{ff11}\u{ff12}\u{ff17}.1", "127.0.0.1"),
+        ("amqp://a%2Cb", "a,b"),
         // Browsers read these hosts as IPv4 addresses, but this parser leaves them unchanged.
         ("amqp://0x7f.1", "0x7f.1"),
         ("amqp://2130706433", "2130706433"),
@@ -283,8 +292,12 @@ fn a_virtual_host_fits_into_a_short_string() {
 #[test]
 fn white_space_control_characters_and_fragments_are_refused() {
     for (text, offset) in [
-        (" amqp://host", 0),
-        ("amqp://host ", 11),
+        ("\0amqp://host", 0),
+        ("\u{feff} amqp://host /v", 15),
+        ("amqp://u:p, q@a, b", 11),
+        ("amqp://a, b/v, w", 14),
+        ("amqp://a,\0b", 9),
+        ("amqp://a, amqp://u:p q@b", 20),
         ("amqp://ho\tst", 9),
         ("amqp://u:p\n@host", 10),
         ("amqp://host/\u{7f}", 12),
@@ -299,6 +312,130 @@ fn white_space_control_characters_and_fragments_are_refused() {
     ] {
         assert_eq!(error(text), UriError::Fragment, "{text}");
     }
+}
+
+#[test]
+fn what_surrounds_a_saved_uri_is_ignored() {
+    let ends = [
+        ("", "\n"),
+        ("", "\r\n\r\n"),
+        ("\u{feff}", ""),
+        ("\u{feff}\r\n", "\r\n"),
+        (" \t\u{a0}", "\t "),
+        ("\"", "\""),
+        ("\u{feff} ' ", " '\r\n"),
+    ];
+    for clean in ["amqp://h", "amqp://u:p@h:1/v", "amqp://a,b/?heartbeat=5"] {
+        for (before, after) in ends {
+            let text: String = format!("{before}{clean}{after}");
+            assert_eq!(parse(&text), parse(clean), "{text:?}");
+        }
+    }
+    for vhost in ["v'", "v\"", "'v'", "v\u{a0}", "v\u{feff}", "v,", "v;"] {
+        assert_eq!(parse(&format!("amqp://h/{vhost}")).vhost(), Some(vhost));
+    }
+    for text in ["\"amqp://h", "'amqp://h\"", "\"", "\u{feff}\n"] {
+        assert_eq!(error(text), UriError::Scheme, "{text:?}");
+    }
+}
+
+fn addresses(options: &ConnectOptions) -> Vec<String> {
+    let addresses = options.addresses_or_default().into_iter();
+    addresses
+        .map(|(host, port)| format!("{host} {port}"))
+        .collect()
+}
+
+#[test]
+fn one_string_names_a_cluster() {
+    let check = |text: &str, expected: &[&str]| {
+        let uri: Uri = parse(text);
+        assert_eq!(addresses(&ConnectOptions::from(&uri)), expected, "{text:?}");
+        let (username, password, .., vhost) = parts(&uri);
+        assert_eq!(
+            (username, password, vhost),
+            (Some("app"), Some("p,w"), Some("v"))
+        );
+        assert_eq!(parse(&uri.to_string_with_password()), uri);
+        assert!(!uri.to_string().contains("p%2Cw"), "{uri}");
+    };
+    for (hosts, expected) in [
+        ("mq1,mq2", &["mq1 5672", "mq2 5672"][..]),
+        ("mq1:5672,mq2:5673", &["mq1 5672", "mq2 5673"]),
+        ("mq1,mq2:5673", &["mq1 5672", "mq2 5673"]),
+        ("mq1:1, mq2:2 ,\r\n\tmq3", &["mq1 1", "mq2 2", "mq3 5672"]),
+        (
+            "[::1]:1,[::2],10.0.0.1",
+            &["::1 1", "::2 5672", "10.0.0.1 5672"],
+        ),
+        (":1,b\u{fc}cher", &["localhost 1", "xn--bcher-kva 5672"]),
+    ] {
+        check(&format!("amqp://app:p,w@{hosts}/v"), expected);
+    }
+    for query in ["", "?heartbeat=5", "?cacertfile=/a,b.pem"] {
+        let uris = ["mq1", "[::1]:1,mq3", ""].map(|it| format!("amqps://app:p,w@{it}/v{query}"));
+        let expected: [&str; 4] = ["mq1 5671", "::1 1", "mq3 5671", "localhost 5671"];
+        for separator in [",", ", ", " , ", ";", " ", "\n", ",\r\n"] {
+            check(&uris.join(separator), &expected);
+        }
+        check(&format!("\"{}\"\n", uris.join("\", \"")), &expected);
+        assert_eq!(
+            addresses(&ConnectOptions::from_uris(&uris).unwrap()),
+            expected
+        );
+    }
+    let uri: Uri = parse("amqp://a:1,AMQP://b:2");
+    assert_eq!((uri.host(), uri.port()), (Some("a"), Some(1)));
+    assert_eq!(uri.to_string(), "amqp://a:1,b:2");
+}
+
+#[test]
+fn a_comma_outside_the_hosts_is_a_character() {
+    let uri: Uri = parse("amqps://a,b:c,d@e;f@host/g,h?cacertfile=/i,j&keyfile=/k,amqps://l");
+    let expected: Parts<'_> = (
+        Some("a,b"),
+        Some("c,d@e;f"),
+        Some("host"),
+        None,
+        Some("g,h"),
+    );
+    assert_eq!(parts(&uri), expected);
+    assert_eq!(uri.parameters().cacertfile.as_deref(), Some("/i,j"));
+    assert_eq!(uri.parameters().keyfile.as_deref(), Some("/k,amqps://l"));
+}
+
+#[test]
+fn faulty_clusters_are_refused() {
+    let differs = |number: usize| UriError::Differs { number };
+    for (text, expected) in [
+        ("amqp://a,/v", UriError::EmptyAddress),
+        ("amqp://u:p@,b", UriError::EmptyAddress),
+        ("amqp://a,:", UriError::EmptyAddress),
+        ("amqp://a, ,b", UriError::EmptyAddress),
+        ("amqp://a,b\tc", UriError::Host),
+        ("amqp://a:1,b:x", UriError::Port),
+        ("a:5672,b:5672", UriError::Scheme),
+        ("amqp://a,amqps://b", differs(2)),
+        ("amqp://a/v,amqp://b/v,amqp://c/w", differs(3)),
+        ("amqp://u:p@a,amqp://b", differs(2)),
+        // As one URI, these two would show the second password in the name of a file.
+        (
+            "amqps://u:p@a?keyfile=k,amqps://u:hunter2@b?keyfile=k",
+            differs(2),
+        ),
+        (
+            "amqp://user:12,[::1]/hunter2@host",
+            UriError::UnescapedUserInfo,
+        ),
+    ] {
+        assert_eq!(error(text), expected, "{text:?}");
+    }
+}
+
+#[test]
+fn an_unknown_parameter_is_shown_on_one_line() {
+    let shown: String = error("amqp://host?a%0Ab%1B=1").to_string();
+    assert_eq!(shown, r"unknown URI parameter `a\nb\u{1b}`");
 }
 
 #[test]
@@ -508,6 +645,15 @@ fn any_host() -> impl Strategy<Value = String> {
 }
 
 prop_compose! {
+    fn any_address()(
+        host in proptest::option::of(any_host()),
+        port in proptest::option::of(1..=u16::MAX),
+    ) -> Address {
+        Address { host, port }
+    }
+}
+
+prop_compose! {
     fn any_parameters()(
         heartbeat: Option<u16>,
         connection_timeout in proptest::option::of(1..=u32::MAX),
@@ -540,8 +686,10 @@ prop_compose! {
         tls: bool,
         username in proptest::option::of(any_text()),
         password in proptest::option::of(any_text()),
-        host in proptest::option::of(any_host()),
-        port in proptest::option::of(1..=u16::MAX),
+        addresses in prop_oneof![
+            any_address().prop_map(|address| vec![address]),
+            proptest::collection::vec(any_address().prop_filter("not empty", |it| *it != Address::default()), 2..4),
+        ],
         vhost in proptest::option::of(any_text().prop_filter("a short string", |v| v.len() <= 255)),
         mut parameters in any_parameters(),
     ) -> Uri {
@@ -558,7 +706,7 @@ prop_compose! {
             scheme: if tls { Scheme::Amqps } else { Scheme::Amqp },
             username,
             password: password.map(Secret::from),
-            host, port, vhost, parameters,
+            addresses, vhost, parameters,
         }
     }
 }
@@ -585,7 +733,7 @@ proptest! {
 
     #[test]
     fn any_text_after_the_scheme_gives_a_uri_or_an_error(
-        text in "amqps?://([a-z0-9%@:/?#\\[\\].&=]|heartbeat=|verify=|\\PC){0,24}"
+        text in "amqps?://([a-z0-9%@:/?#\\[\\].&=, ]|,amqp://|heartbeat=|verify=|\\PC){0,24}"
     ) {
         if let Ok(uri) = text.parse::<Uri>() {
             let again = uri.to_string_with_password();

@@ -9,6 +9,7 @@ use amqp_codec::ReplyCode;
 
 use super::CommitError;
 use crate::config::{ConfigError, TlsConfigError};
+use crate::error::handshake::empty_name_hint;
 use crate::error::{
     Attempt, AttemptError, CloseCause, Closed, HandshakeError, Initiator, NotSent, Phase, Step,
     TlsReason, UsageError,
@@ -33,7 +34,7 @@ pub(super) fn uri(error: &UriError) -> &'static str {
         | UriError::RepeatedParameter { .. }
         | UriError::ParameterValue { .. }
         | UriError::TlsParameter { .. } => "bad parameter",
-        UriError::Differs { .. } | UriError::EmptyList => "bad list",
+        UriError::Differs { .. } | UriError::EmptyList | UriError::EmptyAddress => "bad list",
     }
 }
 
@@ -114,6 +115,9 @@ pub(super) fn handshake(error: &HandshakeError) -> Label {
         HandshakeError::Authentication(_) => "login mechanism failed",
         HandshakeError::CredentialsRefused(_) => "login refused",
         HandshakeError::CredentialsProbablyRefused(_) => "login probably refused",
+        HandshakeError::VirtualHostRefused(end) if !empty_name_hint(end).is_empty() => {
+            "empty virtual host refused: a trailing slash in place of /%2f"
+        }
         HandshakeError::VirtualHostRefused(_) => "virtual host refused",
         HandshakeError::TooManyConnections(_) => "too many connections",
         HandshakeError::Tune(_) => "limits not agreed",
