@@ -26,11 +26,15 @@ mod array;
 mod check;
 mod compare;
 mod finite;
+#[cfg(feature = "serde")]
+mod serde;
 mod table;
 mod value;
 
 pub use array::{Array, ArrayIter};
 pub use compare::TableMap;
+#[cfg(feature = "serde")]
+pub use serde::SerdeError;
 pub use table::{RawTable, Table, TableIter};
 pub(crate) use table::{get, locate_entry, write_entry};
 pub use value::{Decimal, Value};

@@ -32,6 +32,8 @@
 //! `amqp_broker::protocol` is the server side of a connection, built on this crate. To handle the frames of a channel
 //! yourself, start with [`Assembler::receive`].
 //!
+//! The feature `serde`, off by default, converts tables to and from the types and formats of serde. It needs no `std`.
+//!
 //! The feature `tokio-util`, off by default, adds a codec for `tokio_util::codec::Framed`.
 //!
 //! The feature `arbitrary`, off by default, implements `arbitrary::Arbitrary` for frames, methods, properties and

@@ -3,6 +3,8 @@
 
 mod brokers;
 mod content;
+#[cfg(feature = "serde")]
+mod conversions;
 mod hostile;
 mod metadata;
 mod properties;
