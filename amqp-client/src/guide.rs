@@ -9,6 +9,7 @@
 //! | retry messages after a failure | [`retries`] |
 //! | send a request to another service, and wait for the reply | [`requests`] |
 //! | survive lost connections, and stop without losing work | [`running`] |
+//! | read the URI, the topology and tables from configuration; build fewer crates | [`configuring`] |
 //! | TLS, certificates, passwords and tokens | [`security`] |
 //! | metrics, alerts, health, logs | [`observing`] |
 //! | test a service without a broker | [`testing`] |
@@ -24,5 +25,5 @@ macro_rules! pages {
 }
 
 pages! {
-    publishing outbox consuming retries requests running security observing testing tuning protocol from_lapin from_amqprs
+    publishing outbox consuming retries requests running configuring security observing testing tuning protocol from_lapin from_amqprs
 }

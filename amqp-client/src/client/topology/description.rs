@@ -1,5 +1,8 @@
 //! The exchanges, queues and bindings of a client.
 
+#[cfg(feature = "serde")]
+mod definitions;
+
 use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
@@ -9,6 +12,8 @@ use amqp_codec::ShortStr;
 use super::key::Key;
 use crate::api::{Binding, ExchangeDeclare, QueueDeclare};
 use crate::error::OneLine;
+#[cfg(feature = "serde")]
+pub use definitions::DefinitionsError;
 
 /// Exchanges, queues and bindings, which [`Client::declare`](crate::client::Client::declare) declares together.
 ///
