@@ -98,7 +98,7 @@ use amqp_codec::ShortStr;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-pub use consume::delivery::*;
+pub use consume::delivery::{Acker, Delivery, DeliveryBuilder, Settled, Verdict};
 pub use consume::failure::HandlerError;
 pub use consume::feed::Interruption;
 pub use consume::subscription::{Item, Subscription};
@@ -112,7 +112,9 @@ pub use publish::publisher::{Batch, POSSIBLE_DUPLICATE, PublishSink, Publisher, 
 pub use publish::unconfirmed::{FireAndForget, Transaction};
 pub use rpc::requester::{REQUEST_FAILED, RequestFailure, Requester};
 pub use rpc::server::Server;
-pub use topology::description::*;
+#[cfg(feature = "serde")]
+pub use topology::description::DefinitionsError;
+pub use topology::description::Topology;
 pub use topology::undeclared::{NotDeclared, TopologyError};
 
 use crate::api::Consume;

@@ -75,13 +75,22 @@ pub(super) async fn is_stream(client: &Client, queue: &ShortStr<'static>) -> boo
     (client.handle.read_queue(&reading, probe).await).unwrap_or(false)
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("{what} does not exist ({remedy}), and cannot be declared")]
+struct Missing {
+    what: String,
+    remedy: &'static str,
+    source: Error,
+}
+
 /// The error for a queue that is [`Presence::Missing`].
-pub(in crate::client) fn missing(refusal: &NotDeclared, remedy: &str) -> Error {
-    let text = format!("{refusal}, and does not exist ({remedy})");
-    match refusal.error.closed() {
-        Some(closed) => Error::closed_because(text, closed),
-        None => Error::other(text),
-    }
+pub(in crate::client) fn missing(refusal: NotDeclared, remedy: &'static str) -> Error {
+    let (what, source) = (refusal.what, refusal.error);
+    Error::other(Missing {
+        what,
+        remedy,
+        source,
+    })
 }
 
 fn is_refusal(error: &Error) -> bool {

@@ -98,7 +98,7 @@ impl Places {
         }
         let parked = QueueDeclare::new(&places.parked).durable();
         match places.add(client, parked).await? {
-            Presence::Missing(refusal) => Err(existing::missing(&refusal, REMEDY)),
+            Presence::Missing(refusal) => Err(existing::missing(refusal, REMEDY)),
             Presence::Declared | Presence::Foreign(_) => Ok(places),
         }
     }
@@ -122,7 +122,7 @@ impl Places {
             let name = format!("{queue}.retry.{number}");
             match self.add(client, retry_queue(&name, queue)).await? {
                 Presence::Missing(refusal) if self.for_retry(*delay).is_empty() => {
-                    return Err(existing::missing(&refusal, REMEDY));
+                    return Err(existing::missing(refusal, REMEDY));
                 }
                 Presence::Missing(_) if self.fixed.is_some() => {
                     tracing::warn!(queue = ?name, "a retry queue is missing, so retries wait in the one without a number, for its x-message-ttl: for ever if it has none");

@@ -12,6 +12,7 @@ use super::delivery::Delivery;
 use super::failure::Failed;
 use super::places::{Place, Places, Schedule};
 use super::route;
+use crate::client::observe::obstacles::Obstacle;
 use crate::client::publish::failure::{FailureReason, NotSentReason, PublishFailure, Published};
 use crate::client::session::backoff::Backoff;
 use crate::client::{Client, Publisher};
@@ -134,11 +135,18 @@ impl Failures {
             result => result,
         };
         let mut backoff = Backoff::steady();
+        let mut _obstacle: Option<Obstacle> = None;
         // A copy of a message that the handler has settled, or that the broker has taken back, would be a duplicate.
         while delivery.is_outstanding()
             && let Err(failure) = publish().await
         {
-            tracing::warn!(failure = %Chain(&failure), queue = %OneLine(&failure.publication.routing_key), "cannot move a failed message to the retry or parked queue");
+            let queue = OneLine(&failure.publication.routing_key);
+            tracing::warn!(failure = %Chain(&failure), %queue, "cannot move a failed message to the retry or parked queue");
+            let why = format!(
+                "a worker cannot move a failed message to '{queue}' ({})",
+                Chain(&failure.reason)
+            );
+            _obstacle = Some(self.client.handle.obstacles.report(why));
             // If the publish was refused or held up, waits and publishes again, because a requeue would cause an immediate
             // redelivery. Requeues the delivery after any other failure, or if the worker stops during the wait.
             let is_refused = matches!(

@@ -67,6 +67,8 @@ pub enum NotReady {
     /// The subscription to this queue gets no more messages, because the application has dropped as many deliveries
     /// unsettled as its prefetch limit allows.
     Stalled(ShortStr<'static>),
+    /// A worker holds a failed message that no queue takes, or a server may not reply. The text says why.
+    Handling(String),
 }
 
 impl Health {
@@ -94,6 +96,7 @@ impl Health {
         }
         let not_restored = client.topology.not_restored();
         causes.extend(not_restored.into_iter().map(NotReady::Topology));
+        causes.extend(client.obstacles.all().into_iter().map(NotReady::Handling));
         let metrics = client.recorder.metrics();
         Health {
             causes,
@@ -197,6 +200,7 @@ impl fmt::Display for NotReady {
                 "the subscription to '{}' is stalled by deliveries that were dropped unsettled",
                 OneLine(queue)
             ),
+            NotReady::Handling(why) => f.write_str(why),
             NotReady::Topology(what) => write!(f, "not restored: {what}"),
             NotReady::Blocked(reason) => {
                 write!(f, "the broker blocks publishers ({})", OneLine(reason))

@@ -4,5 +4,6 @@
 mod facade;
 pub(super) mod health;
 pub(super) mod metrics;
+pub(super) mod obstacles;
 pub(super) mod recorder;
 pub(super) mod trace;

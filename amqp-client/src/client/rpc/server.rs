@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_codec::ReplyCode;
+use parking_lot::Mutex;
 use tracing::Instrument;
 
 use super::requester::REQUEST_FAILED;
@@ -12,6 +13,7 @@ use crate::api::{Consume, QueueDeclare};
 use crate::client::consume::delivery::Delivery;
 use crate::client::consume::existing::{self, Presence};
 use crate::client::consume::handling::{self, Handling};
+use crate::client::observe::obstacles::Obstacle;
 use crate::client::publish::failure::FailureReason;
 use crate::client::{Client, Publisher};
 use crate::error::{Chain, Error, UsageError};
@@ -118,19 +120,24 @@ impl Server {
             .expires(QUEUE_EXPIRES);
         if let Presence::Missing(refusal) = existing::declare(&client, queue).await? {
             return Err(existing::missing(
-                &refusal,
+                refusal,
                 "check the name, or have it made",
             ));
         }
-        // Replies are not mandatory, so the broker drops a reply whose requester is gone.
-        let publisher = client.publisher().not_mandatory();
+        let replies = Arc::new(Replies {
+            // Replies are not mandatory, so the broker drops a reply whose requester is gone.
+            publisher: client.publisher().not_mandatory(),
+            client: client.clone(),
+            queue: handling.queue,
+            obstacle: Mutex::new(None),
+        });
         let answer = Arc::new(answer);
         let handle = |request: Delivery| {
             let span = request.process_span();
             reply(
                 Arc::new(request),
                 answer.clone(),
-                publisher.clone(),
+                replies.clone(),
                 handling.time_limit,
             )
             .instrument(span)
@@ -139,10 +146,18 @@ impl Server {
     }
 }
 
+struct Replies {
+    client: Client,
+    publisher: Publisher,
+    queue: String,
+    /// Held from a forbidden reply until the next one that is published.
+    obstacle: Mutex<Option<Obstacle>>,
+}
+
 async fn reply<H, F, E>(
     request: Arc<Delivery>,
     answer: Arc<H>,
-    publisher: Publisher,
+    replies: Arc<Replies>,
     time_limit: Option<Duration>,
 ) where
     H: Fn(Arc<Delivery>) -> F + Send + Sync + 'static,
@@ -161,7 +176,7 @@ async fn reply<H, F, E>(
                 Some(id) => reply.correlation_id(id),
                 None => reply,
             };
-            publisher.publish("", reply_to.clone(), reply)
+            replies.publisher.publish("", reply_to.clone(), reply)
         };
         let mut published = publish(reply).await;
         if let Err(failure) = &published
@@ -171,8 +186,19 @@ async fn reply<H, F, E>(
             let error = format!("the reply is invalid: {error:#}");
             published = publish(error_reply(error.clone(), &error)).await;
         }
-        if let Err(failure) = published {
-            tracing::warn!(failure = %Chain(&failure), "failed to publish the reply to a request");
+        match published {
+            Ok(_) => *replies.obstacle.lock() = None,
+            Err(failure) => {
+                tracing::warn!(failure = %Chain(&failure), "failed to publish the reply to a request");
+                if matches!(&failure.reason, FailureReason::Invalid(error) if is_forbidden(error)) {
+                    let why = format!(
+                        "the server of {:?} cannot reply ({})",
+                        replies.queue,
+                        Chain(&failure.reason)
+                    );
+                    *replies.obstacle.lock() = Some(replies.client.handle.obstacles.report(why));
+                }
+            }
         }
     }
     request.ack();

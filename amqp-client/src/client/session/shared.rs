@@ -20,6 +20,7 @@ use super::suspects::{Reading, Suspects};
 use crate::api::Connection;
 use crate::client::consume::feed::Feeds;
 use crate::client::event::{ClientEvent, State};
+use crate::client::observe::obstacles::Obstacles;
 use crate::client::observe::recorder::Recorder;
 use crate::client::options::ClientOptions;
 use crate::client::publish::failure::NotSentReason;
@@ -61,6 +62,7 @@ pub(in crate::client) struct Shared {
     /// The number of deliveries that were settled after the broker had taken them back.
     pub(in crate::client) late_settlements: AtomicU64,
     pub(in crate::client) recorder: Recorder,
+    pub(in crate::client) obstacles: Obstacles,
     /// The last attempt to open a connection that calls wait for, unless it has succeeded.
     last_failure: Mutex<Option<Failure>>,
 }
@@ -80,6 +82,7 @@ impl Shared {
             ids: Ids::new(),
             late_settlements: AtomicU64::new(0),
             recorder: Recorder::new(),
+            obstacles: Obstacles::default(),
             last_failure: Mutex::new(None),
         }
     }

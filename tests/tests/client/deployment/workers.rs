@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use amqp_broker::Broker;
-use amqp_client::QueueType::{Classic, Quorum};
+use amqp_client::QueueType::{Classic, Quorum, Stream};
 use amqp_client::client::{Client, Delivery, HandlerError, RequestFailure, Worker};
 use amqp_client::codec::{ReplyCode, Table};
 use amqp_client::{Binding, Consume, Message, QueueDeclare, Topology};
@@ -18,7 +18,8 @@ use crate::support::*;
 
 on_each_version!(
     a_service_runs_without_the_configure_right,
-    the_delay_changes_while_retries_wait
+    the_delay_changes_while_retries_wait,
+    too_few_rights_are_reported_and_cost_no_message,
 );
 
 const fn ms(millis: u64) -> Duration {
@@ -58,11 +59,9 @@ async fn a_service_runs_without_the_configure_right(version: Version) {
         .unwrap();
 
     let error = fails(client.worker("audit")).await;
-    assert_eq!(error.closed().unwrap().code, ReplyCode::ACCESS_REFUSED);
+    assert!(format!("{error:#}").contains("403"), "{error:#}");
     assert!(
-        error
-            .to_string()
-            .contains("'audit.retry.1' cannot be declared, and does not exist"),
+        error.to_string().contains("'audit.retry.1' does not exist"),
         "{error}"
     );
     let missing = client
@@ -73,7 +72,7 @@ async fn a_service_runs_without_the_configure_right(version: Version) {
             .await
             .unwrap_err()
             .to_string()
-            .contains("'audit.typo'")
+            .contains("'audit.typo' does not exist")
     );
 
     let price =
@@ -155,6 +154,106 @@ async fn a_service_runs_without_the_configure_right(version: Version) {
             0
         );
     }
+}
+
+/// The user may only read. Before 4.3, each message that goes back to a quorum queue counts against its delivery limit.
+async fn too_few_rights_are_reported_and_cost_no_message(version: Version) {
+    let queue = Queue::new(version, Quorum).await;
+    let stream = Queue::new(version, Stream).await;
+    let (node, name) = (&queue.node, &queue.name);
+    node.eval(&format!(
+        "U = <<\"{name}\">>, ok = rabbit_auth_backend_internal:add_user(U, U, U), \
+         ok = rabbit_auth_backend_internal:set_permissions(U, <<\"/\">>, <<\"^$\">>, <<\"^$\">>, <<\".*\">>, U)"
+    ))
+    .await;
+    let reader = Client::connect(format!("amqp://{name}:{name}@{}", node.address()))
+        .await
+        .unwrap();
+    let parked = format!("{name}.parked");
+    for declare in [
+        QueueDeclare::new(&parked)
+            .queue_type(Quorum)
+            .delivery_limit(1),
+        QueueDeclare::new(format!("{}.parked", stream.name)),
+    ] {
+        queue
+            .operator
+            .queue_declare(declare.durable())
+            .await
+            .unwrap();
+    }
+    let is_reported = |text: &str| {
+        let health = reader.health().to_string();
+        health.contains(text) && health.contains("403")
+    };
+
+    queue.fill(0..1).await;
+    let counts = Seen::default();
+    for _ in 0..3 {
+        let counts = counts.clone();
+        let running = Running::start(reader.worker(name).retries(0, ms(1)), move |it| {
+            counts.push(
+                it.header("x-delivery-count")
+                    .and_then(|it| it.as_i64())
+                    .unwrap_or(0),
+            );
+            ready(Err("no"))
+        });
+        let running = running.await;
+        until("health", || is_reported(&parked)).await;
+        running.stop().await;
+        assert!(reader.health().is_ready(), "{}", reader.health());
+    }
+    let counts = counts.at_least(3).await;
+    assert_eq!(
+        counts[2] - counts[1],
+        i64::from(version != Version::V4_3),
+        "{counts:?}"
+    );
+    assert_eq!(queue.rest().await, [0]);
+
+    let server = tokio::spawn(
+        reader
+            .server(name)
+            .run(|_| ready(Ok::<_, String>(message(""))), pending()),
+    );
+    queue
+        .publish("", name, message("").reply_to("nobody"))
+        .await;
+    until("health", || is_reported("cannot reply")).await;
+    server.abort();
+
+    queue.publish("", &parked, message("1")).await;
+    for _ in 0..3 {
+        let error = format!("{:#}", reader.replay_parked(name).await.unwrap_err());
+        assert!(error.contains("403"), "{error}");
+    }
+    assert_eq!(queue.drain(".parked").await.len(), 1);
+
+    let running = Running::start(reader.worker(&stream.name), |_| ready(Ok(()))).await;
+    running.stop().await;
+    let error = reader.replay_parked(&stream.name).await.unwrap_err();
+    assert!(error.to_string().contains("to a stream"), "{error}");
+}
+
+#[tokio::test]
+async fn a_message_that_was_not_replayed_is_parked_anew_before_its_delivery_limit() {
+    let (broker, client) = stage().await;
+    let parked = QueueDeclare::new("work.parked")
+        .durable()
+        .queue_type(Quorum)
+        .delivery_limit(2);
+    client.declare(Topology::new().queue(parked)).await.unwrap();
+    broker.queue("work.parked").put("tea");
+    let _returned = broker.on_publish("work").return_message().always();
+    for _ in 0..6 {
+        let error = client.replay_parked("work").await.unwrap_err().to_string();
+        assert!(
+            error.contains("\"work\"") && error.contains("after 0 messages"),
+            "{error}"
+        );
+    }
+    assert_eq!(broker.queue("work.parked").ready(), 1);
 }
 
 /// The first worker leaves a retry in a queue of format 1. The short retry of the last does not wait for a long one.

@@ -127,11 +127,14 @@ impl Received {
             let _ = message.requeue();
             return false;
         }
-        // Otherwise the ack would fetch the next message, and the next single active consumer would overtake that one.
-        if source.consume.prefetch == 1
-            && matches!(verdict, Verdict::Ack | Verdict::Reject)
-            && source.life(|life| life.phase() == Phase::Draining)
-        {
+        let cancels_first = match verdict {
+            // Otherwise the ack would fetch the next message, and the next single active consumer would overtake that one.
+            Verdict::Ack | Verdict::Reject => source.consume.prefetch == 1,
+            // Otherwise the message would come back unread, and count against its delivery limit a second time. For a
+            // message that has not failed yet, the order matters more.
+            Verdict::Requeue | Verdict::RequeueAsFailed => message.delivery_count() > 0,
+        };
+        if cancels_first && source.life(|life| life.phase() == Phase::Draining) {
             source.cancel();
         }
         let sent = match verdict {
