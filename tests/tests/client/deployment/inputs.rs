@@ -29,6 +29,23 @@ async fn a_cluster_from_a_configuration_file_connects_to_the_node_that_is_up() {
     );
 }
 
+on_each_version!(a_trailing_slash_is_named);
+
+async fn a_trailing_slash_is_named(version: Version) {
+    let address = Broker::shared(version).await.address();
+    for (vhost, is_named) in [("", true), ("typo", false)] {
+        let refused = Client::connect(format!("amqp://guest:guest@{address}/{vhost}"));
+        let error = soon("the refusal", refused).await.unwrap_err();
+        for text in [format!("{error}"), format!("{error:#}")] {
+            assert_eq!(
+                text.contains("trailing slash") && text.contains("%2f"),
+                is_named,
+                "{text}"
+            );
+        }
+    }
+}
+
 /// RabbitMQ refuses an exchange or queue that is not equivalent, and adds a binding whose field types differ.
 #[tokio::test]
 async fn definitions_declare_what_v4_3_imports() {
