@@ -321,7 +321,7 @@ async fn consumers_end(broker: &'static Broker) {
         .await
         .unwrap();
     let refused = other.consume(Consume::new(short!("r"))).await;
-    let error = refused.err().expect("a refusal");
+    let error = refused.expect_err("a refusal");
     let code = error.closed().map(|closed| closed.code);
     assert_eq!(code, Some(ReplyCode::ACCESS_REFUSED), "{error}");
 

@@ -718,7 +718,7 @@ async fn a_consumer_tag_used_twice(broker: &'static Broker) {
     let channel = channel(&connection).await;
     let consume = || Consume::new("q").tag("c");
     let mut consumer = channel.consume(consume()).await.unwrap();
-    let error = channel.consume(consume()).await.err().expect("a refusal");
+    let error = channel.consume(consume()).await.expect_err("a refusal");
     assert_eq!(error.kind(), ErrorKind::Usage, "{error}");
     // The tag is free after the first consumer was cancelled or dropped.
     consumer.cancel().await.unwrap();

@@ -335,7 +335,7 @@ mod tests {
             ),
             (
                 Box::new(RequestFailure::NotPublished(invalid.clone())),
-                format!("no server has the request: the message cannot be published (code 404): the channel is {closed}"),
+                format!("the request was not published: the message cannot be published (code 404): the channel is {closed}"),
             ),
             (
                 Box::new(RequestFailure::NoReply(Some(refused()))),
@@ -343,7 +343,7 @@ mod tests {
             ),
             (
                 Box::new(Error::from(RequestFailure::NotPublished(invalid))),
-                format!("no server has the request: the message cannot be published (code 404): the channel is {closed}"),
+                format!("the request was not published: the message cannot be published (code 404): the channel is {closed}"),
             ),
         ];
         for (error, all) in errors {

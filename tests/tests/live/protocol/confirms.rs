@@ -204,7 +204,7 @@ async fn error_of_one_channel_among_confirms_of_another(broker: &'static Broker)
         // Quorum queues do not support a prefetch limit for the whole channel. The broker ends the connection.
         let consume = Consume::new("quorum");
         let refused = soon("a refusal", erring.consume(consume)).await;
-        let error = refused.err().expect("a refusal");
+        let error = refused.expect_err("a refusal");
         let closed = error.closed().expect("how it was closed");
         assert_eq!(closed.initiator, Initiator::Server);
         assert_eq!(closed.code, ReplyCode::NOT_IMPLEMENTED, "{error}");
