@@ -117,7 +117,7 @@ pub use topology::description::DefinitionsError;
 pub use topology::description::Topology;
 pub use topology::undeclared::{NotDeclared, TopologyError};
 
-use crate::api::Consume;
+use crate::api::{Connection, Consume};
 use crate::error::{Error, Operation};
 use options::Link;
 use session::recovery;
@@ -340,7 +340,7 @@ impl Client {
     /// deliveries. With `no_ack`, unread deliveries are lost. Last, it waits until the messages in flight are confirmed.
     ///
     /// The close deadline, 30 seconds by default, applies once to the consumers and once to the rest. If the client is
-    /// reconnecting, it stops immediately.
+    /// reconnecting and no subscription has resumed yet, it stops immediately.
     ///
     /// # Errors
     /// Fails if the connection did not close cleanly. The client is closed regardless.
@@ -356,19 +356,26 @@ impl Client {
             open_consumers,
             subscriptions,
             state,
+            session,
             ..
         } = &***self.handle;
+        // Subscriptions resume before the client is ready.
+        let is_in_use =
+            state.borrow().is_ready() || subscriptions.all().iter().any(|it| it.has_consumer());
+        let session = session.borrow().clone().filter(|_| is_in_use);
+        let connection = session.map(|it| it.main.connection.clone());
         consuming.send_replace(false);
         for feed in subscriptions.all() {
             feed.stop();
         }
-        let mut state = state.subscribe();
         let settled = async {
-            tokio::select! {
-                () = open_consumers.closed() => {}
-                // Deliveries cannot be settled without a connection, so the wait ends. The broker redelivers the
-                // messages.
-                _ = state.wait_for(|state| !state.is_ready()) => {}
+            if let Some(connection) = &connection {
+                tokio::select! {
+                    () = open_consumers.closed() => {}
+                    // Deliveries cannot be settled without a connection, so the wait ends. The broker redelivers the
+                    // messages.
+                    _ = connection.closed() => {}
+                }
             }
         };
         // A timeout is not an error, because the broker redelivers the unsettled messages.
@@ -376,6 +383,9 @@ impl Client {
         // Stores the connections, so that other calls of `close` also wait until they have closed.
         let mut closing = self.handle.closing.lock().await;
         let [main, second, spare] = self.handle.close();
+        let main = main.or(connection
+            .filter(Connection::is_open)
+            .filter(|_| closing.is_empty()));
         closing.extend(main.into_iter().chain(second));
         // Its consumers have ended, and a queue that does not answer would hold up its close.
         if let Some(spare) = spare {

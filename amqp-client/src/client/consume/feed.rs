@@ -156,9 +156,13 @@ impl Feed {
         let status = self.status();
         let is_wanted =
             status.started && !status.dropped && (!status.stopped || self.error().is_some());
+        is_wanted && !status.changing && !self.has_consumer()
+    }
+
+    pub(in crate::client) fn has_consumer(&self) -> bool {
         let source = self.slot.lock().source.clone();
         let consumer = source.as_ref().and_then(|source| source.consumer.as_ref());
-        is_wanted && !status.changing && !consumer.is_some_and(Consumer::is_active)
+        consumer.is_some_and(Consumer::is_active)
     }
 
     /// Whether abandoned deliveries fill the prefetch limit, so that the broker sends no more.

@@ -371,3 +371,35 @@ async fn a_stream_repeats_a_held_message_if_the_channel_of_a_replaced_consumer_f
     assert_eq!(held.ack(), Settled::ComesAgain);
     expect(&mut subscription, 0..1).await;
 }
+
+/// The client waits for its second connection before it gets ready, but its subscriptions have resumed by then.
+#[tokio::test]
+async fn close_waits_for_a_delivery_that_came_before_the_client_was_ready() {
+    let (broker, _) = stage().await;
+    let opened = std::sync::atomic::AtomicU32::new(0);
+    let options = options(broker.address())
+        .separate_connections()
+        .open_with(move |options| {
+            let number = opened.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
+            async move {
+                match number {
+                    0..3 => amqp_client::Connection::open(options).await,
+                    _ => std::future::pending().await,
+                }
+            }
+        });
+    let client = connect(options).await;
+    let mut subscription = consume(&client, "work").await;
+    cut(&broker);
+    until("the cut", || !client.state().borrow().is_ready()).await;
+    broker.queue("work").put("tea");
+    let acker = next(&mut subscription).await.acker();
+    let late = tokio::spawn(async move {
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        acker.ack()
+    });
+    soon("the end", client.close()).await.unwrap();
+    let work = broker.queue("work");
+    assert_eq!((work.ready(), work.unacked()), (0, 0));
+    late.await.unwrap();
+}
