@@ -288,7 +288,13 @@ impl Pem {
         let bytes: &[u8] = path.as_ref().as_os_str().as_encoded_bytes();
         // Errors show paths, so a key in place of its path must not count as one. The second marker is in base64.
         let has = |marker: &[u8]| bytes.windows(marker.len()).any(|it| it == marker);
-        match has(b"-----BEGIN ") || has(b"LS0tLS1CRUdJTi") {
+        // DER in base64 begins with "M", and no key is shorter than 64 characters.
+        let is_digit = |it: &u8| it.is_ascii_alphanumeric() || b"+/= \r\n".contains(it);
+        let is_bare: bool = bytes.len() >= 64
+            && bytes.starts_with(b"M")
+            && bytes.iter().all(is_digit)
+            && !path.as_ref().exists();
+        match has(b"-----BEGIN ") || has(b"LS0tLS1CRUdJTi") || is_bare {
             true => Pem::memory(bytes.to_vec()),
             false => Pem::File(path.as_ref().to_owned()),
         }

@@ -110,10 +110,10 @@ impl fmt::Display for TlsReason {
             TlsReason::CertificateNotYetValid => "the server's certificate is not valid yet",
             TlsReason::WrongName => "the server's certificate is for another name",
             TlsReason::UnknownAuthority => {
-                "the server's certificate is from an authority that is not trusted"
+                "the server's certificate is from an authority that is not trusted, or the server omits an intermediate one"
             }
             TlsReason::WrongSignature => {
-                "the server's certificate names a trusted issuer, but has an invalid signature"
+                "the server's certificate names a trusted issuer, but has an invalid signature, or an RSA key has fewer than 2048 bits"
             }
             TlsReason::CertificateRevoked => "the server's certificate was revoked",
             TlsReason::CertificateInvalid => "the server's certificate cannot be accepted",

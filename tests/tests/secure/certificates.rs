@@ -212,13 +212,16 @@ async fn the_order_of_certificates_and_key_does_not_matter() {
     let (key_first, key_last) = (key.clone() + &all, all.clone() + &key);
     let pem = |a: &str, b: &str| stage.trusting().client_certificate_pem(a, b);
     let as_paths: Tls = stage.trusting().client_certificate_files(&all, &key);
+    let bare: String = key.lines().filter(|it| !it.starts_with('-')).collect();
+    let as_bare_path: Tls = stage.trusting().client_certificate_files(&all, &bare);
     for (case, tls) in [
+        ("base64 in place of a path", as_bare_path),
         ("key first", pem(&key_first, &key_first)),
         ("key last", pem(&key_last, &key_last)),
         ("swapped", pem(&key, &all)),
         ("PEM in place of paths", as_paths),
     ] {
-        assert!(!format!("{tls:?}").contains("KEY"), "{case}");
+        assert!(!format!("{tls:?}").contains(&bare[..60]), "{case}");
         stage.works(case, tls, &all).await;
     }
     stage.end();

@@ -33,7 +33,8 @@ impl Client {
     /// messages as were parked when it began, so it ends even if the worker parks them again.
     ///
     /// The call goes on after a reconnect within the [RPC deadline](crate::ConnectOptions::rpc_deadline) of its start.
-    /// A lost connection can duplicate up to 64 messages. Calls that run at the same time share the messages.
+    /// A lost connection can duplicate about a hundred messages, and leave as many parked although the call succeeds.
+    /// Calls that run at the same time share the messages.
     ///
     /// # Errors
     /// Fails if one of the two queues is missing, if the user may not read `NAME.parked` or write to the default

@@ -62,7 +62,7 @@ fn load(
             "is on the curve P-521: enable the feature `aws-lc` of amqp-client, or reissue it on P-256 or P-384"
         }
         false => {
-            "is damaged or of an unsupported type: use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519"
+            "is damaged or of an unsupported type: use RSA with 2048 to 4096 bits, Ed25519, or the named curve P-256 or P-384 with its public key"
         }
     };
     let loaded = provider.key_provider.load_private_key(key);
