@@ -16,7 +16,7 @@ use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
 
 use crate::support::*;
 
-/// `AMQP_PUBLISHES` is the number of publishes; a million in the long part of the tests.
+/// `AMQP_PUBLISHES` is the number of publishes. The long part of the tests raises it.
 #[tokio::test]
 async fn the_outcomes_of_many_publishes_add_up() {
     let count: u64 = std::env::var("AMQP_PUBLISHES").map_or(30_000, |count| count.parse().unwrap());
