@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use amqp_codec::{MethodId, ShortStr};
 
-use crate::api::{Consume, QueueDeclare, StreamOffset};
+use super::stream;
+use crate::api::QueueDeclare;
 use crate::client::Client;
 use crate::client::session::errors::Verdict;
 use crate::client::session::pool::Pool;
@@ -56,7 +57,7 @@ pub(super) async fn check(client: &Client, queue: QueueDeclare) -> Result<(), Er
     }
 }
 
-/// Whether a queue is known to be a stream. RabbitMQ refuses a consumer with an offset on any other queue, and logs that.
+/// Whether a queue is known to be a stream.
 pub(super) async fn is_stream(client: &Client, queue: &ShortStr<'static>) -> bool {
     if let Some(is_stream) = client.handle.topology.facts(queue).is_stream {
         return is_stream;
@@ -65,11 +66,7 @@ pub(super) async fn is_stream(client: &Client, queue: &ShortStr<'static>) -> boo
         if !pool.connection.server().is_rabbitmq() {
             return Ok(false);
         }
-        let consume = Consume::new(queue.clone())
-            .prefetch(1)
-            .stream_offset(StreamOffset::Next);
-        let channel = pool.channel().await?;
-        channel.consume(consume).await.map(|_| true)
+        stream::takes_offset(&client.handle, &pool, queue).await
     };
     let reading = (MethodId::BASIC_CONSUME, queue.clone());
     (client.handle.read_queue(&reading, probe).await).unwrap_or(false)

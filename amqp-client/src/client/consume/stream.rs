@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use amqp_codec::{MethodId, ReplyCode};
+use amqp_codec::{MethodId, ReplyCode, ShortStr};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -89,11 +89,7 @@ impl Bookmark {
 
     /// Asks the broker whether the queue is a stream, without waiting for a delivery.
     pub(super) async fn find_type(&mut self, shared: &Shared, pool: &Pool) -> Result<(), Error> {
-        self.is_stream = match self.probe(shared, pool, StreamOffset::Next).await {
-            Ok(_) => Some(true),
-            Err(error) if is_no_stream(&error) => Some(false),
-            Err(error) => return Err(error),
-        };
+        self.is_stream = Some(takes_offset(shared, pool, &self.consume.method.queue).await?);
         Ok(())
     }
 
@@ -169,7 +165,9 @@ impl Bookmark {
             return Err(Replaced);
         }
         if self.is_stream.is_none() && peeked.is_some() {
-            self.is_stream = Some(first.is_some() && self.takes_offset(shared, pool).await);
+            let queue = &self.consume.method.queue;
+            self.is_stream =
+                Some(first.is_some() && takes_offset(shared, pool, queue).await.unwrap_or(true));
         }
         if let (Some(true), Some(first)) = (self.is_stream, first) {
             let lost = self.position.lock().start_at(first);
@@ -207,28 +205,14 @@ impl Bookmark {
     }
 
     async fn oldest(&self, shared: &Shared, pool: &Pool) -> Option<Mark> {
-        let probe = self.probe(shared, pool, StreamOffset::First).await.ok()?;
+        let queue = &self.consume.method.queue;
+        let probe = probe(shared, pool, queue, StreamOffset::First).await.ok()?;
         let consumer = probe.consumer.as_ref()?;
         timeout(SILENCE, consumer.wait_for_unread(1))
             .await
             .ok()?
             .ok()?;
         consumer.peek(Mark::of)?
-    }
-
-    async fn takes_offset(&self, shared: &Shared, pool: &Pool) -> bool {
-        let probe = self.probe(shared, pool, StreamOffset::Next).await;
-        !probe.is_err_and(|error| is_no_stream(&error))
-    }
-
-    async fn probe(
-        &self,
-        shared: &Shared,
-        pool: &Pool,
-        offset: StreamOffset,
-    ) -> Result<Arc<Source>, Error> {
-        let consume = Consume::new(self.consume.method.queue.clone()).prefetch(1);
-        open(shared, pool, &consume, Some(offset)).await
     }
 
     fn start_over(&mut self, shared: &Shared) {
@@ -264,6 +248,28 @@ pub(super) async fn open(
         .watch(reading, name, &pool.connection, channel.consume(sent)))
     .await?;
     Ok(Source::new(consume.clone(), channel, Some(consumer)))
+}
+
+/// Asks whether a queue is a stream. RabbitMQ logs a channel error if it is none.
+pub(super) async fn takes_offset(
+    shared: &Shared,
+    pool: &Pool,
+    queue: &ShortStr<'static>,
+) -> Result<bool, Error> {
+    match probe(shared, pool, queue, StreamOffset::Next).await {
+        Ok(_) => Ok(true),
+        Err(error) if is_no_stream(&error) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+async fn probe(
+    shared: &Shared,
+    pool: &Pool,
+    queue: &ShortStr<'static>,
+    offset: StreamOffset,
+) -> Result<Arc<Source>, Error> {
+    open(shared, pool, &Consume::new(queue).prefetch(1), Some(offset)).await
 }
 
 fn is_no_stream(error: &Error) -> bool {
