@@ -15,5 +15,5 @@ pub use amqp_codec as codec;
 #[cfg(feature = "broker")]
 pub use broker::{
     Broker, Builder, Client, Fault, NotArrived, NotEmpty, Often, OnConnect, OnDeliver, OnPublish,
-    Permissions, Queue, Refusal,
+    Permissions, Queue, Refusal, UnknownVersion, Version,
 };

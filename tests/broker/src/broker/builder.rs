@@ -6,6 +6,7 @@ use tokio::net::TcpListener;
 
 use super::Broker;
 use super::access::{Permissions, Users};
+use super::host::Version;
 use super::listener::listen;
 use super::server::Shared;
 use super::transport::Tls;
@@ -20,6 +21,7 @@ pub struct Builder {
     users: Users,
     hosts: Vec<String>,
     memory_max: usize,
+    version: Version,
     tls: Option<Tls>,
 }
 
@@ -58,6 +60,7 @@ impl Broker {
             users,
             hosts: vec!["/".to_owned()],
             memory_max: 1 << 30,
+            version: Version::default(),
             tls: None,
         }
     }
@@ -74,6 +77,12 @@ impl Builder {
     /// of [`Config`], and the mechanism `ANONYMOUS`, which logs in as `guest`.
     pub fn config(mut self, config: Config) -> Self {
         self.config = config;
+        self
+    }
+
+    /// Chooses the RabbitMQ that the broker behaves like. Default: 4.0.
+    pub fn version(mut self, version: Version) -> Self {
+        self.version = version;
         self
     }
 
@@ -125,7 +134,13 @@ impl Builder {
         let listener = TcpListener::bind(self.address).await?;
         let address = listener.local_addr()?;
         let secure = self.tls.is_some();
-        let shared = Shared::new(self.config, self.users, &self.hosts, self.memory_max);
+        let shared = Shared::new(
+            self.config,
+            self.users,
+            &self.hosts,
+            self.memory_max,
+            self.version,
+        );
         let shared = Arc::new(shared);
         let tasks = [
             tokio::spawn(listen(Arc::clone(&shared), listener, self.tls)),

@@ -1,4 +1,5 @@
 use std::collections::HashMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use tokio::sync::Notify;
 
 use super::faults::{DeliverFault, Faults};
 use super::host::{ConnectionId, Held, Subscriber};
+use super::passwords::Secret;
 use super::shared_host::SharedHost;
 use super::sync::lock;
 use super::wire::Wire;
@@ -30,6 +32,10 @@ pub(crate) struct Link {
     pub(crate) wake: Notify,
     /// Set by the login.
     pub(crate) name: OnceLock<String>,
+    /// Set by the login, and replaced by connection.update-secret.
+    pub(crate) secret: Mutex<Option<Secret>>,
+    /// That secret has expired.
+    pub(crate) has_expired: AtomicBool,
     /// Set when the connection is open. Weak, because the host's consumers refer to their connections.
     pub(crate) host: OnceLock<Weak<Host>>,
     /// The runtime of the broker.
@@ -60,6 +66,8 @@ impl Link {
             copies: Mutex::default(),
             wake: Notify::new(),
             name: OnceLock::new(),
+            secret: Mutex::default(),
+            has_expired: AtomicBool::new(false),
             host: OnceLock::new(),
             runtime: Handle::current(),
         })
@@ -146,7 +154,7 @@ impl Subscriber for Remote {
             if !self.deliver_copy(protocol) {
                 return Delivered::NoRoom(held);
             }
-            if held.entry.was_delayed || !protocol.has_room(self.id, message.body().len()) {
+            if held.was_delayed || !protocol.has_room(self.id, message.body().len()) {
                 return deliver(protocol, held);
             }
             let fault = self.link.faults.deliver.pick(|filter| {
@@ -159,11 +167,18 @@ impl Subscriber for Remote {
                         .as_ref()
                         .is_none_or(|name| name == connection)
             });
+            if let Some((fault, _)) = &fault {
+                let (fault, link, queue) = (fault.clone(), Arc::clone(&self.link), queue.to_string());
+                // A subscriber is the user's code, and the virtual host is locked now.
+                self.link.runtime.spawn(async move {
+                    tracing::info!(connection = ?link.name(), news = ?format!("a fault strikes a delivery from '{queue}': {fault:?}"));
+                });
+            }
             match fault.map(|(fault, _)| fault) {
                 None => deliver(protocol, held),
                 Some(DeliverFault::Lose) => Delivered::Settled(held),
                 Some(DeliverFault::Repeat) => {
-                    let copy = (message.clone(), redelivered, held.copy());
+                    let copy = (message.clone(), redelivered, Held::OF_NO_QUEUE);
                     let delivered = deliver(protocol, held);
                     lock(&self.link.copies).insert(self.id, copy);
                     self.deliver_copy(protocol);
@@ -214,7 +229,7 @@ impl Remote {
 
     /// Delivers a message that the virtual host already counts as delivered.
     fn deliver_late(&self, message: &Message, redelivered: bool, mut held: Held) {
-        held.entry.was_delayed = true;
+        held.was_delayed = true;
         let delivered = self.link.tell(|protocol| {
             protocol.release(self.id);
             if self.link.wire().is_ending {

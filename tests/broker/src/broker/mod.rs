@@ -7,6 +7,7 @@ mod faults;
 mod host;
 mod link;
 mod listener;
+mod passwords;
 mod queue;
 mod refusal;
 mod server;
@@ -26,10 +27,12 @@ pub use access::Permissions;
 pub use builder::Builder;
 pub use client::Client;
 pub use faults::{Fault, Often, OnConnect, OnDeliver, OnPublish};
+pub use host::{UnknownVersion, Version};
 pub use queue::{NotArrived, NotEmpty, Queue};
 pub use refusal::Refusal;
 
 use faults::Filter;
+use passwords::{Secret, Validity};
 use server::Shared;
 
 /// A broker in this process, for tests. It listens on the loopback interface and keeps everything in memory.
@@ -148,6 +151,30 @@ impl Broker {
     /// Ends [`block`](Self::block).
     pub fn unblock(&self) {
         self.shared.block(None);
+    }
+
+    /// Restarts the broker, like a node that an operator stops and starts. All connections are closed with 320
+    /// `CONNECTION_FORCED`, and clients can connect again at once.
+    ///
+    /// Durable exchanges and queues stay, with the bindings between them. Classic queues keep only persistent messages;
+    /// quorum queues and streams keep all. Deliveries that were not settled come again. Faults go on.
+    pub fn restart(&self) {
+        self.shared.restart();
+    }
+
+    /// Gives a user one more password, like a new token. The user's other passwords stay valid.
+    pub fn add_password(&self, user: &str, password: &str) {
+        self.shared
+            .set_validity(Secret::new(user, password), Validity::Valid);
+    }
+
+    /// Lets a password expire like a token of OAuth 2: logins and connection.update-secret with it are refused.
+    ///
+    /// On [`Version::V4_0`], a connection that has not replaced it stays open, and gets the channel error 403 for all that
+    /// needs a permission. On [`Version::V4_3`], it is closed with 320.
+    pub fn expire_password(&self, user: &str, password: &str) {
+        self.shared
+            .set_validity(Secret::new(user, password), Validity::Expired);
     }
 
     /// The clients that are connected now, the oldest connection first.

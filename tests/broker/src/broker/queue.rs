@@ -6,7 +6,7 @@ use amqp_codec::{ShortStr, queue};
 use bytes::Bytes;
 
 use super::access::Access;
-use super::host::{Client, ConnectionId, Counts, VirtualHost};
+use super::host::{Client, ConnectionId, Counts, QueueId, VirtualHost};
 use super::link::{Host, Remote};
 use super::refusal::Refusal;
 use super::server::Shared;
@@ -101,11 +101,7 @@ impl Queue {
 
     /// Deletes the queue with its messages, and cancels its consumers. Returns whether it existed.
     pub fn delete(&self) -> bool {
-        let deleted = self.change(|host, _| {
-            let id = host.queue_id(self.name.as_bytes());
-            id.map(|id| host.delete(id)).is_some()
-        });
-        deleted == Some(true)
+        self.if_it_exists(|host, id, _| host.delete(id))
     }
 
     /// Removes the messages that are ready for delivery. Returns how many.
@@ -115,6 +111,31 @@ impl Queue {
             id.map_or(0, |id| host.purge(id, now))
         });
         purged.unwrap_or(0)
+    }
+
+    /// Makes the queue unavailable until [`make_available`](Self::make_available). Returns whether it exists. It keeps its
+    /// messages, and new ones are nacked. What else clients see depends on its type:
+    ///
+    /// | type | as if | consumers | methods |
+    /// |---|---|---|---|
+    /// | classic | its node were down | are cancelled | get 404, also queue.declare |
+    /// | quorum | it had no majority | get nothing | basic.consume, basic.get and queue.purge close the connection with 541 |
+    /// | stream | it had no replica here | get nothing | basic.consume gets 406 |
+    pub fn make_unavailable(&self) -> bool {
+        self.if_it_exists(VirtualHost::make_unavailable)
+    }
+
+    /// Ends [`make_unavailable`](Self::make_unavailable). Returns whether the queue exists.
+    pub fn make_available(&self) -> bool {
+        self.if_it_exists(VirtualHost::make_available)
+    }
+
+    fn if_it_exists(&self, act: impl FnOnce(&mut VirtualHost<Remote>, QueueId, Instant)) -> bool {
+        let acted = self.change(|host, now| {
+            host.queue_id(self.name.as_bytes())
+                .map(|id| act(host, id, now))
+        });
+        acted.flatten().is_some()
     }
 
     /// Puts a message with this body and no properties into the queue. Returns whether the queue exists and accepted
@@ -139,12 +160,12 @@ impl Queue {
         let taken = self.change(|host, now| {
             let id = host.queue_id(self.name.as_bytes());
             let route = id.and_then(|id| host.address(id, message).ok());
-            route.is_some_and(|route| host.put(&route, now))
+            route.is_some_and(|route| host.put(&route, None, now))
         });
         taken == Some(true)
     }
 
-    /// The messages that are ready for delivery, the next one first. They stay in the queue.
+    /// The messages that are ready for delivery, the next one first. They stay in the queue. Of a stream, all that it has.
     pub fn messages(&self) -> Vec<Message> {
         let Some(host) = self.host() else {
             return Vec::new();
@@ -249,8 +270,5 @@ impl Queue {
 
 /// The test as a client with all rights.
 fn test() -> Client {
-    Client {
-        connection: ConnectionId::NONE,
-        access: Access::everything(),
-    }
+    Client::new(ConnectionId::NONE, Access::everything())
 }

@@ -1,14 +1,16 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 use std::time::SystemTime;
 
+use amqp_codec::ReplyCode;
 use tokio::sync::Notify;
 
 use super::access::Users;
 use super::faults::Faults;
-use super::host::{ConnectionId, Gauge, Held, VirtualHost};
-use super::link::{Host, Link};
+use super::host::{ConnectionId, Gauge, Held, Overdue, Version, VirtualHost};
+use super::link::{Host, Link, Remote};
+use super::passwords::{Passwords, Secret, Validity};
 use super::sync::{lock, now};
 use crate::protocol::{ChannelId, Config, Connection};
 
@@ -16,7 +18,11 @@ use crate::protocol::{ChannelId, Config, Connection};
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) config: Arc<Config>,
+    pub(crate) version: Version,
     pub(crate) users: Users,
+    passwords: Mutex<Passwords>,
+    /// Connections read it while they handle an event, so that none is half done at a restart.
+    life: RwLock<()>,
     pub(crate) hosts: HashMap<String, Arc<Host>>,
     pub(crate) faults: Arc<Faults>,
     /// `None` after the end of the broker, which takes no more connections.
@@ -46,19 +52,28 @@ impl Blocks {
 }
 
 impl Shared {
-    pub(crate) fn new(config: Config, users: Users, hosts: &[String], memory_max: usize) -> Self {
+    pub(crate) fn new(
+        config: Config,
+        users: Users,
+        hosts: &[String],
+        memory_max: usize,
+        version: Version,
+    ) -> Self {
         let (gauge, topology) = (Gauge::default(), Gauge::default());
         let timer = Arc::new(Notify::new());
         let started = (now(), SystemTime::now());
         let host = |name: &String| {
-            let mut host = VirtualHost::new(name, gauge.add(0), topology.add(0), started);
+            let mut host = VirtualHost::new(name, version, gauge.add(0), topology.add(0), started);
             host.multiply_max = memory_max.saturating_mul(2);
             let host = Host::new(host, Arc::clone(&timer));
             (name.clone(), Arc::new(host))
         };
         Self {
             config: Arc::new(config),
+            version,
             users,
+            passwords: Mutex::default(),
+            life: RwLock::default(),
             hosts: hosts.iter().map(host).collect(),
             faults: Arc::default(),
             connections: Mutex::new(Some(BTreeMap::new())),
@@ -73,7 +88,13 @@ impl Shared {
     /// Lets messages and queues expire until the task ends.
     pub(crate) async fn keep_time(self: Arc<Self>) {
         loop {
-            let next = self.hosts.values().filter_map(|host| host.tick()).min();
+            let mut overdue = Vec::new();
+            let next = self
+                .hosts
+                .values()
+                .filter_map(|host| host.tick(&mut overdue))
+                .min();
+            overdue.into_iter().for_each(|it| self.time_out(it));
             self.look_at_memory();
             match next {
                 None => self.timer.notified().await,
@@ -85,8 +106,37 @@ impl Shared {
         }
     }
 
+    /// Tells a client that it has not settled a delivery in time.
+    fn time_out(
+        &self,
+        Overdue {
+            origin,
+            consumer,
+            timeout,
+        }: Overdue<Remote>,
+    ) {
+        if consumer.is_some_and(|it| it.link.tell(|protocol| protocol.announce_cancel(it.id))) {
+            return;
+        }
+        let text = format!(
+            "delivery acknowledgement on channel {} timed out. Timeout value used: {} ms. This timeout value can be \
+             configured, see consumers doc guide to learn more",
+            origin.channel.number(),
+            timeout.map_or("-1".to_owned(), |timeout| timeout.as_millis().to_string()),
+        );
+        let link = lock(&self.connections)
+            .as_ref()
+            .and_then(|all| all.get(&origin.connection).cloned());
+        if let Some(link) = link {
+            link.tell(|protocol| {
+                protocol.fail_by_itself(origin.channel, ReplyCode::PRECONDITION_FAILED, &text)
+            });
+        }
+    }
+
     /// Registers a connection that was just accepted. `None` if the broker has ended.
-    pub(crate) fn connect(&self, protocol: Connection<Held>) -> Option<Arc<Link>> {
+    pub(crate) fn connect(&self, mut protocol: Connection<Held>) -> Option<Arc<Link>> {
+        protocol.speak(self.version.rules().dialect);
         let id = ConnectionId(self.last_connection.fetch_add(1, Ordering::Relaxed) + 1);
         let link = Link::new(id, &self.faults, protocol);
         lock(&self.connections)
@@ -144,14 +194,64 @@ impl Shared {
         }
     }
 
-    /// Closes all connections, like a broker that an operator stops. Those that a test has silenced are cut.
+    /// What a test has said about this password, if anything.
+    pub(crate) fn validity(&self, secret: &Secret) -> Option<Validity> {
+        lock(&self.passwords).get(secret).copied()
+    }
+
+    /// Lets a password begin or end, also for the connections that use it.
+    pub(crate) fn set_validity(&self, secret: Secret, validity: Validity) {
+        lock(&self.passwords).insert(secret, validity);
+        self.connections()
+            .iter()
+            .for_each(|link| self.check_secret(link));
+    }
+
+    /// Takes the rights of a connection away if its secret has expired, and gives them back otherwise.
+    pub(crate) fn check_secret(&self, link: &Link) {
+        let secret = lock(&link.secret);
+        let has_expired =
+            secret.as_ref().and_then(|it| self.validity(it)) == Some(Validity::Expired);
+        link.has_expired.store(has_expired, Ordering::Relaxed);
+        if has_expired && self.version.rules().closes_when_expired {
+            link.fail(
+                ChannelId::CONNECTION,
+                ReplyCode::CONNECTION_FORCED,
+                "credential expired",
+            );
+        }
+    }
+
+    /// Keeps a restart away.
+    pub(crate) fn alive(&self) -> RwLockReadGuard<'_, ()> {
+        self.life.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Closes all connections, and forgets what is not durable.
+    pub(crate) fn restart(&self) {
+        let between_lives = self.life.write().unwrap_or_else(PoisonError::into_inner);
+        let connections = lock(&self.connections).as_mut().map(std::mem::take);
+        close_all(connections.unwrap_or_default());
+        for host in self.hosts.values() {
+            host.with(|host, now| host.restart(now));
+        }
+        drop(between_lives);
+        self.look_at_memory();
+        tracing::info!("restarted");
+    }
+
+    /// Closes all connections, and takes no more.
     pub(crate) fn shut_down(&self) {
         let connections = lock(&self.connections).take();
-        let text = "broker forced connection closure with reason 'shutdown'";
-        for link in connections.into_iter().flat_map(BTreeMap::into_values) {
-            let code = amqp_codec::ReplyCode::CONNECTION_FORCED;
-            link.fail(ChannelId::CONNECTION, code, text);
-            link.spoil(|wire| wire.is_cut |= wire.writes_nothing);
-        }
+        close_all(connections.unwrap_or_default());
+    }
+}
+
+/// Closes connections like a broker that an operator stops. Those that a test has silenced are cut.
+fn close_all(connections: BTreeMap<ConnectionId, Arc<Link>>) {
+    let text = "broker forced connection closure with reason 'shutdown'";
+    for link in connections.into_values() {
+        link.fail(ChannelId::CONNECTION, ReplyCode::CONNECTION_FORCED, text);
+        link.spoil(|wire| wire.is_cut |= wire.writes_nothing);
     }
 }

@@ -1,19 +1,22 @@
 //! Answers the events of a connection with the help of its virtual host.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use amqp_codec::{Method, ReplyCode, basic, connection, exchange, queue, tx};
+use amqp_codec::{Method, MethodId, ReplyCode, basic, connection, exchange, queue, tx};
 
 use super::faults::{ConnectFault, Fault, PublishFault};
-use super::host::{Client, Held, Origin, QueueId, Route};
+use super::host::{Client, Held, Origin, QueueId, Route, Settlement};
 use super::link::{Host, Link, Remote};
+use super::passwords::{Secret, Validity};
 use super::refusal::Refusal;
 use super::server::Shared;
-use super::sync::now;
+use super::sync::{lock, now};
 use crate::protocol::{
-    ChannelId, ConsumerId, Event, Input, Login, Outcome, Publish, PublishId, Redelivered,
+    ChannelEnded, ChannelId, ConsumerId, Event, Input, Login, Outcome, Publish, PublishId,
+    Redelivered,
 };
 
 /// How much memory the messages may take that a connection publishes in transactions and has not committed, in bytes.
@@ -31,6 +34,8 @@ pub(crate) struct Session {
     transactions: HashMap<ChannelId, Vec<Posted>>,
     /// The memory that they take, in bytes.
     in_transactions: usize,
+    /// Lines for the log. A subscriber is the user's code, so they wait until nothing is locked.
+    news: Vec<String>,
 }
 
 /// A publish with its route.
@@ -50,19 +55,25 @@ impl Session {
             consumers: HashMap::new(),
             transactions: HashMap::new(),
             in_transactions: 0,
+            news: Vec::new(),
         }
     }
 
     /// Handles received bytes, deadlines and heartbeats.
     pub(super) fn handle_events(&mut self, input: &mut Input) {
+        let broker = Arc::clone(&self.broker);
         loop {
             if self.link.wire().is_ending {
                 input.buffer().clear();
             }
-            let event = self.link.protocol().poll(input, now());
-            match event {
-                Some(event) => self.handle(event),
-                None => return,
+            let alive = broker.alive();
+            let Some(event) = self.link.protocol().poll(input, now()) else {
+                return;
+            };
+            self.handle(event);
+            drop(alive);
+            for news in self.news.drain(..) {
+                tracing::info!(connection = ?self.link.name(), ?news);
             }
         }
     }
@@ -86,12 +97,16 @@ impl Session {
         match event {
             Event::Login(login) => return self.login(&login),
             Event::Open { virtual_host } => return self.open(&virtual_host.to_string()),
-            Event::Closed(_) => return self.leave(),
+            Event::Closed(ended) => {
+                self.news.push(ended.to_string());
+                return self.leave();
+            }
             _ => {}
         }
-        let Some((host, client)) = self.place.clone() else {
+        let Some((host, mut client)) = self.place.clone() else {
             return;
         };
+        client.has_expired = self.link.has_expired.load(Ordering::Relaxed);
         match event {
             Event::Login(_) | Event::Open { .. } | Event::Closed(_) => {}
             Event::Request { channel, method } => {
@@ -115,7 +130,10 @@ impl Session {
                 outcome,
                 deliveries,
                 ..
-            } => host.with(|host, now| host.settle(outcome, deliveries, now)),
+            } => {
+                let how = settlement(outcome, self.link.protocol().settling_method());
+                host.with(|host, now| host.settle(how, deliveries, now));
+            }
             Event::Room { consumer } => {
                 if let Some(queue) = self.consumers.get(&consumer) {
                     let remote = self.remote(consumer);
@@ -128,13 +146,16 @@ impl Session {
                 channel,
                 consumers,
                 unsettled,
-                ..
+                ended,
             } => {
-                self.end_transaction(channel);
-                for consumer in consumers {
-                    self.cancelled(&host, consumer);
+                if let ChannelEnded::ByServer { code, text } = ended {
+                    self.news.push(format!(
+                        "the server closed channel {}: {} {text}",
+                        channel.number(),
+                        code.0
+                    ));
                 }
-                host.with(|host, now| host.settle(Outcome::Requeued, unsettled, now));
+                self.channel_closed(&host, channel, consumers, &unsettled);
             }
         }
         self.broker.look_at_memory();
@@ -158,6 +179,11 @@ impl Session {
             .connect
             .pick(|filter| filter.connection.as_ref().is_none_or(|it| *it == name));
         let _ = self.link.name.set(name);
+        self.news.extend(
+            fault
+                .iter()
+                .map(|(fault, _)| format!("a fault strikes the login: {fault:?}")),
+        );
         match fault.map(|(fault, _)| fault) {
             Some(ConnectFault::Refuse(reason)) => {
                 return self.link.protocol().refuse_login(&reason);
@@ -179,7 +205,12 @@ impl Session {
             // RabbitMQ sends no error for malformed data either.
             return self.link.wire().cut_when_written = true;
         };
-        if !self.broker.users.accepts(&user, &password) {
+        let secret = Secret::new(&user, &password);
+        let is_valid = match self.broker.validity(&secret) {
+            None => self.broker.users.accepts(&user, &password),
+            Some(validity) => validity == Validity::Valid,
+        };
+        if !is_valid {
             let reason = format!(
                 "Login was refused using authentication mechanism {}. For details see the broker logfile.",
                 login.mechanism
@@ -188,6 +219,23 @@ impl Session {
         }
         self.user = user;
         self.link.protocol().accept_login();
+        self.show(secret);
+    }
+
+    fn show(&self, secret: Secret) {
+        *lock(&self.link.secret) = Some(secret);
+        self.broker.check_secret(&self.link);
+    }
+
+    /// Takes any secret that has not expired.
+    fn update_secret(&self, password: &str) -> Result<(), Refusal> {
+        let secret = Secret::new(&self.user, password);
+        if self.broker.validity(&secret) == Some(Validity::Expired) {
+            let text = "New secret was refused by one of the backends";
+            return Err(Refusal::new(ReplyCode::NOT_ALLOWED, text));
+        }
+        self.show(secret);
+        Ok(())
     }
 
     fn open(&mut self, name: &str) {
@@ -202,7 +250,10 @@ impl Session {
         };
         let _ = self.link.host.set(Arc::downgrade(host));
         let connection = self.link.id;
-        self.place = Some((Arc::clone(host), Client { connection, access }));
+        self.place = Some((Arc::clone(host), Client::new(connection, access)));
+        self.news.push(format!(
+            "the user '{user}' has opened the virtual host '{name}'"
+        ));
         self.link.protocol().accept_open();
     }
 
@@ -258,7 +309,7 @@ impl Session {
                 queue::DeleteOk { message_count }.into()
             }
             Method::BasicGet(get) => match host
-                .with(|host, now| host.get(client, &get.queue, now))?
+                .with(|host, now| host.get(client, self.origin(channel), &get.queue, now))?
             {
                 None => basic::GetEmpty::default().into(),
                 Some(got) => {
@@ -284,7 +335,10 @@ impl Session {
                 self.end_transaction(channel);
                 tx::RollbackOk {}.into()
             }
-            Method::ConnectionUpdateSecret(_) => connection::UpdateSecretOk {}.into(),
+            Method::ConnectionUpdateSecret(update) => {
+                self.update_secret(&update.new_secret.to_string())?;
+                connection::UpdateSecretOk {}.into()
+            }
             other => {
                 let text = format!("{} is not implemented", other.id());
                 return Err(Refusal::not_implemented(text));
@@ -302,11 +356,9 @@ impl Session {
         consume: &basic::Consume<'_>,
     ) -> Result<(), Refusal> {
         let (origin, remote) = (self.origin(consumer.channel()), self.remote(consumer));
-        let global = self.link.protocol().has_channel_prefetch(origin.channel);
-        let queue = host.with(|host, _| {
-            host.check_prefetch(&consume.queue, global)?;
-            host.consume(client, origin, consume, remote.clone())
-        })?;
+        let asked = (consume, self.link.protocol().prefetch(origin.channel));
+        let queue =
+            host.with(|host, now| host.consume(client, origin, asked, remote.clone(), now))?;
         self.consumers.insert(consumer, queue);
         self.link
             .tell(|protocol| protocol.accept_consumer(consumer));
@@ -320,6 +372,23 @@ impl Session {
             host.with(|host, now| host.cancelled(queue, &remote, now));
             remote.forget_copy();
         }
+    }
+
+    fn channel_closed(
+        &mut self,
+        host: &Host,
+        channel: ChannelId,
+        consumers: Vec<ConsumerId>,
+        unsettled: &[Held],
+    ) {
+        self.end_transaction(channel);
+        let mut queues: BTreeSet<QueueId> = unsettled.iter().map(|held| held.queue).collect();
+        for consumer in consumers {
+            queues.extend(self.consumers.remove(&consumer));
+            self.remote(consumer).forget_copy();
+        }
+        let origin = self.origin(channel);
+        host.with(|host, now| host.channel_closed(origin, queues, now));
     }
 
     fn origin(&self, channel: ChannelId) -> Origin {
@@ -380,9 +449,14 @@ impl Session {
     }
 
     /// Puts a message into its queues, and confirms, returns or rejects it. Returns false if it was rejected.
-    fn take(&self, host: &Host, posted: &Posted) -> bool {
+    fn take(&mut self, host: &Host, posted: &Posted) -> bool {
         let (id, letter) = (posted.id, &posted.route.letter);
         let fault = self.fault(host, &posted.route);
+        self.news.extend(
+            fault
+                .iter()
+                .map(|(fault, _)| format!("a fault strikes a publish: {fault:?}")),
+        );
         let return_it = || {
             self.link
                 .tell(|protocol| protocol.return_message(id, ReplyCode::NO_ROUTE, &letter.message));
@@ -413,10 +487,14 @@ impl Session {
             ))
             | None => {}
         }
-        if posted.mandatory && posted.route.queues.is_empty() {
+        if posted.mandatory
+            && posted.route.queues.is_empty()
+            && host.look(|host| host.is_unroutable(&posted.route))
+        {
             return_it();
         }
-        if !host.with(|host, now| host.put(&posted.route, now)) {
+        let origin = Some(self.origin(id.channel()));
+        if !host.with(|host, now| host.put(&posted.route, origin, now)) {
             self.link.tell(|protocol| protocol.reject(id));
             return false;
         }
@@ -451,5 +529,14 @@ impl Session {
                     .as_ref()
                     .is_none_or(|name| name == self.link.name())
         })
+    }
+}
+
+fn settlement(outcome: Outcome, method: MethodId) -> Settlement {
+    match outcome {
+        Outcome::Acked => Settlement::Acked,
+        Outcome::Rejected => Settlement::Dropped,
+        Outcome::Requeued if method == MethodId::BASIC_REJECT => Settlement::Failed,
+        Outcome::Requeued => Settlement::Returned,
     }
 }

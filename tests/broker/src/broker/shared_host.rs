@@ -3,7 +3,7 @@ use std::time::Instant;
 
 use tokio::sync::Notify;
 
-use super::host::{Subscriber, VirtualHost};
+use super::host::{Overdue, Subscriber, VirtualHost};
 use super::sync::{lock, now};
 
 /// A virtual host that the tasks of all connections use.
@@ -36,7 +36,10 @@ impl<S: Subscriber> SharedHost<S> {
     /// Changes the virtual host. Do not lock a connection at the same time.
     pub(crate) fn with<R>(&self, act: impl FnOnce(&mut VirtualHost<S>, Instant) -> R) -> R {
         let mut state = lock(&self.state);
-        let result = act(&mut state.host, now());
+        let now = now();
+        let result = act(&mut state.host, now);
+        // Any change can open a route for a dead letter that waits.
+        state.host.send_dead_letters(now);
         let deadline = state.host.deadline();
         if deadline.is_some_and(|deadline| state.armed.is_none_or(|armed| deadline < armed)) {
             state.armed = deadline;
@@ -52,10 +55,10 @@ impl<S: Subscriber> SharedHost<S> {
         look(&lock(&self.state).host)
     }
 
-    /// Lets messages and queues expire. Returns when to call it again.
-    pub(crate) fn tick(&self) -> Option<Instant> {
+    /// Lets messages, queues and deliveries expire. Returns when to call it again.
+    pub(crate) fn tick(&self, overdue: &mut Vec<Overdue<S>>) -> Option<Instant> {
         let mut state = lock(&self.state);
-        state.host.advance(now());
+        overdue.extend(state.host.advance(now()));
         state.armed = state.host.deadline();
         let armed = state.armed;
         drop(state);

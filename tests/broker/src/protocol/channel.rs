@@ -40,7 +40,7 @@ pub(super) enum Mode<D> {
     Plain,
     Confirm(Confirms),
     /// Keeps the deliveries that the client has settled since the last commit.
-    Transaction(Vec<(Outcome, Taken<D>)>),
+    Transaction(Vec<(MethodId, Outcome, Taken<D>)>),
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -118,7 +118,7 @@ impl<D> Channel<D> {
     /// Makes the deliveries unsettled again that were settled in the current transaction.
     pub(super) fn roll_back(&mut self) {
         if let Mode::Transaction(settled) = &mut self.mode {
-            for (_, taken) in settled.drain(..) {
+            for (.., taken) in settled.drain(..) {
                 self.unsettled.put_back(taken);
             }
         }

@@ -14,6 +14,8 @@ use super::{ChannelEnded, ChannelId, Config, ConsumerId, Ended, Event};
 
 mod commands;
 mod contents;
+#[cfg(feature = "broker")]
+mod dialect;
 mod handshake;
 mod methods;
 
@@ -36,6 +38,7 @@ mod methods;
 #[derive(Debug)]
 pub struct Connection<D> {
     config: Arc<Config>,
+    dialect: super::Dialect,
     phase: Phase,
     /// When the current phase must have ended.
     deadline: Option<Instant>,
@@ -61,6 +64,10 @@ pub struct Connection<D> {
     /// Consumers that wait for room in the output.
     starved: BTreeSet<ConsumerId>,
     events: VecDeque<Event<D>>,
+    /// The client's method behind each [`Event::Settled`] in `events`.
+    settling_methods: VecDeque<MethodId>,
+    /// The one behind the last that was polled.
+    settling_method: MethodId,
     stalled: Option<Stall>,
     /// A command has left work for the next poll.
     to_poll: bool,
@@ -152,6 +159,9 @@ impl<D> Connection<D> {
             confirming: BTreeSet::new(),
             starved: BTreeSet::new(),
             events: VecDeque::new(),
+            settling_methods: VecDeque::new(),
+            settling_method: MethodId::default(),
+            dialect: super::Dialect::default(),
             stalled: None,
             to_poll: false,
             told_of_output: false,
@@ -170,6 +180,9 @@ impl<D> Connection<D> {
         self.watch_clock(input);
         loop {
             if let Some(event) = self.events.pop_front() {
+                if matches!(event, Event::Settled { .. }) {
+                    self.settling_method = self.settling_methods.pop_front().unwrap_or_default();
+                }
                 return Some(event);
             }
             if !self.advance(input) {

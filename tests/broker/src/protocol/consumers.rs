@@ -27,6 +27,8 @@ pub(super) struct Consumer {
     accepted: bool,
     /// A delivery found no room, and the broker expects [`Event::Room`](super::Event::Room).
     waits: bool,
+    /// The client has got basic.cancel, but the consumer goes on.
+    is_cancel_announced: bool,
 }
 
 impl Consumers {
@@ -48,6 +50,7 @@ impl Consumers {
             unsettled: 0,
             accepted: false,
             waits: false,
+            is_cancel_announced: false,
         };
         self.by_serial.insert(serial, consumer);
     }
@@ -67,6 +70,19 @@ impl Consumers {
         let serial = self.by_tag.remove(tag)?;
         self.by_serial.remove(&serial);
         Some(serial)
+    }
+
+    /// Notes that the client gets basic.cancel, and returns the tag.
+    #[cfg(feature = "broker")]
+    pub(super) fn announce_cancel(&mut self, serial: u64) -> Option<ShortStr<'static>> {
+        let consumer = self.by_serial.get_mut(&serial)?;
+        consumer.is_cancel_announced = true;
+        Some(consumer.tag.clone())
+    }
+
+    pub(super) fn is_cancel_announced(&self, tag: &[u8]) -> bool {
+        let consumer = self.by_tag.get(tag).and_then(|serial| self.get(*serial));
+        consumer.is_some_and(|consumer| consumer.is_cancel_announced)
     }
 
     pub(super) fn serials(&self) -> impl Iterator<Item = u64> {

@@ -67,6 +67,7 @@ mod config;
 mod confirms;
 mod connection;
 mod consumers;
+mod dialect;
 mod event;
 mod fault;
 mod message;
@@ -75,6 +76,9 @@ mod unsettled;
 pub use amqp_codec::link::{Batch, Input};
 pub use config::Config;
 pub use connection::Connection;
+#[cfg(feature = "broker")]
+pub(crate) use dialect::Prefetch;
+pub(crate) use dialect::{Dialect, GlobalPrefetch};
 pub use event::{
     ChannelEnded, ChannelId, ConsumerId, Delivered, Ended, Event, Login, Outcome, Publish,
     PublishId, Redelivered,

@@ -1,10 +1,11 @@
 //! A client as its virtual host sees it.
 
-use std::fmt::Debug;
+use std::fmt::{Debug, Display};
 
-use amqp_codec::ShortStr;
+use amqp_codec::{ReplyCode, ShortStr};
 
-use super::super::access::Access;
+use super::super::access::{Access, Right};
+use super::super::refusal::Refusal;
 use super::entry::Held;
 use crate::protocol::{ChannelId, Delivered, Message};
 
@@ -37,10 +38,59 @@ impl ConnectionId {
 pub(crate) struct Client {
     pub(crate) connection: ConnectionId,
     pub(crate) access: Access,
+    /// Its credentials have expired, so that it has no rights.
+    pub(crate) has_expired: bool,
+}
+
+impl Client {
+    pub(crate) fn new(connection: ConnectionId, access: Access) -> Self {
+        Self {
+            connection,
+            access,
+            has_expired: false,
+        }
+    }
+
+    /// Checks a permission on a queue or exchange.
+    pub(super) fn check(
+        &self,
+        right: Right,
+        kind: &str,
+        name: &(impl Display + ?Sized),
+        host: &str,
+    ) -> Result<(), Refusal> {
+        if !self.has_expired {
+            return self.access.check(right, kind, name, host);
+        }
+        let (name, user) = (name.to_string(), self.access.user());
+        let name = if name.is_empty() {
+            "amq.default"
+        } else {
+            &name
+        };
+        let text = format!(
+            "access to {kind} '{name}' in vhost '{host}' refused for user '{user}', backend rabbit_auth_backend_oauth2 \
+             returned an error: Provided JWT token has expired"
+        );
+        Err(Refusal::new(ReplyCode::ACCESS_REFUSED, text))
+    }
+
+    /// Checks that the client has any of the three permissions.
+    pub(super) fn check_any(
+        &self,
+        kind: &str,
+        name: &ShortStr<'_>,
+        host: &str,
+    ) -> Result<(), Refusal> {
+        let check = |right| self.check(right, kind, name, host);
+        check(Right::Read)
+            .or_else(|_| check(Right::Write))
+            .or_else(|_| check(Right::Configure))
+    }
 }
 
 /// A channel of a connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Origin {
     pub(crate) connection: ConnectionId,
     pub(crate) channel: ChannelId,

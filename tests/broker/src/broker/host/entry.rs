@@ -5,15 +5,32 @@ use super::letter::Letter;
 
 /// A message in one queue.
 #[derive(Debug)]
-pub(crate) struct Entry {
-    pub(crate) letter: Arc<Letter>,
-    /// The place in the queue. A requeued message returns to it.
+pub(super) struct Entry {
+    pub(super) letter: Arc<Letter>,
+    /// The place in the queue, or the offset in a stream.
     pub(super) place: u64,
+    /// The bytes that count towards the queue's limit.
+    pub(super) weight: usize,
     pub(super) expires: Option<Instant>,
-    /// How often the message was delivered and requeued.
-    pub(super) deliveries: u32,
-    /// A fault has delayed this delivery already, so that none strikes until the message is requeued.
-    pub(crate) was_delayed: bool,
+    /// How often the message has come back.
+    pub(super) returns: u32,
+    /// How often it has come back as failed, in this queue and in those that it died in.
+    pub(super) failures: u32,
+    pub(super) was_delayed: bool,
+}
+
+impl Entry {
+    pub(super) fn new(letter: Arc<Letter>, place: u64) -> Self {
+        Self {
+            place,
+            weight: letter.message.body().len(),
+            expires: None,
+            returns: 0,
+            failures: letter.failures,
+            was_delayed: false,
+            letter,
+        }
+    }
 }
 
 /// Identifies a queue from its declaration to its deletion. If it is declared again, it has a new id.
@@ -25,30 +42,38 @@ impl QueueId {
     pub(super) const NONE: Self = Self(0);
 }
 
-/// A message that was delivered but not settled, and its queue.
+/// What a channel keeps of a delivery. The message stays with its queue, which can take it back.
 #[derive(Debug)]
 pub(crate) struct Held {
-    pub(super) queue: QueueId,
-    pub(crate) entry: Entry,
+    pub(crate) queue: QueueId,
+    /// The queue's number for the consumer or the basic.get.
+    pub(super) holder: u64,
+    /// The queue's number for the delivery.
+    pub(super) ticket: u64,
+    /// A fault has delayed this delivery already, so that none strikes until the message is requeued.
+    pub(crate) was_delayed: bool,
 }
 
 impl Held {
     /// For a message that is in no queue. Settling it has no effect.
-    pub(super) fn of_no_queue(letter: Arc<Letter>) -> Self {
-        Self {
-            queue: QueueId::NONE,
-            entry: Entry {
-                letter,
-                place: 0,
-                expires: None,
-                deliveries: 0,
-                was_delayed: false,
-            },
-        }
-    }
+    pub(crate) const OF_NO_QUEUE: Self = Self {
+        queue: QueueId::NONE,
+        holder: 0,
+        ticket: 0,
+        was_delayed: false,
+    };
+}
 
-    /// For another copy of the message.
-    pub(crate) fn copy(&self) -> Self {
-        Self::of_no_queue(Arc::clone(&self.entry.letter))
-    }
+/// How a delivery ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Settlement {
+    Acked,
+    /// basic.nack or basic.reject without requeue.
+    Dropped,
+    /// basic.nack with requeue, or basic.recover.
+    Returned,
+    /// basic.reject with requeue.
+    Failed,
+    /// Its channel has ended.
+    Abandoned,
 }

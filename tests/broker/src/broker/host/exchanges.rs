@@ -21,14 +21,15 @@ impl<S: Subscriber> VirtualHost<S> {
             return Err(Refusal::default_exchange());
         }
         if declare.passive {
+            if self.version.rules().guards_passive {
+                client.check_any("exchange", &name, host)?;
+            }
             let found = self.exchanges.contains_key(&name);
             return found
                 .then_some(())
                 .ok_or_else(|| Refusal::missing("exchange", name, host));
         }
-        let allowed = client
-            .access
-            .check(Right::Configure, "exchange", &name, host);
+        let allowed = client.check(Right::Configure, "exchange", &name, host);
         if let Some(current) = self.exchanges.get(&name) {
             allowed?;
             let asked = Exchange::declared(declare, host)?;
@@ -40,10 +41,8 @@ impl<S: Subscriber> VirtualHost<S> {
         allowed?;
         let mut exchange = Exchange::declared(declare, host)?;
         if let Some(alternate) = &exchange.alternate {
-            client.access.check(Right::Read, "exchange", &name, host)?;
-            client
-                .access
-                .check(Right::Write, "exchange", alternate, host)?;
+            client.check(Right::Read, "exchange", &name, host)?;
+            client.check(Right::Write, "exchange", alternate, host)?;
         }
         exchange.memory = self.topology.add_topology(1024 + 2 * name.len())?;
         self.exchanges.insert(name, exchange);
@@ -67,9 +66,7 @@ impl<S: Subscriber> VirtualHost<S> {
             );
             return Err(Refusal::new(ReplyCode::ACCESS_REFUSED, text));
         }
-        client
-            .access
-            .check(Right::Configure, "exchange", &name, &self.name)?;
+        client.check(Right::Configure, "exchange", &name, &self.name)?;
         let used = self.exchanges.get(&name).is_some_and(Exchange::is_bound);
         if delete.if_unused && used {
             let text = format!("exchange '{name}' in vhost '{}' in use", self.name);
@@ -92,12 +89,8 @@ impl<S: Subscriber> VirtualHost<S> {
         if source.is_empty() || destination.is_empty() {
             return Err(Refusal::default_exchange());
         }
-        client
-            .access
-            .check(Right::Write, "exchange", &destination, &self.name)?;
-        client
-            .access
-            .check(Right::Read, "exchange", &source, &self.name)?;
+        client.check(Right::Write, "exchange", &destination, &self.name)?;
+        client.check(Right::Read, "exchange", &source, &self.name)?;
         if adds
             && !self.exchanges.contains_key(&destination)
             && self.exchanges.contains_key(&source)
@@ -151,12 +144,8 @@ impl<S: Subscriber> VirtualHost<S> {
         adds: bool,
     ) -> Result<(), Refusal> {
         let exchange = cleaned(exchange);
-        client
-            .access
-            .check(Right::Write, "queue", queue, &self.name)?;
-        client
-            .access
-            .check(Right::Read, "exchange", &exchange, &self.name)?;
+        client.check(Right::Write, "queue", queue, &self.name)?;
+        client.check(Right::Read, "exchange", &exchange, &self.name)?;
         if exchange.is_empty() {
             return Err(Refusal::default_exchange());
         }
@@ -164,9 +153,8 @@ impl<S: Subscriber> VirtualHost<S> {
             return Err(Refusal::missing("exchange", exchange, &self.name));
         }
         let queue = match (self.find(queue), adds) {
-            (Some(queue), true) => Self::check_owner(queue, client, &self.name)?.id,
+            (_, true) => self.usable(client, queue)?.id,
             (Some(queue), false) => queue.id,
-            (None, true) => return Err(Refusal::missing("queue", queue, &self.name)),
             (None, false) => return Ok(()),
         };
         self.change_binding(&exchange, key, Destination::Queue(queue), arguments, adds)

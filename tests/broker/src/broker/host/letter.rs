@@ -1,8 +1,10 @@
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use amqp_codec::{Array, RawTable, ShortStr, Table, Value};
 
 use super::super::refusal::Refusal;
+use super::entry::QueueId;
 use super::gauge::Gauge;
 use super::name::Name;
 use super::settings::DeadLetters;
@@ -18,7 +20,9 @@ const PLACE: usize = 128;
 #[derive(Debug)]
 pub(crate) struct Letter {
     pub(crate) message: Message,
-    pub(super) priority: u8,
+    pub(super) priority: Option<u8>,
+    /// How often it has failed in the quorum queues that it died in.
+    pub(super) failures: u32,
     /// The time to live from the property `expiration`.
     pub(super) ttl: Option<Duration>,
     /// The latest death comes first.
@@ -59,6 +63,41 @@ impl Reason {
     }
 }
 
+/// A message that left a queue without being acknowledged.
+#[derive(Debug)]
+pub(super) struct Dead {
+    letter: Arc<Letter>,
+    reason: Reason,
+    failures: u32,
+    /// The bytes that still count towards the limit of its queue.
+    pub(super) weight: usize,
+    pub(super) taken_by: Vec<QueueId>,
+}
+
+impl Dead {
+    pub(super) fn new(letter: Arc<Letter>, reason: Reason, failures: u32, weight: usize) -> Self {
+        Self {
+            letter,
+            reason,
+            failures,
+            weight,
+            taken_by: Vec::new(),
+        }
+    }
+
+    /// The dead letter that leaves `queue`, and its routing keys.
+    pub(super) fn letter(
+        &self,
+        queue: &Name,
+        settings: &DeadLetters,
+        time: u64,
+    ) -> (Letter, Vec<Name>) {
+        let (mut letter, keys) = self.letter.die(queue, self.reason, settings, time);
+        letter.failures = self.failures;
+        (letter, keys)
+    }
+}
+
 /// A published message that has been checked, and its further routing keys.
 #[derive(Debug)]
 pub(super) struct Posted {
@@ -83,7 +122,7 @@ impl Posted {
             )));
         }
         let ttl = properties.expiration.as_ref().map(expiration).transpose()?;
-        let priority = properties.priority.unwrap_or(0);
+        let priority = properties.priority;
         let mut copies = Vec::new();
         let mut without_bcc = None;
         if properties.headers.is_some() {
@@ -102,6 +141,7 @@ impl Posted {
         let letter = Letter {
             message,
             priority,
+            failures: 0,
             ttl,
             deaths: Vec::new(),
             gauge,
@@ -194,17 +234,50 @@ impl Letter {
         now.checked_add(ttl)
     }
 
-    /// The message with the header `x-delivery-count`, for a quorum queue that delivers it again.
-    pub(super) fn counted(&self, deliveries: u32) -> Message {
-        let mut headers = self.message.headers().into_owned();
-        match headers.insert("x-delivery-count", i64::from(deliveries)) {
-            Ok(()) => with_headers(&self.message, headers, false),
-            Err(_) => self.message.clone(),
+    /// The message with a header for each of these counts that is not 0.
+    pub(super) fn counted(&self, counts: &[(&'static str, u32)]) -> Message {
+        if counts.iter().all(|(_, count)| *count == 0) {
+            return self.message.clone();
         }
+        let mut headers = self.message.headers().into_owned();
+        for (name, count) in counts.iter().filter(|(_, count)| *count > 0) {
+            // The names are short enough.
+            let _ = headers.insert(*name, i64::from(*count));
+        }
+        with_headers(&self.message, headers, false)
+    }
+
+    /// The message as a stream delivers it. RabbitMQ stores it in the format of AMQP 1.0, which has no place for some parts.
+    pub(super) fn in_stream(&self, offset: u64) -> Message {
+        let original = self.message.headers();
+        let kept = original.iter().filter_map(|(name, value)| match value {
+            _ if name == "x-stream-offset" => None,
+            Value::Array(_) | Value::Table(_)
+                if !name.as_bytes().starts_with(b"x-") && name != "CC" =>
+            {
+                None
+            }
+            Value::Bytes(bytes) => Some((name, Value::LongStr(bytes))),
+            value => Some((name, value)),
+        });
+        let offset = Value::I64(offset.try_into().unwrap_or(i64::MAX));
+        let headers: Table<'_> = kept
+            .chain([(amqp_codec::short!("x-stream-offset"), offset)])
+            .collect();
+        let mut properties = self.message.properties();
+        properties.headers = Some(RawTable::from(headers));
+        properties.delivery_mode = Some(if properties.delivery_mode == Some(2) {
+            2
+        } else {
+            1
+        });
+        properties.cluster_id = None;
+        let (exchange, key) = (self.message.exchange(), self.message.routing_key());
+        Message::new(&exchange, &key, &properties, self.message.to_body())
     }
 
     /// The dead letter for a message that dies in `queue`, and its routing keys.
-    pub(super) fn die(
+    fn die(
         &self,
         queue: &Name,
         reason: Reason,
@@ -249,6 +322,7 @@ impl Letter {
         let letter = Letter {
             message,
             priority: self.priority,
+            failures: self.failures,
             ttl: None,
             deaths,
             gauge,

@@ -1,42 +1,53 @@
 //! A virtual host: exchanges, bindings and queues in memory. It does no I/O: time is an argument, and consumers are a
 //! trait.
 
+mod arguments;
 mod client;
 mod consumers;
+mod consuming;
+mod dead_letters;
 mod entry;
 mod exchange;
 mod exchanges;
 mod gauge;
 mod letter;
+mod log;
 mod name;
+mod outages;
+mod policy;
 mod publish;
 mod queue;
 mod queues;
 mod ready;
 mod replies;
+mod rules;
 mod settings;
 #[cfg(test)]
 mod tests;
 mod topic;
 mod value;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use amqp_codec::{ShortStr, basic};
+use amqp_codec::ShortStr;
 
-use super::access::Right;
 use super::refusal::Refusal;
-use crate::protocol::{Delivered, Message, Outcome};
+use crate::protocol::Message;
+use arguments::Subject;
 pub(crate) use client::{Client, ConnectionId, Origin, Subscriber};
-pub(crate) use entry::{Held, QueueId};
+pub(crate) use entry::{Held, QueueId, Settlement};
 use exchange::{Exchange, Kind};
 pub(crate) use gauge::Gauge;
 pub(crate) use letter::Letter;
 use name::Name;
+use policy::Policies;
+pub(crate) use policy::Policy;
 pub(crate) use publish::Route;
-use queue::{Got, Queue};
+pub(crate) use queue::Overdue;
+use queue::Queue;
 use replies::Replies;
+pub use rules::{UnknownVersion, Version};
 
 /// What a queue holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,6 +62,10 @@ pub(crate) struct Counts {
 #[derive(Debug)]
 pub(crate) struct VirtualHost<S> {
     name: String,
+    version: Version,
+    /// The type of a queue that is declared without one.
+    default_type: &'static str,
+    policies: Policies,
     exchanges: BTreeMap<Name, Exchange>,
     queues: HashMap<QueueId, Queue<S>>,
     names: HashMap<Name, QueueId>,
@@ -58,7 +73,7 @@ pub(crate) struct VirtualHost<S> {
     /// The deadlines of queues, when messages or the queues themselves expire.
     timers: BTreeSet<(Instant, QueueId)>,
     /// Queues with messages for a dead letter exchange.
-    with_dead_letters: VecDeque<QueueId>,
+    with_dead_letters: BTreeSet<QueueId>,
     /// The memory of messages.
     gauge: Gauge,
     /// The memory of messages above which dead letters stop multiplying.
@@ -75,6 +90,7 @@ impl<S: Subscriber> VirtualHost<S> {
     /// messages, and that of exchanges, queues and bindings.
     pub(crate) fn new(
         name: &str,
+        version: Version,
         gauge: Gauge,
         topology: Gauge,
         started: (Instant, SystemTime),
@@ -96,12 +112,15 @@ impl<S: Subscriber> VirtualHost<S> {
         });
         Self {
             name: name.to_owned(),
+            version,
+            default_type: "classic",
+            policies: Policies::default(),
             exchanges: exchanges.into(),
             queues: HashMap::new(),
             names: HashMap::new(),
             replies: Replies::new(),
             timers: BTreeSet::new(),
-            with_dead_letters: VecDeque::new(),
+            with_dead_letters: BTreeSet::new(),
             gauge,
             multiply_max: usize::MAX,
             topology,
@@ -110,120 +129,22 @@ impl<S: Subscriber> VirtualHost<S> {
         }
     }
 
-    /// Refuses the consumer of a quorum queue if the client has limited the whole channel (basic.qos with `global`).
-    pub(crate) fn check_prefetch(&self, name: &ShortStr<'_>, global: bool) -> Result<(), Refusal> {
-        let queue = self.find(name).filter(|_| global);
-        match queue.map(|queue| queue.settings.kind) {
-            Some(settings::Kind::Quorum) => Err(Refusal::not_implemented(format!(
-                "queue '{name}' in vhost '{}' does not support global qos",
-                self.name
-            ))),
-            _ => Ok(()),
-        }
+    /// Adds a policy for the queues that are declared from now on, and for all exchanges. Returns the keys that have no
+    /// effect here.
+    pub(crate) fn add_policy(&mut self, policy: Policy) -> Result<Vec<String>, Refusal> {
+        self.policies.add(policy)
     }
 
-    /// Answers basic.consume. The consumer gets its first message after [`room`](Self::room).
-    pub(crate) fn consume(
-        &mut self,
-        client: &Client,
-        origin: Origin,
-        consume: &basic::Consume<'_>,
-        consumer: S,
-    ) -> Result<QueueId, Refusal> {
-        let name = &consume.queue;
-        if replies::is_pseudo_queue(name) {
-            self.replies.add(consume, origin, consumer)?;
-            return Ok(QueueId::NONE);
-        }
-        client
-            .access
-            .check(Right::Read, "queue", name, &self.name)?;
-        let id = self.usable(client, name)?;
-        let priority = match consume.arguments.get("x-priority") {
-            None => 0,
-            Some(value) => value.as_i64().ok_or_else(|| {
-                let reason = format!("\"expected integer, got {}\"", value::type_name(&value));
-                settings::invalid("x-priority", name, &self.name, reason)
-            })?,
-        };
-        let Some(queue) = self.queues.get_mut(&id) else {
-            return Err(Refusal::missing("queue", name, &self.name));
-        };
-        let refused = match consume.exclusive {
-            true => !queue.consumers.is_empty() || queue.settings.single_active,
-            false => queue.consumers.has_exclusive(),
-        };
-        if refused {
-            let text = format!("queue '{name}' in vhost '{}' in exclusive use", self.name);
-            return Err(Refusal::new(amqp_codec::ReplyCode::ACCESS_REFUSED, text));
-        }
-        queue.consumers.add(consumer, priority, consume.exclusive);
-        Ok(id)
-    }
-
-    /// Notes that the consumer can take messages.
-    pub(crate) fn room(&mut self, id: QueueId, consumer: &S, now: Instant) {
-        if id == QueueId::NONE {
-            return self.replies.room(consumer);
-        }
-        self.change(id, now, |queue| queue.consumers.set_room(consumer, true));
-    }
-
-    /// Removes a consumer. The last consumer of an auto-delete queue deletes the queue.
-    pub(crate) fn cancelled(&mut self, id: QueueId, consumer: &S, now: Instant) {
-        self.replies.remove(consumer);
-        let mut unused = false;
-        self.change(id, now, |queue| {
-            let removed = queue.consumers.remove(consumer);
-            queue.used = now;
-            unused = removed && queue.consumers.is_empty() && queue.settings.auto_delete;
-        });
-        if unused {
-            self.delete(id);
-        }
-    }
-
-    /// Answers basic.get with the next message. The caller returns it with [`settle`](Self::settle).
-    pub(crate) fn get(
-        &mut self,
-        client: &Client,
-        name: &ShortStr<'_>,
-        now: Instant,
-    ) -> Result<Option<Got>, Refusal> {
-        client
-            .access
-            .check(Right::Read, "queue", name, &self.name)?;
-        let id = self.usable(client, name)?;
-        let mut got = None;
-        self.change(id, now, |queue| {
-            queue.used = now;
-            got = queue.take();
-        });
-        Ok(got)
-    }
-
-    /// Settles messages that were delivered.
-    pub(crate) fn settle(&mut self, outcome: Outcome, deliveries: Vec<Held>, now: Instant) {
-        let mut deliveries = deliveries.into_iter().peekable();
-        while let Some(first) = deliveries.next() {
-            let id = first.queue;
-            // Messages of one queue together, so that none is delivered again before all are back in their places.
-            let same = std::iter::from_fn(|| deliveries.next_if(|held| held.queue == id));
-            let entries = std::iter::once(first).chain(same).map(|held| held.entry);
-            self.change(id, now, |queue| queue.settle(outcome, entries));
-        }
-    }
-
-    /// Handles what became of a message that its queue counts as delivered. If it was not sent, it returns to its place as
-    /// if it had not left the queue.
-    pub(crate) fn sent(&mut self, delivered: Delivered<Held>, now: Instant) {
-        match delivered {
-            Delivered::Unsettled => {}
-            Delivered::Settled(held) => self.settle(Outcome::Acked, vec![held], now),
-            Delivered::NoRoom(held) | Delivered::Gone(held) => {
-                self.change(held.queue, now, |queue| queue.put_back(held.entry));
-            }
-        }
+    /// Sets the type of the queues that are declared without one.
+    pub(crate) fn set_default_queue_type(&mut self, name: &str) -> Result<(), Refusal> {
+        let rules = self
+            .version
+            .queue_types()
+            .iter()
+            .find(|rules| rules.name == name);
+        let unknown = || Refusal::precondition(format!("unsupported queue type {name:?}"));
+        self.default_type = rules.ok_or_else(unknown)?.name;
+        Ok(())
     }
 
     /// Deletes the exclusive queues of a connection that has ended.
@@ -242,20 +163,19 @@ impl<S: Subscriber> VirtualHost<S> {
         self.timers.first().map(|(deadline, _)| *deadline)
     }
 
-    /// Lets messages and queues expire.
-    pub(crate) fn advance(&mut self, now: Instant) {
+    /// Lets messages, queues and deliveries expire. Returns the clients that must be told.
+    pub(crate) fn advance(&mut self, now: Instant) -> Vec<Overdue<S>> {
+        let mut overdue = Vec::new();
         while let Some(&(deadline, id)) = self.timers.first()
             && deadline <= now
         {
-            let expired = self
-                .queues
-                .get(&id)
-                .is_none_or(|queue| queue.has_expired(now));
-            match expired {
+            let expiry = self.queues.get(&id).and_then(Queue::expiry);
+            match expiry.is_some_and(|expiry| expiry <= now) {
                 true => self.delete(id),
-                false => self.change(id, now, |_| ()),
+                false => self.change(id, now, |queue| overdue.extend(queue.time_out(now))),
             }
         }
+        overdue
     }
 
     /// Changes a queue, and handles the consequences in this and other queues.
@@ -272,7 +192,7 @@ impl<S: Subscriber> VirtualHost<S> {
         change(queue);
         queue.advance(now);
         if !queue.dead.is_empty() {
-            self.with_dead_letters.push_back(id);
+            self.with_dead_letters.insert(id);
         }
         let deadline = queue.deadline();
         if deadline != queue.timer {
@@ -298,8 +218,8 @@ impl<S: Subscriber> VirtualHost<S> {
     pub(crate) fn counts(&self, id: QueueId) -> Option<Counts> {
         let queue = self.queues.get(&id)?;
         Some(Counts {
-            ready: queue.ready.len(),
-            unacked: queue.unacked,
+            ready: queue.len(),
+            unacked: queue.unacked(),
             consumers: queue.consumers.len(),
             arrived: queue.arrived,
         })
@@ -307,41 +227,39 @@ impl<S: Subscriber> VirtualHost<S> {
 
     /// The messages that are ready in a queue, in the order of their delivery.
     pub(crate) fn messages(&self, id: QueueId) -> Vec<Message> {
-        let ready = self
-            .queues
-            .get(&id)
-            .into_iter()
-            .flat_map(|queue| queue.ready.iter());
-        ready.map(|entry| entry.letter.message.clone()).collect()
+        let letters = self.queues.get(&id).into_iter().flat_map(Queue::letters);
+        letters.map(|letter| letter.message.clone()).collect()
+    }
+
+    fn subject<'s>(&'s self, queue: &'s ShortStr<'s>) -> Subject<'s> {
+        let (host, version) = (&self.name, self.version);
+        Subject {
+            queue,
+            host,
+            version,
+        }
     }
 
     fn find(&self, name: &ShortStr<'_>) -> Option<&Queue<S>> {
         self.queues.get(self.names.get(name.as_bytes())?)
     }
 
-    /// A queue that exists and is not exclusive to another connection.
-    fn usable(&self, client: &Client, name: &ShortStr<'_>) -> Result<QueueId, Refusal> {
+    /// A queue that exists, whose node is up, and that is not exclusive to another connection.
+    fn usable(&self, client: &Client, name: &ShortStr<'_>) -> Result<&Queue<S>, Refusal> {
         let queue = self
             .find(name)
             .ok_or_else(|| Refusal::missing("queue", name, &self.name))?;
-        Ok(Self::check_owner(queue, client, &self.name)?.id)
-    }
-
-    fn check_owner<'q>(
-        queue: &'q Queue<S>,
-        client: &Client,
-        host: &str,
-    ) -> Result<&'q Queue<S>, Refusal> {
+        self.check_node(queue)?;
         match queue.owner {
-            Some(owner) if owner != client.connection => Err(Refusal::locked(&queue.name, host)),
+            Some(owner) if owner != client.connection => Err(Refusal::locked(name, &self.name)),
             _ => Ok(queue),
         }
     }
 
-    /// Seconds since 1970.
-    fn unix_time(&self, now: Instant) -> u64 {
+    /// The time since 1970.
+    fn unix_time(&self, now: Instant) -> Duration {
         let (instant, time) = self.started;
         let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-        (since + now.saturating_duration_since(instant)).as_secs()
+        since + now.saturating_duration_since(instant)
     }
 }

@@ -6,9 +6,8 @@ use amqp_codec::{ReplyCode, ShortStr, Table};
 use super::super::access::Right;
 use super::super::refusal::Refusal;
 use super::exchange::Destination;
-use super::letter::{Posted, Reason};
-use super::queue::Dead;
-use super::settings::Overflow;
+use super::letter::Posted;
+use super::queue::Sender;
 use super::{Client, Letter, Name, Origin, QueueId, Subscriber, VirtualHost, replies};
 use crate::protocol::Message;
 
@@ -21,7 +20,7 @@ pub(crate) struct Route {
 }
 
 impl Route {
-    fn new(mut letter: Letter, queues: Vec<QueueId>) -> Self {
+    pub(super) fn new(mut letter: Letter, queues: Vec<QueueId>) -> Self {
         letter.count_places(queues.len());
         let letter = Arc::new(letter);
         Self { letter, queues }
@@ -37,9 +36,7 @@ impl<S: Subscriber> VirtualHost<S> {
         message: Message,
     ) -> Result<Route, Refusal> {
         let exchange = message.exchange();
-        client
-            .access
-            .check(Right::Write, "exchange", &exchange, &self.name)?;
+        client.check(Right::Write, "exchange", &exchange, &self.name)?;
         match self.exchanges.get(exchange.as_bytes()) {
             None => return Err(Refusal::missing("exchange", exchange, &self.name)),
             Some(found) if found.internal => {
@@ -85,7 +82,7 @@ impl<S: Subscriber> VirtualHost<S> {
     }
 
     /// Follows the bindings of an exchange, including those to other exchanges.
-    fn find_queues<'k>(
+    pub(super) fn find_queues<'k>(
         &self,
         exchange: &ShortStr<'_>,
         keys: impl Iterator<Item = &'k ShortStr<'k>> + Clone,
@@ -112,14 +109,31 @@ impl<S: Subscriber> VirtualHost<S> {
                     });
                 }
             }
-            let alternate = self
-                .exchanges
-                .get(&name)
-                .and_then(|it| it.alternate.clone());
-            exchanges.extend(alternate.filter(|it| found == 0 && !exchanges.contains(it)));
+            let alternate = (found == 0).then(|| self.alternate(&name)).flatten();
+            exchanges.extend(alternate.filter(|it| !exchanges.contains(it)));
         }
         queues.sort_unstable();
         queues.dedup();
+    }
+
+    /// The exchange for messages that no binding of this one matches.
+    fn alternate(&self, name: &Name) -> Option<Name> {
+        let declared = self
+            .exchanges
+            .get(name)
+            .filter(|_| !name.is_empty())?
+            .alternate
+            .clone();
+        let by_policy = || self.policies.of_exchange(name).text("alternate-exchange");
+        declared.or_else(|| by_policy()?.to_owned().try_into().ok())
+    }
+
+    /// Whether a mandatory message with this route is returned.
+    pub(crate) fn is_unroutable(&self, route: &Route) -> bool {
+        let message = &route.letter.message;
+        let is_reply =
+            message.exchange().is_empty() && replies::is_reply_key(&message.routing_key());
+        route.queues.is_empty() && !(is_reply && self.version.rules().routes_replies)
     }
 
     /// Whether the route contains the queue with this name.
@@ -128,69 +142,30 @@ impl<S: Subscriber> VirtualHost<S> {
         queue.is_some_and(|id| route.queues.contains(&id))
     }
 
-    /// Puts a message into its queues. Returns whether all of them took it.
-    pub(crate) fn put(&mut self, route: &Route, now: Instant) -> bool {
-        let taken = self.put_one(route, now);
+    /// Puts the message of a channel, or of the test, into its queues. Returns whether all of them took it.
+    pub(crate) fn put(&mut self, route: &Route, origin: Option<Origin>, now: Instant) -> bool {
+        let sender = origin.map_or(Sender::Patient, Sender::Channel);
+        if route.queues.is_empty() {
+            self.replies.deliver(&route.letter);
+        }
+        let mut taken = true;
+        for id in &route.queues {
+            taken &= self.offer(*id, &route.letter, sender, now);
+        }
         self.send_dead_letters(now);
         taken
     }
 
-    fn put_one(&mut self, route: &Route, now: Instant) -> bool {
-        let Route { letter, queues } = route;
-        if queues.is_empty() {
-            self.replies.deliver(letter);
-        }
+    /// Returns false if the queue refuses the message. Leaves dead letters in `with_dead_letters`.
+    pub(super) fn offer(
+        &mut self,
+        id: QueueId,
+        letter: &Arc<Letter>,
+        sender: Sender,
+        now: Instant,
+    ) -> bool {
         let mut taken = true;
-        for id in queues {
-            self.change_one(*id, now, |queue| {
-                if !queue.refuses(letter.message.body().len()) {
-                    return queue.push(Arc::clone(letter), now);
-                }
-                taken = false;
-                if queue.settings.overflow == Overflow::RejectAndDeadLetter {
-                    queue.dead_letter(Arc::clone(letter), Reason::MaxLength);
-                }
-            });
-        }
+        self.change_one(id, now, |queue| taken = queue.offer(letter, sender, now));
         taken
-    }
-
-    /// Sends dead messages to the dead letter exchanges of their queues.
-    pub(super) fn send_dead_letters(&mut self, now: Instant) {
-        while let Some(id) = self.with_dead_letters.pop_front() {
-            let Some(queue) = self.queues.get_mut(&id) else {
-                continue;
-            };
-            let dead = std::mem::take(&mut queue.dead);
-            let Some(settings) = queue.settings.dead_letters.clone() else {
-                continue;
-            };
-            let (name, time) = (queue.name.clone(), self.unix_time(now));
-            for Dead { letter, reason } in dead {
-                let (letter, keys) = letter.die(&name, reason, &settings, time);
-                let route = self.dead_letter_route(letter, &keys);
-                if settings.at_least_once {
-                    for target in route.queues {
-                        let letter = Arc::clone(&route.letter);
-                        self.change_one(target, now, |queue| queue.waiting.push_back(letter));
-                    }
-                } else if !route.queues.is_empty() {
-                    self.put_one(&route, now);
-                }
-            }
-        }
-    }
-
-    fn dead_letter_route(&self, letter: Letter, keys: &[Name]) -> Route {
-        let mut queues = Vec::new();
-        let (exchange, headers) = (letter.message.exchange(), letter.message.headers());
-        self.find_queues(&exchange, keys.iter(), &headers, &mut queues);
-        let goes_round = |name| letter.goes_round(name);
-        queues.retain(|id| !self.queue_name(*id).is_some_and(goes_round));
-        // Blocking publishers does not stop n queues that feed each other from making n! copies.
-        if letter.deaths.len() > 1 && queues.len() > 1 && self.gauge.total() > self.multiply_max {
-            queues.clear();
-        }
-        Route::new(letter, queues)
     }
 }

@@ -1,33 +1,36 @@
-use std::collections::VecDeque;
+//! One queue: what it holds, and what time does to it.
+
+mod delivering;
+mod limits;
+mod settling;
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use super::client::{ConnectionId, Subscriber};
-use super::consumers::Consumers;
-use super::entry::{Entry, Held, QueueId};
+use super::client::{ConnectionId, Origin, Subscriber};
+use super::consumers::{Consumers, Holder};
+use super::entry::{Entry, QueueId};
 use super::gauge::Gauge;
-use super::letter::{Letter, Reason};
+use super::letter::{Dead, Letter, Reason};
+use super::log::Log;
 use super::name::Name;
-use super::ready::Ready;
-use super::settings::{Kind, Overflow, Settings};
-use crate::protocol::{Delivered, Message, Outcome};
+use super::ready::{Ready, Taken};
+use super::rules::{Order, Turns};
+use super::settings::Settings;
+pub(crate) use delivering::Got;
+pub(super) use limits::Sender;
+pub(crate) use settling::Overdue;
 
-/// A message that left a queue without being acknowledged.
+/// A delivery that is not settled.
 #[derive(Debug)]
-pub(super) struct Dead {
-    pub(super) letter: Arc<Letter>,
-    pub(super) reason: Reason,
-}
-
-/// A message for basic.get-ok.
-#[derive(Debug)]
-pub(crate) struct Got {
-    pub(crate) held: Held,
-    /// With the header `x-delivery-count` where the queue counts deliveries.
-    pub(crate) message: Message,
-    pub(crate) redelivered: bool,
-    /// The number of messages left in the queue.
-    pub(crate) ready: u32,
+struct Out {
+    entry: Entry,
+    holder: Arc<Holder>,
+    /// `None` in a stream.
+    taken: Option<Taken>,
+    /// When it must be settled.
+    due: Option<Instant>,
 }
 
 /// A queue with its messages and consumers.
@@ -38,27 +41,38 @@ pub(super) struct Queue<S> {
     pub(super) settings: Settings,
     /// The only connection that may use the queue, if it is exclusive.
     pub(super) owner: Option<ConnectionId>,
-    pub(super) ready: Ready,
-    pub(super) unacked: usize,
+    pub(super) is_available: bool,
+    /// Empty in a stream.
+    ready: Ready,
+    /// Empty unless this is a stream.
+    pub(super) log: Log,
+    /// By ticket.
+    out: BTreeMap<u64, Out>,
+    /// No delivery is due before this time.
+    first_due: Option<Instant>,
+    /// Messages that have come back, by the time at which they are ready again and by place.
+    delayed: BTreeMap<(Instant, u64), Entry>,
+    /// Messages for the dead letter exchange.
+    pub(super) dead: VecDeque<Dead>,
+    /// The weight of `delayed` and `dead`.
+    pub(super) bytes_aside: usize,
+    /// The channels that have published, and whether they are refused now. Only for a soft limit.
+    pub(super) publishers: HashMap<Origin, bool>,
     /// How many messages have come since it was declared.
     pub(super) arrived: u64,
     pub(super) consumers: Consumers<S>,
     /// When a client last used it: declared it, got a message from it, or cancelled a consumer.
     pub(super) used: Instant,
-    /// Messages for the dead letter exchange.
-    pub(super) dead: Vec<Dead>,
-    /// At-least-once dead letters of other queues that wait for room in this one.
-    pub(super) waiting: VecDeque<Arc<Letter>>,
     /// The queue's deadline in the timers of the virtual host.
     pub(super) timer: Option<Instant>,
-    next_place: u64,
+    /// The last number given to a place, a ticket or a holder.
+    last_number: u64,
     _memory: Gauge,
 }
 
 impl<S: Subscriber> Queue<S> {
     pub(super) fn new(
         id: QueueId,
-        name: Name,
         settings: Settings,
         owner: Option<ConnectionId>,
         now: Instant,
@@ -66,187 +80,171 @@ impl<S: Subscriber> Queue<S> {
     ) -> Self {
         Self {
             id,
-            name,
-            ready: Ready::new(settings.max_priority),
+            name: settings.declared.queue.clone(),
+            ready: Ready::new(settings.rules.order, settings.max_priority),
+            consumers: Consumers::new(settings.rules.turns, settings.single_active),
             settings,
             owner,
-            unacked: 0,
+            is_available: true,
+            log: Log::default(),
+            out: BTreeMap::new(),
+            first_due: None,
+            delayed: BTreeMap::new(),
+            dead: VecDeque::new(),
+            bytes_aside: 0,
+            publishers: HashMap::new(),
             arrived: 0,
-            consumers: Consumers::new(),
             used: now,
-            dead: Vec::new(),
-            waiting: VecDeque::new(),
             timer: None,
-            next_place: 0,
+            last_number: 0,
             _memory: memory,
         }
     }
 
-    /// Whether a message of this size is refused because the queue is full.
-    pub(super) fn refuses(&self, body: usize) -> bool {
-        self.settings.overflow != Overflow::DropHead
-            && self.is_over(self.ready.len() + 1, self.ready.bytes() + body)
+    pub(super) fn is_stream(&self) -> bool {
+        self.settings.rules.order == Order::Log
     }
 
-    fn is_over(&self, len: usize, bytes: usize) -> bool {
-        let over = |value: usize, max: Option<usize>| max.is_some_and(|max| value > max);
-        over(len, self.settings.max_length) || over(bytes, self.settings.max_bytes)
+    fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    /// How many messages are ready for delivery.
+    pub(super) fn len(&self) -> usize {
+        self.ready.len() + self.log.iter().len()
+    }
+
+    pub(super) fn unacked(&self) -> usize {
+        self.out.len()
+    }
+
+    /// The messages that are ready, the next one first.
+    pub(super) fn letters(&self) -> impl Iterator<Item = &Arc<Letter>> {
+        self.ready
+            .iter()
+            .map(|entry| &entry.letter)
+            .chain(self.log.iter())
+    }
+
+    /// The number of consumers in queue.declare-ok. A quorum queue leaves out those that wait for a single active one,
+    /// and adds each basic.get and cancelled consumer that still holds a message. A stream does not know its consumers.
+    pub(super) fn reported_consumers(&self) -> usize {
+        match self.settings.rules.turns {
+            _ if self.is_stream() => 0,
+            Turns::Classic => self.consumers.len(),
+            Turns::Quorum { .. } => {
+                let holders = self.out.values().map(|out| out.holder.number);
+                let mut numbers: Vec<u64> = holders.chain(self.consumers.active()).collect();
+                numbers.sort_unstable();
+                numbers.dedup();
+                numbers.len()
+            }
+        }
+    }
+
+    /// Puts a new message at the end.
+    fn push(&mut self, letter: Arc<Letter>, now: Instant) {
+        self.arrived += 1;
+        if self.is_stream() {
+            return self.log.push(letter, &self.settings, now);
+        }
+        let priority = letter.priority;
+        let mut entry = Entry::new(letter, self.next_number());
+        entry.expires = entry.letter.expires(self.settings.ttl, now);
+        if self.settings.rules.weighs_properties {
+            entry.weight += entry.letter.message.raw_properties().as_bytes().len();
+        }
+        self.ready.insert(entry, priority);
     }
 
     /// Keeps a dead message for the dead letter exchange, if there is one.
-    pub(super) fn dead_letter(&mut self, letter: Arc<Letter>, reason: Reason) {
-        if self.settings.dead_letters.is_some() {
-            self.dead.push(Dead { letter, reason });
-        }
-    }
-
-    /// Puts a new message at the end. The caller then calls [`advance`](Self::advance).
-    pub(super) fn push(&mut self, letter: Arc<Letter>, now: Instant) {
-        self.arrived += 1;
-        let place = self.next_place;
-        self.next_place += 1;
-        let expires = letter.expires(self.settings.ttl, now);
-        self.ready.insert(Entry {
-            letter,
-            place,
-            expires,
-            deliveries: 0,
-            was_delayed: false,
-        });
-    }
-
-    /// Removes the next message, for basic.get.
-    pub(super) fn take(&mut self) -> Option<Got> {
-        let entry = self.ready.pop()?;
-        self.unacked += 1;
-        Some(Got {
-            message: self.delivered(&entry),
-            redelivered: entry.deliveries > 0,
-            ready: count(self.ready.len()),
-            held: Held {
-                queue: self.id,
-                entry,
-            },
-        })
-    }
-
-    /// The message as a consumer gets it.
-    fn delivered(&self, entry: &Entry) -> Message {
-        match self.settings.kind {
-            Kind::Quorum if entry.deliveries > 0 => entry.letter.counted(entry.deliveries),
-            _ => entry.letter.message.clone(),
-        }
-    }
-
-    /// Settles messages that were delivered.
-    pub(super) fn settle(&mut self, outcome: Outcome, entries: impl Iterator<Item = Entry>) {
-        for entry in entries {
-            self.unacked = self.unacked.saturating_sub(1);
-            match outcome {
-                Outcome::Acked => {}
-                Outcome::Requeued => self.requeue(entry),
-                Outcome::Rejected => self.dead_letter(entry.letter, Reason::Rejected),
-            }
-        }
-    }
-
-    /// Puts a message back that was taken out but not sent.
-    pub(super) fn put_back(&mut self, entry: Entry) {
-        self.unacked = self.unacked.saturating_sub(1);
-        self.ready.insert(entry);
-    }
-
-    fn requeue(&mut self, mut entry: Entry) {
-        entry.was_delayed = false;
-        entry.deliveries = entry.deliveries.saturating_add(1);
-        match self.settings.delivery_limit {
-            Some(limit) if entry.deliveries > limit => {
-                self.dead_letter(entry.letter, Reason::DeliveryLimit);
-            }
-            _ => self.ready.insert(entry),
-        }
-    }
-
-    /// Delivers and drops messages, and fills the room that this makes with waiting dead letters.
-    pub(super) fn advance(&mut self, now: Instant) {
-        self.drain(now);
-        while let Some(next) = self.waiting.front()
-            && !self.refuses(next.message.body().len())
-            && let Some(letter) = self.waiting.pop_front()
-        {
-            self.push(letter, now);
-            self.drain(now);
-        }
-    }
-
-    /// Delivers messages while consumers have room, and then drops expired messages and those above the limits.
-    fn drain(&mut self, now: Instant) {
-        self.expire(now, false);
-        self.deliver(now);
-        self.expire(now, true);
-        while self.settings.overflow == Overflow::DropHead
-            && self.is_over(self.ready.len(), self.ready.bytes())
-            && let Some(entry) = self.ready.pop()
-        {
-            self.dead_letter(entry.letter, Reason::MaxLength);
-        }
-    }
-
-    /// Removes expired messages. A message with a time to live of 0 may be delivered first.
-    fn expire(&mut self, now: Instant, delivered: bool) {
-        let until = match delivered {
-            true => now,
-            false => match now.checked_sub(std::time::Duration::from_nanos(1)) {
-                Some(before) => before,
-                None => return,
-            },
-        };
-        while let Some(entry) = self.ready.pop_expired(until) {
-            self.dead_letter(entry.letter, Reason::Expired);
-        }
-    }
-
-    fn deliver(&mut self, now: Instant) {
-        while self.ready.len() > 0
-            && let Some(consumer) = self.consumers.next(self.settings.single_active)
-            && let Some(entry) = self.ready.pop()
-        {
-            let consumer = consumer.clone();
-            let message = self.delivered(&entry);
-            let redelivered = entry.deliveries > 0;
-            let held = Held {
-                queue: self.id,
-                entry,
+    fn dead_letter(&mut self, entry: Entry, reason: Reason) {
+        if let Some(settings) = &self.settings.dead_letters {
+            let weight = if settings.at_least_once {
+                entry.weight
+            } else {
+                0
             };
-            match consumer.deliver(&self.name, &message, redelivered, held) {
-                Delivered::Unsettled => {
-                    self.unacked += 1;
-                    self.consumers.served(&consumer);
-                }
-                Delivered::Settled(_) => self.consumers.served(&consumer),
-                Delivered::NoRoom(held) | Delivered::Gone(held) => {
-                    self.ready.insert(held.entry);
-                    self.consumers.set_room(&consumer, false);
-                }
-            }
-            self.expire(now, false);
+            self.bytes_aside += weight;
+            self.dead
+                .push_back(Dead::new(entry.letter, reason, entry.failures, weight));
         }
     }
 
-    /// Whether the queue expires because it was not used.
-    pub(super) fn has_expired(&self, now: Instant) -> bool {
-        let expiry = self.settings.expires.filter(|_| self.consumers.is_empty());
-        expiry.is_some_and(|expires| now.saturating_duration_since(self.used) >= expires)
+    /// Removes the messages that wait for a consumer. Returns how many.
+    pub(super) fn purge(&mut self) -> usize {
+        let mut purged = self.len() + self.delayed.len();
+        self.ready.retain(|_| false);
+        self.log.clear();
+        self.delayed.clear();
+        if self.settings.rules.purges_dead_letters {
+            purged += std::mem::take(&mut self.dead).len();
+        }
+        self.bytes_aside = self.dead.iter().map(|dead| dead.weight).sum();
+        purged
     }
 
-    /// When the next message or the queue expires.
+    /// Forgets what a node does not have on disk. The consumers have gone already.
+    pub(super) fn restart(&mut self, now: Instant) {
+        self.used = now;
+        self.publishers.clear();
+        if !self.settings.rules.is_replicated {
+            self.ready
+                .retain(|entry| entry.letter.message.properties().delivery_mode == Some(2));
+        }
+    }
+
+    /// Delivers messages while consumers have room, and drops those that have expired or are above the limits.
+    pub(super) fn advance(&mut self, now: Instant) {
+        if !self.is_available {
+            return;
+        }
+        if self.is_stream() {
+            return self.read_log(now);
+        }
+        while let Some(first) = self.delayed.first_entry().filter(|it| it.key().0 <= now) {
+            let entry = first.remove();
+            self.bytes_aside -= entry.weight;
+            self.ready.return_to_front(entry);
+        }
+        // A message with a time to live of 0 is offered to the consumers first.
+        let until = now.checked_sub(Duration::from_nanos(1)).unwrap_or(now);
+        self.expire(until);
+        while self.deliver_next(now) {
+            self.expire(until);
+        }
+        self.keep_limits();
+        self.expire(now);
+    }
+
+    fn expire(&mut self, until: Instant) {
+        while let Some(entry) = self.ready.pop_expired(until) {
+            self.dead_letter(entry, Reason::Expired);
+        }
+    }
+
+    /// When the queue is deleted because it is not used.
+    pub(super) fn expiry(&self) -> Option<Instant> {
+        let is_idle = self.consumers.is_empty() && self.is_available;
+        self.used
+            .checked_add(self.settings.expires.filter(|_| is_idle)?)
+    }
+
+    /// When time changes something next.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let expiry = self.settings.expires.filter(|_| self.consumers.is_empty());
-        let queue = expiry.and_then(|expires| self.used.checked_add(expires));
-        match (queue, self.ready.next_expiry()) {
-            (Some(one), Some(other)) => Some(one.min(other)),
-            (one, other) => one.or(other),
-        }
+        let retry = self.delayed.first_key_value().map(|((time, _), _)| *time);
+        let times = [
+            self.expiry(),
+            self.ready.next_expiry(),
+            retry,
+            self.first_due,
+        ];
+        times
+            .into_iter()
+            .flatten()
+            .min()
+            .filter(|_| self.is_available)
     }
 }
 

@@ -2,14 +2,16 @@
 
 use std::time::Instant;
 
-use amqp_codec::{ShortStr, queue as method};
+use amqp_codec::{ShortStr, Value, queue as method};
 
 use super::super::access::Right;
 use super::super::refusal::Refusal;
 use super::exchange::Destination;
 use super::name::{cleaned, unique_name};
 use super::queue::{Queue, count};
+use super::rules::Deletion;
 use super::settings::Settings;
+use super::value::type_name;
 use super::{Client, QueueId, Subscriber, VirtualHost};
 
 impl<S: Subscriber> VirtualHost<S> {
@@ -20,7 +22,7 @@ impl<S: Subscriber> VirtualHost<S> {
         declare: &method::Declare<'_>,
         now: Instant,
     ) -> Result<method::DeclareOk<'static>, Refusal> {
-        let mut name = cleaned(&declare.queue);
+        let name = cleaned(&declare.queue);
         if self.replies.is_known(&name) {
             return Ok(method::DeclareOk {
                 queue: name,
@@ -29,56 +31,111 @@ impl<S: Subscriber> VirtualHost<S> {
             });
         }
         if declare.passive {
-            let id = self.usable(client, &name)?;
-            return Ok(self.declared(id, now));
-        }
-        if name.is_empty() {
-            name = unique_name("amq.gen-");
-        } else if name.as_bytes().starts_with(b"amq.") {
-            return Err(Refusal::reserved("queue", name));
-        }
-        client
-            .access
-            .check(Right::Configure, "queue", &name, &self.name)?;
-        if let Some(queue) = self.find(&name) {
-            Self::check_owner(queue, client, &self.name)?;
-            if queue.owner.is_some() != declare.exclusive {
-                return Err(Refusal::locked(name, &self.name));
+            if self.version.rules().guards_passive {
+                client.check_any("queue", &name, &self.name)?;
             }
-            queue.settings.check_equivalent(declare, &self.name)?;
-            let id = queue.id;
+            let id = self.usable(client, &name)?.id;
             return Ok(self.declared(id, now));
         }
-        let settings = Settings::new(declare, &self.name)?;
-        if let Some(dead_letters) = &settings.dead_letters {
-            client
-                .access
-                .check(Right::Read, "queue", &name, &self.name)?;
-            client
-                .access
-                .check(Right::Write, "exchange", &dead_letters.exchange, &self.name)?;
+        let declare = self.completed(method::Declare {
+            queue: name,
+            ..declare.clone().into_owned()
+        })?;
+        let name = &declare.queue;
+        client.check(Right::Configure, "queue", name, &self.name)?;
+        let id = match self.find(name) {
+            None => self.create(client, declare, now)?,
+            Some(queue) => {
+                self.usable(client, name)?;
+                if queue.owner.is_some() != declare.exclusive {
+                    return Err(Refusal::locked(name, &self.name));
+                }
+                let Settings {
+                    rules, declared, ..
+                } = &queue.settings;
+                self.subject(name)
+                    .check_equivalent(rules, declared, &declare)?;
+                queue.id
+            }
+        };
+        Ok(self.declared(id, now))
+    }
+
+    /// Adds what the client has left to the broker: the type and the name.
+    fn completed(
+        &self,
+        mut declare: method::Declare<'static>,
+    ) -> Result<method::Declare<'static>, Refusal> {
+        declare.durable &= !declare.exclusive;
+        if !declare.arguments.contains_key("x-queue-type") {
+            let fits = declare.durable && !declare.auto_delete;
+            let name = if fits { self.default_type } else { "classic" };
+            // The key is short enough.
+            let _ = declare.arguments.insert("x-queue-type", name);
         }
-        let memory = self.topology.add_topology(settings.cost(&name))?;
+        if declare.queue.as_bytes().starts_with(b"amq.") {
+            return Err(Refusal::reserved("queue", declare.queue));
+        }
+        if declare.queue.is_empty() {
+            let rules = self
+                .subject(&declare.queue)
+                .queue_type(&declare.arguments)?;
+            if rules.is_replicated {
+                let text = format!(
+                    "Cannot declare a server-named queue for type rabbit_{}_queue",
+                    rules.name
+                );
+                return Err(Refusal::precondition(text));
+            }
+            declare.queue = unique_name("amq.gen-");
+        }
+        Ok(declare)
+    }
+
+    fn create(
+        &mut self,
+        client: &Client,
+        declare: method::Declare<'static>,
+        now: Instant,
+    ) -> Result<QueueId, Refusal> {
+        let name = declare.queue.clone();
+        let subject = self.subject(&name);
+        match declare.arguments.get("x-dead-letter-exchange") {
+            None => {}
+            Some(Value::LongStr(exchange)) => {
+                client.check(Right::Read, "queue", &name, &self.name)?;
+                client.check(Right::Write, "exchange", &exchange, &self.name)?;
+            }
+            Some(value) => {
+                let kind = type_name(&value);
+                let text =
+                    format!("invalid type '{kind}' for arg 'x-dead-letter-exchange' in {subject}");
+                return Err(Refusal::precondition(text));
+            }
+        }
+        let rules = subject.check_new(&declare)?;
+        let owner = declare.exclusive.then_some(client.connection);
+        let settings = Settings::new(rules, declare, self.policies.of_queue(&name, rules));
+        let memory = self.topology.add_topology(settings.cost())?;
         let id = QueueId(self.next_id);
         self.next_id += 1;
-        let owner = declare.exclusive.then_some(client.connection);
-        self.names.insert(name.clone(), id);
+        self.names.insert(name, id);
         self.queues
-            .insert(id, Queue::new(id, name, settings, owner, now, memory));
-        Ok(self.declared(id, now))
+            .insert(id, Queue::new(id, settings, owner, now, memory));
+        Ok(id)
     }
 
     /// Makes the answer to a declaration. The declaration counts as use of the queue.
     fn declared(&mut self, id: QueueId, now: Instant) -> method::DeclareOk<'static> {
-        let Some(queue) = self.queues.get_mut(&id) else {
-            return method::DeclareOk::default();
-        };
-        let declared = method::DeclareOk {
-            queue: queue.name.clone(),
-            message_count: count(queue.ready.len()),
-            consumer_count: count(queue.consumers.len()),
-        };
-        self.change(id, now, |queue| queue.used = now);
+        let mut declared = method::DeclareOk::default();
+        self.change(id, now, |queue| {
+            queue.used = now;
+            declared.queue = queue.name.clone();
+            if queue.is_available {
+                declared.message_count = count(queue.len());
+                declared.consumer_count = count(queue.reported_consumers());
+            }
+        });
         declared
     }
 
@@ -89,20 +146,23 @@ impl<S: Subscriber> VirtualHost<S> {
         name: &ShortStr<'_>,
         now: Instant,
     ) -> Result<u32, Refusal> {
-        client
-            .access
-            .check(Right::Read, "queue", name, &self.name)?;
-        let id = self.usable(client, name)?;
-        Ok(count(self.purge(id, now)))
+        client.check(Right::Read, "queue", name, &self.name)?;
+        let queue = self.usable(client, name)?;
+        if queue.is_stream() {
+            let text = format!(
+                "queue.purge not supported by stream queues {}",
+                self.subject(name)
+            );
+            return Err(Refusal::not_implemented(text));
+        }
+        self.check_available(queue, "purge")?;
+        Ok(count(self.purge(queue.id, now)))
     }
 
-    /// Removes the messages that are ready for delivery. Returns how many.
+    /// Removes the messages that wait for a consumer. Returns how many.
     pub(crate) fn purge(&mut self, id: QueueId, now: Instant) -> usize {
         let mut purged = 0;
-        self.change(id, now, |queue| {
-            purged = queue.ready.len();
-            queue.ready.clear();
-        });
+        self.change(id, now, |queue| purged = queue.purge());
         purged
     }
 
@@ -112,31 +172,44 @@ impl<S: Subscriber> VirtualHost<S> {
         client: &Client,
         delete: &method::Delete<'_>,
     ) -> Result<u32, Refusal> {
-        let name = &delete.queue;
-        client
-            .access
-            .check(Right::Configure, "queue", name, &self.name)?;
-        let Some(queue) = self.find(name) else {
+        let name = &cleaned(&delete.queue);
+        client.check(Right::Configure, "queue", name, &self.name)?;
+        if self.find(name).is_none() {
             return Ok(0);
-        };
-        Self::check_owner(queue, client, &self.name)?;
-        for (refused, reason) in [
-            (delete.if_unused && !queue.consumers.is_empty(), "in use"),
-            (delete.if_empty && queue.ready.len() > 0, "not empty"),
-        ] {
-            if refused {
-                let text = format!("queue '{name}' in vhost '{}' {reason}", self.name);
-                return Err(Refusal::precondition(text));
-            }
         }
-        let (id, messages) = (queue.id, count(queue.ready.len()));
-        self.delete(id);
+        let (queue, subject) = (self.usable(client, name)?, self.subject(name));
+        match queue.settings.rules.deletion {
+            Deletion::Checked if delete.if_empty && queue.len() > 0 => {
+                return Err(Refusal::precondition(format!("{subject} not empty")));
+            }
+            Deletion::Checked if delete.if_unused && !queue.consumers.is_empty() => {
+                return Err(Refusal::precondition(format!("{subject} in use")));
+            }
+            Deletion::NotImplemented if delete.if_unused || delete.if_empty => {
+                let flag = if delete.if_unused {
+                    "if-unused"
+                } else {
+                    "if-empty"
+                };
+                return Err(Refusal::not_implemented(format!(
+                    "cannot delete {subject}. queue.delete operations with {flag} flag set are not supported by quorum \
+                     queues"
+                )));
+            }
+            Deletion::Checked | Deletion::NotImplemented | Deletion::Ignored => {}
+        }
+        let messages = if queue.is_stream() {
+            0
+        } else {
+            count(queue.len())
+        };
+        self.delete(queue.id);
         Ok(messages)
     }
 
     /// Deletes a queue with its messages and bindings, and ends its consumers.
     pub(crate) fn delete(&mut self, id: QueueId) {
-        let Some(queue) = self.queues.remove(&id) else {
+        let Some(mut queue) = self.queues.remove(&id) else {
             return;
         };
         if let Some(deadline) = queue.timer {
@@ -144,9 +217,6 @@ impl<S: Subscriber> VirtualHost<S> {
         }
         self.names.remove(&queue.name);
         self.forget(Destination::Queue(id));
-        queue
-            .consumers
-            .into_all()
-            .for_each(|consumer| consumer.cancel());
+        queue.consumers.cancel_all();
     }
 }

@@ -31,7 +31,7 @@ impl<S: Subscriber> Requester<S> {
     fn deliver(&mut self) {
         let queue = ShortStr::from_static(PSEUDO_QUEUE);
         while let Some(letter) = self.waiting.front() {
-            let held = Held::of_no_queue(Arc::clone(letter));
+            let held = Held::OF_NO_QUEUE;
             let delivered = self.consumer.deliver(&queue, &letter.message, false, held);
             if matches!(delivered, Delivered::NoRoom(_)) {
                 return;
@@ -44,6 +44,11 @@ impl<S: Subscriber> Requester<S> {
 /// Whether this is the queue name of direct reply-to.
 pub(super) fn is_pseudo_queue(name: &ShortStr<'_>) -> bool {
     *name == PSEUDO_QUEUE
+}
+
+/// Whether this is the routing key of a reply, whether or not its requester is still there.
+pub(super) fn is_reply_key(key: &ShortStr<'_>) -> bool {
+    key.as_bytes().starts_with(b"amq.rabbitmq.reply-to.")
 }
 
 impl<S: Subscriber> Replies<S> {
@@ -75,6 +80,11 @@ impl<S: Subscriber> Replies<S> {
 
     pub(super) fn remove(&mut self, consumer: &S) {
         self.0.retain(|requester| requester.consumer != *consumer);
+    }
+
+    /// Removes the consumers of the channels that match.
+    pub(super) fn abandon(&mut self, has_ended: impl Fn(Origin) -> bool) {
+        self.0.retain(|requester| !has_ended(requester.origin));
     }
 
     /// The routing key for the replies to a message from this channel.

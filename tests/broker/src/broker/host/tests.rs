@@ -87,12 +87,13 @@ impl World {
         Self {
             host: VirtualHost::new(
                 "/",
+                Version::V4_0,
                 Gauge::default(),
                 Gauge::default(),
                 (now, SystemTime::UNIX_EPOCH),
             ),
             now,
-            client: Client { connection, access },
+            client: Client::new(connection, access),
         }
     }
 
@@ -133,8 +134,11 @@ impl World {
         let (exchange, key) = (ShortStr::from_static(exchange), ShortStr::from_static(key));
         let message = Message::new(&exchange, &key, properties, body.into());
         let route = self.host.route(&self.client, CHANNEL, message);
-        self.host
-            .put(&route.expect("the message is fine"), self.now)
+        self.host.put(
+            &route.expect("the message is fine"),
+            Some(CHANNEL),
+            self.now,
+        )
     }
 
     fn consume(
@@ -148,9 +152,13 @@ impl World {
             arguments,
             ..Default::default()
         };
-        let consuming = self
-            .host
-            .consume(&self.client, CHANNEL, &consume, inbox.clone());
+        let consuming = self.host.consume(
+            &self.client,
+            CHANNEL,
+            (&consume, Default::default()),
+            inbox.clone(),
+            self.now,
+        );
         let queue = consuming.expect("the queue can be consumed");
         self.host.room(queue, inbox, self.now);
         queue
@@ -173,7 +181,7 @@ impl World {
             .collect()
     }
 
-    fn settle(&mut self, outcome: Outcome, deliveries: Vec<Held>) {
+    fn settle(&mut self, outcome: Settlement, deliveries: Vec<Held>) {
         self.host.settle(outcome, deliveries, self.now);
     }
 }
@@ -250,17 +258,19 @@ fn a_retry_counts_its_deaths() {
     };
     world.queue("wait", back);
     let inbox = Inbox::with_room(usize::MAX);
-    world.consume("work", &inbox, table! {});
+    let id = world.consume("work", &inbox, table! {});
     world.put("work", "job");
     for _ in 0..2 {
         let held = inbox.first();
-        world.settle(Outcome::Rejected, vec![held]);
+        world.settle(Settlement::Dropped, vec![held]);
         world.pass(100);
     }
-    let letter = inbox.first();
+    world.host.cancelled(id, &inbox, world.now);
+    world.settle(Settlement::Returned, vec![inbox.first()]);
+    let message = &world.messages("work")[0];
     let expected = [death("wait", "expired", 2), death("work", "rejected", 2)];
-    assert_eq!(deaths(&letter.entry.letter.message), expected);
-    let headers = letter.entry.letter.message.headers();
+    assert_eq!(deaths(message), expected);
+    let headers = message.headers();
     assert_eq!(headers.get_str("x-first-death-queue"), Some("work"));
     assert_eq!(headers.get_str("x-last-death-queue"), Some("wait"));
 }
@@ -352,18 +362,6 @@ fn consumers_with_a_higher_priority_come_first_while_they_have_room() {
 }
 
 #[test]
-fn quorum_queues_know_no_prefetch_of_a_channel() {
-    let mut world = World::new();
-    world.queue("classic", table! {});
-    world.queue("quorum", table! { "x-queue-type" => "quorum" });
-    let check = |name, global| world.host.check_prefetch(&name, global);
-    assert_eq!(check(short!("classic"), true), Ok(()));
-    assert_eq!(check(short!("quorum"), false), Ok(()));
-    let refusal = check(short!("quorum"), true).unwrap_err();
-    assert_eq!(refusal.code, amqp_codec::ReplyCode::NOT_IMPLEMENTED);
-}
-
-#[test]
 fn requeued_messages_return_to_their_places() {
     let mut world = World::new();
     world.queue("jobs", table! {});
@@ -373,9 +371,9 @@ fn requeued_messages_return_to_their_places() {
     }
     world.consume("jobs", &inbox, table! {});
     let (first, second, third) = (inbox.first(), inbox.first(), inbox.first());
-    world.settle(Outcome::Requeued, vec![third, first]);
+    world.settle(Settlement::Returned, vec![third, first]);
     assert_eq!(world.bodies("jobs"), ["1", "3", "4"]);
-    world.settle(Outcome::Acked, vec![second]);
+    world.settle(Settlement::Acked, vec![second]);
     assert_eq!(world.bodies("jobs"), ["1", "3", "4"]);
     let id = world.host.queue_id(b"jobs").unwrap();
     assert_eq!(world.host.counts(id).unwrap().unacked, 0);
@@ -410,7 +408,7 @@ fn what_belongs_to_a_connection_goes_with_it() {
     };
     let refusal = world
         .host
-        .get(&other, &short!("mine"), world.now)
+        .queue_purge(&other, &short!("mine"), world.now)
         .unwrap_err();
     assert_eq!(refusal.code, amqp_codec::ReplyCode::RESOURCE_LOCKED);
     world.host.disconnected(ConnectionId(1));
@@ -436,7 +434,7 @@ fn a_deleted_queue_ends_its_consumers_and_forgets_its_deliveries() {
     assert_eq!(world.host.queue_delete(&world.client, &delete), Ok(0));
     assert!(inbox.0.cancelled.get());
     world.queue("old", table! {});
-    world.settle(Outcome::Requeued, vec![inbox.first()]);
+    world.settle(Settlement::Returned, vec![inbox.first()]);
     assert!(world.bodies("old").is_empty());
 }
 
@@ -455,7 +453,7 @@ fn the_gauge_counts_what_is_kept() {
     let purge = |world: &mut World, name| world.host.queue_purge(&world.client, &name, world.now);
     assert_eq!(purge(&mut world, short!("two")), Ok(1));
     assert_eq!(world.host.gauge.total(), once);
-    world.settle(Outcome::Acked, vec![inbox.first()]);
+    world.settle(Settlement::Acked, vec![inbox.first()]);
     assert_eq!(world.host.gauge.total(), 0);
 }
 

@@ -25,7 +25,13 @@ fn broker(config: Config) -> Arc<Shared> {
     let mut users = Users::default();
     users.add("guest", "guest");
     users.permit("guest", "/", Permissions::all());
-    Arc::new(Shared::new(config, users, &["/".to_owned()], 1 << 20))
+    Arc::new(Shared::new(
+        config,
+        users,
+        &["/".to_owned()],
+        1 << 20,
+        Default::default(),
+    ))
 }
 
 struct Client {

@@ -64,8 +64,8 @@ impl<D> Connection<D> {
     fn commit(&mut self, channel: ChannelId) {
         let open = by_id(&mut self.channels, channel);
         if let Some(Mode::Transaction(settled)) = open.map(|open| &mut open.mode) {
-            for (outcome, taken) in std::mem::take(settled) {
-                self.settled(channel.number, outcome, taken);
+            for (method, outcome, taken) in std::mem::take(settled) {
+                self.settled(channel.number, method, outcome, taken);
             }
         }
     }

@@ -86,6 +86,9 @@ impl<D> Connection<D> {
 
     fn tune_ok(&mut self, tune_ok: connection::TuneOk) -> Result<(), String> {
         tune::check(self.config.tune(), tune_ok).map_err(|error| error.to_string())?;
+        if (1..self.dialect.frame_min).contains(&tune_ok.frame_max) {
+            return Err(format!("frame_max is below {}", self.dialect.frame_min));
+        }
         self.tuned = tune_ok;
         self.outgoing.set_frame_max(self.frame_max());
         self.heartbeat.start(self.now, tune_ok.heartbeat);

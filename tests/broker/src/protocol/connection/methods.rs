@@ -1,14 +1,14 @@
 //! Handles the client's methods on an open connection: answers them, or passes requests to the broker.
 
 use amqp_codec::link::InputFrame;
-use amqp_codec::{Method, ReplyCode, ShortStr, access, basic, channel, confirm, tx};
+use amqp_codec::{Method, MethodId, ReplyCode, ShortStr, access, basic, channel, confirm, tx};
 
 use super::{Connection, Slot, open, put};
 use crate::protocol::channel::{Channel, Mode, Request};
 use crate::protocol::confirms::Confirms;
 use crate::protocol::fault::Fault;
 use crate::protocol::unsettled::Taken;
-use crate::protocol::{ChannelEnded, ChannelId, ConsumerId, Event, Outcome};
+use crate::protocol::{ChannelEnded, ChannelId, ConsumerId, Event, GlobalPrefetch, Outcome};
 
 impl<D> Connection<D> {
     /// Handles a frame on channel 0.
@@ -49,7 +49,7 @@ impl<D> Connection<D> {
                 }
                 InputFrame::Ack { tag, multiple, .. } => {
                     channel.assembler.expect_method()?;
-                    channel.method = amqp_codec::MethodId::BASIC_ACK;
+                    channel.method = MethodId::BASIC_ACK;
                     self.settle(number, tag, multiple, Outcome::Acked)
                 }
                 InputFrame::Content {
@@ -183,7 +183,22 @@ impl<D> Connection<D> {
             Method::BasicConsume(consume) => return self.consume(number, consume),
             Method::BasicCancel(cancel) => self.cancelled(number, cancel),
             // Some clients answer the server's basic.cancel, although it has `no-wait`.
-            Method::BasicCancelOk(_) => {}
+            Method::BasicCancelOk(basic::CancelOk { consumer_tag }) => {
+                if channel
+                    .consumers
+                    .is_cancel_announced(consumer_tag.as_bytes())
+                {
+                    let consumer_tag = consumer_tag.as_borrowed();
+                    self.cancelled(
+                        number,
+                        &basic::Cancel {
+                            consumer_tag,
+                            no_wait: true,
+                            ..Default::default()
+                        },
+                    );
+                }
+            }
             // Access tickets are obsolete, but old clients wait for one.
             Method::AccessRequest(_) => {
                 channel.send(&mut self.outgoing, &access::RequestOk { ticket: 1 });
@@ -251,14 +266,19 @@ impl<D> Connection<D> {
             ));
         }
         channel.send(&mut self.outgoing, &basic::QosOk {});
-        if qos.global {
+        let global = self.dialect.global_prefetch;
+        if qos.global && global != GlobalPrefetch::PerConsumer {
             channel.consumers.channel_prefetch = qos.prefetch_count;
-            let gained = channel.consumers.all_that_gain_room();
-            let channel = channel.id;
-            self.have_room(channel, gained);
         } else {
             channel.consumers.prefetch = qos.prefetch_count;
+            if global != GlobalPrefetch::UntilNextQos || channel.consumers.channel_prefetch == 0 {
+                return Ok(());
+            }
+            channel.consumers.channel_prefetch = 0;
         }
+        let gained = channel.consumers.all_that_gain_room();
+        let channel = channel.id;
+        self.have_room(channel, gained);
         Ok(())
     }
 
@@ -322,7 +342,7 @@ impl<D> Connection<D> {
     fn recover(&mut self, number: u16) {
         if let Some(channel) = open(&mut self.channels, number) {
             let taken = channel.unsettled.take_all();
-            self.settled(number, Outcome::Requeued, taken);
+            self.settled(number, MethodId::BASIC_RECOVER, Outcome::Requeued, taken);
         }
     }
 
@@ -343,22 +363,30 @@ impl<D> Connection<D> {
                 format!("unknown delivery tag {tag}"),
             ));
         };
+        let method = channel.method;
         if let Mode::Transaction(settled) = &mut channel.mode {
-            settled.push((outcome, taken));
+            settled.push((method, outcome, taken));
         } else {
-            self.settled(number, outcome, taken);
+            self.settled(number, method, outcome, taken);
         }
         Ok(())
     }
 
     /// Tells the broker about settled deliveries, and about consumers that have room again.
-    pub(super) fn settled(&mut self, number: u16, outcome: Outcome, taken: Taken<D>) {
+    pub(super) fn settled(
+        &mut self,
+        number: u16,
+        method: MethodId,
+        outcome: Outcome,
+        taken: Taken<D>,
+    ) {
         let Some(channel) = open(&mut self.channels, number).filter(|_| !taken.is_empty()) else {
             return;
         };
         let consumers = taken.iter().filter_map(|(_, delivery)| delivery.consumer);
         let gained = channel.consumers.settled(consumers);
         let channel = channel.id;
+        self.settling_methods.push_back(method);
         self.events.push_back(Event::Settled {
             channel,
             outcome,

@@ -1,0 +1,229 @@
+//! basic.consume and basic.get, and the end of deliveries and consumers.
+
+use std::time::{Duration, Instant};
+
+use amqp_codec::{ReplyCode, ShortStr, basic};
+
+use super::super::access::Right;
+use super::super::refusal::Refusal;
+use super::arguments::{Subject, is_offset};
+use super::consumers::{Consumer, Load};
+use super::queue::{Got, Queue};
+use super::rules::Turns;
+use super::{Client, Held, Origin, QueueId, Settlement, Subscriber, VirtualHost, replies};
+use crate::protocol::{Delivered, Prefetch};
+
+/// What a quorum queue gives to a consumer without a prefetch.
+const QUORUM_PREFETCH: usize = 2000;
+
+impl<S: Subscriber> VirtualHost<S> {
+    /// Answers basic.consume. The consumer gets its first message after [`room`](Self::room).
+    pub(crate) fn consume(
+        &mut self,
+        client: &Client,
+        origin: Origin,
+        (consume, prefetch): (&basic::Consume<'_>, Prefetch),
+        to: S,
+        now: Instant,
+    ) -> Result<QueueId, Refusal> {
+        let (name, arguments) = (&consume.queue, &consume.arguments);
+        if replies::is_pseudo_queue(name) {
+            self.replies.add(consume, origin, to)?;
+            return Ok(QueueId::NONE);
+        }
+        client.check(Right::Read, "queue", name, &self.name)?;
+        let queue = self.usable(client, name)?;
+        check_consumer(self.subject(name), queue, consume, prefetch)?;
+        self.check_available(queue, "consume")?;
+        let (id, unix_time) = (queue.id, self.unix_time(now));
+        if let Some(queue) = self.queues.get_mut(&id) {
+            let rules = queue.settings.rules;
+            let timeout = arguments
+                .get_u64("x-consumer-timeout")
+                .map(Duration::from_millis);
+            let timeout =
+                timeout.filter(|_| rules.consumer_arguments.contains(&"x-consumer-timeout"));
+            let holder = queue.holder(
+                origin,
+                Some(consume.consumer_tag.clone().into_owned()),
+                timeout,
+            );
+            queue.consumers.add(Consumer {
+                to,
+                holder,
+                priority: arguments.get_i64("x-priority").unwrap_or(0),
+                exclusive: consume.exclusive && !rules.is_replicated,
+                prefetch: match (prefetch.consumer, rules.turns) {
+                    (0, Turns::Classic) => usize::MAX,
+                    (0, Turns::Quorum { .. }) => QUORUM_PREFETCH,
+                    (limit, _) => limit.into(),
+                },
+                cursor: queue.log.cursor(arguments, now, unix_time),
+                load: Load::default(),
+            });
+        }
+        Ok(id)
+    }
+
+    /// Notes that the consumer can take messages.
+    pub(crate) fn room(&mut self, id: QueueId, consumer: &S, now: Instant) {
+        if id == QueueId::NONE {
+            return self.replies.room(consumer);
+        }
+        self.change(id, now, |queue| queue.consumers.room(consumer));
+    }
+
+    /// Removes a consumer. Its deliveries stay with its channel.
+    pub(crate) fn cancelled(&mut self, id: QueueId, consumer: &S, now: Instant) {
+        self.replies.remove(consumer);
+        self.lose_consumers(id, now, |queue| {
+            let removed = queue.consumers.remove(|it| it.to == *consumer);
+            queue.consumers.activate();
+            removed
+        });
+    }
+
+    /// Forgets a channel that has consumers or deliveries of these queues.
+    pub(crate) fn channel_closed(
+        &mut self,
+        origin: Origin,
+        queues: impl IntoIterator<Item = QueueId>,
+        now: Instant,
+    ) {
+        self.abandon(queues, |it| it == origin, now);
+        for queue in self
+            .queues
+            .values_mut()
+            .filter(|queue| !queue.publishers.is_empty())
+        {
+            queue.publishers.remove(&origin);
+        }
+    }
+
+    /// Removes the consumers of the channels that match, and requeues what they hold.
+    pub(super) fn abandon(
+        &mut self,
+        queues: impl IntoIterator<Item = QueueId>,
+        has_ended: impl Fn(Origin) -> bool,
+        now: Instant,
+    ) {
+        self.replies.abandon(&has_ended);
+        for id in queues {
+            self.lose_consumers(id, now, |queue| queue.abandon(&has_ended, now));
+        }
+    }
+
+    /// `remove` says whether it has removed a consumer. The last consumer of an auto-delete queue deletes the queue.
+    fn lose_consumers(
+        &mut self,
+        id: QueueId,
+        now: Instant,
+        remove: impl FnOnce(&mut Queue<S>) -> bool,
+    ) {
+        let Some(queue) = self.queues.get_mut(&id) else {
+            return;
+        };
+        if remove(queue) {
+            queue.used = now;
+            if queue.consumers.is_empty() && queue.settings.declared.auto_delete {
+                return self.delete(id);
+            }
+        }
+        self.change(id, now, |_| ());
+    }
+
+    /// Answers basic.get with the next message. The caller returns it with [`sent`](Self::sent).
+    pub(crate) fn get(
+        &mut self,
+        client: &Client,
+        origin: Origin,
+        name: &ShortStr<'_>,
+        now: Instant,
+    ) -> Result<Option<Got>, Refusal> {
+        client.check(Right::Read, "queue", name, &self.name)?;
+        let (queue, subject) = (self.usable(client, name)?, self.subject(name));
+        if queue.is_stream() {
+            let text = format!("basic.get not supported by stream queues {subject}");
+            return Err(Refusal::not_implemented(text));
+        }
+        self.check_available(queue, "get")?;
+        if queue.settings.single_active && queue.settings.rules.turns != Turns::Classic {
+            let text = format!(
+                "cannot obtain access to locked {subject}. basic.get operations are not supported by {} queues with \
+                 single active consumer",
+                self.version.rules().spelling.0
+            );
+            return Err(Refusal::new(ReplyCode::RESOURCE_LOCKED, text));
+        }
+        let mut got = None;
+        self.change(queue.id, now, |queue| {
+            queue.used = now;
+            got = queue.take(origin, now);
+        });
+        Ok(got)
+    }
+
+    /// Settles messages that were delivered.
+    pub(crate) fn settle(&mut self, how: Settlement, mut deliveries: Vec<Held>, now: Instant) {
+        deliveries.sort_by_key(|held| held.queue);
+        for same in deliveries.chunk_by_mut(|one, other| one.queue == other.queue) {
+            self.change(same[0].queue, now, |queue| queue.settle(how, same, now));
+        }
+    }
+
+    /// Handles what became of a message that its queue counts as delivered. If it was not sent, it returns to its place as
+    /// if it had not left the queue.
+    pub(crate) fn sent(&mut self, delivered: Delivered<Held>, now: Instant) {
+        match delivered {
+            Delivered::Unsettled => {}
+            Delivered::Settled(held) => self.settle(Settlement::Acked, vec![held], now),
+            Delivered::NoRoom(held) | Delivered::Gone(held) => {
+                self.change(held.queue, now, |queue| queue.put_back(&held));
+            }
+        }
+    }
+}
+
+fn check_consumer<S: Subscriber>(
+    subject: Subject<'_>,
+    queue: &Queue<S>,
+    consume: &basic::Consume<'_>,
+    prefetch: Prefetch,
+) -> Result<(), Refusal> {
+    let rules = queue.settings.rules;
+    subject.check_arguments(rules, &consume.arguments, |rules| rules.consumer_arguments)?;
+    if consume
+        .arguments
+        .get("x-stream-offset")
+        .is_some_and(|offset| !is_offset(&offset))
+    {
+        return Err(Refusal::new(
+            ReplyCode::INTERNAL_ERROR,
+            "invalid arg 'x-stream-offset'",
+        ));
+    }
+    if queue.is_stream() && prefetch.consumer == 0 {
+        let text = format!("consumer prefetch count is not set for stream {subject}");
+        return Err(Refusal::precondition(text));
+    }
+    if queue.is_stream() && consume.no_ack {
+        let text = format!("automatic acknowledgement not supported by stream {subject}");
+        return Err(Refusal::not_implemented(text));
+    }
+    if rules.is_replicated && prefetch.channel != 0 {
+        return Err(Refusal::not_implemented(format!(
+            "{subject} does not support global qos"
+        )));
+    }
+    let is_in_use = match consume.exclusive && !rules.is_replicated {
+        true => !queue.consumers.is_empty() || queue.settings.single_active,
+        false => queue.consumers.has_exclusive(),
+    };
+    if is_in_use {
+        return Err(Refusal::new(
+            ReplyCode::ACCESS_REFUSED,
+            format!("{subject} in exclusive use"),
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,89 @@
+//! Taking messages in, up to the limits of length.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::super::client::{Origin, Subscriber};
+use super::super::entry::Entry;
+use super::super::letter::{Letter, Reason};
+use super::super::rules::Limit;
+use super::super::settings::Overflow;
+use super::Queue;
+
+/// Who offers a message.
+#[derive(Debug, Clone, Copy)]
+pub(in super::super) enum Sender {
+    Channel(Origin),
+    /// The test, or a queue with at-least-once dead letters.
+    Patient,
+    /// A queue with at-most-once dead letters. A soft limit does not reach it.
+    Deaf,
+}
+
+impl<S: Subscriber> Queue<S> {
+    /// Takes a message, unless the queue is full. Returns whether it did. The caller then calls `advance`.
+    pub(in super::super) fn offer(
+        &mut self,
+        letter: &Arc<Letter>,
+        sender: Sender,
+        now: Instant,
+    ) -> bool {
+        if !self.is_available {
+            return false;
+        }
+        let refuses = self.refuses(letter, sender);
+        if !refuses {
+            self.push(Arc::clone(letter), now);
+        } else if self.settings.overflow == Overflow::RejectAndDeadLetter {
+            self.dead_letter(Entry::new(Arc::clone(letter), 0), Reason::MaxLength);
+        }
+        !refuses
+    }
+
+    pub(in super::super) fn refuses(&mut self, letter: &Letter, sender: Sender) -> bool {
+        match (self.settings.rules.limit, sender) {
+            _ if self.settings.overflow == Overflow::DropHead => false,
+            (Limit::Exact, _) => self.exceeds(10, 1, letter.message.body().len()),
+            (Limit::Soft, Sender::Channel(origin)) => {
+                let is_over = self.is_over();
+                *self.publishers.entry(origin).or_insert(is_over)
+            }
+            (Limit::Soft, Sender::Patient) => self.is_over(),
+            (Limit::Soft, Sender::Deaf) | (Limit::Segments, _) => false,
+        }
+    }
+
+    /// Whether the queue, with so many more messages and bytes, exceeds so many tenths of a limit.
+    fn exceeds(&self, tenths: u128, messages: usize, bytes: usize) -> bool {
+        let (mut messages, mut bytes) = (self.ready.len() + messages, self.ready.bytes() + bytes);
+        let keeps_dead = self
+            .settings
+            .dead_letters
+            .as_ref()
+            .is_some_and(|it| it.at_least_once);
+        messages += self.delayed.len() + if keeps_dead { self.dead.len() } else { 0 };
+        bytes += self.bytes_aside;
+        let over = |value: usize, max: Option<usize>| {
+            max.is_some_and(|max| value as u128 > max as u128 * tenths / 10)
+        };
+        over(messages, self.settings.max_length) || over(bytes, self.settings.max_bytes)
+    }
+
+    fn is_over(&self) -> bool {
+        self.exceeds(10, 0, 0)
+    }
+
+    /// Drops messages above the limits, or tells publishers whether the queue is full.
+    pub(super) fn keep_limits(&mut self) {
+        if self.settings.overflow == Overflow::DropHead {
+            while self.is_over()
+                && let Some((entry, _)) = self.ready.pop()
+            {
+                self.dead_letter(entry, Reason::MaxLength);
+            }
+        } else if self.is_over() || !self.exceeds(8, 0, 0) {
+            let is_refused = self.is_over();
+            self.publishers.values_mut().for_each(|it| *it = is_refused);
+        }
+    }
+}

@@ -1,0 +1,337 @@
+//! What differs between the types of queues and between the versions of RabbitMQ. No other file asks for either.
+
+use std::fmt::{self, Display};
+use std::str::FromStr;
+
+use crate::protocol::{Dialect, GlobalPrefetch};
+
+/// The RabbitMQ that a broker behaves like. The text form is `4.0` or `4.3`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Version {
+    /// RabbitMQ 4.0.
+    #[default]
+    V4_0,
+    /// RabbitMQ 4.3. It refuses queues that are neither durable nor exclusive.
+    V4_3,
+}
+
+/// A text names no [`Version`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the broker behaves like RabbitMQ 4.0 or 4.3, not like {0:?}")]
+pub struct UnknownVersion(String);
+
+impl FromStr for Version {
+    type Err = UnknownVersion;
+
+    fn from_str(text: &str) -> Result<Self, UnknownVersion> {
+        match text {
+            "4.0" => Ok(Self::V4_0),
+            "4.3" => Ok(Self::V4_3),
+            _ => Err(UnknownVersion(text.to_owned())),
+        }
+    }
+}
+
+impl Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::V4_0 => "4.0",
+            Self::V4_3 => "4.3",
+        })
+    }
+}
+
+/// The rules of a version that hold for all types of queues.
+#[derive(Debug)]
+pub(crate) struct NodeRules {
+    pub(crate) dialect: Dialect,
+    /// Refuses transient queues that are not exclusive, and `x-queue-master-locator`.
+    pub(super) refuses_deprecated: bool,
+    /// A passive declaration needs one of the three rights.
+    pub(super) guards_passive: bool,
+    /// A connection is closed when its credentials expire. Otherwise it loses its rights.
+    pub(crate) closes_when_expired: bool,
+    /// The lowest value of `x-queue-version`.
+    pub(super) oldest_storage: i64,
+    /// A reply to a direct reply-to has a route.
+    pub(super) routes_replies: bool,
+    /// `x-queue-mode` may have any value.
+    pub(super) ignores_mode: bool,
+    /// A stream offset that is an unknown text gets 406. Otherwise it crashes the channel.
+    pub(super) checks_offset: bool,
+    /// How two error texts spell "quorum" and the space before `x-stream-filter-size-bytes`.
+    pub(super) spelling: (&'static str, &'static str),
+}
+
+impl Version {
+    pub(crate) fn rules(self) -> &'static NodeRules {
+        match self {
+            Self::V4_0 => &NodeRules {
+                dialect: Dialect {
+                    global_prefetch: GlobalPrefetch::UntilNextQos,
+                    frame_min: 4096,
+                },
+                refuses_deprecated: false,
+                guards_passive: false,
+                closes_when_expired: false,
+                oldest_storage: 1,
+                routes_replies: false,
+                ignores_mode: false,
+                checks_offset: false,
+                spelling: ("quorum", "  "),
+            },
+            Self::V4_3 => &NodeRules {
+                dialect: Dialect {
+                    global_prefetch: GlobalPrefetch::PerConsumer,
+                    frame_min: 8192,
+                },
+                refuses_deprecated: true,
+                guards_passive: true,
+                closes_when_expired: true,
+                oldest_storage: 2,
+                routes_replies: true,
+                ignores_mode: true,
+                checks_offset: true,
+                spelling: ("<<\"quorum\">>", " "),
+            },
+        }
+    }
+
+    /// The rules of classic queues, quorum queues and streams, in this order.
+    pub(super) fn queue_types(self) -> &'static [Rules; 3] {
+        match self {
+            Self::V4_0 => &[CLASSIC_4_0, QUORUM_4_0, STREAM_4_0],
+            Self::V4_3 => &[CLASSIC_4_3, QUORUM_4_3, STREAM_4_3],
+        }
+    }
+}
+
+/// The rules of one type of queue in one version.
+#[derive(Debug)]
+pub(super) struct Rules {
+    /// The value of `x-queue-type`.
+    pub(super) name: &'static str,
+    /// The value of `apply-to` in a policy for this type alone.
+    pub(super) in_policies: &'static str,
+    /// The arguments of a declaration, in the order in which they are compared. Those of other types are refused.
+    pub(super) arguments: &'static [&'static str],
+    /// The arguments of a consumer. Those of other types are refused.
+    pub(super) consumer_arguments: &'static [&'static str],
+    /// A policy with one of these keys does not apply at all.
+    pub(super) foreign_keys: &'static [&'static str],
+    /// The queue must have a name, be durable, and be neither exclusive nor auto-delete. It keeps transient messages over
+    /// a restart, ignores that a consumer is exclusive, and does not know a global prefetch.
+    pub(super) is_replicated: bool,
+    pub(super) order: Order,
+    pub(super) limit: Limit,
+    /// The properties of a message count towards `x-max-length-bytes`.
+    pub(super) weighs_properties: bool,
+    pub(super) returns: Returns,
+    pub(super) turns: Turns,
+    pub(super) timeout: Timeout,
+    pub(super) deletion: Deletion,
+    /// The policy's `overflow` counts before the argument.
+    pub(super) policy_decides_overflow: bool,
+    /// A purge also removes the at-least-once dead letters that wait for their target.
+    pub(super) purges_dead_letters: bool,
+    pub(super) outage: Outage,
+}
+
+/// The order of deliveries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Order {
+    /// By priority, up to `x-max-priority`.
+    UpToMaxPriority,
+    /// Priorities above 4 are high. Every third delivery is the oldest message, whatever its priority.
+    TwoToOne,
+    /// By priority, up to 31. A message without one has 4.
+    Strict,
+    /// Messages stay. Each consumer reads from its own offset.
+    Log,
+}
+
+/// How the limits of length work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Limit {
+    /// A message that would exceed a limit is refused. A returning message is dropped before a consumer can take it.
+    Exact,
+    /// The message that exceeds a limit is taken. The channels that have published are then refused until the queue is
+    /// down to 80 %. `reject-publish-dlx` means `drop-head`.
+    Soft,
+    /// Whole segments are dropped.
+    Segments,
+}
+
+/// What becomes of a message that comes back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Returns {
+    /// It takes its old place.
+    ToPlace,
+    /// It goes before all that were never delivered, and counts towards the delivery limit. Without a limit, one that
+    /// the client requeues goes to the end.
+    AllCount,
+    /// It goes before all that were never delivered. basic.reject and the end of its channel count; basic.nack does not.
+    FailuresCount,
+    /// Nothing: it never left.
+    Ignored,
+}
+
+/// How consumers take turns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Turns {
+    /// A full consumer loses its place when its turn comes. A single active consumer stays until it ends.
+    Classic,
+    /// A consumer loses its place as soon as it is full. No prefetch means 2,000. A single active consumer gives way to a
+    /// higher priority once it holds nothing, and basic.get is refused beside it.
+    Quorum {
+        /// The successor also begins if the last message is requeued, not only if it is acked or dropped.
+        after_requeue: bool,
+    },
+}
+
+/// What happens when a delivery is not settled in time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Timeout {
+    Nothing,
+    ClosesChannel,
+    /// The message is requeued, and the client gets basic.cancel. The consumer rests until it has settled the message.
+    CancelsConsumer,
+}
+
+/// What `if-empty` and `if-unused` do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Deletion {
+    Checked,
+    NotImplemented,
+    Ignored,
+}
+
+/// What clients see of a queue that is unavailable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outage {
+    /// Consumers are cancelled, and all methods get 404.
+    NodeDown,
+    /// Consumers get nothing. basic.consume, basic.get and queue.purge close the connection with 541.
+    NoMajority,
+    /// Consumers get nothing. basic.consume gets 406.
+    NoReplica,
+}
+
+#[rustfmt::skip]
+const CLASSIC_4_0: Rules = Rules {
+    name: "classic",
+    in_policies: "classic_queues",
+    arguments: &[
+        "x-expires", "x-message-ttl", "x-dead-letter-exchange", "x-dead-letter-routing-key", "x-max-length",
+        "x-max-length-bytes", "x-max-priority", "x-overflow", "x-queue-mode", "x-queue-version",
+        "x-single-active-consumer", "x-queue-type", "x-queue-master-locator", "x-queue-leader-locator",
+    ],
+    consumer_arguments: &["x-priority"],
+    foreign_keys: &[
+        "max-age", "stream-max-segment-size-bytes", "initial-cluster-size", "delivery-limit", "dead-letter-strategy",
+        "max-in-memory-length", "max-in-memory-bytes", "target-group-size",
+    ],
+    is_replicated: false,
+    order: Order::UpToMaxPriority,
+    limit: Limit::Exact,
+    weighs_properties: false,
+    returns: Returns::ToPlace,
+    turns: Turns::Classic,
+    timeout: Timeout::ClosesChannel,
+    deletion: Deletion::Checked,
+    policy_decides_overflow: false,
+    purges_dead_letters: false,
+    outage: Outage::NodeDown,
+};
+
+const CLASSIC_4_3: Rules = Rules {
+    timeout: Timeout::Nothing,
+    ..CLASSIC_4_0
+};
+
+#[rustfmt::skip]
+const QUORUM_4_0: Rules = Rules {
+    name: "quorum",
+    in_policies: "quorum_queues",
+    arguments: &[
+        "x-dead-letter-exchange", "x-dead-letter-routing-key", "x-dead-letter-strategy", "x-expires", "x-max-length",
+        "x-max-length-bytes", "x-max-in-memory-length", "x-max-in-memory-bytes", "x-overflow",
+        "x-single-active-consumer", "x-queue-type", "x-quorum-initial-group-size", "x-delivery-limit", "x-message-ttl",
+        "x-queue-leader-locator",
+    ],
+    consumer_arguments: &["x-priority"],
+    foreign_keys: &[
+        "max-priority", "queue-mode", "ha-mode", "ha-params", "ha-sync-mode", "ha-promote-on-shutdown",
+        "ha-promote-on-failure", "queue-master-locator", "max-age", "stream-max-segment-size-bytes",
+        "initial-cluster-size",
+    ],
+    is_replicated: true,
+    order: Order::TwoToOne,
+    limit: Limit::Soft,
+    weighs_properties: false,
+    returns: Returns::AllCount,
+    turns: Turns::Quorum { after_requeue: false },
+    timeout: Timeout::ClosesChannel,
+    deletion: Deletion::NotImplemented,
+    policy_decides_overflow: true,
+    purges_dead_letters: false,
+    outage: Outage::NoMajority,
+};
+
+#[rustfmt::skip]
+const QUORUM_4_3: Rules = Rules {
+    arguments: &[
+        "x-dead-letter-exchange", "x-dead-letter-routing-key", "x-dead-letter-strategy", "x-expires", "x-max-length",
+        "x-max-length-bytes", "x-max-in-memory-length", "x-max-in-memory-bytes", "x-overflow",
+        "x-single-active-consumer", "x-queue-type", "x-quorum-initial-group-size", "x-delivery-limit", "x-message-ttl",
+        "x-queue-leader-locator", "x-consumer-disconnected-timeout", "x-consumer-timeout", "x-delayed-retry-type",
+        "x-delayed-retry-min", "x-delayed-retry-max",
+    ],
+    consumer_arguments: &["x-priority", "x-consumer-timeout"],
+    order: Order::Strict,
+    weighs_properties: true,
+    returns: Returns::FailuresCount,
+    turns: Turns::Quorum { after_requeue: true },
+    timeout: Timeout::CancelsConsumer,
+    purges_dead_letters: true,
+    ..QUORUM_4_0
+};
+
+#[rustfmt::skip]
+const STREAM_4_0: Rules = Rules {
+    name: "stream",
+    in_policies: "streams",
+    arguments: &[
+        "x-max-length-bytes", "x-queue-type", "x-max-age", "x-stream-max-segment-size-bytes", "x-initial-cluster-size",
+        "x-queue-leader-locator",
+    ],
+    consumer_arguments: &["x-stream-offset", "x-stream-filter", "x-stream-match-unfiltered"],
+    foreign_keys: &[
+        "expires", "message-ttl", "dead-letter-exchange", "dead-letter-routing-key", "max-length",
+        "max-in-memory-length", "max-in-memory-bytes", "max-priority", "overflow", "queue-mode", "delivery-limit",
+        "ha-mode", "ha-params", "ha-sync-mode", "ha-promote-on-shutdown", "ha-promote-on-failure",
+        "queue-master-locator", "dead-letter-strategy", "target-group-size",
+    ],
+    is_replicated: true,
+    order: Order::Log,
+    limit: Limit::Segments,
+    weighs_properties: true,
+    returns: Returns::Ignored,
+    turns: Turns::Classic,
+    timeout: Timeout::ClosesChannel,
+    deletion: Deletion::Ignored,
+    policy_decides_overflow: false,
+    purges_dead_letters: false,
+    outage: Outage::NoReplica,
+};
+
+#[rustfmt::skip]
+const STREAM_4_3: Rules = Rules {
+    arguments: &[
+        "x-max-length-bytes", "x-queue-type", "x-max-age", "x-stream-max-segment-size-bytes",
+        "x-stream-filter-size-bytes", "x-initial-cluster-size", "x-queue-leader-locator",
+    ],
+    timeout: Timeout::Nothing,
+    ..STREAM_4_0
+};

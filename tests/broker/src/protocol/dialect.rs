@@ -1,0 +1,33 @@
+//! What the broker in memory needs beyond the public interface, to behave like one version of RabbitMQ.
+
+#![cfg_attr(
+    not(feature = "broker"),
+    allow(dead_code, reason = "only the broker in memory uses it")
+)]
+
+/// How a version of RabbitMQ departs from the default rules of a connection.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Dialect {
+    pub(crate) global_prefetch: GlobalPrefetch,
+    /// A client that asks for smaller frames is disconnected.
+    pub(crate) frame_min: u32,
+}
+
+/// What basic.qos with `global` does.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum GlobalPrefetch {
+    /// It limits the channel, beside the limits of the consumers.
+    #[default]
+    Beside,
+    /// It limits the channel until a basic.qos without `global`.
+    UntilNextQos,
+    /// The flag is ignored.
+    PerConsumer,
+}
+
+/// The limits that a new consumer of a channel gets; 0 for none.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Prefetch {
+    pub(crate) consumer: u16,
+    pub(crate) channel: u16,
+}
