@@ -12,8 +12,27 @@ macro_rules! on_each_version {
     ($module:ident $version:ident: $($name:ident)*) => {
         mod $module {$(
             #[tokio::test]
+            #[allow(clippy::useless_conversion, reason = "a function takes a version or a stage")]
             async fn $name() {
-                super::$name(amqp_tests::Version::$version).await;
+                super::$name(amqp_tests::Version::$version.into()).await;
+            }
+        )*}
+    };
+}
+
+/// Makes a test of each function for each version, and for the broker in memory in each of its versions.
+macro_rules! on_each_stage {
+    ($($name:ident),* $(,)?) => {
+        on_each_version!($($name),*);
+        on_each_stage!(memory_4_0 V4_0: $($name)*);
+        on_each_stage!(memory_4_3 V4_3: $($name)*);
+    };
+    ($module:ident $version:ident: $($name:ident)*) => {
+        mod $module {$(
+            #[tokio::test]
+            async fn $name() {
+                let stage = crate::consuming::queue::Stage::in_memory(amqp_tests::Version::$version);
+                super::$name(stage.await).await;
             }
         )*}
     };

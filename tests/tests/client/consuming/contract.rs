@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use amqp_client::QueueType::{self, Classic, Quorum, Stream};
 use amqp_client::client::{Client, Delivery, Interruption, Item, Settled};
+use amqp_client::codec::ReplyCode;
 use amqp_tests::Version;
 use futures_util::future::join_all;
 use tokio::sync::{mpsc, oneshot};
@@ -14,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::queue::*;
 use crate::support::*;
 
-on_each_version!(classic, quorum, stream);
+on_each_stage!(classic, quorum, stream);
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Settle {
@@ -44,9 +45,9 @@ struct Truth {
     dead: Vec<u32>,
 }
 
-fn contract(version: Version, kind: QueueType, settle: Settle, end: End) -> Truth {
+fn contract(stage: Stage, kind: QueueType, settle: Settle, end: End) -> Truth {
     let is_graceful = matches!(end, End::Drop | End::Stop | End::Close);
-    let is_valid = is_graceful || (end == End::Cancel && version != Version::V4_3);
+    let is_valid = is_graceful || (end == End::Cancel && stage.version != Version::V4_3);
     // A worker acks what its handler has not settled.
     let is_removed = matches!(
         (settle, end),
@@ -77,29 +78,29 @@ fn contract(version: Version, kind: QueueType, settle: Settle, end: End) -> Trut
     }
 }
 
-async fn classic(version: Version) {
-    all_cases(version, Classic).await;
+async fn classic(stage: Stage) {
+    all_cases(stage, Classic).await;
 }
 
-async fn quorum(version: Version) {
-    all_cases(version, Quorum).await;
+async fn quorum(stage: Stage) {
+    all_cases(stage, Quorum).await;
 }
 
-async fn stream(version: Version) {
-    all_cases(version, Stream).await;
+async fn stream(stage: Stage) {
+    all_cases(stage, Stream).await;
 }
 
-async fn all_cases(version: Version, kind: QueueType) {
+async fn all_cases(stage: Stage, kind: QueueType) {
     use {End::*, Settle::*};
     for end in [Drop, Stop, Close, Cancel, ChannelError, LostConnection] {
         let ways = [Ack, Requeue, RequeueAsFailed, Reject, Never];
-        join_all(ways.map(|settle| case(version, kind, settle, end))).await;
+        join_all(ways.map(|settle| case(stage, kind, settle, end))).await;
     }
 }
 
-async fn case(version: Version, kind: QueueType, settle: Settle, end: End) {
-    let dead = Queue::new(version, Classic).await;
-    let queue = Queue::with(version, kind, |it| match kind {
+async fn case(stage: Stage, kind: QueueType, settle: Settle, end: End) {
+    let dead = Queue::new(stage, Classic).await;
+    let queue = Queue::with(stage, kind, |it| match kind {
         Stream => it,
         _ => it
             .dead_letter_exchange("")
@@ -109,10 +110,10 @@ async fn case(version: Version, kind: QueueType, settle: Settle, end: End) {
     let client = queue.client().await;
     let mut truth = match end {
         End::Stop => with_worker(&queue, &client, settle).await,
-        _ => with_subscription(&queue, kind, &client, settle, end).await,
+        _ => with_subscription(stage, &queue, kind, &client, settle, end).await,
     };
     soon("the end", client.close()).await.unwrap();
-    let expected = contract(version, kind, settle, end);
+    let expected = contract(stage, kind, settle, end);
     if kind != Stream {
         queue.until_ready(expected.queued.len() as u32).await;
         dead.until_ready(expected.dead.len() as u32).await;
@@ -160,6 +161,7 @@ async fn with_worker(queue: &Queue, client: &Client, settle: Settle) -> Truth {
 }
 
 async fn with_subscription(
+    stage: Stage,
     queue: &Queue,
     kind: QueueType,
     client: &Client,
@@ -185,7 +187,11 @@ async fn with_subscription(
             assert!(subscription.next().await.is_none());
         }
         End::Cancel | End::ChannelError | End::LostConnection => {
-            interrupt(queue, client, end).await;
+            match stage.in_memory {
+                Some(broker) => interrupt_in_memory(broker, queue, client, end).await,
+                None => interrupt(queue, client, end).await,
+            }
+            until("health", || client.health().is_ready()).await;
             let item = soon("the interruption", subscription.next_item()).await;
             let cause = match item.unwrap() {
                 Item::Interrupted(Interruption::Cancelled) => End::Cancel,
@@ -210,7 +216,7 @@ async fn interrupt(queue: &Queue, client: &Client, end: End) {
          is_process_alive(Pid)]",
         queue.name
     );
-    let list = async || queue.node.eval(&channels).await;
+    let list = async || queue.node().eval(&channels).await;
     let old = soon("the consumer", async {
         loop {
             let pids = list().await;
@@ -232,7 +238,7 @@ async fn interrupt(queue: &Queue, client: &Client, end: End) {
         End::ChannelError => {
             let wrong_ack =
                 format!("rabbit_channel_common:do(hd({channels}), {{'basic.ack', 999, false}})");
-            queue.node.eval(&wrong_ack).await;
+            queue.node().eval(&wrong_ack).await;
         }
         _ => queue.while_disconnected(async {}).await,
     }
@@ -246,5 +252,38 @@ async fn interrupt(queue: &Queue, client: &Client, end: End) {
         {}
     };
     soon("the next consumer", has_new).await;
-    until("health", || client.health().is_ready()).await;
+}
+
+async fn interrupt_in_memory(
+    broker: &amqp_broker::Broker,
+    queue: &Queue,
+    client: &Client,
+    end: End,
+) {
+    let seen = broker.queue(&queue.name);
+    let consumers = |count| {
+        let seen = &seen;
+        until("the consumers", move || seen.consumers() == count)
+    };
+    match end {
+        End::Cancel | End::ChannelError => {
+            let link = queue.proxy.link(0).await;
+            link.to_server().hold();
+            if end == End::Cancel {
+                queue.replace(client).await;
+            } else {
+                let connection = broker.client(&queue.name).unwrap();
+                (1..10).for_each(|it| {
+                    connection.close_channel(it, ReplyCode::PRECONDITION_FAILED, "unknown tag")
+                });
+            }
+            consumers(0).await;
+            link.to_server().release();
+        }
+        _ => queue.while_disconnected(consumers(0)).await,
+    }
+    if end == End::Cancel {
+        queue.fill(5..9).await;
+    }
+    consumers(1).await;
 }

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use super::queue::*;
 use crate::support::*;
 
-on_each_version!(
+on_each_stage!(
     acks_before_a_close_are_in_effect,
     acks_on_a_bare_channel_are_in_effect,
     get_takes_one_message_and_touches_no_other,
@@ -25,8 +25,8 @@ on_each_version!(
     rolling_deployment,
 );
 
-async fn acks_before_a_close_are_in_effect(version: Version) {
-    let queue = Queue::new(version, Quorum).await;
+async fn acks_before_a_close_are_in_effect(stage: Stage) {
+    let queue = Queue::new(stage, Quorum).await;
     for count in [100, 1000] {
         queue.fill(0..count + 1).await;
         let client = queue.client().await;
@@ -45,11 +45,11 @@ async fn acks_before_a_close_are_in_effect(version: Version) {
     }
 }
 
-async fn acks_on_a_bare_channel_are_in_effect(version: Version) {
-    let queue = Queue::new(version, Quorum).await;
+async fn acks_on_a_bare_channel_are_in_effect(stage: Stage) {
+    let queue = Queue::new(stage, Quorum).await;
     for ending in ["channel", "connection", "drop"] {
         queue.fill(0..101).await;
-        let connection = Connection::open(queue.node.uri()).await.unwrap();
+        let connection = Connection::open(queue.uri()).await.unwrap();
         let channel = connection.open_channel().await.unwrap();
         let mut consumer = channel.consume(queue.consume()).await.unwrap();
         let mut held = Vec::new();
@@ -77,7 +77,7 @@ async fn unread_deliveries_do_not_count_as_failed_on_v4_3() {
         let mut handled = Vec::new();
         for _ in 0..22 {
             if ending == "bare channel" {
-                let connection = Connection::open(queue.node.uri()).await.unwrap();
+                let connection = Connection::open(queue.uri()).await.unwrap();
                 let channel = connection.open_channel().await.unwrap();
                 let mut consumer = channel.consume(queue.consume()).await.unwrap();
                 let delivery = soon("a delivery", consumer.next()).await.unwrap().unwrap();
@@ -97,8 +97,8 @@ async fn unread_deliveries_do_not_count_as_failed_on_v4_3() {
     }
 }
 
-async fn get_takes_one_message_and_touches_no_other(version: Version) {
-    let queue = Queue::new(version, Quorum).await;
+async fn get_takes_one_message_and_touches_no_other(stage: Stage) {
+    let queue = Queue::new(stage, Quorum).await;
     queue.fill(0..30).await;
     for expected in 0..30 {
         let client = queue.client().await;
@@ -117,14 +117,18 @@ async fn get_takes_one_message_and_touches_no_other(version: Version) {
     queue.until_ready(1).await;
 }
 
-async fn timed_out_deliveries_are_not_handed_out(version: Version) {
-    let node = Broker::builder(version)
-        .config("consumer_timeout = 3000")
-        .start()
-        .await;
-    node.eval("application:set_env(rabbit, channel_tick_interval, 300)")
-        .await;
-    let queue = Queue::on(node, Quorum, |it| it).await;
+async fn timed_out_deliveries_are_not_handed_out(stage: Stage) {
+    let queue = if stage.in_memory.is_some() {
+        Queue::with(stage, Quorum, |it| it.argument("x-consumer-timeout", 3000)).await
+    } else {
+        let node = Broker::builder(stage.version)
+            .config("consumer_timeout = 3000")
+            .start()
+            .await;
+        node.eval("application:set_env(rabbit, channel_tick_interval, 300)")
+            .await;
+        Queue::on(node, Quorum, |it| it).await
+    };
     queue.fill(0..60).await;
     let client = queue.client().await;
     let amqp_client::client::State::Ready(connection) = client.state().borrow().clone() else {
@@ -146,9 +150,9 @@ async fn timed_out_deliveries_are_not_handed_out(version: Version) {
     assert_eq!(sorted(handled), Vec::from_iter(0..60));
 }
 
-async fn a_stopped_worker_hands_over_in_order(version: Version) {
+async fn a_stopped_worker_hands_over_in_order(stage: Stage) {
     for kind in [Classic, Quorum] {
-        let queue = Queue::with(version, kind, |it| it.single_active_consumer()).await;
+        let queue = Queue::with(stage, kind, |it| it.single_active_consumer()).await;
         let (began, completed) = (Seen::default(), Seen::default());
         let finish = Arc::new(Semaphore::new(0));
         let start = async || {
@@ -182,9 +186,9 @@ async fn a_stopped_worker_hands_over_in_order(version: Version) {
     }
 }
 
-async fn unread_deliveries_are_handed_over_in_order(version: Version) {
+async fn unread_deliveries_are_handed_over_in_order(stage: Stage) {
     for kind in [Classic, Quorum] {
-        let queue = Queue::with(version, kind, |it| it.single_active_consumer()).await;
+        let queue = Queue::with(stage, kind, |it| it.single_active_consumer()).await;
         let client = queue.client().await;
         let topology = Topology::new().queue(queue.declare.clone()).passive();
         client.declare(topology).await.unwrap();
@@ -202,8 +206,8 @@ async fn unread_deliveries_are_handed_over_in_order(version: Version) {
     }
 }
 
-async fn a_dropped_subscription_makes_way_for_the_next(version: Version) {
-    let queue = Queue::new(version, Classic).await;
+async fn a_dropped_subscription_makes_way_for_the_next(stage: Stage) {
+    let queue = Queue::new(stage, Classic).await;
     queue.fill(0..10).await;
     let client = queue.client().await;
     let consume = queue.consume().prefetch(5).exclusive();
@@ -217,8 +221,8 @@ async fn a_dropped_subscription_makes_way_for_the_next(version: Version) {
     assert_eq!(queue.rest().await, [0_u32; 0]);
 }
 
-async fn a_slow_handler_does_not_keep_the_unread_deliveries(version: Version) {
-    let queue = Queue::new(version, Quorum).await;
+async fn a_slow_handler_does_not_keep_the_unread_deliveries(stage: Stage) {
+    let queue = Queue::new(stage, Quorum).await;
     queue.fill(0..100).await;
     let client = queue.client().await;
     let mut subscription = client.consume(queue.consume()).await.unwrap();
@@ -232,8 +236,8 @@ async fn a_slow_handler_does_not_keep_the_unread_deliveries(version: Version) {
 }
 
 /// Three workers, 50 restarts, 20,000 messages. Each restart has messages of its own, so it happens under load.
-async fn rolling_deployment(version: Version) {
-    let queue = Queue::new(version, Quorum).await;
+async fn rolling_deployment(stage: Stage) {
+    let queue = Queue::new(stage, Quorum).await;
     let handled = Seen::default();
     let start = async |concurrency| {
         let (client, handled) = (queue.client().await, handled.clone());

@@ -13,7 +13,7 @@ use amqp_tests::{Got, Version};
 use super::queue::*;
 use crate::support::*;
 
-on_each_version!(
+on_each_stage!(
     retries_keep_the_true_route,
     a_settled_delivery_is_not_copied,
     failed_requeues_reach_the_delivery_limit,
@@ -46,10 +46,10 @@ fn headers(message: &Got) -> Table<'_> {
         .unwrap()
 }
 
-async fn retries_keep_the_true_route(version: Version) {
+async fn retries_keep_the_true_route(stage: Stage) {
     for kind in [Classic, Quorum] {
-        let queue = Queue::new(version, kind).await;
-        let detour = Queue::with(version, Classic, |it| {
+        let queue = Queue::new(stage, kind).await;
+        let detour = Queue::with(stage, Classic, |it| {
             it.message_ttl(Duration::ZERO)
                 .dead_letter_exchange("")
                 .dead_letter_routing_key(&queue.name)
@@ -93,8 +93,8 @@ async fn retries_keep_the_true_route(version: Version) {
     }
 }
 
-async fn a_settled_delivery_is_not_copied(version: Version) {
-    let queue = Queue::new(version, Quorum).await;
+async fn a_settled_delivery_is_not_copied(stage: Stage) {
+    let queue = Queue::new(stage, Quorum).await;
     queue.fill(0..4).await;
     let calls = Seen::default();
     let seen = calls.clone();
@@ -134,9 +134,9 @@ async fn a_requeued_request_is_answered_by_its_next_delivery() {
     assert_eq!(reply.unwrap().body(), b"tea");
 }
 
-async fn failed_requeues_reach_the_delivery_limit(version: Version) {
-    let dead = Queue::new(version, Classic).await;
-    let queue = Queue::with(version, Quorum, |it| {
+async fn failed_requeues_reach_the_delivery_limit(stage: Stage) {
+    let dead = Queue::new(stage, Classic).await;
+    let queue = Queue::with(stage, Quorum, |it| {
         it.delivery_limit(4)
             .dead_letter_exchange("")
             .dead_letter_routing_key(&dead.name)
@@ -144,7 +144,7 @@ async fn failed_requeues_reach_the_delivery_limit(version: Version) {
     .await;
     queue.fill(0..1).await;
     let mut subscription = queue.client().await.consume(queue.consume()).await.unwrap();
-    if version == Version::V4_3 {
+    if stage.version == Version::V4_3 {
         for _ in 0..10 {
             next(&mut subscription).await.requeue();
         }
@@ -159,8 +159,8 @@ async fn failed_requeues_reach_the_delivery_limit(version: Version) {
 }
 
 /// The arguments and headers are those that the worker of the first release writes.
-async fn messages_of_format_1_are_handled_in_its_queues(version: Version) {
-    let queue = Queue::new(version, Classic).await;
+async fn messages_of_format_1_are_handled_in_its_queues(stage: Stage) {
+    let queue = Queue::new(stage, Classic).await;
     let retry = table! {
         "x-queue-type" => "quorum",
         "x-dead-letter-strategy" => "at-least-once",

@@ -1,4 +1,4 @@
-//! Consuming on each type of queue, on live RabbitMQ nodes. The tests read the result from the broker.
+//! Consuming on each type of queue, on live RabbitMQ nodes and on the broker in memory. The tests read the result from the broker.
 
 mod contract;
 mod ending;

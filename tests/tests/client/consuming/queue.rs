@@ -1,5 +1,6 @@
 //! A queue that an operator has made, with numbered messages, and a worker that a test can stop.
 
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -7,8 +8,8 @@ use std::time::Duration;
 
 use amqp_client::client::{Client, ClientEvent, Delivery, Subscription, Worker};
 use amqp_client::{
-    ConfirmChannel, Connection, Consume, Message, QueueDeclare, QueueDelete, QueueType,
-    StreamOffset,
+    ConfirmChannel, ConnectOptions, Connection, Consume, Message, QueueDeclare, QueueDelete,
+    QueueType, StreamOffset,
 };
 use amqp_tests::proxy::Ending;
 use amqp_tests::{Broker, Proxy, Version};
@@ -17,9 +18,35 @@ use tokio::task::JoinHandle;
 
 use crate::support::*;
 
+/// The shared RabbitMQ node of a version, or a broker in memory that behaves like it.
+#[derive(Clone, Copy)]
+pub(crate) struct Stage {
+    pub(crate) version: Version,
+    pub(crate) in_memory: Option<&'static amqp_broker::Broker>,
+}
+
+impl From<Version> for Stage {
+    fn from(version: Version) -> Self {
+        Stage {
+            version,
+            in_memory: None,
+        }
+    }
+}
+
+impl Stage {
+    /// The broker ends with the test's runtime.
+    pub(crate) async fn in_memory(version: Version) -> Self {
+        let builder = amqp_broker::Broker::builder().version(version.to_string().parse().unwrap());
+        let in_memory = Some(&*Box::leak(Box::new(builder.start().await.unwrap())));
+        Stage { version, in_memory }
+    }
+}
+
 pub(crate) struct Queue {
     pub(crate) name: String,
-    pub(crate) node: Broker,
+    node: Option<Broker>,
+    address: SocketAddr,
     pub(crate) declare: QueueDeclare,
     pub(crate) operator: ConfirmChannel,
     /// Between the broker and the clients under test.
@@ -29,16 +56,24 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    pub(crate) async fn new(version: Version, kind: QueueType) -> Self {
-        Queue::with(version, kind, |it| it).await
+    pub(crate) async fn new(stage: impl Into<Stage>, kind: QueueType) -> Self {
+        Queue::with(stage, kind, |it| it).await
     }
 
     pub(crate) async fn with(
-        version: Version,
+        stage: impl Into<Stage>,
         kind: QueueType,
         arguments: impl FnOnce(QueueDeclare) -> QueueDeclare,
     ) -> Self {
-        Queue::on(Broker::shared(version).await.clone(), kind, arguments).await
+        match stage.into() {
+            Stage {
+                in_memory: Some(broker),
+                ..
+            } => Queue::at(broker.address(), kind, arguments).await,
+            Stage { version, .. } => {
+                Queue::on(Broker::shared(version).await.clone(), kind, arguments).await
+            }
+        }
     }
 
     pub(crate) async fn on(
@@ -46,17 +81,30 @@ impl Queue {
         kind: QueueType,
         arguments: impl FnOnce(QueueDeclare) -> QueueDeclare,
     ) -> Self {
+        let queue = Queue::at(node.address(), kind, arguments).await;
+        Queue {
+            node: Some(node),
+            ..queue
+        }
+    }
+
+    async fn at(
+        address: SocketAddr,
+        kind: QueueType,
+        arguments: impl FnOnce(QueueDeclare) -> QueueDeclare,
+    ) -> Self {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let name = format!("numbers-{}", NEXT.fetch_add(1, Ordering::Relaxed));
         let declare = arguments(QueueDeclare::new(&name).durable().queue_type(kind));
-        let connection = Connection::open(node.uri()).await.unwrap();
+        let connection = Connection::open(format!("amqp://{address}")).await.unwrap();
         let operator = connection.open_channel().await.unwrap();
         let operator = operator.confirm_select().await.unwrap();
         operator.queue_declare(declare.clone()).await.unwrap();
-        let proxy = Proxy::start(node.address()).await;
+        let proxy = Proxy::start(address).await;
         Queue {
             name,
-            node,
+            node: None,
+            address,
             declare,
             operator,
             proxy,
@@ -65,12 +113,21 @@ impl Queue {
         }
     }
 
+    pub(crate) fn node(&self) -> &Broker {
+        self.node.as_ref().expect("the test runs on RabbitMQ")
+    }
+
+    pub(crate) fn uri(&self) -> String {
+        format!("amqp://{}", self.address)
+    }
+
     pub(crate) async fn client(&self) -> Client {
         self.client_with_events().await.0
     }
 
     pub(crate) async fn client_with_events(&self) -> (Client, broadcast::Receiver<ClientEvent>) {
-        let options = options(self.proxy.address());
+        let uri = ConnectOptions::try_from(format!("amqp://{}", self.proxy.address())).unwrap();
+        let options = quick(uri.connection_name(&self.name));
         let events = options.events();
         (connect(options).await, events)
     }
@@ -165,7 +222,7 @@ impl Queue {
 
     /// Takes all messages from the queue whose name has this suffix.
     pub(crate) async fn drain(&self, suffix: &str) -> Vec<amqp_tests::Got> {
-        amqp_tests::drain(self.node.address(), "/", &format!("{}{suffix}", self.name)).await
+        amqp_tests::drain(self.address, "/", &format!("{}{suffix}", self.name)).await
     }
 }
 

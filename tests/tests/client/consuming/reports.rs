@@ -10,7 +10,7 @@ use amqp_tests::Version;
 use super::queue::*;
 use crate::support::*;
 
-on_each_version!(
+on_each_stage!(
     dropped_deliveries_show_in_health,
     losses_without_acks_are_reported
 );
@@ -45,9 +45,9 @@ impl std::io::Write for Log {
     }
 }
 
-async fn dropped_deliveries_show_in_health(version: Version) {
+async fn dropped_deliveries_show_in_health(stage: Stage) {
     for kind in [Classic, Quorum, Stream] {
-        let queue = Queue::new(version, kind).await;
+        let queue = Queue::new(stage, kind).await;
         let client = queue.client().await;
         let mut subscription = client.consume(queue.consume()).await.unwrap();
         queue.fill(0..150).await;
@@ -69,9 +69,9 @@ async fn dropped_deliveries_show_in_health(version: Version) {
     }
 }
 
-async fn losses_without_acks_are_reported(version: Version) {
+async fn losses_without_acks_are_reported(stage: Stage) {
     let log = Log::start();
-    let queue = Queue::new(version, Classic).await;
+    let queue = Queue::new(stage, Classic).await;
     queue.fill(0..400).await;
     let (client, mut events) = queue.client_with_events().await;
     let mut next_loss = async || loop {

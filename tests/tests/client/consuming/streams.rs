@@ -7,12 +7,11 @@ use amqp_client::QueueType::{Classic, Quorum, Stream};
 use amqp_client::Topology;
 use amqp_client::client::{ClientEvent, Settled};
 use amqp_client::codec::ReplyCode;
-use amqp_tests::Version;
 
 use super::queue::*;
 use crate::support::*;
 
-on_each_version!(
+on_each_stage!(
     a_new_stream_is_read_from_its_start,
     only_unsettled_messages_come_again,
     nothing_is_missed_before_the_first_delivery,
@@ -23,9 +22,9 @@ on_each_version!(
     get_is_refused,
 );
 
-async fn a_new_stream_is_read_from_its_start(version: Version) {
+async fn a_new_stream_is_read_from_its_start(stage: Stage) {
     for (is_connected, new) in [(true, 0..120), (false, 1000..1120), (false, 0..20)] {
-        let queue = Queue::new(version, Stream).await;
+        let queue = Queue::new(stage, Stream).await;
         let (client, mut events) = queue.client_with_events().await;
         let consume = queue
             .consume()
@@ -48,8 +47,8 @@ async fn a_new_stream_is_read_from_its_start(version: Version) {
     }
 }
 
-async fn only_unsettled_messages_come_again(version: Version) {
-    let queue = Queue::new(version, Stream).await;
+async fn only_unsettled_messages_come_again(stage: Stage) {
+    let queue = Queue::new(stage, Stream).await;
     let mut subscription = queue
         .client()
         .await
@@ -66,17 +65,17 @@ async fn only_unsettled_messages_come_again(version: Version) {
     assert_eq!(ack(&mut subscription, 1).await, [11]);
 }
 
-async fn nothing_is_missed_before_the_first_delivery(version: Version) {
+async fn nothing_is_missed_before_the_first_delivery(stage: Stage) {
     for kind in [Classic, Quorum, Stream] {
-        let queue = Queue::new(version, kind).await;
+        let queue = Queue::new(stage, kind).await;
         let mut subscription = queue.client().await.consume(queue.consume()).await.unwrap();
         queue.while_disconnected(queue.fill(0..3)).await;
         assert_eq!(sorted(ack(&mut subscription, 3).await), [0, 1, 2]);
     }
 }
 
-async fn a_worker_reads_all_and_appends_nothing(version: Version) {
-    let queue = Queue::new(version, Stream).await;
+async fn a_worker_reads_all_and_appends_nothing(stage: Stage) {
+    let queue = Queue::new(stage, Stream).await;
     let client = queue.client().await;
     let calls = Seen::default();
     let seen = calls.clone();
@@ -117,9 +116,9 @@ async fn a_worker_reads_all_and_appends_nothing(version: Version) {
     );
 }
 
-async fn a_header_does_not_make_a_stream(version: Version) {
+async fn a_header_does_not_make_a_stream(stage: Stage) {
     for kind in [Classic, Quorum] {
-        let queue = Queue::new(version, kind).await;
+        let queue = Queue::new(stage, kind).await;
         for body in ["0", "1"] {
             queue
                 .publish("", &queue.name, message(body).header("x-stream-offset", 7))
@@ -131,8 +130,8 @@ async fn a_header_does_not_make_a_stream(version: Version) {
     }
 }
 
-async fn retention_that_overtakes_a_reader_is_reported(version: Version) {
-    let queue = Queue::with(version, Stream, |it| {
+async fn retention_that_overtakes_a_reader_is_reported(stage: Stage) {
+    let queue = Queue::with(stage, Stream, |it| {
         it.max_length_bytes(4000)
             .argument("x-stream-max-segment-size-bytes", 1000)
     })
@@ -142,13 +141,19 @@ async fn retention_that_overtakes_a_reader_is_reported(version: Version) {
     queue.fill(0..1).await;
     let held = next(&mut subscription).await;
     let mut end = 1;
-    // RabbitMQ removes segments in the background. Each is named after its first offset.
-    let has_first_segments = format!(
-        "filelib:wildcard(\"{}/**/*_{}_*/00000000000000000[012]??.segment\") =/= []",
-        queue.node.directory().display(),
-        queue.name
-    );
-    while queue.node.eval(&has_first_segments).await == "true" {
+    let has_first_messages = async || match stage.in_memory {
+        Some(broker) => number(broker.queue(&queue.name).messages()[0].body()) < 300,
+        None => {
+            // RabbitMQ removes segments in the background. Each is named after its first offset.
+            let has_first_segments = format!(
+                "filelib:wildcard(\"{}/**/*_{}_*/00000000000000000[012]??.segment\") =/= []",
+                queue.node().directory().display(),
+                queue.name
+            );
+            queue.node().eval(&has_first_segments).await == "true"
+        }
+    };
+    while has_first_messages().await {
         assert!(end < 50_000, "the stream keeps all messages");
         queue.fill(end..end + 50).await;
         end += 50;
@@ -169,9 +174,9 @@ async fn retention_that_overtakes_a_reader_is_reported(version: Version) {
     }
 }
 
-async fn a_failed_message_stays_with_its_worker_through_a_reconnect(version: Version) {
+async fn a_failed_message_stays_with_its_worker_through_a_reconnect(stage: Stage) {
     for closes in [false, true] {
-        let queue = Queue::new(version, Stream).await;
+        let queue = Queue::new(stage, Stream).await;
         let client = queue.client().await;
         let running = Running::start(client.worker(&queue.name), |_| ready(Err("no"))).await;
         queue.fill(0..1).await;
@@ -192,8 +197,8 @@ async fn a_failed_message_stays_with_its_worker_through_a_reconnect(version: Ver
     }
 }
 
-async fn get_is_refused(version: Version) {
-    let queue = Queue::new(version, Stream).await;
+async fn get_is_refused(stage: Stage) {
+    let queue = Queue::new(stage, Stream).await;
     let client = queue.client().await;
     let error = client.get(&queue.name).await.unwrap_err();
     assert_eq!(error.closed().unwrap().code, ReplyCode::NOT_IMPLEMENTED);

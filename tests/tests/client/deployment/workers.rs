@@ -160,7 +160,7 @@ async fn a_service_runs_without_the_configure_right(version: Version) {
 async fn too_few_rights_are_reported_and_cost_no_message(version: Version) {
     let queue = Queue::new(version, Quorum).await;
     let stream = Queue::new(version, Stream).await;
-    let (node, name) = (&queue.node, &queue.name);
+    let (node, name) = (queue.node(), &queue.name);
     node.eval(&format!(
         "U = <<\"{name}\">>, ok = rabbit_auth_backend_internal:add_user(U, U, U), \
          ok = rabbit_auth_backend_internal:set_permissions(U, <<\"/\">>, <<\"^$\">>, <<\"^$\">>, <<\".*\">>, U)"
