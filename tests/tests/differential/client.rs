@@ -243,6 +243,7 @@ impl Client {
                             .await;
                     }
                     self.note(&method, seen).await;
+                    seen.forget_consumers(&self.name);
                     self.forget_connection();
                     return None;
                 }
@@ -257,6 +258,7 @@ impl Client {
                         self.probe_is_open = false;
                     } else {
                         self.note(&method, seen).await;
+                        seen.forget_consumers(&self.name);
                         self.channel = None;
                     }
                 }

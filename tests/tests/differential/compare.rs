@@ -91,7 +91,7 @@ impl Pair {
             async |group: &mut Vec<Difference>| group[0] = self.shrink(group[0].clone()).await;
         stream::iter(groups)
             .take(shrunk)
-            .for_each_concurrent(AT_ONCE, |group| shrink(group))
+            .for_each_concurrent(AT_ONCE, shrink)
             .await;
         report
     }
@@ -161,8 +161,12 @@ impl Pair {
 type Outcome = Result<Vec<Played>, Difference>;
 
 pub(crate) async fn in_memory(version: Version) -> amqp_broker::Broker {
-    let _ = version;
+    let version = match version {
+        Version::V4_3 => amqp_broker::Version::V4_3,
+        _ => amqp_broker::Version::V4_0,
+    };
     amqp_broker::Broker::builder()
+        .version(version)
         .start()
         .await
         .expect("a free port")

@@ -1,15 +1,15 @@
 //! Seeded random sequences of methods give the same results on the broker in memory and on live RabbitMQ.
 //!
-//! A sequence is played in memory first. On RabbitMQ, each step then waits until the same has been seen. A sequence that
-//! differs is repeated slowly, twice, before it counts. In the report, `quorum0=2/1` is a queue with two ready messages
-//! and one consumer.
+//! A sequence is played in memory first. On RabbitMQ, each step then waits until the same has been seen. A sequence
+//! that differs is repeated slowly, twice, before it counts. In the report, `quorum0=2/1` is a queue with two ready
+//! messages and one consumer.
 //!
 //! | variable | meaning |
 //! |---|---|
 //! | `AMQP_DIFFERENTIAL_SEEDS=0..2000` | the seeds; `17` is one seed |
 //! | `AMQP_DIFFERENTIAL_SHRINK=8` | for how many kinds of difference the example is shrunk |
-//! | `AMQP_DIFFERENTIAL_KEEP_SECONDS=3600` | prints the address of the node, and keeps it running after the comparison |
-//! | `AMQP_DIFFERENTIAL_NODE=127.0.0.1:5672` | uses this node instead of starting one; run only the test of its version |
+//! | `AMQP_DIFFERENTIAL_KEEP_SECONDS=3600` | afterwards, prints the address of the node and keeps it running |
+//! | `AMQP_DIFFERENTIAL_NODE=127.0.0.1:5672` | uses this running node; run only the test of its version |
 
 mod client;
 mod compare;

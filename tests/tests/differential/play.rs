@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use amqp_codec::{Method, basic, exchange, queue, table};
 
 use crate::client::{Client, Held};
-use crate::queues::{Kind, name};
+use crate::queues::{Kind, Queue, name};
 use crate::seen::{self, Seen};
 use crate::sequence::{Action, Mode, ODD, Sequence, Settlement, Step};
 
@@ -97,6 +97,8 @@ struct Player<'s> {
     clients: Vec<Client>,
     /// The queues that have been declared, and not found missing since.
     declared: BTreeSet<usize>,
+    /// Those of them that have ready messages, and allow basic.get.
+    filled: Vec<usize>,
     /// The first step of the sequence that has not been played.
     next: usize,
     watcher_has_limit: bool,
@@ -118,6 +120,7 @@ impl<'s> Player<'s> {
             sequence,
             clients,
             declared: BTreeSet::new(),
+            filled: Vec::new(),
             next: 0,
             watcher_has_limit: false,
         }
@@ -144,7 +147,7 @@ impl<'s> Player<'s> {
                             .position(|queue| queue.declare == *declare),
                     );
                 }
-                // The tag of a delivery may differ between brokers, so the remark names the message.
+
                 let what = format!("{}{remark}", seen::method(&method));
                 self.clients[client].send(method, &mut seen).await;
                 what
@@ -229,13 +232,27 @@ impl<'s> Player<'s> {
                 how,
                 multiple,
             } => {
-                let (client, channel) = channels.find(|(_, channel)| !channel.held.is_empty())?;
+                let Some((client, channel)) =
+                    channels.find(|(_, channel)| !channel.held.is_empty())
+                else {
+                    return self.fetch(*pick);
+                };
                 let (method, remark) = settle(&channel.held, *pick, *how, *multiple);
                 Some((client, Action::Send(method), remark))
             }
             Action::Send(method) if self.would_race(step.client, method) => None,
             action => Some((step.client, action.clone(), String::new())),
         }
+    }
+
+    /// Gets a message for later steps to settle, from a queue that has one.
+    fn fetch(&self, pick: usize) -> Option<(usize, Action, String)> {
+        let queue = &self.sequence.queues[*self.filled.get(pick % self.filled.len().max(1))?];
+        let get = basic::Get {
+            queue: queue.name(),
+            ..Default::default()
+        };
+        Some((queue.home, Action::Send(get.into()), String::new()))
     }
 
     /// Whether several queues would compete for the prefetch limit of one channel.
@@ -304,6 +321,19 @@ impl<'s> Player<'s> {
                 .is_some_and(|counts| counts != GONE)
         };
         self.declared = self.declared.iter().copied().filter(exists).collect();
+        let has_ready = |queue: &usize| !seen.counts[&self.label(*queue)].starts_with(['0', '?']);
+        let allows_get = |queue: &usize| {
+            let Queue { kind, declare, .. } = &self.sequence.queues[*queue];
+            *kind == Kind::Classic
+                || declare.arguments.get_bool("x-single-active-consumer") != Some(true)
+        };
+        self.filled = self
+            .declared
+            .iter()
+            .copied()
+            .filter(has_ready)
+            .filter(allows_get)
+            .collect();
         for client in &mut self.clients {
             client.step += 1;
             if let Some(channel) = &mut client.channel {

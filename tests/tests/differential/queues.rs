@@ -37,6 +37,8 @@ pub(crate) struct Queue {
     pub(crate) takes_dead_letters: bool,
     /// The exchange through which they come, unless it is the default exchange.
     pub(crate) dead_letter_exchange: Option<ShortStr<'static>>,
+    /// Whether they come at least once. RabbitMQ repeats those on a timer, so this queue never goes away or rejects.
+    pub(crate) stays: bool,
 }
 
 impl Queue {
@@ -89,12 +91,25 @@ pub(crate) fn generate(
                 home,
                 takes_dead_letters: false,
                 dead_letter_exchange: None,
+                stays: false,
             }
         })
         .collect();
     for source in 0..queues.len() {
         if queues[source].kind != Stream && dice.percent(60) {
             dead_letter(dice, prefix, &mut queues, source);
+        }
+    }
+    for Queue { declare, .. } in queues.iter_mut().filter(|queue| queue.stays) {
+        declare.durable |= declare.exclusive;
+        (declare.exclusive, declare.auto_delete) = (false, false);
+        if declare
+            .arguments
+            .get_str("x-overflow")
+            .is_some_and(|overflow| overflow != "drop-head")
+        {
+            declare.arguments.remove("x-max-length");
+            declare.arguments.remove("x-max-length-bytes");
         }
     }
     queues
@@ -192,6 +207,7 @@ fn dead_letter(dice: &mut Dice, prefix: &str, queues: &mut [Queue], source: usiz
         set(t, "x-dead-letter-strategy", dice.maybe(50, &strategies));
         if t.get_str("x-dead-letter-strategy") == Some("at-least-once") {
             set(t, "x-overflow", dice.maybe(80, &["reject-publish"]));
+            queues[target].stays = queues[target].takes_dead_letters;
         }
     }
 }

@@ -19,6 +19,12 @@ impl Seen {
         self.lanes.entry(lane.to_owned()).or_default().push(event);
     }
 
+    /// Deliveries race with the end of their channel, so those of the same step are not compared.
+    pub(crate) fn forget_consumers(&mut self, client: &str) {
+        self.lanes
+            .retain(|lane, _| !lane.starts_with(&format!("{client} ")));
+    }
+
     fn lane(&self, lane: &str) -> &[String] {
         self.lanes.get(lane).map_or(&[], Vec::as_slice)
     }
@@ -81,6 +87,10 @@ impl fmt::Display for Seen {
 
 /// A method with the fields that are set.
 pub(crate) fn method(method: &Method<'_>) -> String {
+    if matches!(method, Method::ChannelClose(_) | Method::ConnectionClose(_)) {
+        // Only the reasons of the broker matter, and the client notes those itself.
+        return method.id().to_string();
+    }
     format!("{} {}", method.id(), fields(&format!("{method:?}")))
         .trim_end()
         .to_owned()

@@ -37,7 +37,8 @@ pub(crate) struct Step {
     pub(crate) action: Action,
 }
 
-/// `pick` chooses among what the clients have when the step is played. If they have nothing, the step is left out.
+/// `pick` chooses among what the clients have when the step is played. If they have nothing, a cancel is left out,
+/// and a settlement becomes a basic.get.
 #[derive(Debug, Clone)]
 pub(crate) enum Action {
     Send(Method<'static>),
@@ -96,7 +97,7 @@ pub(crate) fn generate(seed: u64, version: Version, prefix: &str) -> Sequence {
         queue: 0,
     };
     generator.set_up();
-    let end = generator.sequence.steps.len() + 30 + generator.dice.below(21);
+    let end = generator.sequence.steps.len() + 35 + generator.dice.below(21);
     while generator.sequence.steps.len() < end {
         generator.step();
     }
@@ -190,7 +191,7 @@ impl Generator {
         let (queue, pick) = (self.queue().name(), self.dice.below(1000));
         match self.dice.below(100) {
             0..24 => (0..=self.dice.below(3)).for_each(|_| self.publish()),
-            24..52 => self.settle(),
+            24..52 => (0..=self.dice.below(2)).for_each(|_| self.settle()),
             52..64 => self.consume(),
             64..76 if takes => {
                 let no_ack = self.dice.percent(15);
@@ -216,6 +217,7 @@ impl Generator {
                 queue,
                 ..Default::default()
             }),
+            89 | 90 if self.queue().stays => {}
             89 | 90 => {
                 let (if_unused, if_empty) = (self.dice.percent(25), self.dice.percent(25));
                 self.send_to_queue(queue::Delete {
@@ -227,7 +229,7 @@ impl Generator {
             }
             91..96 => self.declare(),
             96 | 97 => {
-                let bind = self.dice.percent(60);
+                let bind = self.dice.percent(60) || self.queue().stays;
                 self.bind(bind);
             }
             _ => self.rare(),
