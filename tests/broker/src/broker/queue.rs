@@ -6,7 +6,7 @@ use amqp_codec::{ShortStr, queue};
 use bytes::Bytes;
 
 use super::access::Access;
-use super::host::{Client, ConnectionId, Counts, QueueId, VirtualHost};
+use super::host::{Client, ConnectionId, Counts, QueueId, Sender, VirtualHost};
 use super::link::{Host, Remote};
 use super::refusal::Refusal;
 use super::server::Shared;
@@ -160,7 +160,7 @@ impl Queue {
         let taken = self.change(|host, now| {
             let id = host.queue_id(self.name.as_bytes());
             let route = id.and_then(|id| host.address(id, message).ok());
-            route.is_some_and(|route| host.put(&route, None, now))
+            route.is_some_and(|route| host.put(&route, Sender::Patient, now))
         });
         taken == Some(true)
     }

@@ -69,7 +69,7 @@ impl Shared {
             (name.clone(), Arc::new(host))
         };
         Self {
-            config: Arc::new(config),
+            config: Arc::new(with_compatibility(config, version)),
             version,
             users,
             passwords: Mutex::default(),
@@ -245,6 +245,16 @@ impl Shared {
         let connections = lock(&self.connections).take();
         close_all(connections.unwrap_or_default());
     }
+}
+
+/// Tells clients which RabbitMQ to expect, unless the test has given the broker another product name.
+fn with_compatibility(mut config: Config, version: Version) -> Config {
+    let properties = &mut config.server_properties;
+    if properties.get_str("product") == Some(env!("CARGO_PKG_NAME")) {
+        // The key is short enough.
+        let _ = properties.insert("behaves_like", format!("RabbitMQ {version}"));
+    }
+    config
 }
 
 /// Closes connections like a broker that an operator stops. Those that a test has silenced are cut.

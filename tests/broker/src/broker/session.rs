@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use amqp_codec::{Method, MethodId, ReplyCode, basic, connection, exchange, queue, tx};
 
 use super::faults::{ConnectFault, Fault, PublishFault};
-use super::host::{Client, Held, Origin, QueueId, Route, Settlement};
+use super::host::{Client, Held, Origin, QueueId, Route, Sender, Settlement};
 use super::link::{Host, Link, Remote};
 use super::passwords::{Secret, Validity};
 use super::refusal::Refusal;
@@ -34,6 +34,7 @@ pub(crate) struct Session {
     transactions: HashMap<ChannelId, Vec<Posted>>,
     /// The memory that they take, in bytes.
     in_transactions: usize,
+    commits: u64,
     /// Lines for the log. A subscriber is the user's code, so they wait until nothing is locked.
     news: Vec<String>,
 }
@@ -55,6 +56,7 @@ impl Session {
             consumers: HashMap::new(),
             transactions: HashMap::new(),
             in_transactions: 0,
+            commits: 0,
             news: Vec::new(),
         }
     }
@@ -162,7 +164,13 @@ impl Session {
     }
 
     fn refuse(&self, channel: ChannelId, refusal: &Refusal) {
-        self.link.fail(channel, refusal.code, &refusal.text);
+        let Refusal { code, text } = refusal;
+        match text.is_empty() {
+            true => self
+                .link
+                .tell(|protocol| protocol.fail_by_itself(channel, *code, text)),
+            false => self.link.fail(channel, *code, text),
+        }
     }
 
     fn remote(&self, id: ConsumerId) -> Remote {
@@ -413,7 +421,7 @@ impl Session {
             route: host.look(|host| host.route(client, origin, message))?,
         };
         if !in_transaction {
-            self.take(host, &posted);
+            self.take(host, &posted, Sender::Channel(origin));
             return Ok(());
         }
         self.in_transactions += posted.route.letter.cost();
@@ -438,9 +446,11 @@ impl Session {
     }
 
     fn commit(&mut self, host: &Host, channel: ChannelId) -> Result<(), Refusal> {
+        self.commits += 1;
+        let sender = Sender::Commit(self.origin(channel), self.commits);
         let mut complete = true;
         for posted in self.end_transaction(channel) {
-            complete &= self.take(host, &posted);
+            complete &= self.take(host, &posted, sender);
         }
         match complete {
             true => Ok(()),
@@ -449,7 +459,7 @@ impl Session {
     }
 
     /// Puts a message into its queues, and confirms, returns or rejects it. Returns false if it was rejected.
-    fn take(&mut self, host: &Host, posted: &Posted) -> bool {
+    fn take(&mut self, host: &Host, posted: &Posted, sender: Sender) -> bool {
         let (id, letter) = (posted.id, &posted.route.letter);
         let fault = self.fault(host, &posted.route);
         self.news.extend(
@@ -493,8 +503,7 @@ impl Session {
         {
             return_it();
         }
-        let origin = Some(self.origin(id.channel()));
-        if !host.with(|host, now| host.put(&posted.route, origin, now)) {
+        if !host.with(|host, now| host.put(&posted.route, sender, now)) {
             self.link.tell(|protocol| protocol.reject(id));
             return false;
         }
@@ -535,6 +544,7 @@ impl Session {
 fn settlement(outcome: Outcome, method: MethodId) -> Settlement {
     match outcome {
         Outcome::Acked => Settlement::Acked,
+        Outcome::Rejected if method == MethodId::BASIC_REJECT => Settlement::Rejected,
         Outcome::Rejected => Settlement::Dropped,
         Outcome::Requeued if method == MethodId::BASIC_REJECT => Settlement::Failed,
         Outcome::Requeued => Settlement::Returned,

@@ -11,6 +11,8 @@ pub(crate) struct Dialect {
     pub(crate) global_prefetch: GlobalPrefetch,
     /// A client that asks for smaller frames is disconnected.
     pub(crate) frame_min: u32,
+    /// A transaction keeps basic.nack and basic.reject apart.
+    pub(crate) tells_nack_from_reject: bool,
 }
 
 /// What basic.qos with `global` does.

@@ -20,6 +20,7 @@ impl Fault {
     /// The reply text in the format of RabbitMQ: the name of the code, and the text.
     pub(super) fn reply_text(&self) -> ShortStr<'static> {
         let text = match self.code.name() {
+            Some(name) if self.text.is_empty() => name.to_owned(),
             Some(name) => format!("{name} - {}", self.text),
             None => self.text.clone(),
         };

@@ -236,6 +236,17 @@ impl Subject<'_> {
         Ok(rules)
     }
 
+    /// An argument in the form in which it is compared.
+    fn compared<'d>(&self, declare: &'d queue::Declare<'_>, setting: &str) -> Option<Value<'d>> {
+        let value = declare.arguments.get(setting)?;
+        let is_age = setting == "x-max-age" && self.version.rules().compares_ages;
+        let age = value.as_str().filter(|_| is_age).and_then(age);
+        Some(
+            age.and_then(|age| age.as_millis().try_into().ok())
+                .map_or(value, Value::I64),
+        )
+    }
+
     /// Checks that two declarations agree. The arguments of the second one need not be valid.
     pub(super) fn check_equivalent(
         &self,
@@ -262,20 +273,11 @@ impl Subject<'_> {
         let one = |it: &Value<'_>| format!("the value '{}' of type '{}'", plain(it), type_name(it));
         for setting in rules.arguments {
             let values = match (
-                current.arguments.get(setting),
-                received.arguments.get(setting),
+                self.compared(current, setting),
+                self.compared(received, setting),
             ) {
                 (None, None) => continue,
                 (Some(current), Some(received)) if same_value(&current, &received) => continue,
-                (Some(current), Some(received))
-                    if current.as_i64().is_some() != received.as_i64().is_some() =>
-                {
-                    format!(
-                        "received {} but current is {}",
-                        one(&received),
-                        one(&current)
-                    )
-                }
                 (Some(current), Some(received)) => both(&plain(&received), &plain(&current)),
                 (Some(current), None) => format!("received none but current is {}", one(&current)),
                 (None, Some(received)) => {

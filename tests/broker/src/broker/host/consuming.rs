@@ -197,10 +197,8 @@ fn check_consumer<S: Subscriber>(
         .get("x-stream-offset")
         .is_some_and(|offset| !is_offset(&offset))
     {
-        return Err(Refusal::new(
-            ReplyCode::INTERNAL_ERROR,
-            "invalid arg 'x-stream-offset'",
-        ));
+        // RabbitMQ's channel crashes.
+        return Err(Refusal::new(ReplyCode::INTERNAL_ERROR, ""));
     }
     if queue.is_stream() && prefetch.consumer == 0 {
         let text = format!("consumer prefetch count is not set for stream {subject}");

@@ -68,8 +68,10 @@ impl Held {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Settlement {
     Acked,
-    /// basic.nack or basic.reject without requeue.
+    /// basic.nack without requeue.
     Dropped,
+    /// basic.reject without requeue.
+    Rejected,
     /// basic.nack with requeue, or basic.recover.
     Returned,
     /// basic.reject with requeue.

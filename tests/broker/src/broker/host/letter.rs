@@ -21,12 +21,14 @@ const PLACE: usize = 128;
 pub(crate) struct Letter {
     pub(crate) message: Message,
     pub(super) priority: Option<u8>,
-    /// How often it has failed in the quorum queues that it died in.
+    /// How often it has failed in the queues that it died in.
     pub(super) failures: u32,
     /// The time to live from the property `expiration`.
     pub(super) ttl: Option<Duration>,
     /// The latest death comes first.
     pub(super) deaths: Vec<Death>,
+    /// The routing keys from the header `BCC`. `None` when a dead letter has got another key, so that `CC` is void too.
+    blind_copies: Option<Vec<Name>>,
     gauge: Gauge,
 }
 
@@ -124,26 +126,28 @@ impl Posted {
         let ttl = properties.expiration.as_ref().map(expiration).transpose()?;
         let priority = properties.priority;
         let mut copies = Vec::new();
-        let mut without_bcc = None;
+        let (mut without_bcc, mut blind_copies) = (None, Vec::new());
         if properties.headers.is_some() {
             let headers = message.headers();
             for name in ["CC", "BCC"] {
                 copies.extend(keys_in(&headers, name)?);
             }
             if headers.contains_key("BCC") {
+                blind_copies = keys_in(&headers, "BCC")?;
                 let mut headers = headers.into_owned();
                 headers.remove("BCC");
                 without_bcc = Some(with_headers(&message, headers, false));
             }
         }
         let message = without_bcc.unwrap_or(message);
-        let gauge = gauge.add(MESSAGE + message.size());
+        let gauge = gauge.add(MESSAGE + message.size() + weight(&blind_copies));
         let letter = Letter {
             message,
             priority,
             failures: 0,
             ttl,
             deaths: Vec::new(),
+            blind_copies: Some(blind_copies),
             gauge,
         };
         Ok(Self { letter, copies })
@@ -187,6 +191,11 @@ fn keys_in(headers: &Table<'_>, name: &str) -> Result<Vec<Name>, Refusal> {
             type_name(&value)
         ))),
     }
+}
+
+/// The memory of routing keys.
+fn weight(keys: &[Name]) -> usize {
+    keys.iter().map(|key| size_of::<Name>() + key.len()).sum()
 }
 
 fn text_in(array: &Array<'_>) -> Vec<Name> {
@@ -272,6 +281,11 @@ impl Letter {
             1
         });
         properties.cluster_id = None;
+        let original = self
+            .deaths
+            .iter()
+            .find_map(|death| death.original_expiration.clone());
+        properties.expiration = properties.expiration.or(original);
         let (exchange, key) = (self.message.exchange(), self.message.routing_key());
         Message::new(&exchange, &key, &properties, self.message.to_body())
     }
@@ -286,7 +300,9 @@ impl Letter {
     ) -> (Letter, Vec<Name>) {
         let properties = self.message.properties();
         let mut keys = vec![self.message.routing_key().into_owned()];
-        keys.extend(keys_in(&self.message.headers(), "CC").unwrap_or_default());
+        if self.blind_copies.is_some() {
+            keys.extend(keys_in(&self.message.headers(), "CC").unwrap_or_default());
+        }
         let mut deaths = self.deaths.clone();
         let before = deaths
             .iter()
@@ -310,21 +326,26 @@ impl Letter {
         deaths.insert(0, latest);
         let mut headers = self.message.headers().into_owned();
         tell_deaths(&mut headers, &deaths);
-        if let Some(key) = &settings.key {
-            keys = vec![key.clone()];
+        let blind_copies = self.blind_copies.clone().filter(|_| settings.key.is_none());
+        match &settings.key {
+            Some(key) => keys = vec![key.clone()],
+            None => keys.extend(blind_copies.iter().flatten().cloned()),
         }
         let dead = with_headers(&self.message, headers, true);
         let key = keys.first().cloned().unwrap_or_default();
         let message = Message::new(&settings.exchange, &key, &dead.properties(), dead.to_body());
         // The headers repeat what `deaths` has.
         let told = message.headers().encoded_len() + deaths.len() * size_of::<Death>();
-        let gauge = self.gauge.add(MESSAGE + message.size() + told);
+        let gauge = self
+            .gauge
+            .add(MESSAGE + message.size() + told + weight(&keys));
         let letter = Letter {
             message,
             priority: self.priority,
             failures: self.failures,
             ttl: None,
             deaths,
+            blind_copies,
             gauge,
         };
         (letter, keys)

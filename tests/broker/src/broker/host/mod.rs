@@ -44,8 +44,8 @@ use name::Name;
 use policy::Policies;
 pub(crate) use policy::Policy;
 pub(crate) use publish::Route;
-pub(crate) use queue::Overdue;
 use queue::Queue;
+pub(crate) use queue::{Overdue, Sender};
 use replies::Replies;
 pub use rules::{UnknownVersion, Version};
 

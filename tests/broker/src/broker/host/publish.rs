@@ -142,9 +142,8 @@ impl<S: Subscriber> VirtualHost<S> {
         queue.is_some_and(|id| route.queues.contains(&id))
     }
 
-    /// Puts the message of a channel, or of the test, into its queues. Returns whether all of them took it.
-    pub(crate) fn put(&mut self, route: &Route, origin: Option<Origin>, now: Instant) -> bool {
-        let sender = origin.map_or(Sender::Patient, Sender::Channel);
+    /// Puts a message into its queues. Returns whether all of them took it.
+    pub(crate) fn put(&mut self, route: &Route, sender: Sender, now: Instant) -> bool {
         if route.queues.is_empty() {
             self.replies.deliver(&route.letter);
         }

@@ -16,10 +16,11 @@ use super::letter::{Dead, Letter, Reason};
 use super::log::Log;
 use super::name::Name;
 use super::ready::{Ready, Taken};
-use super::rules::{Order, Turns};
+use super::rules::{Limit, Order, Turns};
 use super::settings::Settings;
 pub(crate) use delivering::Got;
-pub(super) use limits::Sender;
+use limits::Gate;
+pub(crate) use limits::Sender;
 pub(crate) use settling::Overdue;
 
 /// A delivery that is not settled.
@@ -50,14 +51,16 @@ pub(super) struct Queue<S> {
     out: BTreeMap<u64, Out>,
     /// No delivery is due before this time.
     first_due: Option<Instant>,
+    /// When the queue looks for expired messages next.
+    first_expiry: Option<Instant>,
     /// Messages that have come back, by the time at which they are ready again and by place.
     delayed: BTreeMap<(Instant, u64), Entry>,
     /// Messages for the dead letter exchange.
     pub(super) dead: VecDeque<Dead>,
     /// The weight of `delayed` and `dead`.
     pub(super) bytes_aside: usize,
-    /// The channels that have published, and whether they are refused now. Only for a soft limit.
-    pub(super) publishers: HashMap<Origin, bool>,
+    /// The channels that have published. Only for a soft limit.
+    pub(super) publishers: HashMap<Origin, Gate>,
     /// How many messages have come since it was declared.
     pub(super) arrived: u64,
     pub(super) consumers: Consumers<S>,
@@ -89,6 +92,7 @@ impl<S: Subscriber> Queue<S> {
             log: Log::default(),
             out: BTreeMap::new(),
             first_due: None,
+            first_expiry: None,
             delayed: BTreeMap::new(),
             dead: VecDeque::new(),
             bytes_aside: 0,
@@ -192,6 +196,7 @@ impl<S: Subscriber> Queue<S> {
         if !self.settings.rules.is_replicated {
             self.ready
                 .retain(|entry| entry.letter.message.properties().delivery_mode == Some(2));
+            self.expire(now);
         }
     }
 
@@ -208,20 +213,28 @@ impl<S: Subscriber> Queue<S> {
             self.bytes_aside -= entry.weight;
             self.ready.return_to_front(entry);
         }
+        // A classic queue looks for expired messages only when its first message has left or is alone, and by a timer.
+        let is_lazy = self.settings.rules.limit == Limit::Exact;
         // A message with a time to live of 0 is offered to the consumers first.
-        let until = now.checked_sub(Duration::from_nanos(1)).unwrap_or(now);
-        self.expire(until);
-        while self.deliver_next(now) {
-            self.expire(until);
+        let before = now.checked_sub(Duration::from_nanos(1)).unwrap_or(now);
+        if self.first_expiry.is_some_and(|time| time <= now) {
+            self.expire(now);
+        } else if !is_lazy {
+            self.expire(before);
         }
-        self.keep_limits();
-        self.expire(now);
+        while self.deliver_next(now) {
+            self.expire(if is_lazy { now } else { before });
+        }
+        if self.keep_limits() || !is_lazy || self.ready.len() <= 1 {
+            self.expire(now);
+        }
     }
 
     fn expire(&mut self, until: Instant) {
         while let Some(entry) = self.ready.pop_expired(until) {
             self.dead_letter(entry, Reason::Expired);
         }
+        self.first_expiry = self.ready.next_expiry();
     }
 
     /// When the queue is deleted because it is not used.
@@ -234,12 +247,7 @@ impl<S: Subscriber> Queue<S> {
     /// When time changes something next.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let retry = self.delayed.first_key_value().map(|((time, _), _)| *time);
-        let times = [
-            self.expiry(),
-            self.ready.next_expiry(),
-            retry,
-            self.first_due,
-        ];
+        let times = [self.expiry(), self.first_expiry, retry, self.first_due];
         times
             .into_iter()
             .flatten()

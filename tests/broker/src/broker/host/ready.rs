@@ -139,11 +139,11 @@ impl Ready {
     /// The messages that can expire: the first of each priority, or only the very next one.
     fn expiries(&self) -> impl Iterator<Item = (usize, Instant)> {
         let lines = match self.order {
-            Order::TwoToOne => {
+            Order::UpToMaxPriority | Order::TwoToOne => {
                 let next = self.next_line(self.turn, |line| self.lines[line].front());
                 next.map_or(0..0, |line| line..line + 1)
             }
-            Order::UpToMaxPriority | Order::Strict | Order::Log => 0..self.lines.len(),
+            Order::Strict | Order::Log => 0..self.lines.len(),
         };
         lines
             .rev()

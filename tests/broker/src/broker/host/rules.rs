@@ -3,6 +3,7 @@
 use std::fmt::{self, Display};
 use std::str::FromStr;
 
+use super::entry::Settlement;
 use crate::protocol::{Dialect, GlobalPrefetch};
 
 /// The RabbitMQ that a broker behaves like. The text form is `4.0` or `4.3`.
@@ -56,6 +57,8 @@ pub(crate) struct NodeRules {
     pub(super) oldest_storage: i64,
     /// A reply to a direct reply-to has a route.
     pub(super) routes_replies: bool,
+    /// Two values of `x-max-age` are compared as times, not as texts.
+    pub(super) compares_ages: bool,
     /// `x-queue-mode` may have any value.
     pub(super) ignores_mode: bool,
     /// A stream offset that is an unknown text gets 406. Otherwise it crashes the channel.
@@ -71,12 +74,14 @@ impl Version {
                 dialect: Dialect {
                     global_prefetch: GlobalPrefetch::UntilNextQos,
                     frame_min: 4096,
+                    tells_nack_from_reject: false,
                 },
                 refuses_deprecated: false,
                 guards_passive: false,
                 closes_when_expired: false,
                 oldest_storage: 1,
                 routes_replies: false,
+                compares_ages: false,
                 ignores_mode: false,
                 checks_offset: false,
                 spelling: ("quorum", "  "),
@@ -85,12 +90,14 @@ impl Version {
                 dialect: Dialect {
                     global_prefetch: GlobalPrefetch::PerConsumer,
                     frame_min: 8192,
+                    tells_nack_from_reject: true,
                 },
                 refuses_deprecated: true,
                 guards_passive: true,
                 closes_when_expired: true,
                 oldest_storage: 2,
                 routes_replies: true,
+                compares_ages: true,
                 ignores_mode: true,
                 checks_offset: true,
                 spelling: ("<<\"quorum\">>", " "),
@@ -127,7 +134,11 @@ pub(super) struct Rules {
     pub(super) limit: Limit,
     /// The properties of a message count towards `x-max-length-bytes`.
     pub(super) weighs_properties: bool,
+    /// The messages that one step drops for length are dead-lettered in reverse order.
+    pub(super) reverses_drops: bool,
     pub(super) returns: Returns,
+    /// The ways to settle that count as a failure. A dead letter keeps its count.
+    pub(super) failures: &'static [Settlement],
     pub(super) turns: Turns,
     pub(super) timeout: Timeout,
     pub(super) deletion: Deletion,
@@ -157,7 +168,8 @@ pub(super) enum Limit {
     /// A message that would exceed a limit is refused. A returning message is dropped before a consumer can take it.
     Exact,
     /// The message that exceeds a limit is taken. The channels that have published are then refused until the queue is
-    /// down to 80 %. `reject-publish-dlx` means `drop-head`.
+    /// down to 80 %. A commit sees the queue as it was before, and succeeds even if its messages are refused.
+    /// `reject-publish-dlx` means `drop-head`.
     Soft,
     /// Whole segments are dropped.
     Segments,
@@ -171,7 +183,7 @@ pub(super) enum Returns {
     /// It goes before all that were never delivered, and counts towards the delivery limit. Without a limit, one that
     /// the client requeues goes to the end.
     AllCount,
-    /// It goes before all that were never delivered. basic.reject and the end of its channel count; basic.nack does not.
+    /// It goes before all that were never delivered. Only failures count towards the delivery limit.
     FailuresCount,
     /// Nothing: it never left.
     Ignored,
@@ -236,7 +248,9 @@ const CLASSIC_4_0: Rules = Rules {
     order: Order::UpToMaxPriority,
     limit: Limit::Exact,
     weighs_properties: false,
+    reverses_drops: false,
     returns: Returns::ToPlace,
+    failures: &[],
     turns: Turns::Classic,
     timeout: Timeout::ClosesChannel,
     deletion: Deletion::Checked,
@@ -246,6 +260,11 @@ const CLASSIC_4_0: Rules = Rules {
 };
 
 const CLASSIC_4_3: Rules = Rules {
+    failures: &[
+        Settlement::Failed,
+        Settlement::Rejected,
+        Settlement::Abandoned,
+    ],
     timeout: Timeout::Nothing,
     ..CLASSIC_4_0
 };
@@ -270,7 +289,9 @@ const QUORUM_4_0: Rules = Rules {
     order: Order::TwoToOne,
     limit: Limit::Soft,
     weighs_properties: false,
+    reverses_drops: true,
     returns: Returns::AllCount,
+    failures: &[Settlement::Dropped, Settlement::Rejected, Settlement::Abandoned],
     turns: Turns::Quorum { after_requeue: false },
     timeout: Timeout::ClosesChannel,
     deletion: Deletion::NotImplemented,
@@ -291,7 +312,9 @@ const QUORUM_4_3: Rules = Rules {
     consumer_arguments: &["x-priority", "x-consumer-timeout"],
     order: Order::Strict,
     weighs_properties: true,
+    reverses_drops: false,
     returns: Returns::FailuresCount,
+    failures: CLASSIC_4_3.failures,
     turns: Turns::Quorum { after_requeue: true },
     timeout: Timeout::CancelsConsumer,
     purges_dead_letters: true,
@@ -317,7 +340,9 @@ const STREAM_4_0: Rules = Rules {
     order: Order::Log,
     limit: Limit::Segments,
     weighs_properties: true,
+    reverses_drops: false,
     returns: Returns::Ignored,
+    failures: &[],
     turns: Turns::Classic,
     timeout: Timeout::ClosesChannel,
     deletion: Deletion::Ignored,

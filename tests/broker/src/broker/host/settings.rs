@@ -155,7 +155,9 @@ impl Settings {
             None => Some(DELIVERY_LIMIT),
             Some(_) => sources.number("x-delivery-limit"),
         };
-        let max_priority = arguments.get_u64("x-max-priority").unwrap_or(0);
+        let max_priority = arguments
+            .get_u64("x-max-priority")
+            .map_or(0, |max| max.max(1));
         let has_retry = rules.arguments.contains(&"x-delayed-retry-type");
         Self {
             rules,

@@ -136,7 +136,7 @@ impl World {
         let route = self.host.route(&self.client, CHANNEL, message);
         self.host.put(
             &route.expect("the message is fine"),
-            Some(CHANNEL),
+            Sender::Channel(CHANNEL),
             self.now,
         )
     }

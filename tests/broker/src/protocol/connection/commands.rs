@@ -64,7 +64,8 @@ impl<D> Connection<D> {
     fn commit(&mut self, channel: ChannelId) {
         let open = by_id(&mut self.channels, channel);
         if let Some(Mode::Transaction(settled)) = open.map(|open| &mut open.mode) {
-            for (method, outcome, taken) in std::mem::take(settled) {
+            for (method, outcome, mut taken) in std::mem::take(settled) {
+                taken.sort_by_key(|(tag, _)| *tag);
                 self.settled(channel.number, method, outcome, taken);
             }
         }

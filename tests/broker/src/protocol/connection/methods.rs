@@ -365,7 +365,14 @@ impl<D> Connection<D> {
         };
         let method = channel.method;
         if let Mode::Transaction(settled) = &mut channel.mode {
-            settled.push((method, outcome, taken));
+            let is_like = |last: MethodId| last == method || !self.dialect.tells_nack_from_reject;
+            match settled
+                .last_mut()
+                .filter(|last| last.1 == outcome && is_like(last.0))
+            {
+                Some((.., before)) => before.extend(taken),
+                None => settled.push((method, outcome, taken)),
+            }
         } else {
             self.settled(number, method, outcome, taken);
         }

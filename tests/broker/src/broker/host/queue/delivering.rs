@@ -8,7 +8,7 @@ use super::super::consumers::Holder;
 use super::super::entry::{Entry, Held};
 use super::super::name::Name;
 use super::super::ready::Taken;
-use super::super::rules::{Returns, Timeout};
+use super::super::rules::{Limit, Returns, Timeout};
 use super::{Out, Queue, count};
 use crate::protocol::{Delivered, Message};
 
@@ -41,8 +41,14 @@ impl<S: Subscriber> Queue<S> {
 
     /// Removes the next message, for basic.get.
     pub(in super::super) fn take(&mut self, origin: Origin, now: Instant) -> Option<Got> {
-        self.expire(now);
+        let is_lazy = self.settings.rules.limit == Limit::Exact;
+        if !is_lazy {
+            self.expire(now);
+        }
         let (entry, taken) = self.ready.pop()?;
+        if is_lazy {
+            self.expire(now);
+        }
         let holder = self.holder(origin, None, None);
         let (message, redelivered) = self.delivered(&entry);
         let held = self.held(&holder, &entry);
@@ -151,15 +157,18 @@ impl<S: Subscriber> Queue<S> {
 
     /// The message as a client gets it, and whether it is marked as redelivered.
     fn delivered(&self, entry: &Entry) -> (Message, bool) {
-        let letter = &entry.letter;
-        // A dead letter that has failed in another quorum queue is new to this one, but does not look so.
+        let (letter, rules) = (&entry.letter, self.settings.rules);
+        // A dead letter that has failed in another queue is new to this one, but does not look so.
         let returns = if entry.returns > 0 {
             entry.returns
         } else {
             entry.failures
         };
-        let counts: &[_] = match self.settings.rules.returns {
-            Returns::ToPlace => return (letter.message.clone(), entry.returns > 0),
+        let counts: &[_] = match rules.returns {
+            Returns::ToPlace if rules.failures.is_empty() => {
+                return (letter.message.clone(), entry.returns > 0);
+            }
+            Returns::ToPlace => &[],
             Returns::Ignored => return (letter.in_stream(entry.place), false),
             Returns::AllCount => &[("x-delivery-count", returns)],
             Returns::FailuresCount => &[

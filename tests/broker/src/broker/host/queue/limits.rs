@@ -12,16 +12,26 @@ use super::Queue;
 
 /// Who offers a message.
 #[derive(Debug, Clone, Copy)]
-pub(in super::super) enum Sender {
+pub(crate) enum Sender {
     Channel(Origin),
+    /// A channel with the number of its commit.
+    Commit(Origin, u64),
     /// The test, or a queue with at-least-once dead letters.
     Patient,
     /// A queue with at-most-once dead letters. A soft limit does not reach it.
     Deaf,
 }
 
+/// What a channel knows about a soft limit.
+#[derive(Debug)]
+pub(in super::super) struct Gate {
+    is_shut: bool,
+    /// The last commit, and whether the gate was shut at its start.
+    commit: Option<(u64, bool)>,
+}
+
 impl<S: Subscriber> Queue<S> {
-    /// Takes a message, unless the queue is full. Returns whether it did. The caller then calls `advance`.
+    /// Takes a message, unless the queue is full. Returns false if the sender learns of a refusal. The caller then calls `advance`.
     pub(in super::super) fn offer(
         &mut self,
         letter: &Arc<Letter>,
@@ -38,19 +48,32 @@ impl<S: Subscriber> Queue<S> {
             self.dead_letter(Entry::new(Arc::clone(letter), 0), Reason::MaxLength);
         }
         !refuses
+            || matches!(
+                (self.settings.rules.limit, sender),
+                (Limit::Soft, Sender::Commit(..))
+            )
     }
 
     pub(in super::super) fn refuses(&mut self, letter: &Letter, sender: Sender) -> bool {
         match (self.settings.rules.limit, sender) {
             _ if self.settings.overflow == Overflow::DropHead => false,
             (Limit::Exact, _) => self.exceeds(10, 1, letter.message.body().len()),
-            (Limit::Soft, Sender::Channel(origin)) => {
-                let is_over = self.is_over();
-                *self.publishers.entry(origin).or_insert(is_over)
+            (Limit::Soft, Sender::Channel(origin)) => self.gate(origin).is_shut,
+            (Limit::Soft, Sender::Commit(origin, number)) => {
+                let gate = self.gate(origin);
+                gate.commit.take_if(|(last, _)| *last != number);
+                gate.commit.get_or_insert((number, gate.is_shut)).1
             }
             (Limit::Soft, Sender::Patient) => self.is_over(),
             (Limit::Soft, Sender::Deaf) | (Limit::Segments, _) => false,
         }
+    }
+
+    fn gate(&mut self, origin: Origin) -> &mut Gate {
+        let (is_shut, commit) = (self.is_over(), None);
+        self.publishers
+            .entry(origin)
+            .or_insert(Gate { is_shut, commit })
     }
 
     /// Whether the queue, with so many more messages and bytes, exceeds so many tenths of a limit.
@@ -73,17 +96,27 @@ impl<S: Subscriber> Queue<S> {
         self.exceeds(10, 0, 0)
     }
 
-    /// Drops messages above the limits, or tells publishers whether the queue is full.
-    pub(super) fn keep_limits(&mut self) {
+    /// Drops messages above the limits, or tells publishers whether the queue is full. Returns whether it has dropped any.
+    pub(super) fn keep_limits(&mut self) -> bool {
+        let (ready, dead) = (self.ready.len(), self.dead.len());
         if self.settings.overflow == Overflow::DropHead {
             while self.is_over()
                 && let Some((entry, _)) = self.ready.pop()
             {
                 self.dead_letter(entry, Reason::MaxLength);
             }
+            if self.settings.rules.reverses_drops {
+                let dead = self.dead.make_contiguous().split_at_mut(dead).1;
+                dead.reverse();
+                let count = dead.len();
+                self.dead.rotate_right(count);
+            }
         } else if self.is_over() || !self.exceeds(8, 0, 0) {
-            let is_refused = self.is_over();
-            self.publishers.values_mut().for_each(|it| *it = is_refused);
+            let is_shut = self.is_over();
+            self.publishers
+                .values_mut()
+                .for_each(|gate| gate.is_shut = is_shut);
         }
+        self.ready.len() < ready
     }
 }

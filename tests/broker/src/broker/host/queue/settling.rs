@@ -48,7 +48,9 @@ impl<S: Subscriber> Queue<S> {
             if !(is_late && matches!(how, Settlement::Returned | Settlement::Failed)) {
                 self.consumers.activate();
             }
-            self.make_room(now);
+            if matches!(how, Settlement::Returned | Settlement::Failed) {
+                self.make_room(now);
+            }
             self.advance(now);
         }
     }
@@ -102,13 +104,10 @@ impl<S: Subscriber> Queue<S> {
     ) {
         self.consumers.released(holder.number);
         let returns = self.settings.rules.returns;
-        let has_failed = match (how, returns) {
-            (Settlement::Acked, _) | (_, Returns::Ignored) => return,
-            (_, Returns::ToPlace)
-            | (Settlement::Returned, _)
-            | (Settlement::Failed, Returns::AllCount) => false,
-            (Settlement::Dropped | Settlement::Failed | Settlement::Abandoned, _) => true,
-        };
+        if how == Settlement::Acked || returns == Returns::Ignored {
+            return;
+        }
+        let has_failed = self.settings.rules.failures.contains(&how);
         entry.was_delayed = false;
         entry.returns = entry.returns.saturating_add(1);
         entry.failures = entry.failures.saturating_add(has_failed.into());
@@ -118,7 +117,7 @@ impl<S: Subscriber> Queue<S> {
             entry.failures
         };
         let limit = self.settings.delivery_limit;
-        if how == Settlement::Dropped {
+        if matches!(how, Settlement::Dropped | Settlement::Rejected) {
             self.dead_letter(entry, Reason::Rejected);
         } else if limit.is_some_and(|limit| u64::from(counted) > limit) {
             self.dead_letter(entry, Reason::DeliveryLimit);
