@@ -9,11 +9,13 @@
 
 #[cfg(feature = "broker")]
 mod broker;
+#[cfg(feature = "broker")]
+mod json;
 pub mod protocol;
 
 pub use amqp_codec as codec;
 #[cfg(feature = "broker")]
 pub use broker::{
-    Broker, Builder, Client, Fault, NotArrived, NotEmpty, Often, OnConnect, OnDeliver, OnPublish,
-    Permissions, Queue, Refusal, UnknownVersion, Version,
+    Broker, Builder, Client, DefinitionsError, Fault, NotArrived, NotEmpty, Often, OnConnect,
+    OnDeliver, OnPublish, Permissions, Queue, Refusal, UnknownVersion, Version,
 };

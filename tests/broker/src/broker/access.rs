@@ -5,6 +5,7 @@ use std::sync::Arc;
 use amqp_codec::ReplyCode;
 use regex_lite::Regex;
 
+use super::hashes::Password;
 use super::refusal::Refusal;
 
 /// The users of a broker.
@@ -13,7 +14,7 @@ pub(crate) struct Users(HashMap<String, User>);
 
 #[derive(Clone)]
 struct User {
-    password: String,
+    password: Password,
     /// By virtual host. The entry `*` applies to all others.
     permissions: HashMap<String, Permissions>,
 }
@@ -73,10 +74,31 @@ impl Permissions {
 impl Users {
     pub(crate) fn add(&mut self, name: &str, password: &str) {
         let user = User {
-            password: password.to_owned(),
+            password: Password::Plain(password.to_owned()),
             permissions: HashMap::new(),
         };
         self.0.insert(name.to_owned(), user);
+    }
+
+    /// Adds or changes a user of a definitions file. Only permissions that name their virtual host stay.
+    pub(crate) fn define(&mut self, name: &str, password: Password) {
+        let mut permissions = self
+            .0
+            .remove(name)
+            .map(|user| user.permissions)
+            .unwrap_or_default();
+        permissions.remove("*");
+        self.0.insert(
+            name.to_owned(),
+            User {
+                password,
+                permissions,
+            },
+        );
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.0.contains_key(name)
     }
 
     /// Sets a user's permissions in a virtual host, `*` for all of them. Does nothing if there is no such user.
@@ -88,10 +110,9 @@ impl Users {
 
     /// Whether there is a user with this name and password.
     pub(crate) fn accepts(&self, name: &str, password: &str) -> bool {
-        // Not in constant time, because the passwords of a test broker are no secrets.
         self.0
             .get(name)
-            .is_some_and(|user| !password.is_empty() && user.password == password)
+            .is_some_and(|user| !password.is_empty() && user.password.is(password))
     }
 
     /// The user's rights in the virtual host; none if the user may not enter it.

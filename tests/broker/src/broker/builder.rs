@@ -6,6 +6,7 @@ use tokio::net::TcpListener;
 
 use super::Broker;
 use super::access::{Permissions, Users};
+use super::definitions::{self, Definitions, DefinitionsError};
 use super::host::Version;
 use super::listener::listen;
 use super::server::Shared;
@@ -20,6 +21,7 @@ pub struct Builder {
     config: Config,
     users: Users,
     hosts: Vec<String>,
+    definitions: Definitions,
     memory_max: usize,
     version: Version,
     tls: Option<Tls>,
@@ -59,6 +61,7 @@ impl Broker {
             config: Config::default().mechanisms("ANONYMOUS PLAIN AMQPLAIN".to_owned()),
             users,
             hosts: vec!["/".to_owned()],
+            definitions: Definitions::default(),
             memory_max: 1 << 30,
             version: Version::default(),
             tls: None,
@@ -67,6 +70,9 @@ impl Broker {
 }
 
 impl Builder {
+    /// The size of the largest file of [`definitions`](Self::definitions), in bytes: 32 MiB.
+    pub const DEFINITIONS_MAX: usize = 32 << 20;
+
     /// Listens on this address instead of a free port of the loopback interface.
     pub fn address(mut self, address: SocketAddr) -> Self {
         self.address = address;
@@ -106,6 +112,53 @@ impl Builder {
         self
     }
 
+    /// Adds the users, virtual hosts, permissions, policies, exchanges, queues and bindings of a file that RabbitMQ has
+    /// exported, like an import into a new node. The export of a single virtual host goes to the host that it names, or
+    /// else to `/`.
+    ///
+    /// If the broker cannot honour a part, [`start`](Self::start) fails and lists all such parts.
+    /// [`start_partial`](Self::start_partial) goes on without them.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let json = r#"{"queues": [{"name": "orders", "arguments": {"x-queue-type": "quorum"}}]}"#;
+    /// let broker = amqp_broker::Broker::builder().definitions(json)?.start().await?;
+    /// assert!(broker.queue("orders").exists());
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// The content is too large, or is not a well-formed definitions file.
+    pub fn definitions(self, json: impl AsRef<[u8]>) -> Result<Self, DefinitionsError> {
+        self.read(json.as_ref(), None)
+    }
+
+    /// Like [`definitions`](Self::definitions), but adds this virtual host and puts the export of a single one there.
+    ///
+    /// # Errors
+    /// Those of `definitions`, or the file is the export of a whole node.
+    pub fn definitions_in(
+        self,
+        virtual_host: &str,
+        json: impl AsRef<[u8]>,
+    ) -> Result<Self, DefinitionsError> {
+        self.virtual_host(virtual_host)
+            .read(json.as_ref(), Some(virtual_host))
+    }
+
+    fn read(mut self, json: &[u8], host: Option<&str>) -> Result<Self, DefinitionsError> {
+        definitions::read(
+            json,
+            host,
+            &mut self.definitions,
+            &mut self.users,
+            &mut self.hosts,
+        )?;
+        Ok(self)
+    }
+
     /// Blocks publishers while messages take more than this many bytes of memory, counted with what the broker keeps for
     /// each. Default: 1 GiB.
     ///
@@ -126,11 +179,33 @@ impl Builder {
     /// Starts the broker.
     ///
     /// # Errors
-    /// The address is in use, or does not belong to this machine.
+    /// The address is in use, or does not belong to this machine. Or the broker cannot honour all
+    /// [`definitions`](Self::definitions): then the kind is `InvalidInput`, and the inner error is
+    /// [`DefinitionsError::NotHonoured`].
     ///
     /// # Panics
     /// Outside of a tokio runtime.
     pub async fn start(self) -> io::Result<Broker> {
+        let (broker, left_out) = self.start_partial().await?;
+        if left_out.is_empty() {
+            return Ok(broker);
+        }
+        broker.stop().await;
+        Err(io::Error::new(
+            io::ErrorKind::InvalidInput,
+            DefinitionsError::NotHonoured(left_out),
+        ))
+    }
+
+    /// Starts the broker with the [`definitions`](Self::definitions) that it can honour. Returns the others, each as one
+    /// line that names the part and the reason.
+    ///
+    /// # Errors
+    /// The address is in use, or does not belong to this machine.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub async fn start_partial(self) -> io::Result<(Broker, Vec<String>)> {
         let listener = TcpListener::bind(self.address).await?;
         let address = listener.local_addr()?;
         let secure = self.tls.is_some();
@@ -142,15 +217,17 @@ impl Builder {
             self.version,
         );
         let shared = Arc::new(shared);
+        let left_out = self.definitions.apply(&shared);
         let tasks = [
             tokio::spawn(listen(Arc::clone(&shared), listener, self.tls)),
             tokio::spawn(Arc::clone(&shared).keep_time()),
         ];
-        Ok(Broker {
+        let broker = Broker {
             shared,
             address,
             secure,
             tasks,
-        })
+        };
+        Ok((broker, left_out))
     }
 }

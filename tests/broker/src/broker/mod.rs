@@ -3,7 +3,9 @@
 mod access;
 mod builder;
 mod client;
+mod definitions;
 mod faults;
+mod hashes;
 mod host;
 mod link;
 mod listener;
@@ -26,6 +28,7 @@ use tokio::task::JoinHandle;
 pub use access::Permissions;
 pub use builder::Builder;
 pub use client::Client;
+pub use definitions::DefinitionsError;
 pub use faults::{Fault, Often, OnConnect, OnDeliver, OnPublish};
 pub use host::{UnknownVersion, Version};
 pub use queue::{NotArrived, NotEmpty, Queue};

@@ -1,0 +1,116 @@
+//! Users and their permissions.
+
+use amqp_codec::Value;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+use super::super::access::Permissions;
+use super::super::hashes::{Hashing, Password};
+use super::file::Reader;
+use crate::json::Object;
+
+impl Reader<'_> {
+    pub(super) fn user(&mut self, mut item: Object) -> Result<(), String> {
+        let name: String = item.need("name")?;
+        let label = format!("user {name:?}");
+        let algorithm: Option<String> = item.get("hashing_algorithm")?;
+        let password = match (
+            item.get::<String>("password")?,
+            item.get::<String>("password_hash")?,
+        ) {
+            (Some(_), Some(_)) => Err("it has both a password and a hash".to_owned()),
+            (None, Some(hash)) if !hash.is_empty() => hashed(&hash, algorithm.as_deref()),
+            // Nobody can log in with an empty password.
+            (plain, _) => Ok(Password::Plain(plain.unwrap_or_default())),
+        };
+        let password = password.unwrap_or_else(|reason| {
+            self.definitions.leave_out(&label, &reason);
+            Password::Plain(String::new())
+        });
+        self.users.define(&name, password);
+        // The other tags are rights in the management interface.
+        if item
+            .get("tags")?
+            .is_some_and(|tags| has_tag(&tags, "impersonator"))
+        {
+            self.definitions
+                .leave_out(&label, "the tag \"impersonator\" is not supported");
+        }
+        self.limits(&label, &mut item)?;
+        self.finish(&label, item);
+        Ok(())
+    }
+
+    pub(super) fn permission(&mut self, mut item: Object) -> Result<(), String> {
+        let (user, host): (String, _) = (item.need("user")?, self.host_of(&mut item)?);
+        let label = format!("permissions of {user:?} in {host:?}");
+        // To RabbitMQ, an empty pattern matches no name.
+        let mut pattern = |key| {
+            item.need(key).map(|text: String| {
+                if text.is_empty() {
+                    "^$".to_owned()
+                } else {
+                    text
+                }
+            })
+        };
+        let permissions = Permissions::new(
+            &pattern("configure")?,
+            &pattern("write")?,
+            &pattern("read")?,
+        );
+        match permissions {
+            _ if !self.users.has(&user) => {
+                self.definitions.leave_out(&label, "there is no such user")
+            }
+            _ if !self.hosts.contains(&host) => self
+                .definitions
+                .leave_out(&label, "there is no such virtual host"),
+            _ if host == "*" => self
+                .definitions
+                .leave_out(&label, "this name stands for all virtual hosts here"),
+            Err(error) => self
+                .definitions
+                .leave_out(&label, &format!("a pattern is not supported: {error}")),
+            Ok(permissions) => self.users.permit(&user, &host, permissions),
+        }
+        self.finish(&label, item);
+        Ok(())
+    }
+
+    pub(super) fn topic_permission(&mut self, mut item: Object) -> Result<(), String> {
+        let (user, exchange): (String, String) = (item.need("user")?, item.need("exchange")?);
+        let label = format!(
+            "topic permissions of {user:?} for {exchange:?} in {:?}",
+            self.host_of(&mut item)?
+        );
+        self.definitions.leave_out(&label, "they are not supported");
+        Ok(())
+    }
+}
+
+fn hashed(hash: &str, algorithm: Option<&str>) -> Result<Password, String> {
+    let hashing = match algorithm {
+        None | Some("rabbit_password_hashing_sha256") => Hashing::Sha256,
+        Some("rabbit_password_hashing_sha512") => Hashing::Sha512,
+        Some("rabbit_password_hashing_md5") => Hashing::Md5,
+        Some(other) => return Err(format!("the hashing algorithm {other:?} is not supported")),
+    };
+    let password = STANDARD
+        .decode(hash)
+        .ok()
+        .and_then(|salted| Password::hashed(hashing, &salted));
+    password.ok_or_else(|| {
+        format!("the password hash is not base64 of a salt and a hash by {hashing:?}")
+    })
+}
+
+/// Tags are an array, or one string with commas.
+fn has_tag(tags: &Value<'_>, wanted: &str) -> bool {
+    match tags {
+        Value::Array(tags) => tags.iter().any(|tag| tag.as_str() == Some(wanted)),
+        _ => tags
+            .as_str()
+            .is_some_and(|tags| tags.split(',').any(|tag| tag.trim() == wanted)),
+    }
+}

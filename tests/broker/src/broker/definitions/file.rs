@@ -1,0 +1,249 @@
+//! The file as a whole: its encoding, its lists and its virtual hosts.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use amqp_codec::{Array, ShortStr, Table, Value};
+
+use super::super::access::Users;
+use super::super::builder::Builder;
+use super::{Definitions, DefinitionsError, Item, Step};
+use crate::json::{FromJson as _, Object};
+
+type Read = fn(&mut Reader<'_>, Object) -> Result<(), String>;
+
+/// The lists of an export, each after those that it refers to.
+const LISTS: [(&str, Read); 10] = [
+    ("vhosts", |reader, item| reader.virtual_host(item)),
+    ("users", |reader, item| reader.user(item)),
+    ("permissions", |reader, item| reader.permission(item)),
+    ("topic_permissions", |reader, item| {
+        reader.topic_permission(item)
+    }),
+    ("global_parameters", |reader, item| {
+        reader.global_parameter(item)
+    }),
+    ("parameters", |reader, item| reader.parameter(item)),
+    ("policies", |reader, item| reader.policy(item)),
+    ("exchanges", |reader, item| reader.exchange(item)),
+    ("queues", |reader, item| reader.queue(item)),
+    ("bindings", |reader, item| reader.binding(item)),
+];
+
+/// Keys that describe an export, and ask for nothing.
+const DESCRIPTIONS: [&str; 7] = [
+    "explanation",
+    "original_cluster_name",
+    "product_name",
+    "product_version",
+    "rabbit_version",
+    "rabbitmq_definition_format",
+    "rabbitmq_version",
+];
+
+/// Adds a file to what a builder has. Its errors are those of a malformed file.
+pub(super) struct Reader<'b> {
+    pub(super) definitions: &'b mut Definitions,
+    pub(super) users: &'b mut Users,
+    pub(super) hosts: BTreeSet<String>,
+    /// The virtual host for everything, if the caller has chosen one.
+    chosen: Option<&'b str>,
+    /// The virtual hosts that the file has named so far. If it is one, items without `vhost` belong to it.
+    named: BTreeSet<String>,
+}
+
+pub(in super::super) fn read(
+    json: &[u8],
+    chosen: Option<&str>,
+    definitions: &mut Definitions,
+    users: &mut Users,
+    hosts: &mut Vec<String>,
+) -> Result<(), DefinitionsError> {
+    let mut reader = Reader {
+        definitions,
+        users,
+        hosts: hosts.iter().cloned().collect(),
+        chosen,
+        named: BTreeSet::new(),
+    };
+    let mut file = parse(json)?;
+    let mut lists = Vec::new();
+    for (key, read) in LISTS {
+        let list: Option<Array<'_>> = file.get(key).map_err(DefinitionsError::Malformed)?;
+        lists.extend(list.map(|list| (key, read, list)));
+    }
+    let is_whole = lists
+        .iter()
+        .any(|(key, _, list)| *key == "vhosts" && !list.is_empty());
+    if lists.is_empty() {
+        return Err(DefinitionsError::NotDefinitions);
+    } else if is_whole && chosen.is_some() {
+        return Err(DefinitionsError::WholeNode);
+    }
+    reader
+        .file(file, lists, is_whole)
+        .map_err(DefinitionsError::Malformed)?;
+    *hosts = reader.hosts.into_iter().collect();
+    Ok(())
+}
+
+fn parse(json: &[u8]) -> Result<Object, DefinitionsError> {
+    if json.len() > Builder::DEFINITIONS_MAX {
+        return Err(DefinitionsError::TooLarge);
+    }
+    // Zeros are those of UTF-16 without a byte order mark, or of UTF-32.
+    let text = decode(json).filter(|text| !text.contains('\0'));
+    let text = text.ok_or(DefinitionsError::Encoding)?;
+    let text = text.trim_start_matches('\u{feff}');
+    if !text.trim_ascii_start().starts_with('{') {
+        let cause = "the file is empty, or begins with something else than `{`, such as a comment";
+        return Err(DefinitionsError::Malformed(cause.to_owned()));
+    }
+    Object::parse(text).map_err(DefinitionsError::Malformed)
+}
+
+/// Windows PowerShell writes UTF-16 when it redirects output to a file.
+fn decode(bytes: &[u8]) -> Option<Cow<'_, str>> {
+    let unit: fn([u8; 2]) -> u16 = match bytes {
+        [0xFF, 0xFE, ..] => u16::from_le_bytes,
+        [0xFE, 0xFF, ..] => u16::from_be_bytes,
+        _ => return str::from_utf8(bytes).ok().map(Cow::Borrowed),
+    };
+    let (pairs, []) = bytes.as_chunks::<2>() else {
+        return None;
+    };
+    let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
+    String::from_utf16(&units).ok().map(Cow::Owned)
+}
+
+impl Reader<'_> {
+    fn file(
+        &mut self,
+        mut file: Object,
+        lists: Vec<(&str, Read, Array<'_>)>,
+        is_whole: bool,
+    ) -> Result<(), String> {
+        let original: Option<ShortStr<'_>> = file.get("original_vhost_name")?;
+        self.named.extend(original.map(|name| name.to_string()));
+        for (key, read, list) in lists {
+            for (index, item) in list.iter().enumerate() {
+                let item = Table::from_json(item.into_owned());
+                let item = item.ok_or_else(|| format!("`{key}[{index}]` must be an object"))?;
+                read(self, Object::new(format!("{key}[{index}]."), &item))?;
+            }
+        }
+        // The export of a single virtual host has the settings of that host at the top.
+        if let Some(name) = self.home().filter(|_| !is_whole) {
+            self.host_settings(name, &mut file)?;
+        }
+        ignore(&mut file, &DESCRIPTIONS)?;
+        self.finish("the file", file);
+        Ok(())
+    }
+
+    /// The virtual host of an item that names none.
+    fn home(&self) -> Option<String> {
+        let only = self.named.first().map_or("/", String::as_str);
+        let name = self.chosen.or((self.named.len() <= 1).then_some(only));
+        name.map(str::to_owned)
+    }
+
+    /// Takes the virtual host of an item.
+    pub(super) fn host_of(&mut self, item: &mut Object) -> Result<String, String> {
+        let name: Option<ShortStr<'_>> = item.get("vhost")?;
+        match name.filter(|_| self.chosen.is_none()) {
+            // 3.10 names the single virtual host of an export in its policies and parameters alone.
+            Some(name) => {
+                self.named.insert(name.to_string());
+                Ok(name.to_string())
+            }
+            None => self.home().ok_or_else(|| {
+                item.wrong("vhost", "given, because the file has several virtual hosts")
+            }),
+        }
+    }
+
+    fn virtual_host(&mut self, mut item: Object) -> Result<(), String> {
+        let name = item.need::<ShortStr<'_>>("name")?.to_string();
+        self.named.insert(name.clone());
+        let label = self.host_settings(name, &mut item)?;
+        self.finish(&label, item);
+        Ok(())
+    }
+
+    /// Adds a virtual host, and returns its label.
+    fn host_settings(&mut self, name: String, item: &mut Object) -> Result<String, String> {
+        let label = format!("virtual host {name:?}");
+        let mut metadata = item.object("metadata")?;
+        let kinds: [Option<String>; 2] = [
+            metadata.get("default_queue_type")?,
+            item.get("default_queue_type")?,
+        ];
+        // Some versions export a missing type as "undefined".
+        if let Some(kind) = kinds.into_iter().flatten().find(|kind| kind != "undefined") {
+            self.add(&name, &label, Step::DefaultQueueType(kind));
+        }
+        self.limits(&label, item)?;
+        if item.get("tracing")? == Some(true) {
+            self.definitions
+                .leave_out(&label, "tracing is not supported");
+        }
+        ignore(item, &["description", "tags"])?;
+        ignore(
+            &mut metadata,
+            &["description", "tags", "protected_from_deletion"],
+        )?;
+        self.finish(&label, metadata);
+        self.hosts.insert(name);
+        Ok(label)
+    }
+
+    fn global_parameter(&mut self, mut item: Object) -> Result<(), String> {
+        let name: String = item.need("name")?;
+        // Every node has these, and they only describe it.
+        let descriptions = [
+            "cluster_name",
+            "cluster_tags",
+            "internal_cluster_id",
+            "imported_definition_hash_value",
+        ];
+        if !descriptions.contains(&name.as_str()) {
+            self.definitions
+                .leave_out(&format!("global parameter {name:?}"), "it is not supported");
+        }
+        Ok(())
+    }
+
+    /// Names the limits of a user or virtual host.
+    pub(super) fn limits(&mut self, label: &str, item: &mut Object) -> Result<(), String> {
+        let is_none = match item.get("limits")? {
+            Some(Value::Array(list)) => list.is_empty(),
+            Some(Value::Table(table)) => table.is_empty(),
+            other => other.is_none(),
+        };
+        if !is_none {
+            self.definitions
+                .leave_out(label, "limits are not supported");
+        }
+        Ok(())
+    }
+
+    pub(super) fn add(&mut self, host: &str, label: &str, step: Step) {
+        let (host, label) = (host.to_owned(), label.to_owned());
+        self.definitions.items.push(Item { host, label, step });
+    }
+
+    /// Names the keys that were not read.
+    pub(super) fn finish(&mut self, label: &str, item: Object) {
+        let keys: Vec<String> = item.rest().collect();
+        if !keys.is_empty() {
+            self.definitions
+                .leave_out(label, &format!("unknown keys: {}", keys.join(", ")));
+        }
+    }
+}
+
+fn ignore(item: &mut Object, keys: &[&str]) -> Result<(), String> {
+    keys.iter()
+        .try_for_each(|key| item.get::<Value<'_>>(key).map(drop))
+}

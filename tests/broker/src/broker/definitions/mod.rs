@@ -1,0 +1,129 @@
+//! RabbitMQ's definitions: reads a file when it is given to the builder, and declares its content at the start.
+
+mod accounts;
+mod file;
+mod topology;
+
+use std::fmt::Write as _;
+
+use amqp_codec::{exchange, queue};
+
+use super::access::Access;
+use super::host::{Client, ConnectionId, Policy};
+use super::refusal::Refusal;
+use super::server::Shared;
+use crate::json::printable;
+pub(super) use file::read;
+
+/// Why definitions were not loaded.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum DefinitionsError {
+    /// The file is larger than [`Builder::DEFINITIONS_MAX`](crate::Builder::DEFINITIONS_MAX).
+    #[error("the definitions have more than 32 MiB: export a single virtual host")]
+    TooLarge,
+    /// The file is neither UTF-8, nor UTF-16 with a byte order mark.
+    #[error("the definitions are not Unicode text: save the file as UTF-8")]
+    Encoding,
+    /// The file is not a JSON object with one of the lists of an export.
+    #[error(
+        "the definitions are not a JSON object with `users`, `queues` or the like, as `rabbitmqctl export_definitions` writes it"
+    )]
+    NotDefinitions,
+    /// The JSON is malformed, or a key is missing or has the wrong type. The text says where.
+    #[error("the definitions are malformed: {0}")]
+    Malformed(String),
+    /// [`Builder::definitions_in`](crate::Builder::definitions_in) got a file that lists virtual hosts.
+    #[error(
+        "the definitions list their own virtual hosts, so they cannot be loaded into another one"
+    )]
+    WholeNode,
+    /// The broker cannot honour these parts of the definitions. Each is one line that names the part and the reason.
+    #[error("the broker cannot honour these definitions:{}", lines(.0))]
+    NotHonoured(Vec<String>),
+}
+
+fn lines(items: &[String]) -> String {
+    items.iter().fold(String::new(), |mut text, item| {
+        // A string takes all that is written to it.
+        let _ = write!(text, "\n  {item}");
+        text
+    })
+}
+
+/// What the files of a builder have left to do at the start.
+#[derive(Clone, Default)]
+pub(super) struct Definitions {
+    items: Vec<Item>,
+    not_honoured: Vec<String>,
+}
+
+#[derive(Clone)]
+struct Item {
+    host: String,
+    /// What a user calls it: `queue "orders" in "/"`.
+    label: String,
+    step: Step,
+}
+
+#[derive(Clone)]
+enum Step {
+    DefaultQueueType(String),
+    Policy(Policy),
+    Exchange(exchange::Declare<'static>),
+    Queue(queue::Declare<'static>),
+    BindExchange(exchange::Bind<'static>),
+    BindQueue(queue::Bind<'static>),
+}
+
+impl Step {
+    /// A step may depend on those of a lower rank, also from another file.
+    fn rank(&self) -> u8 {
+        match self {
+            Self::DefaultQueueType(_) | Self::Policy(_) => 0,
+            Self::Exchange(_) | Self::Queue(_) => 1,
+            Self::BindExchange(_) | Self::BindQueue(_) => 2,
+        }
+    }
+}
+
+impl Definitions {
+    fn leave_out(&mut self, label: &str, reason: &str) {
+        self.not_honoured
+            .push(printable(&format!("{label}: {reason}")));
+    }
+
+    /// Declares all that the broker accepts. Returns the rest.
+    pub(super) fn apply(mut self, broker: &Shared) -> Vec<String> {
+        let client = Client::new(ConnectionId::NONE, Access::everything());
+        let mut items = std::mem::take(&mut self.items);
+        items.sort_by_key(|item| item.step.rank());
+        for Item { host, label, step } in items {
+            match take(step, broker, &host, &client) {
+                Ok(keys) if keys.is_empty() => {}
+                Ok(keys) => self.leave_out(&label, &format!("unsupported keys: {keys:?}")),
+                Err(refusal) => self.leave_out(&label, &refusal.text),
+            }
+        }
+        self.not_honoured
+    }
+}
+
+/// Returns the keys of a policy that have no effect.
+fn take(step: Step, broker: &Shared, host: &str, client: &Client) -> Result<Vec<String>, Refusal> {
+    let host = broker
+        .hosts
+        .get(host)
+        .ok_or_else(|| Refusal::no_host(host))?;
+    host.with(|host, now| {
+        match step {
+            Step::Policy(policy) => return host.add_policy(policy),
+            Step::DefaultQueueType(kind) => host.set_default_queue_type(&kind)?,
+            Step::Exchange(declare) => host.exchange_declare(client, &declare)?,
+            Step::Queue(declare) => drop(host.queue_declare(client, &declare, now)?),
+            Step::BindExchange(bind) => host.exchange_bind(client, &bind, true)?,
+            Step::BindQueue(bind) => host.queue_bind(client, &bind)?,
+        }
+        Ok(Vec::new())
+    })
+}

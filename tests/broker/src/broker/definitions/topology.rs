@@ -1,0 +1,168 @@
+//! Policies, exchanges, queues and bindings.
+
+use amqp_codec::{ShortStr, Table, exchange, queue, short};
+use regex_lite::Regex;
+
+use super::super::host::Policy;
+use super::Step;
+use super::file::Reader;
+use crate::json::{Object, whole};
+
+type Name = ShortStr<'static>;
+
+impl Reader<'_> {
+    pub(super) fn parameter(&mut self, mut item: Object) -> Result<(), String> {
+        let (component, name): (String, Name) = (item.need("component")?, item.need("name")?);
+        let host = self.host_of(&mut item)?;
+        if component != "operator_policy" {
+            // Not the value: that of a shovel has passwords.
+            let label = format!("parameter {name:?} in {host:?}");
+            self.definitions.leave_out(
+                &label,
+                &format!("the component {component:?} is not supported"),
+            );
+            return Ok(());
+        }
+        let label = format!("operator policy {name:?} in {host:?}");
+        let policy = self.read_policy(&label, &name, item.object("value")?)?;
+        if let Some(policy) = policy {
+            self.add(
+                &host,
+                &label,
+                Step::Policy(Policy {
+                    is_operators: true,
+                    ..policy
+                }),
+            );
+        }
+        self.finish(&label, item);
+        Ok(())
+    }
+
+    pub(super) fn policy(&mut self, mut item: Object) -> Result<(), String> {
+        let (name, host): (Name, _) = (item.need("name")?, self.host_of(&mut item)?);
+        let label = format!("policy {name:?} in {host:?}");
+        if let Some(policy) = self.read_policy(&label, &name, item)? {
+            self.add(&host, &label, Step::Policy(policy));
+        }
+        Ok(())
+    }
+
+    fn read_policy(
+        &mut self,
+        label: &str,
+        name: &Name,
+        mut item: Object,
+    ) -> Result<Option<Policy>, String> {
+        let pattern: String = item.need("pattern")?;
+        let apply_to = item.get("apply-to")?.unwrap_or_else(|| "all".to_owned());
+        let priority = item.get("priority")?.unwrap_or(0);
+        let definition = with_integers(&item.need("definition")?);
+        self.finish(label, item);
+        let pattern = Regex::new(&pattern).inspect_err(|error| {
+            self.definitions
+                .leave_out(label, &format!("the pattern is not supported: {error}"));
+        });
+        Ok(pattern.ok().map(|pattern| Policy {
+            name: name.to_string(),
+            pattern,
+            apply_to,
+            priority,
+            definition,
+            is_operators: false,
+        }))
+    }
+
+    pub(super) fn exchange(&mut self, mut item: Object) -> Result<(), String> {
+        let (name, host): (Name, _) = (item.need("name")?, self.host_of(&mut item)?);
+        let label = format!("exchange {name:?} in {host:?}");
+        // These are the node's own, and its import skips them too. Every export of 4.3 has the second.
+        if name.is_empty() || name == "amq.rabbitmq.log" {
+            return Ok(());
+        }
+        let declare = exchange::Declare {
+            exchange: name,
+            kind: item.need("type")?,
+            durable: item.get("durable")?.unwrap_or(true),
+            auto_delete: item.get("auto_delete")?.unwrap_or(false),
+            internal: item.get("internal")?.unwrap_or(false),
+            arguments: item.get("arguments")?.unwrap_or_default(),
+            ..Default::default()
+        };
+        self.add(&host, &label, Step::Exchange(declare));
+        self.finish(&label, item);
+        Ok(())
+    }
+
+    pub(super) fn queue(&mut self, mut item: Object) -> Result<(), String> {
+        let (name, host): (Name, _) = (item.need("name")?, self.host_of(&mut item)?);
+        if name.is_empty() {
+            return Err(item.wrong("name", "a name that is not empty"));
+        }
+        let label = format!("queue {name:?} in {host:?}");
+        let mut arguments = with_integers(&item.get("arguments")?.unwrap_or_default());
+        // Without the argument, the queue would get the default type of the virtual host.
+        if let Some(kind) = item.get::<String>("type")? {
+            match arguments.get_str("x-queue-type") {
+                Some(argument) if argument != kind => {
+                    self.definitions.leave_out(
+                        &label,
+                        &format!("the type {kind:?} differs from x-queue-type"),
+                    );
+                }
+                _ if arguments.contains_key("x-queue-type") => {}
+                _ => arguments.extend([(short!("x-queue-type"), kind)]),
+            }
+        }
+        let declare = queue::Declare {
+            queue: name,
+            durable: item.get("durable")?.unwrap_or(true),
+            auto_delete: item.get("auto_delete")?.unwrap_or(false),
+            arguments,
+            ..Default::default()
+        };
+        self.add(&host, &label, Step::Queue(declare));
+        self.finish(&label, item);
+        Ok(())
+    }
+
+    pub(super) fn binding(&mut self, mut item: Object) -> Result<(), String> {
+        let host = self.host_of(&mut item)?;
+        let (source, destination): (Name, Name) = (item.need("source")?, item.need("destination")?);
+        let kind: String = item.need("destination_type")?;
+        let routing_key: Name = item.get("routing_key")?.unwrap_or_default();
+        let arguments = item.get("arguments")?.unwrap_or_default();
+        let label = format!(
+            "binding of {kind} {destination:?} to {source:?} with key {routing_key:?} in {host:?}"
+        );
+        let step = match kind.as_str() {
+            // Every queue has this binding.
+            "queue" if source.is_empty() && routing_key == destination => return Ok(()),
+            "queue" => Step::BindQueue(queue::Bind {
+                queue: destination,
+                exchange: source,
+                routing_key,
+                arguments,
+                ..Default::default()
+            }),
+            "exchange" => Step::BindExchange(exchange::Bind {
+                destination,
+                source,
+                routing_key,
+                arguments,
+                ..Default::default()
+            }),
+            _ => return Err(item.wrong("destination_type", "\"queue\" or \"exchange\"")),
+        };
+        self.add(&host, &label, step);
+        self.finish(&label, item);
+        Ok(())
+    }
+}
+
+fn with_integers(table: &Table<'static>) -> Table<'static> {
+    table
+        .iter()
+        .map(|(key, value)| (key, whole(value)))
+        .collect()
+}
