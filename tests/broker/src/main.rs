@@ -1,33 +1,33 @@
-//! A broker in memory for tests by hand: `amqp-broker [ADDRESS]`.
+//! The broker in memory as a program, for tests in any language. docs/broker-program.md is its manual.
 
-#![allow(clippy::print_stdout, reason = "the program prints its address")]
+mod json;
+mod program;
 
-use std::error::Error;
-use std::future::pending;
+use std::io::{self, Write as _};
+use std::process::ExitCode;
 
-use amqp_broker::Broker;
+use program::{Task, say};
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Box<dyn Error>> {
-    let address = match std::env::args().nth(1) {
-        None => "127.0.0.1:5672".to_owned(),
-        Some(help) if matches!(&*help, "-h" | "--help") => {
-            println!(
-                "usage: amqp-broker [ADDRESS]\n\nStarts a broker for tests, by default on 127.0.0.1:5672."
-            );
-            return Ok(());
+async fn main() -> ExitCode {
+    let done = match Task::from_command_line() {
+        Ok(Task::Run(options)) => program::run(options).await,
+        Ok(Task::Print(text)) => {
+            writeln!(io::stdout(), "{text}").map_err(|error| error.to_string())
         }
-        Some(address) => address,
+        Err(error) => {
+            say(&format!(
+                "{}\nTry --help.",
+                json::printable(&error.to_string())
+            ));
+            return ExitCode::from(2);
+        }
     };
-    let address = address.parse().map_err(|_| {
-        format!("usage: amqp-broker [ADDRESS], as in 127.0.0.1:5672; not '{address}'")
-    })?;
-    let broker = Broker::builder()
-        .address(address)
-        .start()
-        .await
-        .map_err(|error| format!("cannot listen on {address}: {error}"))?;
-    println!("{}", broker.url());
-    println!("Everything is in memory, and gone when this program ends (Ctrl-C).");
-    pending().await
+    match done {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            say(&error);
+            ExitCode::FAILURE
+        }
+    }
 }

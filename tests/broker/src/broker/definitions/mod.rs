@@ -27,7 +27,8 @@ pub enum DefinitionsError {
     Encoding,
     /// The file is not a JSON object with one of the lists of an export.
     #[error(
-        "the definitions are not a JSON object with `users`, `queues` or the like, as `rabbitmqctl export_definitions` writes it"
+        "the definitions are not a JSON object with `users`, `queues` or the like, \
+         as `rabbitmqctl export_definitions` writes it"
     )]
     NotDefinitions,
     /// The JSON is malformed, or a key is missing or has the wrong type. The text says where.
