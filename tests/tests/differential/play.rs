@@ -1,10 +1,10 @@
 //! Plays the steps of a sequence on a broker, and waits after each until its effects are over.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use amqp_codec::{Method, basic, exchange, queue, table};
+use amqp_codec::{Method, basic, exchange, queue, table, tx};
 
 use crate::client::{Client, Held};
 use crate::queues::{Kind, Queue, name};
@@ -102,6 +102,8 @@ struct Player<'s> {
     /// The first step of the sequence that has not been played.
     next: usize,
     watcher_has_limit: bool,
+    /// By client, the sort of work in its open transaction.
+    in_transaction: BTreeMap<usize, String>,
 }
 
 impl<'s> Player<'s> {
@@ -123,6 +125,7 @@ impl<'s> Player<'s> {
             filled: Vec::new(),
             next: 0,
             watcher_has_limit: false,
+            in_transaction: BTreeMap::new(),
         }
     }
 
@@ -133,7 +136,15 @@ impl<'s> Player<'s> {
             None if index < self.next => return None,
             None => {
                 self.next = index + 1;
-                self.resolve(&self.sequence.steps[index])?
+                let (client, action, remark) = self.resolve(&self.sequence.steps[index])?;
+                match self.mixes_work(client, &action) {
+                    true => (
+                        client,
+                        Action::Send(tx::Commit::default().into()),
+                        String::new(),
+                    ),
+                    false => (client, action, remark),
+                }
             }
         };
         let mut seen = Seen::default();
@@ -243,6 +254,28 @@ impl<'s> Player<'s> {
             Action::Send(method) if self.would_race(step.client, method) => None,
             action => Some((step.client, action.clone(), String::new())),
         }
+    }
+
+    /// Whether a transaction would get a second sort of work, so that it must be committed now. The parts of a commit
+    /// overtake each other, unless they are publishes to one address or settlements in one way.
+    fn mixes_work(&mut self, client: usize, action: &Action) -> bool {
+        let work = match action {
+            _ if self.sequence.clients[client] != Mode::Transactions => return false,
+            Action::Publish(publish, ..) => format!("{}/{}", publish.exchange, publish.routing_key),
+            Action::Send(Method::BasicAck(_)) => "ack".to_owned(),
+            Action::Send(Method::BasicNack(nack)) => format!("nack {}", nack.requeue),
+            Action::Send(Method::BasicReject(reject)) => format!("reject {}", reject.requeue),
+            Action::Send(Method::TxCommit(_) | Method::TxRollback(_)) => {
+                self.in_transaction.remove(&client);
+                return false;
+            }
+            _ => return false,
+        };
+        let mixes = *self.in_transaction.entry(client).or_insert(work.clone()) != work;
+        if mixes {
+            self.in_transaction.remove(&client);
+        }
+        mixes
     }
 
     /// Gets a message for later steps to settle, from a queue that has one.

@@ -92,6 +92,7 @@ pub(crate) fn generate(seed: u64, version: Version, prefix: &str) -> Sequence {
     };
     let mut generator = Generator {
         dice,
+        version,
         sequence,
         client: 0,
         queue: 0,
@@ -107,6 +108,7 @@ pub(crate) fn generate(seed: u64, version: Version, prefix: &str) -> Sequence {
 
 struct Generator {
     dice: Dice,
+    version: Version,
     sequence: Sequence,
     /// The client and the queue of the next step.
     client: usize,
@@ -427,7 +429,10 @@ impl Generator {
     }
 
     fn qos(&mut self, counts: &[u16]) {
-        let (prefetch_count, global) = (self.dice.pick(counts), self.dice.percent(8));
+        let (prefetch_count, global) = (
+            self.dice.pick(counts),
+            counts != [0] && self.dice.percent(8),
+        );
         self.send(basic::Qos {
             prefetch_count,
             global,
@@ -437,7 +442,21 @@ impl Generator {
 
     fn consume(&mut self) {
         let stream = self.queue().kind == Kind::Stream;
-        if self.dice.percent(if stream { 90 } else { 60 }) {
+        let no_ack = self.dice.percent(if stream { 3 } else { 10 });
+        let quorum = self.queue().kind == Kind::Quorum;
+        // On 4.3, a single active consumer that ends while it gives way stays in the queue, and takes messages later.
+        let keeps_dead_consumer = quorum
+            && self.version == Version::V4_3
+            && self
+                .queue()
+                .declare
+                .arguments
+                .get_bool("x-single-active-consumer")
+                == Some(true);
+        if no_ack && quorum {
+            // The prefetch would count until the channel has acked in the background.
+            self.qos(&[0]);
+        } else if self.dice.percent(if stream { 90 } else { 60 }) {
             self.qos(&[1, 1, 2, 3]);
         }
         let mut offsets: Vec<Value> = vec![
@@ -464,11 +483,12 @@ impl Generator {
         set(
             &mut arguments,
             "x-priority",
-            dice.maybe(if stream { 3 } else { 25 }, &[-1, 0, 1, 5]),
+            dice.maybe(if stream { 3 } else { 25 }, &[-1, 0, 1, 5])
+                .filter(|_| !keeps_dead_consumer),
         );
         set(&mut arguments, "x-consumer-timeout", dice.maybe(2, &[HOUR]));
         let consume = basic::Consume {
-            no_ack: dice.percent(if stream { 3 } else { 10 }),
+            no_ack,
             exclusive: dice.percent(7),
             queue: self.queue().name(),
             consumer_tag: name("", &format!("c{:02}", self.sequence.steps.len())),

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use amqp_codec::{Method, MethodId, ReplyCode, basic, connection, exchange, queue, tx};
 
 use super::faults::{ConnectFault, Fault, PublishFault};
-use super::host::{Client, Held, Origin, QueueId, Route, Sender, Settlement};
+use super::host::{Client, Got, Held, Origin, QueueId, Route, Sender, Settlement};
 use super::link::{Host, Link, Remote};
 use super::passwords::{Secret, Validity};
 use super::refusal::Refusal;
@@ -316,9 +316,7 @@ impl Session {
                 let message_count = host.with(|host, _| host.queue_delete(client, &delete))?;
                 queue::DeleteOk { message_count }.into()
             }
-            Method::BasicGet(get) => match host
-                .with(|host, now| host.get(client, self.origin(channel), &get.queue, now))?
-            {
+            Method::BasicGet(get) => match self.get(host, client, channel, &get)? {
                 None => basic::GetEmpty::default().into(),
                 Some(got) => {
                     let (message, redelivered, ready) = (&got.message, got.redelivered, got.ready);
@@ -354,6 +352,17 @@ impl Session {
         };
         self.link.tell(|protocol| protocol.reply(channel, reply));
         Ok(())
+    }
+
+    fn get(
+        &self,
+        host: &Host,
+        client: &Client,
+        channel: ChannelId,
+        get: &basic::Get<'_>,
+    ) -> Result<Option<Got>, Refusal> {
+        let asked = (get, self.link.protocol().next_delivery_tag(channel));
+        host.with(|host, now| host.get(client, self.origin(channel), asked, now))
     }
 
     fn consume(

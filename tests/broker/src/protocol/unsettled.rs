@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 #[derive(Debug)]
 pub(super) struct Unsettled<D> {
     by_tag: BTreeMap<u64, Delivery<D>>,
-    last_tag: u64,
+    pub(super) last_tag: u64,
 }
 
 #[derive(Debug)]

@@ -270,8 +270,16 @@ impl Subject<'_> {
                 return refuse(setting, both(&received, &current));
             }
         }
-        let one = |it: &Value<'_>| format!("the value '{}' of type '{}'", plain(it), type_name(it));
         for setting in rules.arguments {
+            let declarations = [current, received];
+            let one = |it: &Value<'_>| {
+                let written = declarations.iter().find_map(|it| it.arguments.get(setting));
+                format!(
+                    "the value '{}' of type '{}'",
+                    plain(it),
+                    type_name(written.as_ref().unwrap_or(it))
+                )
+            };
             let values = match (
                 self.compared(current, setting),
                 self.compared(received, setting),

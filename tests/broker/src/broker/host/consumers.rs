@@ -15,10 +15,17 @@ pub(super) struct Holder {
     /// Counts up in each queue.
     pub(super) number: u64,
     pub(super) origin: Origin,
-    /// `None` for basic.get.
-    pub(super) tag: Option<Name>,
+    pub(super) tag: Tag,
     /// How long it may keep a delivery.
     pub(super) timeout: Duration,
+}
+
+/// What a channel calls a holder. It settles in this order.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Tag {
+    /// With its delivery tag.
+    Get(u64),
+    Consumer(Name),
 }
 
 #[derive(Debug)]

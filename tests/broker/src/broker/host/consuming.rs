@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use amqp_codec::{ReplyCode, ShortStr, basic};
+use amqp_codec::{ReplyCode, basic};
 
 use super::super::access::Right;
 use super::super::refusal::Refusal;
 use super::arguments::{Subject, is_offset};
-use super::consumers::{Consumer, Load};
+use super::consumers::{Consumer, Load, Tag};
 use super::queue::{Got, Queue};
 use super::rules::Turns;
 use super::{Client, Held, Origin, QueueId, Settlement, Subscriber, VirtualHost, replies};
@@ -45,7 +45,7 @@ impl<S: Subscriber> VirtualHost<S> {
                 timeout.filter(|_| rules.consumer_arguments.contains(&"x-consumer-timeout"));
             let holder = queue.holder(
                 origin,
-                Some(consume.consumer_tag.clone().into_owned()),
+                Tag::Consumer(consume.consumer_tag.clone().into_owned()),
                 timeout,
             );
             queue.consumers.add(Consumer {
@@ -81,6 +81,7 @@ impl<S: Subscriber> VirtualHost<S> {
             queue.consumers.activate();
             removed
         });
+        self.send_dead_letters(now);
     }
 
     /// Forgets a channel that has consumers or deliveries of these queues.
@@ -111,6 +112,7 @@ impl<S: Subscriber> VirtualHost<S> {
         for id in queues {
             self.lose_consumers(id, now, |queue| queue.abandon(&has_ended, now));
         }
+        self.send_dead_letters(now);
     }
 
     /// `remove` says whether it has removed a consumer. The last consumer of an auto-delete queue deletes the queue.
@@ -129,7 +131,7 @@ impl<S: Subscriber> VirtualHost<S> {
                 return self.delete(id);
             }
         }
-        self.change(id, now, |_| ());
+        self.change_one(id, now, |_| ());
     }
 
     /// Answers basic.get with the next message. The caller returns it with [`sent`](Self::sent).
@@ -137,9 +139,10 @@ impl<S: Subscriber> VirtualHost<S> {
         &mut self,
         client: &Client,
         origin: Origin,
-        name: &ShortStr<'_>,
+        (get, delivery_tag): (&basic::Get<'_>, u64),
         now: Instant,
     ) -> Result<Option<Got>, Refusal> {
+        let name = &get.queue;
         client.check(Right::Read, "queue", name, &self.name)?;
         let (queue, subject) = (self.usable(client, name)?, self.subject(name));
         if queue.is_stream() {
@@ -158,7 +161,7 @@ impl<S: Subscriber> VirtualHost<S> {
         let mut got = None;
         self.change(queue.id, now, |queue| {
             queue.used = now;
-            got = queue.take(origin, now);
+            got = queue.take(origin, get, delivery_tag, now);
         });
         Ok(got)
     }
@@ -167,8 +170,9 @@ impl<S: Subscriber> VirtualHost<S> {
     pub(crate) fn settle(&mut self, how: Settlement, mut deliveries: Vec<Held>, now: Instant) {
         deliveries.sort_by_key(|held| held.queue);
         for same in deliveries.chunk_by_mut(|one, other| one.queue == other.queue) {
-            self.change(same[0].queue, now, |queue| queue.settle(how, same, now));
+            self.change_one(same[0].queue, now, |queue| queue.settle(how, same, now));
         }
+        self.send_dead_letters(now);
     }
 
     /// Handles what became of a message that its queue counts as delivered. If it was not sent, it returns to its place as

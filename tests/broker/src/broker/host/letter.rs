@@ -23,6 +23,8 @@ pub(crate) struct Letter {
     pub(super) priority: Option<u8>,
     /// How often it has failed in the queues that it died in.
     pub(super) failures: u32,
+    /// The size of the properties as they were published.
+    pub(super) properties_len: usize,
     /// The time to live from the property `expiration`.
     pub(super) ttl: Option<Duration>,
     /// The latest death comes first.
@@ -142,6 +144,7 @@ impl Posted {
         let message = without_bcc.unwrap_or(message);
         let gauge = gauge.add(MESSAGE + message.size() + weight(&blind_copies));
         let letter = Letter {
+            properties_len: message.raw_properties().as_bytes().len(),
             message,
             priority,
             failures: 0,
@@ -325,7 +328,7 @@ impl Letter {
         };
         deaths.insert(0, latest);
         let mut headers = self.message.headers().into_owned();
-        tell_deaths(&mut headers, &deaths);
+        tell_deaths(&mut headers, &deaths, &self.message.exchange());
         let blind_copies = self.blind_copies.clone().filter(|_| settings.key.is_none());
         match &settings.key {
             Some(key) => keys = vec![key.clone()],
@@ -343,6 +346,7 @@ impl Letter {
             message,
             priority: self.priority,
             failures: self.failures,
+            properties_len: self.properties_len,
             ttl: None,
             deaths,
             blind_copies,
@@ -364,7 +368,7 @@ impl Letter {
 }
 
 /// Writes `x-death`, and the headers of the first and the last death.
-fn tell_deaths(headers: &mut Table<'static>, deaths: &[Death]) {
+fn tell_deaths(headers: &mut Table<'static>, deaths: &[Death], exchange: &ShortStr<'_>) {
     let told: Array<'_> = deaths.iter().map(Death::to_table).collect();
     let mut entries = vec![("x-death".to_owned(), Value::Array(told))];
     if let Some(latest) = deaths.first() {
@@ -372,7 +376,7 @@ fn tell_deaths(headers: &mut Table<'static>, deaths: &[Death]) {
         let is_first = deaths.len() == 1 && latest.count == 1;
         for which in ["first", "last"].iter().skip(usize::from(!is_first)) {
             for (what, value) in [
-                ("exchange", latest.exchange.clone()),
+                ("exchange", exchange.clone().into_owned()),
                 ("queue", latest.queue.clone()),
                 ("reason", ShortStr::from_static(latest.reason.name())),
             ] {

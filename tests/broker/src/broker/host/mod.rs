@@ -45,7 +45,7 @@ use policy::Policies;
 pub(crate) use policy::Policy;
 pub(crate) use publish::Route;
 use queue::Queue;
-pub(crate) use queue::{Overdue, Sender};
+pub(crate) use queue::{Got, Overdue, Sender};
 use replies::Replies;
 pub use rules::{UnknownVersion, Version};
 

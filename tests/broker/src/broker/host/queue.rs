@@ -63,6 +63,8 @@ pub(super) struct Queue<S> {
     pub(super) publishers: HashMap<Origin, Gate>,
     /// How many messages have come since it was declared.
     pub(super) arrived: u64,
+    /// The place of a message that has not had to wait yet.
+    just_arrived: Option<u64>,
     pub(super) consumers: Consumers<S>,
     /// When a client last used it: declared it, got a message from it, or cancelled a consumer.
     pub(super) used: Instant,
@@ -98,6 +100,7 @@ impl<S: Subscriber> Queue<S> {
             bytes_aside: 0,
             publishers: HashMap::new(),
             arrived: 0,
+            just_arrived: None,
             used: now,
             timer: None,
             last_number: 0,
@@ -157,8 +160,9 @@ impl<S: Subscriber> Queue<S> {
         let mut entry = Entry::new(letter, self.next_number());
         entry.expires = entry.letter.expires(self.settings.ttl, now);
         if self.settings.rules.weighs_properties {
-            entry.weight += entry.letter.message.raw_properties().as_bytes().len();
+            entry.weight += entry.letter.properties_len;
         }
+        self.just_arrived = Some(entry.place);
         self.ready.insert(entry, priority);
     }
 
@@ -225,6 +229,7 @@ impl<S: Subscriber> Queue<S> {
         while self.deliver_next(now) {
             self.expire(if is_lazy { now } else { before });
         }
+        self.just_arrived = None;
         if self.keep_limits() || !is_lazy || self.ready.len() <= 1 {
             self.expire(now);
         }

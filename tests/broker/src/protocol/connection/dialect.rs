@@ -18,6 +18,11 @@ impl<D> Connection<D> {
         })
     }
 
+    pub(crate) fn next_delivery_tag(&mut self, channel: ChannelId) -> u64 {
+        by_id(&mut self.channels, channel)
+            .map_or(0, |channel| channel.unsettled.last_tag.saturating_add(1))
+    }
+
     /// The client's method behind the last [`Event::Settled`](crate::protocol::Event::Settled).
     pub(crate) fn settling_method(&self) -> MethodId {
         self.settling_method

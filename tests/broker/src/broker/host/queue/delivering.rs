@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use amqp_codec::basic;
+
 use super::super::client::{Origin, Subscriber};
-use super::super::consumers::Holder;
+use super::super::consumers::{Holder, Tag};
 use super::super::entry::{Entry, Held};
-use super::super::name::Name;
 use super::super::ready::Taken;
 use super::super::rules::{Limit, Returns, Timeout};
 use super::{Out, Queue, count};
@@ -24,11 +25,11 @@ pub(crate) struct Got {
 }
 
 impl<S: Subscriber> Queue<S> {
-    /// Numbers a consumer, or a basic.get if there is no tag.
+    /// Numbers a consumer or a basic.get.
     pub(in super::super) fn holder(
         &mut self,
         origin: Origin,
-        tag: Option<Name>,
+        tag: Tag,
         timeout: Option<Duration>,
     ) -> Arc<Holder> {
         Arc::new(Holder {
@@ -39,17 +40,23 @@ impl<S: Subscriber> Queue<S> {
         })
     }
 
-    /// Removes the next message, for basic.get.
-    pub(in super::super) fn take(&mut self, origin: Origin, now: Instant) -> Option<Got> {
+    /// Removes the next message, for the basic.get that has this delivery tag.
+    pub(in super::super) fn take(
+        &mut self,
+        origin: Origin,
+        get: &basic::Get<'_>,
+        tag: u64,
+        now: Instant,
+    ) -> Option<Got> {
         let is_lazy = self.settings.rules.limit == Limit::Exact;
         if !is_lazy {
             self.expire(now);
         }
         let (entry, taken) = self.ready.pop()?;
-        if is_lazy {
+        if is_lazy || get.no_ack {
             self.expire(now);
         }
-        let holder = self.holder(origin, None, None);
+        let holder = self.holder(origin, Tag::Get(tag), None);
         let (message, redelivered) = self.delivered(&entry);
         let held = self.held(&holder, &entry);
         self.lend(held.ticket, entry, holder, Some(taken), now);
@@ -165,7 +172,9 @@ impl<S: Subscriber> Queue<S> {
             entry.failures
         };
         let counts: &[_] = match rules.returns {
-            Returns::ToPlace if rules.failures.is_empty() => {
+            Returns::ToPlace
+                if rules.failures.is_empty() || self.just_arrived == Some(entry.place) =>
+            {
                 return (letter.message.clone(), entry.returns > 0);
             }
             Returns::ToPlace => &[],

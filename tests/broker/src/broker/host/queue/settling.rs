@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::super::client::{Origin, Subscriber};
-use super::super::consumers::Holder;
+use super::super::consumers::{Holder, Tag};
 use super::super::entry::{Entry, Held, Settlement};
 use super::super::letter::Reason;
 use super::super::rules::{Limit, Returns, Timeout, Turns};
@@ -28,10 +28,7 @@ impl<S: Subscriber> Queue<S> {
         now: Instant,
     ) {
         deliveries.sort_by_key(|held| {
-            let tag = self
-                .out
-                .get(&held.ticket)
-                .map(|out| out.holder.tag.as_ref());
+            let tag = self.out.get(&held.ticket).map(|out| &out.holder.tag);
             (tag, held.holder)
         });
         for same in deliveries.chunk_by(|one, other| one.holder == other.holder) {
@@ -74,7 +71,7 @@ impl<S: Subscriber> Queue<S> {
         had_consumers
     }
 
-    /// Removes deliveries: those of consumers before those of basic.get, each by age.
+    /// Removes deliveries: those of consumers by age, then those of basic.get, whose tags RabbitMQ sorts as texts.
     fn take_back(&mut self, matches: impl Fn(&Out) -> bool) -> Vec<Out> {
         let tickets = self.out.iter().filter(|(_, out)| matches(out));
         let tickets: Vec<u64> = tickets.map(|(ticket, _)| *ticket).collect();
@@ -82,7 +79,10 @@ impl<S: Subscriber> Queue<S> {
             .iter()
             .filter_map(|it| self.out.remove(it))
             .collect();
-        taken.sort_by_key(|out| (out.holder.tag.is_none(), out.holder.number));
+        taken.sort_by_cached_key(|out| match out.holder.tag {
+            Tag::Consumer(_) => (None, out.holder.number),
+            Tag::Get(tag) => (Some(tag.to_string()), out.holder.number),
+        });
         taken
     }
 
