@@ -8,6 +8,7 @@ use tokio::net::TcpListener;
 
 /// Prints the AMQP 0-9-1 frames between clients and a broker, without TLS.
 #[derive(Parser)]
+#[command(version)]
 struct Arguments {
     /// Host and port of the broker, as in localhost:5672.
     broker: String,

@@ -139,7 +139,7 @@ impl Side {
                     "time": now.as_secs_f64(), "connection": connection, "from": sender, "channel": channel,
                     "frame": frame.name(), "fields": frame.json(),
                 });
-                anstream::println!("{line}");
+                anstream::println!("{}", escaped(&line.to_string()));
             }
             Format::Text => {
                 let colour = match *sender {
@@ -154,6 +154,26 @@ impl Side {
             }
         }
     }
+}
+
+/// The same JSON, without what it allows in a string and a terminal would obey: DEL, C1 controls, the separators of
+/// lines and paragraphs, and the controls of the direction of writing.
+fn escaped(json: &str) -> String {
+    let mut out = String::with_capacity(json.len());
+    for char in json.chars() {
+        match char {
+            '\u{7f}'..='\u{9f}'
+            | '\u{61c}'
+            | '\u{200e}'
+            | '\u{200f}'
+            | '\u{2028}'..='\u{202e}'
+            | '\u{2066}'..='\u{2069}' => {
+                out.push_str(&format!("\\u{:04x}", u32::from(char)));
+            }
+            _ => out.push(char),
+        }
+    }
+    out
 }
 
 /// The time of day in UTC.

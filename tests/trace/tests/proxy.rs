@@ -114,3 +114,44 @@ async fn prints_json() {
     assert_eq!(header["fields"]["headers"]["note"], "it's \"hot\"");
     assert_eq!(body["fields"]["payload"], "it's thé");
 }
+
+#[tokio::test]
+async fn control_characters_are_escaped_and_none_is_dropped() {
+    const TEXT: &str = "\u{7f}\u{85}\u{9b}\u{61c}\u{200f}\u{202e}\u{2066}\x1b[2J";
+    let message = || Message::new(TEXT).header(TEXT, TEXT).message_id(TEXT);
+    let (json, text) = (
+        trace(&["--json"], message()).await,
+        trace(&[], message()).await,
+    );
+    for line in json.iter().chain(&text) {
+        assert!(
+            line.bytes().all(|it| (b' '..=b'~').contains(&it)),
+            "{line:?}"
+        );
+    }
+    let frame = |name: &str| {
+        let mut frames = json
+            .iter()
+            .map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
+        frames.find(|frame| frame["frame"] == name).unwrap()
+    };
+    assert_eq!(frame("header")["fields"]["headers"][TEXT], TEXT);
+    assert_eq!(frame("body")["fields"]["payload"], TEXT);
+    let escaped = r"\u{7f}\u{85}\u{9b}\u{61c}\u{200f}\u{202e}\u{2066}\u{1b}[2J";
+    assert_eq!(text.concat().matches(escaped).count(), 4, "{text:#?}");
+}
+
+#[test]
+fn both_programs_tell_their_version() {
+    for (name, path) in [
+        ("amqp-trace", env!("CARGO_BIN_EXE_amqp-trace")),
+        ("amqp-decode", env!("CARGO_BIN_EXE_amqp-decode")),
+    ] {
+        let output = Command::new(path).arg("--version").output().unwrap();
+        assert!(output.status.success());
+        assert_eq!(
+            output.stdout,
+            format!("{name} {}\n", env!("CARGO_PKG_VERSION")).as_bytes()
+        );
+    }
+}

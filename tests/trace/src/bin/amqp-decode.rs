@@ -21,6 +21,7 @@ use thiserror::Error;
 
 /// Prints a recorded AMQP 0-9-1 byte stream of one direction, a line a frame.
 #[derive(Parser)]
+#[command(name = "amqp-decode", version)]
 pub(crate) struct Arguments {
     /// The recording; standard input if there is none.
     file: Option<PathBuf>,
