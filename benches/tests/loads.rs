@@ -243,3 +243,32 @@ async fn the_floor_does_not_take_the_end_of_a_connection_for_an_ack() {
     assert!(floor.publish("", "k", b"hi").await.is_err());
     broker.join().unwrap();
 }
+
+#[test]
+fn every_program_tells_its_version() {
+    for program in [
+        env!("CARGO_BIN_EXE_codec-load"),
+        env!("CARGO_BIN_EXE_load-amqp-client"),
+        env!("CARGO_BIN_EXE_load-floor"),
+        env!("CARGO_BIN_EXE_load-publisher"),
+        env!("CARGO_BIN_EXE_load-socket"),
+        env!("CARGO_BIN_EXE_null-broker"),
+        env!("CARGO_BIN_EXE_scale-load"),
+        #[cfg(feature = "peers")]
+        env!("CARGO_BIN_EXE_load-amqprs"),
+        #[cfg(feature = "peers")]
+        env!("CARGO_BIN_EXE_load-lapin"),
+        #[cfg(feature = "peers")]
+        env!("CARGO_BIN_EXE_side-by-side"),
+    ] {
+        let output = std::process::Command::new(program)
+            .arg("--version")
+            .output()
+            .unwrap();
+        let version = concat!("amqp-benches ", env!("CARGO_PKG_VERSION"), "\n");
+        assert!(
+            output.status.success() && output.stdout == version.as_bytes(),
+            "{program}: {output:?}"
+        );
+    }
+}

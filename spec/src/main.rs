@@ -3,6 +3,7 @@
 
 use std::error::Error;
 use std::fs;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -12,8 +13,12 @@ fn main() -> ExitCode {
     let check = match std::env::args().skip(1).collect::<Vec<_>>().as_slice() {
         [] => false,
         [option] if option == "--check" => true,
+        [option] if option == "--version" => {
+            let printed = writeln!(io::stdout(), "amqp-spec {}", env!("CARGO_PKG_VERSION"));
+            return printed.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+        }
         _ => {
-            eprintln!("usage: cargo run -p amqp-spec [-- --check]");
+            eprintln!("usage: cargo run -p amqp-spec [-- --check | --version]");
             return ExitCode::from(2);
         }
     };

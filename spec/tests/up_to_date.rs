@@ -68,3 +68,14 @@ fn the_dictionary_is_what_the_data_gives() -> Result<(), Box<dyn Error>> {
     }
     Ok(())
 }
+
+#[test]
+fn the_program_tells_its_version() {
+    let mut program = std::process::Command::new(env!("CARGO_BIN_EXE_amqp-spec"));
+    let output = program.arg("--version").output().expect("the program runs");
+    assert!(output.status.success());
+    assert_eq!(
+        output.stdout,
+        concat!("amqp-spec ", env!("CARGO_PKG_VERSION"), "\n").as_bytes()
+    );
+}

@@ -1,6 +1,17 @@
 //! Functions that several examples use.
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
 
+/// Prints the version and ends the program, if its first argument is `--version`.
+pub fn answer_version() {
+    if std::env::args_os()
+        .nth(1)
+        .is_some_and(|it| it == "--version")
+    {
+        println!("amqp-examples {}", env!("CARGO_PKG_VERSION"));
+        std::process::exit(0);
+    }
+}
+
 /// Marks a step at which a test can kill the program. If the environment variable `STOP_AT` names this step, the
 /// program prints the name and blocks until it is killed.
 pub fn step(name: &str) {

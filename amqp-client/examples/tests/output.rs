@@ -209,3 +209,25 @@ async fn service() {
     drop(broker);
     while http(address, "GET /health", "").starts_with("HTTP/1.1 200") {}
 }
+
+#[test]
+fn every_program_tells_its_version() {
+    for program in [
+        env!("CARGO_BIN_EXE_idempotent"),
+        env!("CARGO_BIN_EXE_lab_duplicate"),
+        env!("CARGO_BIN_EXE_lab_slow_broker"),
+        env!("CARGO_BIN_EXE_lab_timeout"),
+        env!("CARGO_BIN_EXE_lab_unroutable"),
+        env!("CARGO_BIN_EXE_outbox"),
+        env!("CARGO_BIN_EXE_parked"),
+        env!("CARGO_BIN_EXE_publisher"),
+        env!("CARGO_BIN_EXE_retries"),
+        env!("CARGO_BIN_EXE_service"),
+        env!("CARGO_BIN_EXE_worker"),
+    ] {
+        assert_eq!(
+            run(program, &["--version"]),
+            [concat!("amqp-examples ", env!("CARGO_PKG_VERSION"))]
+        );
+    }
+}

@@ -14,6 +14,7 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// Codes frames.
 #[derive(Parser)]
+#[command(version)]
 struct Options {
     /// Who does it.
     #[arg(long, value_enum)]

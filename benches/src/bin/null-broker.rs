@@ -11,6 +11,7 @@ use clap::Parser;
 
 /// A broker that keeps nothing, acks everything and delivers made-up messages.
 #[derive(Parser)]
+#[command(version)]
 struct Options {
     /// Publishes per ack; more than one are acked with `multiple`.
     #[arg(long, default_value_t = 1)]

@@ -10,6 +10,7 @@ use clap::{Parser, Subcommand};
 
 /// Many channels, or many connections.
 #[derive(Parser)]
+#[command(version)]
 struct Options {
     #[command(subcommand)]
     load: Load,

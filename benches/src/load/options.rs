@@ -10,6 +10,7 @@ use crate::workload::{self, Kind};
 
 /// Does one kind of work with one client, checks all of it, and prints as a line of JSON what it cost.
 #[derive(Debug, Clone, Parser)]
+#[command(version)]
 pub struct Options {
     /// What is done.
     #[arg(value_enum)]

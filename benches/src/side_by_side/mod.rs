@@ -25,6 +25,7 @@ use crate::measure::{self, CallCounter};
 
 /// Compares amqp-client and amqp-codec with their peers. Fails where a target is not reached.
 #[derive(Debug, Clone, Parser)]
+#[command(version)]
 pub struct Options {
     /// What to measure; all of it unless said.
     #[arg(value_enum)]

@@ -14,6 +14,7 @@ use rusqlite::Connection;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    amqp_examples::answer_version();
     let mut database = Connection::open("billing.db")?;
     database.execute_batch(
         "PRAGMA journal_mode = WAL;

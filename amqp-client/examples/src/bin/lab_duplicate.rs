@@ -10,6 +10,7 @@ use amqp_client::{Client, Consume, Message};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    amqp_examples::answer_version();
     let broker = Broker::start().await?;
     broker.queue("orders").declare();
     let client = Client::connect(broker.url()).await?;

@@ -11,6 +11,7 @@ use futures_util::{StreamExt, stream};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    amqp_examples::answer_version();
     let count = std::env::args()
         .nth(1)
         .map_or(Ok(1_000_000), |count| count.parse())?;

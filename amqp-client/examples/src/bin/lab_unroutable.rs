@@ -10,6 +10,7 @@ use amqp_client::{
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    amqp_examples::answer_version();
     let broker = Broker::start().await?;
     let client = Client::connect(broker.url()).await?;
     let topology = Topology::new()

@@ -22,6 +22,7 @@ use rusqlite::{Connection, params};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    amqp_examples::answer_version();
     let mut database = open()?;
     for item in std::env::args().skip(1) {
         take_order(&mut database, &item)?;

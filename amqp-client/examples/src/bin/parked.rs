@@ -14,6 +14,7 @@ const MOST: usize = 1000;
 
 #[tokio::main]
 async fn main() -> ExitCode {
+    amqp_examples::answer_version();
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let result = match (std::env::var("AMQP_URL"), &arguments[..]) {
         (Ok(url), [queue]) if !queue.starts_with("--") => list(&url, queue).await,

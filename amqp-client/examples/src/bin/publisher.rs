@@ -6,6 +6,7 @@ use amqp_client::{Client, Message, QueueDeclare, Topology};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    amqp_examples::answer_version();
     let client = Client::connect(amqp_examples::broker().await?).await?;
     let jobs = QueueDeclare::new("jobs").durable();
     client.declare(Topology::new().queue(jobs)).await?;

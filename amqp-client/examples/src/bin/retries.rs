@@ -12,6 +12,7 @@ use amqp_client::{Client, Consume, Message, QueueDeclare, Topology};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    amqp_examples::answer_version();
     let client = Client::connect(amqp_examples::broker().await?).await?;
     let topology = Topology::new()
         .queue(QueueDeclare::new("orders").durable())

@@ -25,6 +25,7 @@ struct Service {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    amqp_examples::answer_version();
     // Install the metrics recorder first, because the client looks for a recorder when it connects.
     let metrics = PrometheusBuilder::new().install_recorder()?;
     let recorder = metrics.clone();

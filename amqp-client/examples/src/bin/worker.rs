@@ -19,6 +19,7 @@ async fn work(job: Arc<Delivery>) -> Result<(), Box<dyn Error + Send + Sync>> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    amqp_examples::answer_version();
     // Once this handler is installed, SIGTERM no longer terminates the program immediately.
     let mut terminate = signal(SignalKind::terminate())?;
     let client = Client::connect(amqp_examples::broker().await?).await?;
