@@ -1,8 +1,11 @@
 //! The command line.
 
+mod progress;
+mod text;
+
 use std::cell::Cell;
 use std::fs::OpenOptions;
-use std::io::{self, IsTerminal as _, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::rc::Rc;
@@ -10,18 +13,21 @@ use std::time::Instant;
 
 use clap::{Args, Parser, Subcommand};
 use globset::{Glob, GlobSet, GlobSetBuilder};
-use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::check::{Check, Level};
 use crate::checks;
 use crate::control::Control;
-use crate::incident::Incident;
+use crate::escape;
 use crate::preflight::preflight;
 use crate::profile::Profile;
 use crate::report::{self, CheckResult, Report};
 use crate::runner::{self, BROKER_GONE, Options, UNDER_WAY};
 use crate::target::{Target, TargetError};
-use crate::verdict::Verdict;
+
+use progress::Progress;
+
+/// The environment variable with the password for a URL that has none.
+const PASSWORD: &str = "AMQP_CONFORMANCE_PASSWORD";
 
 /// Holds an AMQP 0-9-1 broker against the specification.
 ///
@@ -67,7 +73,7 @@ enum Command {
 
 #[derive(Debug, Args)]
 struct RunArguments {
-    /// The broker.
+    /// The broker. Without a password in the URL, it is that in the variable AMQP_CONFORMANCE_PASSWORD, or guest.
     #[arg(
         long,
         value_name = "URL",
@@ -122,8 +128,8 @@ struct RunArguments {
     /// Writes the results as JUnit's XML.
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
-    /// Writes all that was sent and received, a file for each check: DIRECTORY/group/name.txt. Of failures it is shown
-    /// anyway.
+    /// Writes all that was sent and received, a file for each check: DIRECTORY/group/name.txt. Of failures the end is
+    /// shown anyway.
     #[arg(long, value_name = "DIRECTORY")]
     transcripts: Option<PathBuf>,
     /// Shows each deviation too, not only what counts.
@@ -210,7 +216,7 @@ pub async fn main(
         Some(Command::Document { output }) => document(output.as_deref(), out),
     };
     done.unwrap_or_else(|complaint| {
-        eprintln!("error: {}", complaint.text);
+        eprintln!("error: {}", escape::lines(&complaint.text));
         complaint.status
     })
 }
@@ -291,10 +297,13 @@ async fn check(
             "all these checks hurt a broker which others use: --hurt runs them",
         ));
     }
-    let target = Target::parse(&arguments.url).map_err(|error| match error {
-        TargetError::Host { .. } => Complaint::unfit(error),
-        error => Complaint::usage(error),
-    })?;
+    let target =
+        Target::parse_with(&arguments.url, std::env::var(PASSWORD).ok()).map_err(|error| {
+            match error {
+                TargetError::Host { .. } => Complaint::unfit(error),
+                error => Complaint::usage(error),
+            }
+        })?;
     prepare_files(arguments, &checks)?;
     let broker = preflight(&target, arguments.timeout_factor)
         .await
@@ -312,7 +321,10 @@ async fn check(
     let report = run(arguments, &plan, &target, checks, broker.name, &options).await?;
     // A disk may be full: that costs the file, not the report.
     let written = write_files(arguments, &report);
-    say(out, &text(arguments, &report, left_out.len()))?;
+    say(
+        out,
+        &text::text(arguments, &target, &report, left_out.len()),
+    )?;
     written?;
     Ok(status(&report))
 }
@@ -358,7 +370,7 @@ fn prepare_files(arguments: &RunArguments, checks: &[Check]) -> Result<(), Compl
 /// A file that cannot be written does not cost the others.
 fn write_files(arguments: &RunArguments, report: &Report) -> Result<(), Complaint> {
     let json = arguments.json.as_deref().map(|path| {
-        let json = serde_json::to_vec_pretty(report);
+        let json = serde_json::to_string_pretty(report).map(|it| escape::json(&it));
         write(path, json.map_err(|error| Complaint::file(path, error))?)
     });
     let junit = arguments.junit.as_deref().map(|path| {
@@ -369,6 +381,9 @@ fn write_files(arguments: &RunArguments, report: &Report) -> Result<(), Complain
         report.results.iter().try_for_each(|result| {
             let chopped = if result.chopped { ".chopped" } else { "" };
             let path = directory.join(format!("{}{chopped}.txt", result.check));
+            // The cause of a failure can be in a group that was not selected.
+            let group = directory.join(result.group());
+            std::fs::create_dir_all(&group).map_err(|error| Complaint::file(&group, error))?;
             write(&path, report::failure(result))
         })
     });
@@ -427,23 +442,18 @@ async fn run(
     broker: String,
     options: &Options,
 ) -> Result<Report, Complaint> {
-    let count = runner::count(&checks, options);
-    let bar = progress(count);
+    let strict = arguments.strict;
+    let progress = Progress::new(runner::count(&checks, options), strict);
     let began = Instant::now();
     let profile = plan.profile.as_ref();
-    let strict = arguments.strict;
     let run = runner::run(checks, target, profile, options, |result| {
-        if result.verdict.fails(strict) {
-            bar.println(format!("{}: {}", result.verdict, result.check));
-        }
-        bar.inc(1);
+        progress.add(result)
     });
     let found = tokio::select! {
-        found = run => Ok(found),
-        error = interrupt(&options.interrupted) => Err(error),
+        found = run => found,
+        error = interrupt(&options.interrupted) => return Err(error),
+        never = progress.tick() => match never {},
     };
-    bar.finish_and_clear();
-    let found = found?;
     Ok(Report {
         broker,
         target: target.to_string(),
@@ -483,75 +493,4 @@ async fn asked_for_the_end() -> io::Result<()> {
     }
     #[cfg(not(unix))]
     tokio::signal::ctrl_c().await
-}
-
-/// On a terminal alone.
-fn progress(checks: usize) -> ProgressBar {
-    if !std::io::stderr().is_terminal() {
-        return ProgressBar::hidden();
-    }
-    let style = ProgressStyle::with_template("{bar:40} {pos}/{len} checks, {elapsed}")
-        .unwrap_or_else(|_| ProgressStyle::default_bar());
-    ProgressBar::new(checks as u64).with_style(style)
-}
-
-/// The report for people.
-fn text(arguments: &RunArguments, report: &Report, left_out: usize) -> String {
-    let mut lines = vec![
-        format!("{} at {}\n", report.broker, report.target),
-        format!("{}\n", report::table(report)),
-    ];
-    let shown = |verdict: Verdict| match verdict {
-        Verdict::Passed | Verdict::NotRun => false,
-        verdict => arguments.verbose || verdict.fails(report.strict),
-    };
-    let results = report.results.iter();
-    lines.extend(report::causes(results.filter(|it| shown(it.verdict))));
-    let deviates = |it: &&CheckResult| it.expected.is_some() && !shown(it.verdict);
-    let hidden = report.results.iter().filter(deviates).count();
-    if hidden > 0 {
-        lines.push(format!(
-            "not shown: {hidden} deviations that do not count; --verbose shows them"
-        ));
-    }
-    lines.extend(report.incidents.iter().map(Incident::to_string));
-    let unknown = |it: &Incident| it.culprits.is_empty() && !it.cleared;
-    if report.incidents.iter().any(unknown) {
-        if arguments.restart.is_none() {
-            lines.push("--restart COMMAND finds out which check it was".to_owned());
-        }
-        if arguments.jobs > 1 {
-            lines.push("--jobs 1 leaves fewer checks that can have done it".to_owned());
-        }
-    }
-    let reasons = report.not_run_by_reason().into_iter();
-    lines.extend(
-        reasons.map(|(why, checks)| format!("not run: {checks} checks, for this reason: {why}")),
-    );
-    if left_out > 0 {
-        lines.push(format!(
-            "left out: {left_out} checks that hurt a broker which others use; --hurt runs them"
-        ));
-    }
-    lines.push(format!(
-        "connections and channels ended: {}",
-        report.closings()
-    ));
-    let not_run = report.not_run().count();
-    let against = match &report.profile {
-        Some(profile) => format!("the profile {profile}"),
-        None => "the specification alone".to_owned(),
-    };
-    // Otherwise the exit status would surprise where all checks pass.
-    let lost = match lost_without_cause(report) {
-        true => "; the run fails because the broker was lost, and no check is known to cause that",
-        false => "",
-    };
-    lines.push(format!(
-        "{} checks against {against} in {:.1} s: {} do not pass{lost}\n",
-        report.results.len() - not_run,
-        report.seconds,
-        report.failures().count() - not_run
-    ));
-    lines.join("\n")
 }

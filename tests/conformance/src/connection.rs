@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use amqp_codec::basic::Properties;
 use amqp_codec::{
-    MethodFields, OwnedFrame, OwnedMethod, ProtocolHeader, RawFrame, ReplyCode, basic, channel,
-    connection, content as codec, frame,
+    MethodFields, MethodId, OwnedFrame, OwnedMethod, ProtocolHeader, RawFrame, ReplyCode, basic,
+    channel, connection, content as codec, frame,
 };
 
 use crate::ending::Ending;
@@ -34,6 +34,9 @@ pub const ASKS: basic::Qos = basic::Qos {
 
 /// Nobody tells when a broker is done with what it does by itself: it has to be asked again.
 const AGAIN: Duration = Duration::from_millis(10);
+
+/// An answer that is known not to come is waited for this fraction of the usual time.
+pub(crate) const BRIEF: u32 = 20;
 
 /// A connection to the broker, as raw as the check wants it.
 ///
@@ -61,6 +64,13 @@ impl Connection {
             open: false,
             opened: None,
         }
+    }
+
+    /// A connection that a check has left open.
+    pub(crate) fn reopened(wire: Wire, record: Rc<Record>) -> Self {
+        let mut connection = Self::new(wire, record);
+        connection.open = true;
+        connection
     }
 
     fn wire(&mut self) -> &mut Wire {
@@ -218,6 +228,22 @@ impl Connection {
         event
     }
 
+    /// As [`next_on`](Self::next_on), but waits only briefly if the run has shown that the broker does not give this
+    /// answer.
+    async fn answer_on(&mut self, channel: u16, answer: MethodId) -> Event {
+        let Some(basic) = self.record.usage.unanswered(answer) else {
+            return self.next_on(channel).await;
+        };
+        let patience = self.patience();
+        self.set_patience(patience / BRIEF);
+        let event = self.next_on(channel).await;
+        self.set_patience(patience);
+        if matches!(event, Event::Silence(_) | Event::Elsewhere(_)) {
+            self.record.usage.cut_short(basic);
+        }
+        event
+    }
+
     /// Keeps the books about endings.
     fn watch(&mut self, event: &Event) {
         let wrong = |code: ReplyCode| Ending::WrongCode(code.0);
@@ -249,7 +275,7 @@ impl Connection {
     /// # Errors
     /// Something else comes, or nothing.
     pub async fn expect<M: OwnedMethod>(&mut self, channel: u16) -> Result<M, Failure> {
-        let event = self.next_on(channel).await;
+        let event = self.answer_on(channel, M::ID).await;
         verify::method(&event, channel)
     }
 
@@ -272,7 +298,7 @@ impl Connection {
     /// The channel or the connection ends before it, or nothing comes.
     pub async fn skip_to<M: OwnedMethod>(&mut self, channel: u16) -> Result<M, Failure> {
         loop {
-            let event = self.next_on(channel).await;
+            let event = self.answer_on(channel, M::ID).await;
             match &event {
                 Event::Frame(frame) if event.typed::<M>().is_none() && !is_close(frame) => {}
                 _ => return verify::method(&event, channel),

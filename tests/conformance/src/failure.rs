@@ -5,6 +5,7 @@ use std::fmt;
 use amqp_codec::{EncodeError, TooLong};
 
 use crate::event::{END, Event, SILENCE};
+use crate::incident::Lost;
 
 /// What is [found](Failure::found) of a check that does not end in time.
 pub const TIMEOUT: &str = "timeout";
@@ -14,8 +15,11 @@ pub const NOT_READ: &str = "bytes not read";
 pub const NO_CONNECTION: &str = "no connection";
 /// What is [found](Failure::found) when nobody listens.
 pub const REFUSED: &str = "connection refused";
-/// What is [found](Failure::found) of a check that passes, but cannot be cleaned up after.
+/// What older results and profiles have as [found](Failure::found) of a check that could not be cleaned up after. Such
+/// a fault has a result of its own now.
 pub const NOT_CLEANED_UP: &str = "not cleaned up";
+/// What is expected where the broker did not survive.
+pub(crate) const GOES_ON: &str = "a broker that goes on";
 
 /// What was expected, and what came.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -78,6 +82,15 @@ impl Failure {
         }
     }
 
+    /// The broker did not survive; `seen` is how that showed.
+    pub(crate) fn fatal(lost: Lost, seen: Option<Self>) -> Self {
+        Self {
+            kind: FailureKind::Fatal,
+            detail: seen.map(|it| it.to_string()),
+            ..Self::new(GOES_ON, lost)
+        }
+    }
+
     /// A refusal of what a broker need not have counts as unimplemented, whichever code it has.
     #[must_use]
     pub fn refusal_is_unimplemented(self) -> Self {
@@ -103,15 +116,7 @@ impl Failure {
 
     /// Whether this is what a check sees of a broker that went down, or that does not answer anybody any more.
     pub(crate) fn may_be_the_end(&self) -> bool {
-        const SIGNS: [&str; 7] = [
-            SILENCE,
-            END,
-            TIMEOUT,
-            NOT_READ,
-            NO_CONNECTION,
-            REFUSED,
-            NOT_CLEANED_UP,
-        ];
+        const SIGNS: [&str; 6] = [SILENCE, END, TIMEOUT, NOT_READ, NO_CONNECTION, REFUSED];
         SIGNS.contains(&self.found.as_str())
     }
 

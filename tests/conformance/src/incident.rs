@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::report::text::some_of;
+
 /// How a broker is lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -51,7 +53,7 @@ impl fmt::Display for Incident {
         ];
         for (when, checks) in suspects {
             if !checks.is_empty() {
-                write!(f, "; {when}: {}", checks.join(", "))?;
+                write!(f, "; {when}: {}", some_of(checks))?;
             }
         }
         match self.culprits.as_slice() {
@@ -60,7 +62,7 @@ impl fmt::Display for Incident {
             culprits => write!(
                 f,
                 "; by itself each of these does it: {}",
-                culprits.join(", ")
+                some_of(culprits)
             )?,
         }
         match &self.not_restarted {

@@ -7,6 +7,7 @@
 //!   connections and channels ended.
 //! - [`runner`] and [`preflight`]: run them; [`report`] what was found; [`incident`] when the broker did not survive it.
 
+mod basics;
 pub mod check;
 pub mod checks;
 pub mod cli;
@@ -14,6 +15,7 @@ pub mod connection;
 pub mod context;
 pub mod control;
 pub mod ending;
+mod escape;
 pub mod event;
 pub mod failure;
 pub mod incident;

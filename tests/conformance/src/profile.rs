@@ -6,6 +6,8 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::check::Check;
+use crate::escape;
+use crate::runner::Action;
 
 /// The known deviations of a broker.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -33,7 +35,9 @@ pub struct Deviation {
 impl Deviation {
     /// Whether this is what the broker is known to do instead.
     pub fn covers(&self, found: &str) -> bool {
-        self.instead.iter().any(|it| it == found)
+        self.instead
+            .iter()
+            .any(|it| it == found || *it == escape::line(found))
     }
 }
 
@@ -131,7 +135,11 @@ impl Profile {
         for deviation in &profile.deviation {
             let name = name.to_owned();
             let check = deviation.check.clone();
-            if !checks.iter().any(|it| it.name == check) {
+            let mut names = checks
+                .iter()
+                .map(|it| it.name)
+                .chain(Action::ALL.map(Action::name));
+            if !names.any(|it| it == check) {
                 return Err(ProfileError::UnknownCheck { name, check });
             }
             if seen.insert(&deviation.check, ()).is_some() {

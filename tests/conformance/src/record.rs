@@ -5,11 +5,13 @@ use std::fmt::Write as _;
 use std::rc::Rc;
 use std::time::Instant;
 
-use amqp_codec::{Limits, OwnedFrame, ProtocolHeader, ShortStr, queue};
+use amqp_codec::{Limits, Method, OwnedFrame, ProtocolHeader, ShortStr};
 use bytes::{Bytes, BytesMut};
 
+use crate::basics::Usage;
 use crate::ending::{Ended, Ending};
 use crate::event::Event;
+use crate::failure::Failure;
 use crate::wire::Wire;
 
 /// What the context and the connections of one check write down while it runs. The runner has it too, so that it
@@ -24,6 +26,7 @@ pub(crate) struct Record {
     reached: Cell<bool>,
     endings: RefCell<Vec<Ended>>,
     observed: RefCell<Option<String>>,
+    pub(crate) usage: Usage,
     /// What to delete when the check is over.
     pub(crate) leftovers: RefCell<Vec<Leftover>>,
     /// Connections that the check gave up while they were open.
@@ -50,7 +53,7 @@ impl Life {
 }
 
 /// Something declared that outlives the connection.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Leftover {
     Queue(ShortStr<'static>),
     Exchange(ShortStr<'static>),
@@ -77,6 +80,7 @@ impl Record {
             reached: Cell::new(false),
             endings: RefCell::default(),
             observed: RefCell::default(),
+            usage: Usage::default(),
             leftovers: RefCell::default(),
             open: RefCell::default(),
         }
@@ -97,8 +101,14 @@ impl Record {
         self.reached.get()
     }
 
-    pub(crate) fn sent(&self, connection: usize, bytes: &Bytes) {
+    /// These bytes are about to be sent. Fails if the broker is known not to survive them.
+    pub(crate) fn sent(&self, connection: usize, bytes: &Bytes) -> Result<(), Failure> {
         let (frames, rest) = frames(bytes);
+        for frame in &frames {
+            if let Some(method) = frame.method() {
+                self.usage.sends(connection, frame.channel, &method)?;
+            }
+        }
         for frame in frames {
             self.line(connection, '>', &Event::Frame(frame));
         }
@@ -111,14 +121,17 @@ impl Record {
                 self.line(connection, '>', &text);
             }
         }
+        Ok(())
     }
 
     pub(crate) fn received(&self, connection: usize, event: &Event) {
-        if matches!(event, Event::Frame(_)) {
+        if let Event::Frame(frame) = event {
             let now = Instant::now();
             self.life.spoke.set(now);
-            if event.typed::<queue::DeclareOk>().is_some() {
-                self.life.served.set(now);
+            match frame.method() {
+                Some(Method::QueueDeclareOk(_)) => self.life.served.set(now),
+                Some(method) => self.usage.passes(connection, frame.channel, &method),
+                None => {}
             }
         }
         self.line(connection, '<', event);
@@ -245,11 +258,12 @@ mod tests {
     #[test]
     fn frames_are_told_apart_and_the_rest_is_shown() {
         let record = Record::new(Life::new());
-        record.sent(1, &Bytes::from_static(b"AMQP\0\0\x09\x01"));
-        record.sent(
-            1,
-            &Bytes::from_static(b"\x08\0\0\0\0\0\0\xce\x08\0\0\0\0\0\0\xcenothing"),
-        );
+        for bytes in [
+            &b"AMQP\0\0\x09\x01"[..],
+            b"\x08\0\0\0\0\0\0\xce\x08\0\0\0\0\0\0\xcenothing",
+        ] {
+            assert_eq!(record.sent(1, &Bytes::from_static(bytes)), Ok(()));
+        }
         let transcript = record.transcript();
         let lines: Vec<&str> = transcript
             .lines()

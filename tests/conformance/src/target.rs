@@ -3,7 +3,7 @@
 use std::net::{SocketAddr, ToSocketAddrs as _};
 
 use amqp_codec::ShortStr;
-use percent_encoding::percent_decode_str;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use url::{Host, Url};
 
 use crate::connection::Login;
@@ -58,6 +58,11 @@ impl Target {
     /// # Errors
     /// It is no such URL, or its host has no address.
     pub fn parse(url: &str) -> Result<Self, TargetError> {
+        Self::parse_with(url, None)
+    }
+
+    /// As [`parse`](Self::parse), with the password for a URL that has none.
+    pub(crate) fn parse_with(url: &str, password: Option<String>) -> Result<Self, TargetError> {
         let url = Url::parse(url)?;
         match url.scheme() {
             "amqp" => {}
@@ -75,7 +80,7 @@ impl Target {
             user => decode(user, "user")?,
         };
         let password = match url.password() {
-            None => "guest".to_owned(),
+            None => password.unwrap_or_else(|| "guest".to_owned()),
             Some(password) => decode(password, "password")?,
         };
         let vhost = match url.path().strip_prefix('/') {
@@ -111,6 +116,26 @@ impl Target {
     /// The address.
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// The URL without the password.
+    pub(crate) fn url(&self) -> String {
+        const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+        let (host, port) = self.shown.rsplit_once(':').unwrap_or_default();
+        let host = if host.contains(':') {
+            format!("[{host}]")
+        } else {
+            host.to_owned()
+        };
+        let user = percent_encode(self.user.as_bytes(), RESERVED);
+        format!(
+            "amqp://{user}@{host}:{port}/{}",
+            percent_encode(self.vhost.as_bytes(), RESERVED)
+        )
+    }
+
+    pub(crate) fn has_default_password(&self) -> bool {
+        self.password == "guest"
     }
 
     /// What a well-behaved client says in the handshake.
@@ -169,6 +194,9 @@ mod tests {
         ] {
             let expected = [address, user, password, vhost].map(str::to_owned);
             assert_eq!(<[String; 4]>::from(parsed(url)), expected, "{url}");
+            let again = Target::parse(url).expect("a URL").url();
+            let expected = [address, user, "guest", vhost].map(str::to_owned);
+            assert_eq!(<[String; 4]>::from(parsed(&again)), expected, "{again}");
         }
     }
 

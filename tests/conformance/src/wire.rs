@@ -97,7 +97,7 @@ impl Wire {
     /// Sends any bytes. That the other side is gone is no failure here; it is the next event.
     pub(crate) async fn send(&mut self, bytes: impl Into<Bytes>) -> Result<(), Failure> {
         let bytes = bytes.into();
-        self.record.sent(self.number, &bytes);
+        self.record.sent(self.number, &bytes)?;
         self.sent += 1;
         let chopped = match self.chop {
             Chop::Nothing => false,

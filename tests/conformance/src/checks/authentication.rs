@@ -57,7 +57,7 @@ pub(super) fn checks() -> Vec<Check> {
             }),
         check("authentication/no-tune-after-wrong-password")
             .must(
-                Spec("connection.start-ok.mechanism rule security"),
+                Text("2.2.4 The Connection Class"),
                 "who is refused does not get in by sending the rest of the handshake all the same",
             )
             .sends("PLAIN with a wrong password, connection.tune-ok and connection.open in one piece")

@@ -2,7 +2,7 @@
 
 use amqp_codec::{MethodFields, ReplyCode, ShortStr, basic};
 
-use super::steps::{self, comes_back};
+use super::steps::{self, comes_back, shared};
 use crate::check::Source::Spec;
 use crate::{Check, Connection, Context, Failure, check, ensure_eq, verify};
 
@@ -488,7 +488,8 @@ fn recover() -> Vec<Check> {
             .sends("a consumer with a message, not acknowledged; basic.recover without requeue")
             .expects("basic.recover-ok and the message, redelivered, in any order")
             .run(async |cx| {
-                let (mut client, queue) = filled(cx, &["1"]).await?;
+                let (mut client, queue) = shared(cx).await?;
+                client.publish(1, "", &queue, "1").await?;
                 client.consume(1, &queue, "only", false).await?;
                 client.expect_delivery(1).await?;
                 recovered(&mut client, false, &["1"]).await

@@ -3,7 +3,7 @@
 use amqp_codec::basic::Properties;
 use amqp_codec::{ReplyCode, ShortStr, basic, queue, short, table};
 
-use super::steps::{comes_back, delivered, filled};
+use super::steps::{comes_back, delivered, filled, shared};
 use crate::check::Source::{Spec, Text};
 use crate::{Check, Connection, Failure, check, ensure, ensure_eq, verify};
 
@@ -45,6 +45,14 @@ async fn cancel_consumer(
 
 fn consume() -> Vec<Check> {
     vec![
+        check("basic.consume/answered")
+            .must(Spec("basic.consume"), "basic.consume is answered by consume-ok")
+            .sends("basic.consume of an empty queue")
+            .expects("basic.consume-ok")
+            .run(async |cx| {
+                let (mut client, queue) = filled(cx, &[]).await?;
+                client.consume(1, &queue, "only", true).await
+            }),
         check("basic.consume/ok-before-the-first-delivery")
             .must(
                 Text("4.6 Content Synchronization"),
@@ -207,7 +215,7 @@ fn refusals() -> Vec<Check> {
             .sends("basic.consume twice with the same tag")
             .expects("connection.close 530")
             .run(async |cx| {
-                let (mut client, queue) = filled(cx, &[]).await?;
+                let (mut client, queue) = shared(cx).await?;
                 client.consume(1, &queue, "same", true).await?;
                 let consume = basic::Consume {
                     queue,
@@ -433,6 +441,16 @@ fn cancel() -> Vec<Check> {
                 client.send(1, cancel).await?;
                 cx.observe_answer(&client.next_on(1).await)
             }),
+        check("basic.cancel/answered")
+            .must(Spec("basic.cancel"), "basic.cancel is answered by cancel-ok")
+            .sends("basic.consume of an empty queue, basic.cancel")
+            .expects("basic.cancel-ok")
+            .run(async |cx| {
+                let (mut client, queue) = filled(cx, &[]).await?;
+                client.consume(1, &queue, "only", true).await?;
+                let cancel = basic::Cancel { consumer_tag: short!("only"), ..Default::default() };
+                client.call::<basic::CancelOk>(1, cancel).await.map(drop)
+            }),
         check("basic.cancel/tag-can-be-used-again")
             .must(Spec("basic.consume.consumer-tag"), "the tag of a cancelled consumer is free")
             .sends("basic.consume, basic.cancel, basic.consume with the same tag; a message")
@@ -522,6 +540,14 @@ fn qos() -> Vec<Check> {
                     bodies.push(next(&mut client, 1).await?.1);
                 }
                 ensure_eq("bodies", &bodies, &["1", "2", "3"])
+            }),
+        check("basic.qos/answered")
+            .must(Spec("basic.qos"), "basic.qos is answered by qos-ok")
+            .sends("basic.qos without a limit")
+            .expects("basic.qos-ok")
+            .run(async |cx| {
+                let mut client = cx.open_channel().await?;
+                client.barrier(1).await
             }),
         check("basic.qos/zero-is-no-limit")
             .rabbitmq("Consumer Prefetch", "a prefetch count of 0 is no limit: all messages are sent in advance")

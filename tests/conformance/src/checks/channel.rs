@@ -2,12 +2,20 @@
 
 use amqp_codec::{ReplyCode, ShortStr, basic, channel, frame, queue, short};
 
-use super::steps::ANY_HARD;
+use super::steps::{ANY_HARD, shared};
 use crate::check::Source::{Spec, Text};
 use crate::{Check, Connection, Failure, check, ensure, ensure_eq};
 
 pub(super) fn checks() -> Vec<Check> {
     vec![
+        check("channel.open/answered")
+            .must(Spec("channel.open"), "channel.open is answered by open-ok")
+            .sends("channel.open")
+            .expects("channel.open-ok")
+            .run(async |cx| {
+                let mut client = cx.open().await?;
+                client.open_channel(1).await
+            }),
         check("channel.open/twice")
             .must(
                 Spec("channel.open rule state"),
@@ -400,9 +408,7 @@ pub(super) fn checks() -> Vec<Check> {
             .sends("a consumer, channel.flow without active, a publish, channel.flow with active")
             .expects("flow-ok without active, nothing; then flow-ok with active, and the delivery")
             .run(async |cx| {
-                let queue = cx.name("stopped");
-                let mut client = cx.open_channel().await?;
-                client.declare_queue(1, &queue).await?;
+                let (mut client, queue) = shared(cx).await?;
                 client.consume(1, &queue, "consumer", true).await?;
                 let ok: channel::FlowOk = client.call(1, channel::Flow::default()).await?;
                 ensure_eq("active", &ok.active, &false)?;

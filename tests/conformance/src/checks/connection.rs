@@ -52,6 +52,20 @@ pub(super) fn checks() -> Vec<Check> {
                 }
                 client.close().await
             }),
+        check("connection.close/with-a-consumer-on-an-exclusive-queue")
+            .must(
+                Spec("connection.close"),
+                "a connection can be closed while it consumes from its exclusive queue, and the server goes on",
+            )
+            .sends("queue.declare exclusive, basic.consume, connection.close")
+            .expects("connection.close-ok, and a broker that serves others")
+            .run(async |cx| {
+                let queue = cx.name("consumed");
+                let mut client = cx.open_channel().await?;
+                client.declare_queue(1, &queue).await?;
+                client.consume(1, &queue, "only", true).await?;
+                client.close().await
+            }),
         check("connection.close/with-any-code-and-text")
             .must(
                 Spec("connection.close.reply-code"),

@@ -2,7 +2,7 @@
 
 use amqp_codec::{MethodFields, ReplyCode, ShortStr, basic, exchange, queue, short, table};
 
-use super::steps::ANY_REFUSAL;
+use super::steps::{ANY_REFUSAL, unless_none_is_transient};
 use crate::check::Source::{Spec, Text};
 use crate::verify::Codes;
 use crate::{Check, Connection, Failure, check, ensure, ensure_eq};
@@ -71,6 +71,44 @@ async fn redeclared_otherwise(
 
 fn declare() -> Vec<Check> {
     vec![
+        check("queue.declare/exclusive-answered")
+            .must(Spec("queue.declare.exclusive rule types"), "a server has exclusive queues")
+            .sends("queue.declare exclusive")
+            .expects("queue.declare-ok")
+            .run(async |cx| {
+                let mut client = cx.open_channel().await?;
+                client.declare_queue(1, cx.name("exclusive")).await.map(drop)
+            }),
+        check("queue.declare/durable-answered")
+            .must(Spec("queue.declare.durable rule types"), "a server has durable queues")
+            .sends("queue.declare durable, not exclusive")
+            .expects("queue.declare-ok")
+            .run(async |cx| {
+                let mut client = cx.open_channel().await?;
+                client.declare_shared_queue(1, cx.queue("durable")).await
+            }),
+        check("queue.declare/transient-answered")
+            .must(Spec("queue.declare.durable rule types"), "a server has transient queues")
+            .sends("queue.declare, neither durable nor exclusive")
+            .expects("queue.declare-ok; a refusal counts as unimplemented")
+            .run(async |cx| {
+                let mut client = cx.open_channel().await?;
+                let declared = client.call::<queue::DeclareOk>(1, a_queue(&cx.queue("transient"))).await;
+                declared.map(drop).map_err(Failure::refusal_is_unimplemented)
+            }),
+        check("queue.declare/passive-answered")
+            .must(
+                Spec("queue.declare.passive"),
+                "a passive declaration of a queue that exists is answered by declare-ok",
+            )
+            .sends("queue.declare exclusive, then passively")
+            .expects("queue.declare-ok both times")
+            .run(async |cx| {
+                let name = cx.name("there");
+                let mut client = cx.open_channel().await?;
+                client.declare_queue(1, &name).await?;
+                client.call::<queue::DeclareOk>(1, passive(&name)).await.map(drop)
+            }),
         check("queue.declare/answered-with-name-and-counts")
             .must(
                 Spec("queue.declare-ok"),
@@ -202,7 +240,8 @@ fn declare() -> Vec<Check> {
             .run(async |cx| {
                 let first = queue::Declare { durable: true, ..a_queue(&cx.queue("durable")) };
                 let second = queue::Declare { durable: false, ..first.clone() };
-                redeclared_otherwise(cx.open_channel().await?, first, second, ANY_REFUSAL).await
+                let refused = redeclared_otherwise(cx.open_channel().await?, first, second, ANY_REFUSAL).await;
+                unless_none_is_transient(cx, refused).await
             }),
         check("queue.declare/other-auto-delete-refused")
             .rabbitmq(
@@ -288,7 +327,8 @@ fn declare() -> Vec<Check> {
             .run(async |cx| {
                 let first = queue::Declare { durable: true, ..a_queue(&cx.queue("durable")) };
                 let second = queue::Declare { durable: false, no_wait: true, ..first.clone() };
-                redeclared_otherwise(cx.open_channel().await?, first, second, ANY_REFUSAL).await
+                let refused = redeclared_otherwise(cx.open_channel().await?, first, second, ANY_REFUSAL).await;
+                unless_none_is_transient(cx, refused).await
             }),
         check("queue/messages-in-order")
             .must(
@@ -345,7 +385,7 @@ fn lifetime() -> Vec<Check> {
             .run(async |cx| {
                 let name = cx.queue("auto");
                 let mut client = cx.open_channel().await?;
-                let declare = queue::Declare { auto_delete: true, ..a_queue(&name) };
+                let declare = queue::Declare { auto_delete: true, durable: true, ..a_queue(&name) };
                 client.call::<queue::DeclareOk>(1, declare).await?;
                 client.call::<queue::DeclareOk>(1, passive(&name)).await?;
                 for tag in ["one", "two"] {
@@ -369,7 +409,7 @@ fn lifetime() -> Vec<Check> {
                 let name = cx.queue("auto");
                 let mut client = cx.open_channel().await?;
                 client.open_channel(2).await?;
-                let declare = queue::Declare { auto_delete: true, ..a_queue(&name) };
+                let declare = queue::Declare { auto_delete: true, durable: true, ..a_queue(&name) };
                 client.call::<queue::DeclareOk>(1, declare).await?;
                 client.consume(2, &name, "only", true).await?;
                 client.close_channel(2).await?;
@@ -548,6 +588,17 @@ fn bind() -> Vec<Check> {
                     ..Default::default()
                 };
                 refused(&mut client, 1, bind, ReplyCode::ACCESS_REFUSED).await
+            }),
+        check("queue.bind/answered")
+            .must(Spec("queue.bind"), "queue.bind is answered by bind-ok")
+            .sends("queue.bind of a queue to a direct exchange")
+            .expects("queue.bind-ok")
+            .run(async |cx| {
+                let (exchange, queue) = (cx.exchange("direct"), cx.name("bound"));
+                let mut client = cx.open_channel().await?;
+                client.declare_exchange(1, &exchange, "direct").await?;
+                client.declare_queue(1, &queue).await?;
+                client.bind_queue(1, &queue, &exchange, "key").await
             }),
         check("queue.bind/twice-is-once")
             .must(

@@ -5,6 +5,7 @@ use std::time::Duration;
 use amqp_codec::basic::{self, Properties};
 use amqp_codec::{ReplyCode, ShortStr, Table, Value, queue, short, table};
 
+use super::steps::unless_none_is_transient;
 use crate::connection::Confirm;
 use crate::event::Content;
 use crate::{Check, Connection, Context, Failure, check, ensure_eq};
@@ -141,6 +142,7 @@ fn expiry() -> Vec<Check> {
                 let mut client = cx.open_channel().await?;
                 let declare = queue::Declare {
                     queue: queue.clone(),
+                    durable: true,
                     arguments: table! { "x-expires" => 200 },
                     ..Default::default()
                 };
@@ -542,24 +544,28 @@ fn refused() -> Vec<Check> {
                 "a quorum queue can be neither exclusive nor transient: 406",
             )
             .sends("queue.declare with x-queue-type quorum, exclusive and durable; then transient")
-            .expects("channel.close 406 both times")
+            .expects(
+                "channel.close 406 both times, or the second as any transient queue is refused",
+            )
             .run(async |cx| {
+                let quorum = |exclusive, durable| queue::Declare {
+                    queue: cx.queue("quorum"),
+                    exclusive,
+                    durable,
+                    arguments: table! { "x-queue-type" => "quorum" },
+                    ..Default::default()
+                };
                 let mut client = cx.open_channel().await?;
                 client.open_channel(2).await?;
-                for (channel, exclusive, durable) in [(1, true, true), (2, false, false)] {
-                    let declare = queue::Declare {
-                        queue: cx.queue("quorum"),
-                        exclusive,
-                        durable,
-                        arguments: table! { "x-queue-type" => "quorum" },
-                        ..Default::default()
-                    };
-                    client.send(channel, declare).await?;
-                    client
-                        .expect_channel_error(channel, ReplyCode::PRECONDITION_FAILED)
-                        .await?;
-                }
-                Ok(())
+                client.send(1, quorum(true, true)).await?;
+                client
+                    .expect_channel_error(1, ReplyCode::PRECONDITION_FAILED)
+                    .await?;
+                client.send(2, quorum(false, false)).await?;
+                let refused = client
+                    .expect_channel_error(2, ReplyCode::PRECONDITION_FAILED)
+                    .await;
+                unless_none_is_transient(cx, refused.map(drop)).await
             }),
     );
     checks.push(

@@ -332,7 +332,7 @@ fn topic() -> Vec<Check> {
         .iter()
         .map(|pattern| {
             check(pattern.name)
-                .must(Spec("exchange rule recommended-types"), pattern.rule)
+                .must(Text("3.1.3.3 The Topic Exchange Type"), pattern.rule)
                 .sends(pattern.sends)
                 .expects(pattern.expects)
                 .run(async move |cx| {
@@ -496,7 +496,7 @@ fn headers() -> Vec<Check> {
             let check = check(case.name);
             let check = match case.rabbitmq {
                 true => check.rabbitmq("Exchanges, Headers Exchange", case.rule),
-                false => check.must(Spec("exchange rule recommended-types"), case.rule),
+                false => check.must(Text("3.1.3.4 The Headers Exchange Type"), case.rule),
             };
             check
                 .sends(case.sends)

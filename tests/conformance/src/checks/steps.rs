@@ -6,6 +6,7 @@ use std::time::Duration;
 use amqp_codec::{ReplyCode, ShortStr, basic, connection, queue};
 
 use crate::event::END;
+use crate::failure::FailureKind;
 use crate::verify::Codes;
 use crate::{Connection, Context, Failure, ensure_eq};
 
@@ -179,4 +180,41 @@ pub(super) async fn filled(
         client.publish(1, "", &queue, body).await?;
     }
     Ok((client, queue))
+}
+
+/// A connection with channel 1 open, and an empty queue, for a check in which the broker may close the connection while
+/// it consumes. The queue is not exclusive: that the broker survives the end of such a one is another rule.
+pub(super) async fn shared(cx: &Context) -> Result<(Connection, ShortStr<'static>), Failure> {
+    let queue = cx.queue("shared");
+    let mut client = cx.open_channel().await?;
+    client.declare_shared_queue(1, &queue).await?;
+    Ok((client, queue))
+}
+
+/// The outcome of a check that has declared a transient queue only to have it refused. A broker that has no such queues
+/// at all may refuse it in any way.
+pub(super) async fn unless_none_is_transient(
+    cx: &Context,
+    outcome: Result<(), Failure>,
+) -> Result<(), Failure> {
+    let Err(failure) = outcome else {
+        return Ok(());
+    };
+    let declare = queue::Declare {
+        queue: cx.queue("transient"),
+        ..Default::default()
+    };
+    let declared = cx
+        .open_channel()
+        .await?
+        .call::<queue::DeclareOk>(1, declare)
+        .await;
+    match declared.map_err(Failure::refusal_is_unimplemented) {
+        Err(refusal)
+            if refusal.kind == FailureKind::Unimplemented && refusal.found == failure.found =>
+        {
+            Ok(())
+        }
+        _ => Err(failure),
+    }
 }

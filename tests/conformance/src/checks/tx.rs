@@ -26,6 +26,14 @@ async fn transactional(cx: &Context) -> Result<(Connection, ShortStr<'static>), 
 
 fn modes() -> Vec<Check> {
     vec![
+        check("tx.select/answered")
+            .must(Spec("tx.select"), "tx.select is answered by select-ok")
+            .sends("tx.select")
+            .expects("tx.select-ok")
+            .run(async |cx| {
+                let mut client = cx.open_channel().await?;
+                client.tx_select(1).await
+            }),
         check("tx.select/twice-is-fine")
             .must(
                 Spec("tx.select"),

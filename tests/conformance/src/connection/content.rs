@@ -1,7 +1,9 @@
 use std::collections::BTreeMap;
 
 use amqp_codec::basic::Properties;
-use amqp_codec::{Frame, Limits, Method, OwnedMethod, ShortStr, basic, confirm, frame, tx};
+use amqp_codec::{
+    Frame, Limits, Method, MethodId, OwnedMethod, ShortStr, basic, confirm, frame, tx,
+};
 use bytes::BytesMut;
 use tokio::time::{Instant, sleep};
 
@@ -127,7 +129,7 @@ impl Connection {
         get: basic::Get<'_>,
     ) -> Result<Option<Content<basic::GetOk<'static>>>, Failure> {
         self.send(channel, get).await?;
-        let event = self.next_on(channel).await;
+        let event = self.answer_on(channel, MethodId::BASIC_GET_OK).await;
         match event.method() {
             Some(Method::BasicGetEmpty(_)) => Ok(None),
             Some(Method::BasicGetOk(method)) => self.content_of(channel, method).await.map(Some),

@@ -3,6 +3,7 @@ use std::collections::BTreeMap;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::{CheckResult, Report, failure};
+use crate::escape;
 use crate::verdict::Verdict;
 
 /// Brokers by checks, as one page without anything from elsewhere. Each cell leads to what was found and the transcript.
@@ -30,7 +31,7 @@ pub fn matrix(reports: &[Report]) -> String {
             }
         }
     };
-    page.into_string()
+    escape::lines(&page.into_string())
 }
 
 const STYLE: &str = "

@@ -3,6 +3,7 @@ use std::time::Duration;
 use quick_junit::{NonSuccessKind, TestCase, TestCaseStatus, TestSuite};
 
 use super::{CheckResult, Report, failure};
+use crate::escape;
 use crate::verdict::Verdict;
 
 /// The report as JUnit's XML: a suite for each group. What is no failure and no pass either counts as skipped, and says
@@ -11,7 +12,7 @@ use crate::verdict::Verdict;
 /// # Errors
 /// The XML cannot be written.
 pub fn junit(report: &Report) -> Result<String, quick_junit::SerializeError> {
-    let mut whole = quick_junit::Report::new(report.broker.clone());
+    let mut whole = quick_junit::Report::new(escape::line(&report.broker));
     whole.set_time(Duration::from_secs_f64(report.seconds));
     for group in report.groups() {
         let mut suite = TestSuite::new(group.to_owned());
@@ -30,6 +31,8 @@ pub fn junit(report: &Report) -> Result<String, quick_junit::SerializeError> {
 
 fn case(result: &CheckResult, strict: bool) -> TestCase {
     let mut status = match result.verdict {
+        // Its cause has a failure of its own.
+        _ if result.needs().is_some() => TestCaseStatus::skipped(),
         Verdict::NotRun => TestCaseStatus::non_success(NonSuccessKind::Error),
         verdict if verdict.fails(strict) => TestCaseStatus::non_success(NonSuccessKind::Failure),
         Verdict::Passed | Verdict::Informational => TestCaseStatus::success(),

@@ -4,7 +4,7 @@ mod document;
 mod html;
 mod junit;
 mod profile;
-mod text;
+pub(crate) mod text;
 
 use std::collections::BTreeMap;
 
@@ -20,6 +20,11 @@ pub use html::matrix;
 pub use junit::junit;
 pub use profile::first_profile;
 pub use text::{causes, failure, table};
+
+/// What is found of a check that could not be set up begins with this. The name of the check that is to blame follows.
+const NEEDS: &str = "needs ";
+/// What is observed of a fault in teardown begins with this. The label of the check follows.
+pub(crate) const AFTER: &str = "in the teardown of ";
 
 /// What became of a check.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -70,6 +75,41 @@ impl CheckResult {
         label(&self.check, self.chopped)
     }
 
+    /// The check that is to blame, if this one could not be set up. Nothing is known about its own rule then.
+    pub fn needs(&self) -> Option<&str> {
+        let found = self.found.as_deref().filter(|_| self.expected.is_none());
+        found?.strip_prefix(NEEDS)
+    }
+
+    /// The check could not be set up. That fails a run no more than its cause does.
+    pub(crate) fn blame(&mut self, culprit: &Self) {
+        self.verdict = match culprit.verdict.fails(false) {
+            true => Verdict::NotRun,
+            false => culprit.verdict,
+        };
+        self.detail = self
+            .expected
+            .take()
+            .zip(self.found.take())
+            .map(|(expected, found)| format!("expected {expected}, found {found}"));
+        self.found = Some(format!("{NEEDS}{}", culprit.check));
+        (self.observed, self.reason, self.instead) = (None, None, None);
+    }
+
+    /// The check that has this result, and whether it is chopped. For a fault in teardown, the check before it.
+    pub(crate) fn repeated_by(&self) -> (&str, bool) {
+        match self
+            .observed
+            .as_deref()
+            .and_then(|it| it.strip_prefix(AFTER))
+        {
+            Some(label) => label
+                .split_once(' ')
+                .map_or((label, false), |(name, _)| (name, true)),
+            None => (&self.check, self.chopped),
+        }
+    }
+
     /// What was found, in a line; empty for a check that passed.
     pub fn summary(&self) -> String {
         let found = self.found.as_ref().or(self.observed.as_ref());
@@ -80,7 +120,7 @@ impl CheckResult {
         if let Some(reason) = &self.reason {
             line.push_str(&format!(" ({reason})"));
         }
-        line
+        crate::escape::line(&line)
     }
 }
 

@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 
 use super::{CheckResult, Report};
+use crate::escape;
 use crate::profile::{Deviation, Profile};
 use crate::verdict::Verdict;
 
@@ -19,15 +20,21 @@ pub fn first_profile(report: &Report) -> Result<String, toml::ser::Error> {
         .into_values()
         .filter(|results| results.iter().all(|it| deviates(it)))
         .map(|results| deviation(&results));
-    toml::to_string(&Profile::new(report.broker.clone(), deviations.collect()))
+    toml::to_string(&Profile::new(
+        escape::line(&report.broker),
+        deviations.collect(),
+    ))
 }
 
 fn deviates(result: &CheckResult) -> bool {
-    result.found.is_some() && result.verdict != Verdict::NotRun
+    result.found.is_some() && result.verdict != Verdict::NotRun && result.needs().is_none()
 }
 
 fn deviation(results: &[&CheckResult]) -> Deviation {
-    let mut instead: Vec<String> = results.iter().filter_map(|it| it.found.clone()).collect();
+    let mut instead: Vec<String> = results
+        .iter()
+        .filter_map(|it| it.found.as_deref().map(escape::line))
+        .collect();
     instead.sort();
     instead.dedup();
     let first = results[0];
@@ -36,8 +43,8 @@ fn deviation(results: &[&CheckResult]) -> Deviation {
         check: first.check.clone(),
         instead,
         reason: match &first.reason {
-            Some(known) => known.clone(),
-            None => format!("to be looked into; expected {expected}"),
+            Some(known) => escape::lines(known),
+            None => escape::line(&format!("to be looked into; expected {expected}")),
         },
     }
 }

@@ -1,9 +1,12 @@
+use std::cmp::Reverse;
 use std::fmt::Write as _;
 
 use comfy_table::{CellAlignment, Table, presets};
 
 use super::{CheckResult, Report};
 use crate::check::Level;
+use crate::escape;
+use crate::failure::GOES_ON;
 use crate::verdict::Verdict;
 
 /// Verdicts by group, then by level.
@@ -39,17 +42,75 @@ fn row(name: &str, report: &Report, wanted: impl Fn(&CheckResult) -> bool) -> Ve
     row
 }
 
-/// Results by what they have in common, the most frequent first: one line about all of them, then all about the first.
-pub fn causes<'a>(results: impl Iterator<Item = &'a CheckResult>) -> Vec<String> {
-    let mut causes: Vec<Vec<&CheckResult>> = Vec::new();
-    for result in results {
-        match causes.iter_mut().find(|it| cause(it[0]) == cause(result)) {
-            Some(known) => known.push(result),
-            None => causes.push(vec![result]),
-        }
+/// The columns of the first screen, and of the details after it.
+const NARROW: usize = 120;
+const WIDE: usize = 160;
+/// How many causes fit the first screen.
+const CAUSES: usize = 7;
+/// How many checks are named in a list.
+const NAMES: usize = 5;
+/// How many lines of a transcript are shown, from its end.
+const TRANSCRIPT: usize = 20;
+
+/// Results that have the same cause.
+struct Cause<'a> {
+    /// The one that stands for the others comes first.
+    results: Vec<&'a CheckResult>,
+    /// The checks that could not be set up because of it.
+    blocked: Vec<&'a CheckResult>,
+}
+
+/// What the broker does not survive comes first, then what keeps other checks from running, then the most frequent.
+fn by_cause<'a>(results: impl Iterator<Item = &'a CheckResult>) -> Vec<Cause<'a>> {
+    let (blocked, own): (Vec<_>, Vec<_>) = results.partition(|it| it.needs().is_some());
+    let mut causes: Vec<Cause<'_>> = Vec::new();
+    for result in own {
+        let at = causes
+            .iter()
+            .position(|it| same_cause(it.results[0], result));
+        let at = at.unwrap_or_else(|| {
+            causes.push(Cause {
+                results: Vec::new(),
+                blocked: Vec::new(),
+            });
+            causes.len() - 1
+        });
+        let Cause {
+            results,
+            blocked: behind,
+        } = &mut causes[at];
+        let waits =
+            |it: &&&CheckResult| it.needs() == Some(&result.check) && it.chopped == result.chopped;
+        let first = behind.is_empty();
+        behind.extend(blocked.iter().filter(waits));
+        results.insert(
+            if first && !behind.is_empty() {
+                0
+            } else {
+                results.len()
+            },
+            result,
+        );
     }
-    causes.sort_by_key(|results| std::cmp::Reverse(results.len()));
-    causes.iter().map(|results| one_cause(results)).collect()
+    causes.sort_by_key(|it| {
+        let first = it.results[0];
+        Reverse((
+            is_fatal(first),
+            it.blocked.len(),
+            first.verdict.fails(false),
+            it.results.len(),
+        ))
+    });
+    causes
+}
+
+fn is_fatal(result: &CheckResult) -> bool {
+    result.expected.as_deref() == Some(GOES_ON)
+}
+
+/// Two crashes look alike, whatever their causes are.
+fn same_cause(one: &CheckResult, other: &CheckResult) -> bool {
+    cause(one) == cause(other) && (!is_fatal(one) || one.check == other.check)
 }
 
 /// On which channel something was expected makes no difference.
@@ -59,50 +120,164 @@ fn cause(result: &CheckResult) -> (Verdict, Option<&str>, Option<&str>) {
     (result.verdict, expected, result.found.as_deref())
 }
 
-fn one_cause(results: &[&CheckResult]) -> String {
-    let (verdict, expected, found) = cause(results[0]);
-    let first = failure(results[0]);
-    if results.len() == 1 {
-        return first;
+/// The distinct causes on one screen: three lines for each, of which the last is what `repeat` makes of its result.
+/// `unexplained` are lines of the same form about what has no result; they come first.
+pub(crate) fn overview<'a>(
+    unexplained: Option<[String; 3]>,
+    results: impl Iterator<Item = &'a CheckResult>,
+    repeat: impl Fn(&CheckResult) -> String,
+) -> String {
+    let entries = by_cause(results).into_iter().map(|it| {
+        let first = it.results[0];
+        let mut title = format!("{}: {}", first.verdict, first.label());
+        if it.results.len() > 1 {
+            let _ = write!(title, " and {} more", it.results.len() - 1);
+        }
+        if !it.blocked.is_empty() {
+            let _ = write!(title, "; {} more need it", it.blocked.len());
+        }
+        let what = match (cause(first), &first.observed) {
+            ((_, Some(expected), Some(found)), _) => format!("found {found}, expected {expected}"),
+            (_, Some(observed)) => observed.clone(),
+            _ => "it passes, against the profile".to_owned(),
+        };
+        [title, what, repeat(first)]
+    });
+    let entries: Vec<[String; 3]> = unexplained.into_iter().chain(entries).collect();
+    let mut out = String::new();
+    for (number, [title, what, command]) in (1..=CAUSES).zip(&entries) {
+        let _ = writeln!(out, "{}", cut(&format!("{number}. {title}"), NARROW));
+        let _ = writeln!(out, "{}", cut(&format!("   {what}"), NARROW));
+        let _ = writeln!(out, "   {}", escape::line(command));
     }
-    let names: Vec<String> = results.iter().map(|it| it.label()).collect();
-    let (expected, found) = (expected.unwrap_or("nothing"), found.unwrap_or("nothing"));
-    format!(
-        "{verdict}: {} checks expected {expected}, found {found}: {}\n{first}",
-        results.len(),
-        names.join(", ")
-    )
+    if entries.len() > CAUSES {
+        let _ = writeln!(out, "{} more causes are below.", entries.len() - CAUSES);
+    }
+    out
 }
 
-/// All about one result: rule, expectation, what came, transcript.
-pub fn failure(result: &CheckResult) -> String {
+/// Results by what they have in common, the worst first: one line about all of them, then all about the first, with the
+/// end of its transcript. Checks that could not be set up are named under the check that is to blame.
+pub fn causes<'a>(results: impl Iterator<Item = &'a CheckResult>) -> Vec<String> {
+    causes_with(results, |_| None)
+}
+
+/// As [`causes`], each with the command that repeats it.
+pub(crate) fn causes_with<'a>(
+    results: impl Iterator<Item = &'a CheckResult>,
+    repeat: impl Fn(&CheckResult) -> Option<String>,
+) -> Vec<String> {
+    let causes = by_cause(results);
+    causes
+        .iter()
+        .map(|it| one_cause(it, repeat(it.results[0])))
+        .collect()
+}
+
+fn one_cause(Cause { results, blocked }: &Cause<'_>, command: Option<String>) -> String {
+    let labels = |results: &[&CheckResult]| {
+        some_of(&results.iter().map(|it| it.label()).collect::<Vec<_>>())
+    };
+    let first = results[0];
+    let mut lines = Vec::new();
+    if results.len() > 1 {
+        let (verdict, expected, found) = cause(first);
+        let (expected, found) = (expected.unwrap_or("nothing"), found.unwrap_or("nothing"));
+        let (count, names) = (results.len(), labels(results));
+        lines.push(format!(
+            "{verdict}: {count} checks expected {expected}, found {found}: {names}"
+        ));
+    }
+    lines.extend(facts(first));
+    if !blocked.is_empty() {
+        lines.push(format!("  needed by {}", labels(blocked)));
+    }
+    let mut out: String = lines.iter().map(|line| wrapped(line) + "\n").collect();
+    if let Some(command) = command {
+        let _ = writeln!(out, "  repeat    {}", escape::line(&command));
+    }
+    let left_out = first.transcript.lines().count().saturating_sub(TRANSCRIPT);
+    if left_out > 0 {
+        let _ = writeln!(
+            out,
+            "  | {left_out} lines left out; --transcripts DIRECTORY writes them"
+        );
+    }
+    for line in first.transcript.lines().skip(left_out) {
+        let _ = writeln!(out, "{}", cut(&format!("  | {line}"), WIDE));
+    }
+    out
+}
+
+/// The first few names, and how many more there are.
+pub(crate) fn some_of(names: &[String]) -> String {
+    match names.split_at_checked(NAMES) {
+        Some((some, more)) if !more.is_empty() => {
+            format!("{} and {} more", some.join(", "), more.len())
+        }
+        _ => names.join(", "),
+    }
+}
+
+/// Escaped, and no wider than this.
+pub(crate) fn cut(line: &str, width: usize) -> String {
+    let line = escape::line(line);
+    match line.chars().count() > width {
+        true => line.chars().take(width - 3).chain("...".chars()).collect(),
+        false => line,
+    }
+}
+
+/// Escaped, and broken at spaces into a few lines. The rest is cut.
+pub(crate) fn wrapped(line: &str) -> String {
+    const INDENT: &str = "            ";
+    let mut rest = escape::line(line);
     let mut out = String::new();
-    let _ = writeln!(out, "{}: {}", result.verdict, result.label());
-    let _ = writeln!(
-        out,
-        "  rule      {} [{}; {}]",
-        result.rule, result.level, result.source
-    );
-    let lines = [
+    for _ in 0..5 {
+        let Some((end, _)) = rest.char_indices().nth(WIDE) else {
+            break;
+        };
+        let end = rest[..end]
+            .rfind(' ')
+            .filter(|at| *at > INDENT.len())
+            .unwrap_or(end);
+        let _ = writeln!(out, "{}", &rest[..end]);
+        rest = format!("{INDENT}{}", rest[end..].trim_start());
+    }
+    out + &cut(&rest, WIDE)
+}
+
+/// All about one result: rule, expectation, what came, transcript. Control characters are escaped.
+pub fn failure(result: &CheckResult) -> String {
+    let transcript = result.transcript.lines().map(|line| format!("  | {line}"));
+    let lines = facts(result).into_iter().chain(transcript);
+    lines.map(|line| escape::line(&line) + "\n").collect()
+}
+
+fn facts(result: &CheckResult) -> Vec<String> {
+    let mut lines = vec![
+        format!("{}: {}", result.verdict, result.label()),
+        format!(
+            "  rule      {} [{}; {}]",
+            result.rule, result.level, result.source
+        ),
+    ];
+    let fields = [
         ("expected", &result.expected),
         ("found", &result.found),
         ("detail", &result.detail),
         ("observed", &result.observed),
         ("reason", &result.reason),
     ];
-    for (name, value) in lines {
-        if let Some(value) = value {
-            let _ = writeln!(out, "  {name:9} {value}");
-        }
+    for (name, value) in fields {
+        lines.extend(value.iter().map(|value| format!("  {name:9} {value}")));
     }
     if let (Some(instead), Verdict::StaleDeviation) = (&result.instead, result.verdict) {
-        let _ = writeln!(out, "  profile   {}", instead.join(", or "));
+        lines.push(format!("  profile   {}", instead.join(", or ")));
     }
-    for ended in &result.endings {
-        let _ = writeln!(out, "  ended     {ended}");
+    if !result.endings.is_empty() {
+        let endings: Vec<String> = result.endings.iter().map(ToString::to_string).collect();
+        lines.push(format!("  ended     {}", endings.join("; ")));
     }
-    for line in result.transcript.lines() {
-        let _ = writeln!(out, "  | {line}");
-    }
-    out
+    lines
 }

@@ -3,27 +3,32 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use amqp_codec::{Method, ReplyCode, channel, exchange, queue};
-use futures_util::future::join_all;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Run;
+use super::teardown::{Fault, Teardown, TornDown};
+use crate::basics::{Stumble, Usage};
 use crate::check::Check;
-use crate::connection::Connection;
 use crate::context::Context;
-use crate::ending::{Ended, Ending};
-use crate::failure::{Failure, FailureKind, NOT_CLEANED_UP, TIMEOUT};
+use crate::ending::Ended;
+use crate::failure::{Failure, NOT_CLEANED_UP, TIMEOUT};
 use crate::incident::Lost;
 use crate::profile::Profile;
 use crate::record::{Leftover, Record};
-use crate::report::{CheckResult, label};
+use crate::report::{AFTER, CheckResult, label};
 use crate::verdict::Verdict;
-use crate::verify;
 use crate::wire::Chop;
 
-/// How long the connections of a check may take to close after it, and what it left behind to be deleted.
-const CLEAN_UP: Duration = Duration::from_secs(5);
+/// Whether the broker is asked if it still serves, after the check and after each part of its teardown. The answers
+/// tell who did it only while nothing else runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Care {
+    Never,
+    /// Unless the failure of the check is a reason to ask anyway.
+    UnlessFailed,
+    Always,
+}
 
 /// One run of one check.
 #[derive(Debug, Clone)]
@@ -34,6 +39,10 @@ pub(super) struct Case {
 }
 
 impl Case {
+    pub(super) fn key(&self) -> (&'static str, bool) {
+        (self.check.name, self.chop)
+    }
+
     /// What is known of a case that was not run, and why it was not.
     pub(super) fn not_run(self, why: &str) -> CheckResult {
         let check = &self.check;
@@ -59,48 +68,69 @@ impl Case {
 }
 
 impl Run {
-    /// Runs one check and cleans up after it.
-    pub(super) fn case(&self, case: Case) -> impl Future<Output = Ran> + 'static {
+    /// Runs one check and its teardown.
+    pub(super) async fn case(self: Rc<Self>, case: Case, care: Care) -> Ran {
         self.begun.set(self.begun.get() + 1);
-        let record = Rc::new(Record::new(Rc::clone(&self.life)));
+        let record = self.record(case.chop);
         let chop = if case.chop {
             self.chop.get()
         } else {
             Chop::Nothing
         };
-        let (context, cleaner) = (
-            self.context(&record, chop),
-            self.context(&record, Chop::Nothing),
+        let began = Instant::now();
+        let outcome = attempt(&case.check, self.context(&record, chop), self.factor()).await;
+        let took = began.elapsed();
+        if outcome.is_ok() {
+            record.passed();
+        }
+        let failure = outcome.as_ref().err();
+        let (stumble, used) = (
+            record.usage.stumble(failure),
+            record.usage.used_by(case.check.name),
         );
-        let factor = self.options.timeout_factor;
-        async move {
-            let began = Instant::now();
-            let outcome = attempt(&case.check, context, factor).await;
-            if outcome.is_ok() {
-                record.passed();
-            }
-            close(&record, CLEAN_UP.mul_f64(factor)).await;
-            let took = began.elapsed();
-            // What cleaning up says to the broker is no part of the check.
-            let (transcript, endings) = (record.transcript(), record.endings());
-            let mut leftovers = record.leftovers.take();
-            let outcome = outcome.and(clean_up(&cleaner, &mut leftovers, factor).await);
-            Ran {
-                case,
-                outcome,
-                reached: record.reached(),
-                began,
-                ended: Instant::now(),
-                observed: record.observed(),
-                transcript,
-                endings,
-                took,
-                leftovers,
-            }
+        let careful = match care {
+            Care::Never => false,
+            Care::UnlessFailed => !failure.is_some_and(Failure::may_be_the_end),
+            Care::Always => true,
+        };
+        let lost = if careful { self.lost().await } else { None };
+        let teardown = Teardown::new(&self, &record, failure);
+        let torn_down = match (lost, careful) {
+            (Some(_), _) => TornDown {
+                fault: None,
+                transcript: record.transcript(),
+                endings: record.endings(),
+            },
+            (None, true) => teardown.careful().run().await,
+            (None, false) => teardown.run().await,
+        };
+        // They refer to the record, which would keep them open.
+        record.open.take();
+        Ran {
+            case,
+            outcome,
+            stumble,
+            used,
+            lost,
+            fault: torn_down.fault,
+            reached: record.reached(),
+            began,
+            ended: Instant::now(),
+            observed: record.observed(),
+            transcript: torn_down.transcript,
+            endings: torn_down.endings,
+            took,
+            leftovers: record.leftovers.take(),
         }
     }
 
-    fn context(&self, record: &Rc<Record>, chop: Chop) -> Context {
+    fn record(&self, chop: bool) -> Rc<Record> {
+        let mut record = Record::new(Rc::clone(&self.life));
+        record.usage = Usage::new(Rc::clone(self.defects(chop)));
+        Rc::new(record)
+    }
+
+    pub(super) fn context(&self, record: &Rc<Record>, chop: Chop) -> Context {
         Context::new(
             Rc::clone(&self.target),
             self.options.control.clone(),
@@ -112,11 +142,12 @@ impl Run {
     }
 
     /// Deletes what could not be deleted when the broker was lost. It may be gone by now.
-    pub(super) async fn clean_up_again(&self, ran: &mut Ran) {
-        let record = Rc::new(Record::new(Rc::clone(&self.life)));
-        let cleaner = self.context(&record, Chop::Nothing);
-        let factor = self.options.timeout_factor;
-        let _ = clean_up(&cleaner, &mut ran.leftovers, factor).await;
+    pub(super) async fn clean_up_again(&self, leftovers: Vec<Leftover>) -> Option<Fault> {
+        let record = self.record(false);
+        record.leftovers.replace(leftovers);
+        let torn_down = Teardown::new(self, &record, None).careful().run().await;
+        record.open.take();
+        torn_down.fault
     }
 }
 
@@ -142,84 +173,6 @@ async fn attempt(check: &Rc<Check>, mut context: Context, factor: f64) -> Result
     }
 }
 
-/// Closes in good order what the check left open.
-async fn close(record: &Rc<Record>, patience: Duration) {
-    let open = record.open.take();
-    join_all(open.into_iter().map(async |wire| {
-        let number = wire.number;
-        let mut connection = Connection::new(wire, Rc::clone(record));
-        if timeout(patience, connection.close_in_order())
-            .await
-            .is_err()
-        {
-            record.ended(number, 0, Ending::NotEnded);
-        }
-    }))
-    .await;
-}
-
-/// Deletes what outlives the check's connections; what could not be deleted stays in `leftovers`.
-async fn clean_up(
-    cleaner: &Context,
-    leftovers: &mut Vec<Leftover>,
-    factor: f64,
-) -> Result<(), Failure> {
-    let why: Box<dyn std::fmt::Display> =
-        match timeout(CLEAN_UP.mul_f64(factor), delete(cleaner, leftovers)).await {
-            Ok(Ok(())) => return Ok(()),
-            Ok(Err(failure)) => Box::new(failure),
-            Err(elapsed) => Box::new(elapsed),
-        };
-    let expected = "the queues and exchanges of the check to be deleted after it";
-    Err(Failure::new(expected, NOT_CLEANED_UP).detail(why))
-}
-
-/// Over a connection of its own.
-async fn delete(context: &Context, leftovers: &mut Vec<Leftover>) -> Result<(), Failure> {
-    if leftovers.is_empty() {
-        return Ok(());
-    }
-    let mut connection = context.open().await?;
-    connection.open_channel(1).await?;
-    let mut deleted = Ok(());
-    for at in (0..leftovers.len()).rev() {
-        match leftovers[at].clone() {
-            Leftover::Queue(queue) => {
-                let delete = queue::Delete {
-                    queue,
-                    ..Default::default()
-                };
-                connection.send(1, delete).await?;
-            }
-            Leftover::Exchange(exchange) => {
-                let delete = exchange::Delete {
-                    exchange,
-                    ..Default::default()
-                };
-                connection.send(1, delete).await?;
-            }
-        }
-        let event = connection.next_on(1).await;
-        let answer = match event.method() {
-            Some(Method::QueueDeleteOk(_) | Method::ExchangeDeleteOk(_)) => Ok(()),
-            // The check may have deleted it, or never declared it.
-            _ => verify::channel_error(&event, 1, &ReplyCode::NOT_FOUND.into()).map(drop),
-        };
-        match answer {
-            Ok(()) => _ = leftovers.remove(at),
-            failed => deleted = deleted.and(failed),
-        }
-        if event.typed::<channel::Close>().is_some() {
-            connection.send(1, channel::CloseOk {}).await?;
-            connection.open_channel(1).await?;
-        }
-    }
-    // Whether the broker answers a close is for the checks to say.
-    connection.set_patience(CLEAN_UP / 5);
-    let _ = connection.close().await;
-    deleted
-}
-
 /// What is [found](Failure::found) of a check that is wrong itself.
 pub const PANIC: &str = "panic";
 
@@ -227,6 +180,12 @@ pub const PANIC: &str = "panic";
 pub(super) struct Ran {
     pub(super) case: Case,
     pub(super) outcome: Result<(), Failure>,
+    pub(super) stumble: Option<Stumble>,
+    /// The basic checks of the methods that it sent.
+    pub(super) used: Vec<&'static str>,
+    /// The broker was lost over the check itself.
+    pub(super) lost: Option<Lost>,
+    pub(super) fault: Option<Fault>,
     /// The broker accepted a connection of the check.
     pub(super) reached: bool,
     pub(super) began: Instant,
@@ -236,7 +195,7 @@ pub(super) struct Ran {
     endings: Vec<Ended>,
     took: Duration,
     /// What is still to be deleted.
-    leftovers: Vec<Leftover>,
+    pub(super) leftovers: Vec<Leftover>,
 }
 
 impl Ran {
@@ -246,28 +205,59 @@ impl Ran {
 
     /// Whether the broker may be lost.
     pub(super) fn may_be_the_end(&self) -> bool {
-        self.outcome.as_ref().is_err_and(Failure::may_be_the_end)
+        self.fault.is_some() || self.outcome.as_ref().is_err_and(Failure::may_be_the_end)
     }
 
-    /// The broker was lost over this check.
-    pub(super) fn did_it(self, lost: Lost) -> Self {
-        let failure = Failure {
-            kind: FailureKind::Fatal,
-            ..Failure::new("a broker that goes on", lost)
+    /// The broker is known to be lost over this case: how, and the name of what did it.
+    pub(super) fn did_it(&self) -> Option<(Lost, String)> {
+        let teardown = self
+            .fault
+            .as_ref()
+            .and_then(|it| Some((it.lost?, it.action.name().to_owned())));
+        self.lost.map(|lost| (lost, self.label())).or(teardown)
+    }
+
+    /// A fault in its teardown, as a result of its own.
+    pub(super) fn result_of(
+        &self,
+        fault: &Fault,
+        order: usize,
+        profile: Option<&Profile>,
+    ) -> CheckResult {
+        let ran = Self {
+            case: Case {
+                order,
+                check: Rc::new(fault.action.rule()),
+                chop: false,
+            },
+            outcome: Err(fault.failure.clone()),
+            stumble: None,
+            used: Vec::new(),
+            lost: None,
+            fault: None,
+            observed: Some(format!("{AFTER}{}", self.label())),
+            transcript: self.transcript.clone(),
+            endings: Vec::new(),
+            leftovers: Vec::new(),
+            ..*self
         };
-        Self {
-            outcome: Err(match self.outcome {
-                Ok(()) => failure,
-                Err(seen) => failure.detail(seen),
-            }),
-            ..self
-        }
+        ran.into_result(profile)
     }
 
     pub(super) fn into_result(self, profile: Option<&Profile>) -> CheckResult {
         let check = &self.case.check;
         let deviation = profile.and_then(|profile| profile.deviation(check.name));
-        let failure = self.outcome.err();
+        let failure = match (self.lost, self.outcome) {
+            (Some(lost), outcome) => Some(Failure::fatal(lost, outcome.err())),
+            // A profile may still know the fault of a clean-up under the name of the check.
+            (None, Ok(()))
+                if !self.leftovers.is_empty()
+                    && deviation.is_some_and(|it| it.covers(NOT_CLEANED_UP)) =>
+            {
+                Some(Failure::new("a clean-up after the check", NOT_CLEANED_UP))
+            }
+            (None, outcome) => outcome.err(),
+        };
         let observed = self.observed.is_some();
         let verdict = Verdict::of(check, failure.as_ref(), observed, profile);
         CheckResult {

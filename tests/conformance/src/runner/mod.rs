@@ -1,17 +1,21 @@
 //! Runs checks side by side, each in a task of its own and under its own deadline, cleans up after each, and finds out
 //! which one it was when the broker does not survive.
 
+mod book;
 mod case;
+mod culprits;
+mod teardown;
 
 use std::cell::Cell;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::Instant;
 
+use crate::basics::{Defects, LAST};
 use crate::check::Check;
 use crate::control::Control;
 use crate::incident::{Incident, Lost};
@@ -24,9 +28,13 @@ use crate::target::Target;
 use crate::verdict::Verdict;
 use crate::wire::Chop;
 
-use case::{Case, Ran};
+use book::Book;
+use case::{Care, Case, Ran};
+use culprits::Loss;
+use teardown::Lessons;
 
 pub use case::PANIC;
+pub(crate) use teardown::Action;
 
 /// What is [found](CheckResult::found) of checks that were not run because the broker did not come back.
 pub const BROKER_GONE: &str = "the broker went away";
@@ -49,7 +57,7 @@ pub struct Options {
     /// Who does to the broker what no client can.
     pub control: Option<Control>,
     /// How long a broker that was lost may take to come back, before `timeout_factor`. `None`: nobody looks whether it is
-    /// still there.
+    /// still there, and no check runs that was not asked for.
     pub patience: Option<Duration>,
     /// Who starts a broker again that was lost: asked for `restart`.
     pub restart: Option<Control>,
@@ -89,10 +97,15 @@ pub struct Found {
 /// each by itself, and if none of them does it again those that began later: whose doing it was shows then, and that check
 /// has failed. When the broker does not come back, these checks and what was not run have the verdict [`Verdict::NotRun`].
 ///
+/// A fault in set-up or teardown has one result. A check that fails at a basic method, such as queue.bind, is compared
+/// with the plainest check of that method. If that one fails in the same way, it is to blame, and the first check
+/// [needs](CheckResult::needs) it. A fault in teardown that no check shows has a result such as
+/// `queue.delete/in-teardown`. Results that were not asked for come after the others.
+///
 /// There is an end to it whatever the broker does. A broker is given up after the longest deadline of the checks that run
-/// (a minute each unless they say otherwise; one that falls silent costs a few seconds of it), 10 s to clean up, 5 s to see
-/// that it is gone, and `patience` with at most 5 s more to see that it is not back. One that is lost again and again and
-/// always comes back costs each check at most twice that. `timeout_factor` multiplies all of these.
+/// (a minute each unless they say otherwise; one that falls silent costs a few seconds of it), 40 s of teardown, 5 s to
+/// see that it is gone, and `patience` with at most 5 s more to see that it is not back. One that is lost again and
+/// again and always comes back costs each check at most twice that. `timeout_factor` multiplies all of these.
 pub async fn run(
     checks: Vec<Rc<Check>>,
     target: &Target,
@@ -100,7 +113,8 @@ pub async fn run(
     options: &Options,
     done: impl FnMut(&CheckResult),
 ) -> Found {
-    let run = Run {
+    let cases = cases(checks, options);
+    let run = Rc::new(Run {
         id: format!("{:08x}", rand::random::<u32>()),
         target: Rc::new(target.clone()),
         options: options.clone(),
@@ -109,29 +123,27 @@ pub async fn run(
         chop: Cell::new(Chop::All),
         served: Cell::new(true),
         gone: Cell::new(false),
-    };
-    let mut book = Book {
-        profile,
-        done,
-        results: BTreeMap::new(),
-        incidents: Vec::new(),
-    };
-    let (mut hurting, mut others): (VecDeque<Case>, VecDeque<Case>) = cases(checks, options)
-        .into_iter()
-        .partition(|case| case.check.hurts);
+        single: cases.len() == 1,
+        defects: Default::default(),
+        lessons: Lessons::default(),
+    });
+    let mut book = Book::new(&run, &cases, profile, done);
+    let (mut last, cases): (VecDeque<Case>, VecDeque<Case>) =
+        cases.into_iter().partition(|case| case.check.name == LAST);
+    let (mut hurting, mut others): (VecDeque<Case>, VecDeque<Case>) =
+        cases.into_iter().partition(|case| case.check.hurts);
     let all = async {
         run.look().await;
         run.all(&mut others, options.jobs.max(1), &mut book).await;
         run.all(&mut hurting, 1, &mut book).await;
+        run.each_alone(&mut last, &mut book).await;
+        run.all(&mut others, 1, &mut book).await;
     };
     LocalSet::new().run_until(all).await;
-    for case in others.into_iter().chain(hurting) {
+    for case in others.into_iter().chain(hurting).chain(last) {
         book.not_run(case, run.why());
     }
-    Found {
-        results: book.results.into_values().collect(),
-        incidents: book.incidents,
-    }
+    book.finish()
 }
 
 /// How many cases there are: checks, twice those that are chopped too.
@@ -157,26 +169,6 @@ fn cases(checks: Vec<Rc<Check>>, options: &Options) -> Vec<Case> {
     cases
 }
 
-/// What is known so far.
-struct Book<'a, F> {
-    profile: Option<&'a Profile>,
-    done: F,
-    results: BTreeMap<usize, CheckResult>,
-    incidents: Vec<Incident>,
-}
-
-impl<F: FnMut(&CheckResult)> Book<'_, F> {
-    fn ran(&mut self, ran: Ran) {
-        let result = ran.into_result(self.profile);
-        (self.done)(&result);
-        self.results.insert(result.order, result);
-    }
-
-    fn not_run(&mut self, case: Case, why: &str) {
-        self.results.insert(case.order, case.not_run(why));
-    }
-}
-
 /// What the cases of a run have in common.
 struct Run {
     id: String,
@@ -191,15 +183,11 @@ struct Run {
     served: Cell<bool>,
     /// The broker was lost and has not come back: nothing is run any more.
     gone: Cell<bool>,
-}
-
-/// The broker was lost: which checks can have done it.
-struct Loss {
-    lost: Lost,
-    /// Under way at its last sign of life.
-    under_way: Vec<Ran>,
-    /// Begun after it.
-    later: Vec<Ran>,
+    /// There is one case: nobody else can have done what happens to the broker.
+    single: bool,
+    /// Of the cases that are whole, and of those that are chopped.
+    defects: [Rc<Defects>; 2],
+    lessons: Lessons,
 }
 
 /// What passes between an answer and the moment that its check learns of it.
@@ -216,21 +204,23 @@ impl Run {
 
     /// Runs cases, `jobs` at once, until there are no more or the run [ends early](Self::ends): the rest stays in `cases`.
     async fn all<F: FnMut(&CheckResult)>(
-        &self,
+        self: &Rc<Self>,
         cases: &mut VecDeque<Case>,
         jobs: usize,
         book: &mut Book<'_, F>,
     ) {
+        book.promote(cases);
         while !cases.is_empty() && !self.ends() {
             if let Some(loss) = self.until_lost(cases, jobs, book).await {
                 self.find_culprits(loss, cases, book).await;
             }
+            book.promote(cases);
         }
     }
 
     /// Runs cases until there are no more, or the broker is lost.
     async fn until_lost<F: FnMut(&CheckResult)>(
-        &self,
+        self: &Rc<Self>,
         cases: &mut VecDeque<Case>,
         jobs: usize,
         book: &mut Book<'_, F>,
@@ -241,17 +231,23 @@ impl Run {
         let mut lost = None;
         // When the broker was last asked whether it still serves. It did.
         let mut asked = None;
+        let care = if self.single {
+            Care::UnlessFailed
+        } else {
+            Care::Never
+        };
         loop {
             while lost.is_none()
                 && running.len() < jobs
                 && !self.ends()
-                && let Some(case) = cases.pop_front()
+                && let Some(case) = book.next(cases)
             {
-                running.spawn_local(self.case(case));
+                running.spawn_local(Rc::clone(self).case(case, care));
             }
             match running.join_next().await {
                 None => break,
                 Some(Ok(ran)) => {
+                    lost = lost.or(ran.did_it().map(|(lost, _)| lost));
                     let known = asked.is_some_and(|asked| ran.ended < asked);
                     if lost.is_none() && ran.may_be_the_end() && !known && !self.ends() {
                         asked = Some(std::time::Instant::now());
@@ -264,7 +260,9 @@ impl Run {
             }
             if lost.is_none() {
                 let life = self.life.served.get();
-                let certain = |ran: &mut Ran| ran.ended + TOLERANCE < life;
+                let certain = |ran: &mut Ran| {
+                    ran.ended + TOLERANCE < life || asked.is_some_and(|asked| ran.ended < asked)
+                };
                 recent.extract_if(.., certain).for_each(|ran| book.ran(ran));
             }
         }
@@ -292,63 +290,8 @@ impl Run {
         })
     }
 
-    /// Runs the checks that can have done it again, each by itself, and puts those back into `cases` that cannot.
-    async fn find_culprits<F: FnMut(&CheckResult)>(
-        &self,
-        loss: Loss,
-        cases: &mut VecDeque<Case>,
-        book: &mut Book<'_, F>,
-    ) {
-        let (later, unconnected): (Vec<Ran>, Vec<Ran>) =
-            loss.later.into_iter().partition(|ran| ran.reached);
-        let mut incident = Incident {
-            lost: loss.lost,
-            under_way: loss.under_way.iter().map(Ran::label).collect(),
-            later: later.iter().map(Ran::label).collect(),
-            cleared: false,
-            culprits: Vec::new(),
-            not_restarted: self.restart().await,
-        };
-        let (under_way, all) = (loss.under_way.len(), loss.under_way.len() + later.len());
-        // Those that began later are under suspicion until a culprit is known.
-        let suspected =
-            |at: usize, culprits: &[String]| at < under_way || (at < all && culprits.is_empty());
-        let mut again = VecDeque::from(loss.under_way);
-        again.extend(later.into_iter().chain(unconnected));
-        let mut run = 0;
-        if self.is_back().await {
-            for ran in &mut again {
-                self.clean_up_again(ran).await;
-            }
-            while suspected(run, &incident.culprits)
-                && !self.ends()
-                && let Some(before) = again.pop_front()
-            {
-                run += 1;
-                let ran = self.case(before.case).await;
-                match self.lost().await {
-                    None => book.ran(ran),
-                    Some(lost) => {
-                        incident.culprits.push(ran.label());
-                        book.ran(ran.did_it(lost));
-                        incident.not_restarted = self.restart().await;
-                        self.is_back().await;
-                    }
-                }
-            }
-            incident.cleared = all > 0 && run == all && incident.culprits.is_empty();
-        }
-        for (at, ran) in (run..).zip(again) {
-            match (ran.outcome.is_ok(), self.ends()) {
-                (_, true) if suspected(at, &incident.culprits) => {
-                    book.not_run(ran.case, UNDER_WAY);
-                }
-                (true, _) => book.ran(ran),
-                (false, true) => book.not_run(ran.case, self.why()),
-                (false, false) => cases.push_front(ran.case),
-            }
-        }
-        book.incidents.push(incident);
+    fn defects(&self, chop: bool) -> &Rc<Defects> {
+        &self.defects[usize::from(chop)]
     }
 
     /// Nothing more is begun.

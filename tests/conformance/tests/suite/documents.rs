@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use amqp_conformance::{checks, report};
+use amqp_conformance::{Level, Source, checks, report};
 
 fn file(name: &str) -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
@@ -56,4 +56,38 @@ fn every_check_is_complete() {
 #[test]
 fn there_are_at_least_200_checks() {
     assert!(checks::all().len() >= 200);
+}
+
+/// The rules in the XML of the specification whose text has a SHOULD and no MUST.
+const RECOMMENDATIONS: [&str; 21] = [
+    "basic rule 01",
+    "basic.consume rule 01",
+    "basic.deliver rule 01",
+    "basic.publish.immediate rule 01",
+    "basic.publish.mandatory rule 01",
+    "basic.reject rule 01",
+    "basic.reject rule 02",
+    "channel.close-ok rule reporting",
+    "channel.flow rule bidirectional",
+    "connection.close-ok rule reporting",
+    "connection.open.virtual-host rule security",
+    "connection.start-ok.client-properties rule required-fields",
+    "connection.start-ok.mechanism rule security",
+    "connection.start.server-properties rule required-fields",
+    "domain redelivered rule implementation",
+    "exchange rule recommended-types",
+    "exchange.declare rule minimum",
+    "queue.bind rule binding-count",
+    "queue.declare rule minimum-queues",
+    "queue.delete rule 01",
+    "queue.purge rule 03",
+];
+
+#[test]
+fn no_must_cites_a_recommendation() {
+    let mut checks = checks::all();
+    checks.retain(|it| {
+        it.level == Level::Must && RECOMMENDATIONS.map(Source::Spec).contains(&it.source)
+    });
+    assert!(checks.is_empty(), "{checks:?}");
 }

@@ -364,10 +364,16 @@ async fn the_second_signal_ends_at_once() {
     let mut child = long_run(false, &[]).await;
     send("-INT", &child).await;
     let mut errors = BufReader::new(child.stderr.take().expect("it is piped")).lines();
-    let line = errors.next_line().await.expect("text").expect("a line");
+    let mut next = async || loop {
+        let line = errors.next_line().await.expect("text").expect("a line");
+        if !line.starts_with("progress: ") {
+            break line;
+        }
+    };
+    let line = next().await;
     assert!(line.contains("once more to end at once"), "{line}");
     send("-TERM", &child).await;
-    let line = errors.next_line().await.expect("text").expect("a line");
+    let line = next().await;
     assert!(line.contains("interrupted twice"), "{line}");
     let output = end_of(child).await;
     assert_eq!(output.status.code(), Some(1));

@@ -399,10 +399,19 @@ async fn what_cannot_be_deleted_is_told() {
         Ok(())
     });
     let results = run(vec![locks], &target, None).await;
-    let found = Some("not cleaned up");
-    assert_eq!(verdicts(&results), [("x/locks", Verdict::Failed, found)]);
-    let detail = results[0].detail.as_deref().unwrap_or_default();
-    assert!(detail.contains("channel.close 405"), "{detail}");
+    assert_eq!(
+        verdicts(&results),
+        [
+            ("x/locks", Verdict::Passed, None),
+            (
+                "queue.delete/in-teardown",
+                Verdict::Failed,
+                Some("channel.close 405")
+            ),
+        ]
+    );
+    let detail = results[1].detail.as_deref().unwrap_or_default();
+    assert!(detail.contains("RESOURCE_LOCKED"), "{detail}");
 }
 
 /// An extension of RabbitMQ is missing: that counts against a profile, and not without one.

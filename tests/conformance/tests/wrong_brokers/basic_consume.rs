@@ -15,6 +15,11 @@ pub(crate) fn brokers() -> Vec<WrongBroker> {
 fn consume() -> Vec<WrongBroker> {
     vec![
         wrong(
+            "basic.consume/not-answered",
+            drops(MethodId::BASIC_CONSUME_OK),
+        )
+        .caught_by(["basic.consume/answered"]),
+        wrong(
             "basic.consume/delivers-before-it-answers",
             postpones(MethodId::BASIC_CONSUME_OK),
         )
@@ -107,6 +112,7 @@ fn cancel() -> Vec<WrongBroker> {
             drops(MethodId::BASIC_CANCEL_OK),
         )
         .caught_by([
+            "basic.cancel/answered",
             "basic.cancel/unknown-tag-is-fine",
             "basic.cancel/nothing-after-it",
         ]),
@@ -139,6 +145,8 @@ fn cancel() -> Vec<WrongBroker> {
 
 fn qos() -> Vec<WrongBroker> {
     vec![
+        wrong("basic.qos/not-answered", drops(MethodId::BASIC_QOS_OK))
+            .caught_by(["basic.qos/answered"]),
         wrong(
             "basic.qos/limits-nothing",
             answers(|_: basic::Qos| basic::QosOk {}),

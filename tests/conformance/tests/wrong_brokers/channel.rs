@@ -10,6 +10,11 @@ use crate::broker::{
 pub(crate) fn brokers() -> Vec<WrongBroker> {
     vec![
         wrong(
+            "channel.open/not-answered",
+            drops(MethodId::CHANNEL_OPEN_OK),
+        )
+        .caught_by(["channel.open/answered"]),
+        wrong(
             "channel/never-closes-in-answer",
             drops(MethodId::CHANNEL_CLOSE_OK),
         )

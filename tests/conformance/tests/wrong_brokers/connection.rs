@@ -23,6 +23,7 @@ pub(crate) fn brokers() -> Vec<WrongBroker> {
             "connection.close/answered",
             "connection.close/crossing-an-error",
             "connection.close/end-of-the-stream",
+            "connection.close/with-a-consumer-on-an-exclusive-queue",
             "connection.close/with-channels-open",
         ]),
         wrong("connection/never-ends-the-stream", never_ends())

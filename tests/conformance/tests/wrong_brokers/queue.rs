@@ -44,6 +44,10 @@ fn declare() -> Vec<WrongBroker> {
             drops(MethodId::QUEUE_DECLARE_OK),
         )
         .caught_by([
+            "queue.declare/exclusive-answered",
+            "queue.declare/durable-answered",
+            "queue.declare/transient-answered",
+            "queue.declare/passive-answered",
             "queue.declare/equivalent-again",
             "queue.arguments/type-classic",
             "field-table/arguments-of-every-type",
@@ -185,6 +189,8 @@ fn exclusive() -> Vec<WrongBroker> {
 
 fn bind() -> Vec<WrongBroker> {
     vec![
+        wrong("queue.bind/not-answered", drops(MethodId::QUEUE_BIND_OK))
+            .caught_by(["queue.bind/answered"]),
         wrong(
             "queue.bind/binds-nothing",
             answers(|_: Bind| queue::BindOk {}),

@@ -6,7 +6,6 @@ use std::rc::Rc;
 use std::sync::{Arc, LazyLock, PoisonError};
 
 use amqp_conformance::control::Control;
-use amqp_conformance::failure::NOT_CLEANED_UP;
 use amqp_conformance::report::{self, CheckResult};
 use amqp_conformance::runner::{self, Options, PANIC};
 use amqp_conformance::{Profile, Target, Verdict, checks};
@@ -170,7 +169,8 @@ async fn run(name: &str, node: &Node, fault: Fault, factor: f64) -> CheckResult 
         ..Options::default()
     };
     let mut found = runner::run(vec![check], &target, None, &options, |_| {}).await;
-    found.results.pop().expect("a result for the check")
+    // A fault in its teardown comes after it.
+    found.results.remove(0)
 }
 
 /// Why this is not how a check catches a wrong broker.
@@ -179,7 +179,7 @@ fn not_caught(result: &CheckResult) -> Option<&'static str> {
     let failed = [Verdict::Failed, Verdict::NonStrict, Verdict::Extension];
     if !failed.contains(&result.verdict) {
         Some("the check does not fail")
-    } else if found == Some(PANIC) || found == Some(NOT_CLEANED_UP) {
+    } else if found == Some(PANIC) {
         Some("the check fails for another reason")
     } else if result.rule.is_empty() || !report::failure(result).contains(&result.rule) {
         Some("the rule is not named")

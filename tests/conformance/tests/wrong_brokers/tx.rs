@@ -5,7 +5,7 @@ use crate::broker::{WrongBroker, answers, drops, wrong};
 pub(crate) fn brokers() -> Vec<WrongBroker> {
     vec![
         wrong("tx.select/never-answers", drops(MethodId::TX_SELECT_OK))
-            .caught_by(["tx.select/twice-is-fine"]),
+            .caught_by(["tx.select/answered", "tx.select/twice-is-fine"]),
         wrong("tx.commit/never-answers", drops(MethodId::TX_COMMIT_OK))
             .caught_by(["tx.commit/empty", "tx.select/twice-is-fine"]),
         wrong(
