@@ -2,7 +2,7 @@
 //!
 //! A sequence is played in memory first. On RabbitMQ, each step then waits until the same has been seen. A sequence
 //! that differs is repeated slowly, twice, before it counts. In the report, `quorum0=2/1` is a queue with two ready
-//! messages and one consumer.
+//! messages and one consumer. At the end, both brokers are restarted, and must keep the same.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -10,12 +10,14 @@
 //! | `AMQP_DIFFERENTIAL_SHRINK=8` | for how many kinds of difference the example is shrunk |
 //! | `AMQP_DIFFERENTIAL_KEEP_SECONDS=3600` | afterwards, prints the address of the node and keeps it running |
 //! | `AMQP_DIFFERENTIAL_NODE=127.0.0.1:5672` | uses this running node; run only the test of its version |
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 mod client;
 mod compare;
 mod dice;
 mod play;
 mod queues;
+mod restart;
 mod seen;
 mod sequence;
 
@@ -50,7 +52,7 @@ fn seeds() -> Range<u64> {
 async fn agrees_with(version: Version) {
     let seeds = seeds();
     assert!(!seeds.is_empty(), "AMQP_DIFFERENTIAL_SEEDS has no seed");
-    let (other, _node) = match variable("NODE") {
+    let (other, node) = match variable("NODE") {
         Some(address) => (address, None),
         None => {
             let quiet = "log.connection.level = critical\nlog.channel.level = critical\nlog.queue.level = critical";
@@ -70,6 +72,21 @@ async fn agrees_with(version: Version) {
         report.differences.is_empty(),
         "the broker in memory differs from RabbitMQ {version}"
     );
+    if let Some(node) = node {
+        let memory = compare::in_memory(version).await;
+        let both = async {
+            let in_memory =
+                restart::survivors(memory.address(), version, async { memory.restart() }).await;
+            (
+                in_memory,
+                restart::survivors(other, version, node.restart()).await,
+            )
+        };
+        let (in_memory, live) = tokio::time::timeout(Duration::from_secs(300), both)
+            .await
+            .unwrap();
+        assert_eq!(in_memory, live, "after a restart");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -58,18 +58,8 @@ use server::Shared;
 /// Users, virtual hosts, TLS and limits are settings of the [`Builder`]. Without them there is the user `guest` with the
 /// password `guest`, and the virtual host `/`.
 ///
-/// # Differences from RabbitMQ
-/// The broker behaves like RabbitMQ 4.0, except for these differences:
-/// - Durable exchanges and queues, and persistent messages, are lost when the broker is dropped.
-/// - Quorum queues count deliveries and have one copy. Streams are refused.
-/// - An `at-least-once` dead letter waits for room in a full queue, but no longer counts towards the length of the queue it
-///   left. It is lost if it has no route, or if the full queue is deleted.
-/// - Dead letters that multiply are dropped far above [`Builder::memory_max`].
-/// - Plugins, policies and the management interface do not exist, nor does AMQP 1.0. The login mechanism `EXTERNAL` is a
-///   plugin.
-/// - Headers of messages are relayed unchanged, and refused if nested deeper than 128. RabbitMQ re-encodes them.
-/// - A login may have up to 8 KiB, not 4 KiB.
-/// - Exchanges, queues and bindings that take more than 64 MiB together are refused with 406.
+/// It behaves like RabbitMQ 4.0, or like the [`Builder::version`]. The [start page](crate#differences-from-rabbitmq) lists
+/// the differences.
 ///
 /// # The end
 /// When the `Broker` is dropped, it closes its connections with 320 `CONNECTION_FORCED`, and its port is free soon after.

@@ -6,4 +6,5 @@ mod access;
 mod client;
 mod connections;
 mod deliveries;
+mod outages;
 mod publishes;

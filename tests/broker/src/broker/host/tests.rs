@@ -495,3 +495,97 @@ fn permissions_are_checked() {
         "write access to exchange 'amq.default' in vhost '/' refused for user 'billing'"
     );
 }
+
+#[test]
+fn policies_and_arguments_meet_as_on_rabbitmq() {
+    let mut world = World::new();
+    for (name, apply_to, priority, is_operators, definition) in [
+        (
+            "low",
+            "all",
+            0,
+            false,
+            table! { "max-length" => 1, "alternate-exchange" => "amq.fanout" },
+        ),
+        (
+            "high",
+            "queues",
+            1,
+            false,
+            table! { "max-length" => 4, "overflow" => "reject-publish" },
+        ),
+        // It does not apply to classic queues at all, because they have no delivery limit.
+        (
+            "foreign",
+            "queues",
+            2,
+            false,
+            table! { "delivery-limit" => 1, "overflow" => "drop-head" },
+        ),
+        (
+            "operator",
+            "quorum_queues",
+            0,
+            true,
+            table! { "max-length" => 3 },
+        ),
+    ] {
+        let (name, apply_to, pattern) = (
+            name.into(),
+            apply_to.into(),
+            "^(amq.direct|[a-c])$".parse().unwrap(),
+        );
+        let policy = Policy {
+            name,
+            pattern,
+            apply_to,
+            priority,
+            definition,
+            is_operators,
+        };
+        assert_eq!(world.host.add_policy(policy), Ok(vec![]));
+    }
+    let quorum = table! { "x-queue-type" => "quorum", "x-max-length" => 9, "x-overflow" => "reject-publish" };
+    for (name, arguments, kept) in [
+        ("a", table! {}, "1234"),
+        (
+            "b",
+            table! { "x-max-length" => 2, "x-overflow" => "drop-head" },
+            "45",
+        ),
+        ("c", quorum, "345"),
+        ("d", table! {}, "12345"),
+    ] {
+        world.queue(name, arguments);
+        for body in ["1", "2", "3", "4", "5"] {
+            world.put(name, body);
+        }
+        assert_eq!(world.bodies(name).concat(), kept, "{name}");
+    }
+    world.bind("d", "amq.fanout", "");
+    world.publish("amq.direct", "nowhere", &Properties::EMPTY, "6");
+    assert_eq!(world.bodies("d").concat(), "123456");
+}
+
+#[test]
+fn an_at_least_once_dead_letter_stays_until_it_has_a_route() {
+    let mut world = World::new();
+    let arguments = table! {
+        "x-queue-type" => "quorum",
+        "x-message-ttl" => 0,
+        "x-max-length" => 1,
+        "x-overflow" => "reject-publish",
+        "x-dead-letter-strategy" => "at-least-once",
+        "x-dead-letter-exchange" => "amq.fanout",
+    };
+    world.queue("source", arguments);
+    world.queue("target", table! {});
+    assert_eq!(
+        ["1", "2", "3"].map(|body| world.put("source", body)),
+        [true, true, false]
+    );
+    world.bind("target", "amq.fanout", "");
+    world.host.send_dead_letters(world.now);
+    assert!(world.put("source", "4"));
+    assert_eq!(world.bodies("target"), ["1", "2", "4"]);
+}
