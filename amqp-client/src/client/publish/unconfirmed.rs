@@ -93,7 +93,8 @@ impl FireAndForget {
 /// failed commit, or if the channel has ended with nothing to commit, the next publish opens a new channel.
 ///
 /// RabbitMQ does not guarantee that a transaction is atomic if it involves several queues, or if a node fails.
-/// Publisher confirms are faster than transactions.
+/// **A full quorum queue with `reject-publish` loses the messages of a transaction, and the commit succeeds**: RabbitMQ
+/// sends no sign of it. Use a [`Publisher`](crate::Publisher) for such a queue. Its confirms are also faster.
 ///
 /// ```no_run
 /// # async fn example(client: amqp_client::Client) -> Result<(), Box<dyn std::error::Error>> {
