@@ -47,6 +47,13 @@ pub(crate) struct Channel {
     unconfirmed: BTreeSet<u64>,
 }
 
+impl Channel {
+    /// Whether it has neither consumers nor deliveries.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.consumers.is_empty() && self.held.is_empty() && self.settled.is_empty()
+    }
+}
+
 pub(crate) struct Client {
     pub(crate) name: String,
     pub(crate) channel: Option<Channel>,
@@ -117,7 +124,7 @@ impl Client {
                 );
             }
             Method::BasicGet(get) => channel.get_is_held = !get.no_ack,
-            Method::BasicQos(qos) if qos.global => channel.shares_limit = qos.prefetch_count > 0,
+            Method::BasicQos(qos) => channel.shares_limit = qos.global && qos.prefetch_count > 0,
             Method::BasicRecover(_) => channel.held.clear(),
             Method::BasicAck(basic::Ack {
                 delivery_tag,

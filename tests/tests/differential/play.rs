@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use amqp_codec::{Method, basic, exchange, queue, table, tx};
 
-use crate::client::{Client, Held};
+use crate::client::{Channel, Client, Held};
 use crate::queues::{Kind, Queue, name};
 use crate::seen::{self, Seen};
 use crate::sequence::{Action, Mode, ODD, Sequence, Settlement, Step};
@@ -104,6 +104,8 @@ struct Player<'s> {
     watcher_has_limit: bool,
     /// By client, the sort of work in its open transaction.
     in_transaction: BTreeMap<usize, String>,
+    /// The clients with the queues from which they may hold deliveries.
+    readers: BTreeSet<(usize, usize)>,
 }
 
 impl<'s> Player<'s> {
@@ -126,6 +128,7 @@ impl<'s> Player<'s> {
             next: 0,
             watcher_has_limit: false,
             in_transaction: BTreeMap::new(),
+            readers: BTreeSet::new(),
         }
     }
 
@@ -137,6 +140,9 @@ impl<'s> Player<'s> {
             None => {
                 self.next = index + 1;
                 let (client, action, remark) = self.resolve(&self.sequence.steps[index])?;
+                if self.reads_both_ends(client, &action) {
+                    return None;
+                }
                 match self.mixes_work(client, &action) {
                     true => (
                         client,
@@ -256,6 +262,35 @@ impl<'s> Player<'s> {
         }
     }
 
+    /// Whether a channel would read both a queue and the one that takes its dead letters. These would race with the end
+    /// of the channel.
+    fn reads_both_ends(&mut self, client: usize, action: &Action) -> bool {
+        let name = match action {
+            Action::Send(Method::BasicGet(get)) if !get.no_ack => &get.queue,
+            Action::Send(Method::BasicConsume(consume)) => &consume.queue,
+            _ => return false,
+        };
+        if self.clients[client]
+            .channel
+            .as_ref()
+            .is_none_or(Channel::is_idle)
+        {
+            self.readers.retain(|(reader, _)| *reader != client);
+        }
+        let queues = &self.sequence.queues;
+        let queue = queues.iter().position(|it| it.name() == *name).unwrap();
+        let feeds = |from: usize, to: usize| {
+            from != to && (from + 1) % queues.len() == to && queues[to].takes_dead_letters
+        };
+        let is_other_end = |&(reader, other): &(usize, usize)| {
+            reader == client && (feeds(queue, other) || feeds(other, queue))
+        };
+        let reads_both = self.readers.iter().any(is_other_end);
+        self.readers
+            .extend((!reads_both).then_some((client, queue)));
+        reads_both
+    }
+
     /// Whether a transaction would get a second sort of work, so that it must be committed now. The parts of a commit
     /// overtake each other, unless they are publishes to one address or settlements in one way.
     fn mixes_work(&mut self, client: usize, action: &Action) -> bool {
@@ -288,28 +323,21 @@ impl<'s> Player<'s> {
         Some((queue.home, Action::Send(get.into()), String::new()))
     }
 
-    /// Whether several queues would compete for the prefetch limit of one channel.
+    /// Whether the outcome is left open: a global prefetch for more than one new consumer, or a queue that is deleted
+    /// before a commit.
     fn would_race(&self, client: usize, method: &Method<'_>) -> bool {
-        let Some(channel) = &self.clients[client].channel else {
-            return false;
-        };
-        let mut queues: BTreeSet<String> = channel
-            .consumers
-            .values()
-            .map(|consumer| consumer.queue.clone())
-            .collect();
-        let shares_limit = match method {
-            Method::BasicQos(qos) => qos.global,
-            Method::BasicConsume(consume) => {
-                queues.insert(seen::plain(
-                    &consume.queue.to_string_lossy(),
-                    &self.sequence.prefix,
-                ));
-                channel.shares_limit
+        let channel = self.clients[client].channel.as_ref();
+        match method {
+            Method::BasicQos(qos) => qos.global && !channel.is_none_or(Channel::is_idle),
+            Method::BasicConsume(_) => {
+                channel.is_some_and(|it| it.shares_limit && !it.consumers.is_empty())
             }
+            Method::QueueDelete(_) => self
+                .in_transaction
+                .keys()
+                .any(|client| self.clients[*client].channel.is_some()),
             _ => false,
-        };
-        shares_limit && queues.len() > 1
+        }
     }
 
     /// Asks the client that acted, then the queues, then all who may have got something from the queues.

@@ -164,6 +164,10 @@ fn arguments(dice: &mut Dice, version: Version, kind: Kind) -> Table<'static> {
     set(t, "x-quorum-initial-group-size", dice.maybe(5, &[1, 3]));
     set(t, "x-consumer-timeout", dice.maybe(5, &[HOUR]));
     if version == Version::V4_3 && dice.percent(15) {
+        // RabbitMQ spins for ever when it must drop the head, and has only delayed messages.
+        if t.contains_key("x-max-length") || t.contains_key("x-max-length-bytes") {
+            set(t, "x-overflow", Some("reject-publish"));
+        }
         set(
             t,
             "x-delayed-retry-type",

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use amqp_codec::{ReplyCode, basic};
+use amqp_codec::{ReplyCode, Value, basic};
 
 use super::super::access::Right;
 use super::super::refusal::Refusal;
@@ -195,15 +195,14 @@ fn check_consumer<S: Subscriber>(
     prefetch: Prefetch,
 ) -> Result<(), Refusal> {
     let rules = queue.settings.rules;
-    subject.check_arguments(rules, &consume.arguments, |rules| rules.consumer_arguments)?;
-    if consume
-        .arguments
-        .get("x-stream-offset")
-        .is_some_and(|offset| !is_offset(&offset))
-    {
-        // RabbitMQ's channel crashes.
-        return Err(Refusal::new(ReplyCode::INTERNAL_ERROR, ""));
+    let offset = consume.arguments.get("x-stream-offset");
+    let offset = offset.filter(|offset| queue.is_stream() && !is_offset(offset));
+    // An empty text stands for a channel of RabbitMQ that crashes.
+    let crash = || Err(Refusal::new(ReplyCode::INTERNAL_ERROR, ""));
+    if matches!(offset, Some(Value::LongStr(_))) && !subject.version.rules().checks_offset {
+        return crash();
     }
+    subject.check_arguments(rules, &consume.arguments, |rules| rules.consumer_arguments)?;
     if queue.is_stream() && prefetch.consumer == 0 {
         let text = format!("consumer prefetch count is not set for stream {subject}");
         return Err(Refusal::precondition(text));
@@ -216,6 +215,9 @@ fn check_consumer<S: Subscriber>(
         return Err(Refusal::not_implemented(format!(
             "{subject} does not support global qos"
         )));
+    }
+    if offset.is_some() {
+        return crash();
     }
     let is_in_use = match consume.exclusive && !rules.is_replicated {
         true => !queue.consumers.is_empty() || queue.settings.single_active,

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use amqp_codec::{ShortStr, Value, queue as method};
+use amqp_codec::{ShortStr, Table, Value, queue as method, short};
 
 use super::super::access::Right;
 use super::super::refusal::Refusal;
@@ -70,8 +70,11 @@ impl<S: Subscriber> VirtualHost<S> {
         if !declare.arguments.contains_key("x-queue-type") {
             let fits = declare.durable && !declare.auto_delete;
             let name = if fits { self.default_type } else { "classic" };
-            // The key is short enough.
-            let _ = declare.arguments.insert("x-queue-type", name);
+            // RabbitMQ sorts the table here, which decides the argument that an error names.
+            let mut sorted: Vec<_> = declare.arguments.iter().collect();
+            sorted.push((short!("x-queue-type"), name.into()));
+            sorted.sort_by(|one, other| one.0.cmp(&other.0));
+            declare.arguments = sorted.into_iter().collect::<Table<'static>>();
         }
         if declare.queue.as_bytes().starts_with(b"amq.") {
             return Err(Refusal::reserved("queue", declare.queue));
