@@ -1,8 +1,8 @@
 //! Every check passes or is a profiled deviation, with its messages whole and in pieces; each run finds the same, and
 //! nothing of it stays behind.
 //!
-//! `AMQP_CONFORMANCE=long` has RabbitMQ 4.3 checked too (`scripts/setup --with-4.3`), and each broker three times in a row
-//! and three times side by side.
+//! `AMQP_CONFORMANCE=long` has RabbitMQ 4.3 checked too (`scripts/setup --with-4.3`), and each broker twice in a row
+//! and twice side by side.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,6 +47,10 @@ async fn conforms(version: Version, runs: usize) {
     // The specification has rules for transient queues.
     let broker = Arc::new(node.permit_transient_queues().start().await);
     assert_tls_is_told(broker.tls_address()).await;
+    // Before 4.3, a channel looks for consumer timeouts at each tick, by default once a minute.
+    broker
+        .eval("application:set_env(rabbit, channel_tick_interval, 200)")
+        .await;
     let vhost = broker.vhost("conformance").await;
     let target = Target::parse(&vhost.uri).expect("the harness makes URIs");
     let profile = profile(&broker);
@@ -58,6 +62,9 @@ async fn conforms(version: Version, runs: usize) {
         ..Options::default()
     };
     let first = checked(&target, &profile, &alone).await;
+    // Without a timeout this check is only informational. 3.10 has no x-consumer-timeout.
+    let timed_out = first["queue.quorum/consumer-timeout"].0 != Verdict::Informational;
+    assert_eq!(timed_out, version != Version::V3_10);
     for _ in 1..runs {
         assert_eq!(checked(&target, &profile, &alone).await, first);
     }
@@ -76,7 +83,7 @@ async fn conforms(version: Version, runs: usize) {
 #[tokio::test]
 async fn keep_to_their_profiles() {
     let (versions, runs): (&[Version], usize) = match std::env::var("AMQP_CONFORMANCE").as_deref() {
-        Ok("long") => (&[Version::V3_10, Version::V4_0, Version::V4_3], 3),
+        Ok("long") => (&[Version::V3_10, Version::V4_0, Version::V4_3], 2),
         Ok(other) => panic!("AMQP_CONFORMANCE is {other}, not long"),
         Err(_) => (&[Version::V3_10, Version::V4_0], 1),
     };

@@ -35,9 +35,11 @@ mod limits;
 mod properties;
 mod queue;
 mod queue_arguments;
+mod queue_types;
 mod routing;
 mod tx;
 
+use amqp_conformance::{Profile, checks};
 use libtest_mimic::{Arguments, Trial};
 
 use broker::WrongBroker;
@@ -67,7 +69,8 @@ fn main() {
     );
     let mended = mended::brokers();
     trials.push(Trial::test("all/checks-can-pass", {
-        let passed = mended.iter().flat_map(|it| it.passes.clone()).collect();
+        let passed = mended.iter().flat_map(|it| it.passes.clone());
+        let passed = passed.chain(passed_by_4_3()).collect();
         move || trial::every_check_can_pass(&passed)
     }));
     trials.extend(
@@ -77,6 +80,14 @@ fn main() {
     );
     trials.extend(strange::trials());
     libtest_mimic::run(&arguments, trials).exit();
+}
+
+/// These need no mended broker. That 4.3 keeps to its profile is tested by `brokers` in `--test suite`.
+fn passed_by_4_3() -> impl Iterator<Item = &'static str> {
+    let all = checks::all();
+    let profile = Profile::load("rabbitmq-4.3", &all).expect("a built-in profile");
+    let names = all.into_iter().map(|check| check.name);
+    names.filter(move |name| profile.deviation(name).is_none())
 }
 
 fn brokers() -> Vec<WrongBroker> {
@@ -102,6 +113,7 @@ fn brokers() -> Vec<WrongBroker> {
         properties::brokers(),
         queue::brokers(),
         queue_arguments::brokers(),
+        queue_types::brokers(),
         routing::brokers(),
         tx::brokers(),
     ]

@@ -1,0 +1,484 @@
+//! Plays a script against the broker.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use amqp_codec::{Method, MethodFields, OwnedMethod, ShortStr, basic, channel, connection, queue};
+use tokio::time::{Instant, sleep};
+
+use super::message::{self, Message};
+use super::script::{NOTHING, OK, Script, Step, Verb};
+use crate::connection::Confirm;
+use crate::event::{Event, SILENCE};
+use crate::{Connection, Context, Failure, verify};
+
+/// The channel of all steps but `publish` and `dead`.
+const MAIN: u16 = 1;
+const PUBLISHER: u16 = 2;
+const DEAD_LETTERS: u16 = 3;
+
+/// More than the default delivery limit.
+const BOUNCES: usize = 25;
+/// How long `time-out` waits. RabbitMQ 4.0 looks for timeouts once a minute unless its `channel_tick_interval` is shorter.
+const TIME_OUT: Duration = Duration::from_secs(2);
+/// The pause before a queue is asked again.
+const AGAIN: Duration = Duration::from_millis(10);
+
+/// Fails with every step that has another result than the script says.
+pub(super) async fn play(cx: &Context, kind: &str, script: &Script) -> Result<(), Failure> {
+    let mut player = Player::new(cx, kind, ShortStr::default()).await?;
+    let (mut expected, mut found, mut details) = (Vec::new(), Vec::new(), Vec::new());
+    let mut steps = script.0.iter().peekable();
+    while let Some(step) = steps.next() {
+        let (result, refusal) = match player.step(step).await {
+            Ok(result) => (result, None),
+            Err(failure) if step.verb == Verb::TimeOut && failure.found == SILENCE => {
+                cx.observe(
+                    "no timeout so far; RabbitMQ before 4.3 looks for one only once a minute",
+                );
+                break;
+            }
+            Err(failure) => {
+                player.recover_from(&failure).await?;
+                (failure.found, failure.detail)
+            }
+        };
+        if result != step.expected {
+            expected.push(format!("{} -> {}", step.label, step.expected));
+            found.push(format!("{} -> {result}", step.label));
+            if let Some(refusal) = refusal {
+                details.push(refusal);
+                while steps.next_if(|it| it.verb != Verb::Declare).is_some() {}
+            }
+        }
+    }
+    match found.is_empty() {
+        true => Ok(()),
+        false => Err(Failure {
+            detail: details.into_iter().next(),
+            ..Failure::new(expected.join("; "), found.join("; "))
+        }),
+    }
+}
+
+struct Player<'a> {
+    cx: &'a Context,
+    kind: &'a str,
+    client: Connection,
+    queue: ShortStr<'static>,
+    /// Where dead letters go, once a declaration has asked for it.
+    dead: Option<ShortStr<'static>>,
+    /// The number of the last publish. The publisher's channel is open if there was one.
+    published: u64,
+    /// Deliveries that came before a step asked for them.
+    inbox: VecDeque<Message>,
+    /// The last delivery tag of each body.
+    tags: BTreeMap<String, u64>,
+}
+
+type Outcome = Result<String, Failure>;
+
+impl<'a> Player<'a> {
+    async fn new(
+        cx: &'a Context,
+        kind: &'a str,
+        queue: ShortStr<'static>,
+    ) -> Result<Self, Failure> {
+        Ok(Self {
+            cx,
+            kind,
+            client: cx.open_channel().await?,
+            queue,
+            dead: None,
+            published: 0,
+            inbox: VecDeque::new(),
+            tags: BTreeMap::new(),
+        })
+    }
+
+    /// Replaces the channel or connection that the broker has closed. Any other failure ends the check.
+    async fn recover_from(&mut self, failure: &Failure) -> Result<(), Failure> {
+        if failure.found.starts_with("channel.close ") {
+            self.client.send(MAIN, channel::CloseOk {}).await?;
+            self.reopen().await
+        } else if failure.found.starts_with("connection.close ") {
+            self.client.send(0, connection::CloseOk {}).await?;
+            *self = Self::new(self.cx, self.kind, self.queue.clone()).await?;
+            Ok(())
+        } else {
+            Err(failure.clone())
+        }
+    }
+
+    async fn reopen(&mut self) -> Result<(), Failure> {
+        self.inbox.clear();
+        self.client.open_channel(MAIN).await
+    }
+
+    async fn step(&mut self, step: &Step) -> Outcome {
+        match step.verb {
+            Verb::Publish => return self.publish(step).await,
+            Verb::Get => return self.get_one(step).await,
+            Verb::Drain => return self.drain(step).await,
+            Verb::Receive => return self.receive(step).await,
+            Verb::Dead => return self.dead_letters(step).await,
+            Verb::Bounce => return self.bounce(step).await,
+            Verb::Ready => return self.count(step, |it| it.message_count).await,
+            Verb::Consumers => return self.count(step, |it| it.consumer_count).await,
+            Verb::Purge => return self.purge().await,
+            Verb::Delete => return self.delete(step).await,
+            Verb::TimeOut => return self.time_out().await,
+            Verb::Declare | Verb::Redeclare => self.declare(step).await?,
+            Verb::Qos => self.qos(step).await?,
+            Verb::Consume => self.consume(step).await?,
+            Verb::Cancel => self.cancel(step).await?,
+            Verb::Ack | Verb::Nack | Verb::Reject => self.settle(step).await?,
+            Verb::Recover => self.recover().await?,
+            Verb::Close => {
+                self.client.close_channel(MAIN).await?;
+                self.reopen().await?;
+            }
+            Verb::Wait => sleep(Duration::from_millis(step.first()?)).await,
+        }
+        Ok(OK.to_owned())
+    }
+
+    /// The next event on the main channel; `None` for a delivery, which goes to the inbox.
+    async fn next(&mut self) -> Result<Option<Event>, Failure> {
+        let event = self.client.next_on(MAIN).await;
+        let Some(deliver) = event.typed::<basic::Deliver>() else {
+            return Ok(Some(event));
+        };
+        let message = Message::delivered(self.client.content_of(MAIN, deliver).await?);
+        self.inbox.push_back(message);
+        Ok(None)
+    }
+
+    async fn next_but_deliveries(&mut self) -> Result<Event, Failure> {
+        loop {
+            if let Some(event) = self.next().await? {
+                return Ok(event);
+            }
+        }
+    }
+
+    async fn call<M: OwnedMethod>(&mut self, request: impl MethodFields) -> Result<M, Failure> {
+        self.client.send(MAIN, request).await?;
+        verify::method(&self.next_but_deliveries().await?, MAIN)
+    }
+
+    /// A round trip to the queue, so that the channel is done with what was sent before.
+    async fn ask(&mut self) -> Result<queue::DeclareOk<'static>, Failure> {
+        let passive = queue::Declare {
+            queue: self.queue.clone(),
+            passive: true,
+            ..Default::default()
+        };
+        self.call(passive).await
+    }
+}
+
+/// Queues.
+impl Player<'_> {
+    async fn declare(&mut self, step: &Step) -> Result<(), Failure> {
+        if step.verb == Verb::Declare {
+            self.queue = self.cx.queue(self.kind);
+        }
+        let mut declare = queue::Declare {
+            queue: self.queue.clone(),
+            durable: !step.has("transient"),
+            exclusive: step.has("exclusive"),
+            auto_delete: step.has("auto-delete"),
+            arguments: step.arguments.clone(),
+            ..Default::default()
+        };
+        if !step.has("untyped") {
+            declare.arguments.insert("x-queue-type", self.kind)?;
+        }
+        if step.has("dead-letters") {
+            let dead = self.dead_letter_queue().await?;
+            let arguments = &mut declare.arguments;
+            arguments.insert("x-dead-letter-exchange", "")?;
+            arguments.insert("x-dead-letter-routing-key", dead)?;
+        }
+        if !step.has("unnamed") {
+            return self.call::<queue::DeclareOk>(declare).await.map(drop);
+        }
+        declare.queue = ShortStr::default();
+        // The runner does not know this name, so it cannot clean up.
+        let delete = queue::Delete {
+            queue: self.call::<queue::DeclareOk>(declare).await?.queue,
+            ..Default::default()
+        };
+        self.call::<queue::DeleteOk>(delete).await.map(drop)
+    }
+
+    async fn dead_letter_queue(&mut self) -> Result<ShortStr<'static>, Failure> {
+        if let Some(dead) = &self.dead {
+            return Ok(dead.clone());
+        }
+        let (client, dead) = (&mut self.client, self.cx.name("dead"));
+        client.open_channel(DEAD_LETTERS).await?;
+        client.declare_queue(DEAD_LETTERS, &dead).await?;
+        client.consume(DEAD_LETTERS, &dead, "dead", true).await?;
+        Ok(self.dead.insert(dead).clone())
+    }
+
+    async fn count(&mut self, step: &Step, of: fn(&queue::DeclareOk<'_>) -> u32) -> Outcome {
+        let deadline = Instant::now() + self.client.patience();
+        loop {
+            let count = of(&self.ask().await?).to_string();
+            if count == step.expected || Instant::now() >= deadline {
+                return Ok(count);
+            }
+            sleep(AGAIN).await;
+        }
+    }
+
+    async fn purge(&mut self) -> Outcome {
+        let purge = queue::Purge {
+            queue: self.queue.clone(),
+            ..Default::default()
+        };
+        let purged: queue::PurgeOk = self.call(purge).await?;
+        Ok(purged.message_count.to_string())
+    }
+
+    async fn delete(&mut self, step: &Step) -> Outcome {
+        let delete = queue::Delete {
+            queue: self.queue.clone(),
+            if_empty: step.has("if-empty"),
+            if_unused: step.has("if-unused"),
+            ..Default::default()
+        };
+        let deleted: queue::DeleteOk = self.call(delete).await?;
+        Ok(deleted.message_count.to_string())
+    }
+}
+
+/// Messages.
+impl Player<'_> {
+    async fn publish(&mut self, step: &Step) -> Outcome {
+        let (client, properties) = (&mut self.client, message::properties(step)?);
+        if self.published == 0 {
+            client.open_channel(PUBLISHER).await?;
+            client.confirm_select(PUBLISHER).await?;
+        }
+        let mut nacked = Vec::new();
+        for body in &step.words {
+            let publish = basic::Publish {
+                routing_key: self.queue.clone(),
+                ..Default::default()
+            };
+            client
+                .send_content(PUBLISHER, publish, &properties, body.as_bytes())
+                .await?;
+            self.published += 1;
+            let confirms = client
+                .expect_confirms_after(PUBLISHER, self.published - 1, self.published)
+                .await?;
+            if confirms.get(&self.published) == Some(&Confirm::Nack) {
+                nacked.push(body.as_str());
+            }
+        }
+        Ok(match nacked.is_empty() {
+            true => OK.to_owned(),
+            false => format!("nacks {}", nacked.join(" ")),
+        })
+    }
+
+    async fn get(&mut self, verb: Verb) -> Result<Option<Message>, Failure> {
+        let get = basic::Get {
+            queue: self.queue.clone(),
+            no_ack: verb == Verb::Drain,
+            ..Default::default()
+        };
+        self.client.send(MAIN, get).await?;
+        let event = self.next_but_deliveries().await?;
+        if let Some(Method::BasicGetEmpty(_)) = event.method() {
+            return Ok(None);
+        }
+        let got = verify::method(&event, MAIN)?;
+        Ok(Some(Message::got(self.client.content_of(MAIN, got).await?)))
+    }
+
+    /// The next message of a step that has got so many. Only the first is waited for.
+    async fn get_after(&mut self, got: usize, step: &Step) -> Result<Option<Message>, Failure> {
+        let deadline = Instant::now() + self.client.patience();
+        loop {
+            let message = self.get(step.verb).await?;
+            if message.is_some() || got > 0 || step.messages() == 0 || Instant::now() >= deadline {
+                return Ok(message);
+            }
+            sleep(AGAIN).await;
+        }
+    }
+
+    /// Remembers the message's tag for a later settlement.
+    fn show(&mut self, message: Message, step: &Step) -> String {
+        let shown = message.show(step);
+        self.tags.insert(message.body, message.delivery_tag);
+        shown
+    }
+
+    async fn get_one(&mut self, step: &Step) -> Outcome {
+        let got = self.get_after(0, step).await?;
+        Ok(got.map_or_else(|| NOTHING.to_owned(), |it| self.show(it, step)))
+    }
+
+    async fn drain(&mut self, step: &Step) -> Outcome {
+        let mut shown = Vec::new();
+        while shown.len() < BOUNCES
+            && let Some(message) = self.get_after(shown.len(), step).await?
+        {
+            shown.push(message.show(step));
+        }
+        Ok(message::list(&shown))
+    }
+
+    async fn receive(&mut self, step: &Step) -> Outcome {
+        let mut wanted = step.messages();
+        if wanted == 0 {
+            // What the queue sends before its first answer reaches the client before the second.
+            self.ask().await?;
+            self.ask().await?;
+            wanted = self.inbox.len();
+        }
+        let mut instead = None;
+        while self.inbox.len() < wanted && instead.is_none() {
+            instead = self.next().await?;
+        }
+        let mut shown = Vec::new();
+        while shown.len() < wanted
+            && let Some(message) = self.inbox.pop_front()
+        {
+            shown.push(self.show(message, step));
+        }
+        match instead {
+            None | Some(Event::Silence(_)) => {}
+            Some(event) if event.typed::<basic::Cancel>().is_some() => shown.push(event.found()),
+            Some(event) => return Err(Failure::unexpected("basic.deliver", &event)),
+        }
+        Ok(message::list(&shown))
+    }
+
+    async fn dead_letters(&mut self, step: &Step) -> Outcome {
+        let mut shown = Vec::new();
+        while shown.len() < step.messages() {
+            let event = self.client.next_on(DEAD_LETTERS).await;
+            if matches!(event, Event::Silence(_) | Event::Elsewhere(_)) {
+                break;
+            }
+            let deliver = verify::method(&event, DEAD_LETTERS)?;
+            let letter = self.client.content_of(DEAD_LETTERS, deliver).await?;
+            shown.push(Message::delivered(letter).show(step));
+        }
+        Ok(message::list(&shown))
+    }
+
+    async fn settle(&mut self, step: &Step) -> Result<(), Failure> {
+        let (requeue, multiple) = (step.has("requeue"), step.has("multiple"));
+        let tags = step.words.iter().filter_map(|body| self.tags.get(body));
+        for delivery_tag in tags.copied().collect::<Vec<_>>() {
+            let client = &mut self.client;
+            match step.verb {
+                Verb::Nack => {
+                    client
+                        .send(MAIN, nack(delivery_tag, multiple, requeue))
+                        .await?
+                }
+                Verb::Reject => client.send(MAIN, reject(delivery_tag, requeue)).await?,
+                _ => client.ack(MAIN, delivery_tag, multiple).await?,
+            }
+        }
+        self.ask().await.map(drop)
+    }
+
+    async fn bounce(&mut self, step: &Step) -> Outcome {
+        let mut deliveries = 0;
+        while deliveries < BOUNCES
+            && let Some(Message { delivery_tag, .. }) = self.get_after(deliveries, step).await?
+        {
+            deliveries += 1;
+            let client = &mut self.client;
+            match step.has("nack") {
+                true => client.send(MAIN, nack(delivery_tag, false, true)).await?,
+                false => client.send(MAIN, reject(delivery_tag, true)).await?,
+            }
+        }
+        Ok(match deliveries {
+            BOUNCES => "no end".to_owned(),
+            _ => format!("{deliveries} deliveries"),
+        })
+    }
+
+    async fn recover(&mut self) -> Result<(), Failure> {
+        let recover = basic::Recover {
+            requeue: true,
+            ..Default::default()
+        };
+        self.call::<basic::RecoverOk>(recover).await.map(drop)
+    }
+}
+
+/// Consumers.
+impl Player<'_> {
+    async fn qos(&mut self, step: &Step) -> Result<(), Failure> {
+        let qos = basic::Qos {
+            prefetch_count: step.first()?,
+            global: step.has("global"),
+            ..Default::default()
+        };
+        self.call::<basic::QosOk>(qos).await.map(drop)
+    }
+
+    async fn consume(&mut self, step: &Step) -> Result<(), Failure> {
+        let consume = basic::Consume {
+            queue: self.queue.clone(),
+            consumer_tag: ShortStr::try_from(step.first::<String>()?)?,
+            exclusive: step.has("exclusive"),
+            no_ack: step.has("no-ack"),
+            arguments: step.arguments.clone(),
+            ..Default::default()
+        };
+        self.call::<basic::ConsumeOk>(consume).await?;
+        // Quorum queues and streams answer before the consumer is in place.
+        self.ask().await.map(drop)
+    }
+
+    async fn cancel(&mut self, step: &Step) -> Result<(), Failure> {
+        let cancel = basic::Cancel {
+            consumer_tag: ShortStr::try_from(step.first::<String>()?)?,
+            ..Default::default()
+        };
+        self.call::<basic::CancelOk>(cancel).await.map(drop)
+    }
+
+    async fn time_out(&mut self) -> Outcome {
+        let patience = self.client.patience();
+        self.client.set_patience(self.cx.scaled(TIME_OUT));
+        let event = self.next_but_deliveries().await;
+        self.client.set_patience(patience);
+        let event = event?;
+        verify::method::<basic::Cancel>(&event, MAIN)?;
+        self.inbox.clear();
+        Ok(event.found())
+    }
+}
+
+fn nack(delivery_tag: u64, multiple: bool, requeue: bool) -> basic::Nack {
+    basic::Nack {
+        delivery_tag,
+        multiple,
+        requeue,
+        ..Default::default()
+    }
+}
+
+fn reject(delivery_tag: u64, requeue: bool) -> basic::Reject {
+    basic::Reject {
+        delivery_tag,
+        requeue,
+        ..Default::default()
+    }
+}
