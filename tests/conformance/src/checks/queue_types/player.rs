@@ -27,38 +27,43 @@ const AGAIN: Duration = Duration::from_millis(10);
 /// Fails with every step that has another result than the script says.
 pub(super) async fn play(cx: &Context, kind: &str, script: &Script) -> Result<(), Failure> {
     let mut player = Player::new(cx, kind, ShortStr::default()).await?;
-    let (mut expected, mut found, mut details) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut expected, mut found, mut first_refusal) = (Vec::new(), Vec::new(), None);
     let mut steps = script.0.iter().peekable();
     while let Some(step) = steps.next() {
         let (result, refusal) = match player.step(step).await {
             Ok(result) => (result, None),
             Err(failure) if step.verb == Verb::TimeOut && failure.found == SILENCE => {
-                cx.observe(
-                    "no timeout so far; RabbitMQ before 4.3 looks for one only once a minute",
-                );
+                cx.observe("no timeout yet: the broker ignores it, or looks for it later");
                 break;
             }
+            // These have channels of their own, on which no script expects an error.
+            Err(failure) if matches!(step.verb, Verb::Publish | Verb::Dead) => return Err(failure),
             Err(failure) => {
                 player.recover_from(&failure).await?;
-                (failure.found, failure.detail)
+                (failure.found.clone(), Some(failure))
             }
         };
         if result != step.expected {
             expected.push(format!("{} -> {}", step.label, step.expected));
             found.push(format!("{} -> {result}", step.label));
             if let Some(refusal) = refusal {
-                details.push(refusal);
+                first_refusal.get_or_insert(refusal);
                 while steps.next_if(|it| it.verb != Verb::Declare).is_some() {}
             }
         }
     }
-    match found.is_empty() {
-        true => Ok(()),
-        false => Err(Failure {
-            detail: details.into_iter().next(),
-            ..Failure::new(expected.join("; "), found.join("; "))
-        }),
+    if found.is_empty() {
+        return Ok(());
     }
+    let (expected, found) = (expected.join("; "), found.join("; "));
+    Err(match first_refusal {
+        Some(refusal) => Failure {
+            expected,
+            found,
+            ..refusal
+        },
+        None => Failure::new(expected, found),
+    })
 }
 
 struct Player<'a> {

@@ -25,8 +25,8 @@
 //! - Properties are `priority=N` and `expiration=N`. Any other key is a header.
 //! - A message is its body and those of the named fields that it has: `consumer`, `redelivered`, `reason` (of its last
 //!   death), or a header. Messages are separated by commas.
-//! - Any step may result in `channel.close CODE` or `connection.close CODE`. The script goes on with a new channel or
-//!   connection. If the script did not expect that, it goes on at its next `declare`.
+//! - A step other than `publish` and `dead` may result in `channel.close CODE` or `connection.close CODE`. The script goes
+//!   on with a new channel or connection. If the script did not expect that, it goes on at its next `declare`.
 //!
 //! Quorum queues apply a settlement later. `get` and `drain` come after it; otherwise wait with `ready` or `receive`.
 
