@@ -30,7 +30,7 @@ pub(super) async fn play(cx: &Context, kind: &str, script: &Script) -> Result<()
     let (mut expected, mut found, mut first_refusal) = (Vec::new(), Vec::new(), None);
     let mut steps = script.0.iter().peekable();
     while let Some(step) = steps.next() {
-        let (result, refusal) = match player.step(step).await {
+        let (result, refusal) = match player.attempt(step).await {
             Ok(result) => (result, None),
             Err(failure) if step.verb == Verb::TimeOut && failure.found == SILENCE => {
                 cx.observe("no timeout yet: the broker ignores it, or looks for it later");
@@ -118,6 +118,20 @@ impl<'a> Player<'a> {
     async fn reopen(&mut self) -> Result<(), Failure> {
         self.inbox.clear();
         self.client.open_channel(MAIN).await
+    }
+
+    /// A busy RabbitMQ gives up a new quorum queue after five seconds. That says nothing about the rule, so the declaration
+    /// is repeated, until the check's deadline at most.
+    async fn attempt(&mut self, step: &Step) -> Outcome {
+        let busy = |failure: &Failure| failure.to_string().contains("cluster_not_formed");
+        loop {
+            match self.step(step).await {
+                Err(failure) if step.verb == Verb::Declare && busy(&failure) => {
+                    self.recover_from(&failure).await?
+                }
+                outcome => return outcome,
+            }
+        }
     }
 
     async fn step(&mut self, step: &Step) -> Outcome {
