@@ -39,7 +39,7 @@ pub(super) async fn play(cx: &Context, kind: &str, script: &Script) -> Result<()
             // These have channels of their own, on which no script expects an error.
             Err(failure) if matches!(step.verb, Verb::Publish | Verb::Dead) => return Err(failure),
             Err(failure) => {
-                player.recover_from(&failure).await?;
+                player.recover_from(&failure, step.verb).await?;
                 (failure.found.clone(), Some(failure))
             }
         };
@@ -102,17 +102,20 @@ impl<'a> Player<'a> {
     }
 
     /// Replaces the channel or connection that the broker has closed. Any other failure ends the check.
-    async fn recover_from(&mut self, failure: &Failure) -> Result<(), Failure> {
+    async fn recover_from(&mut self, failure: &Failure, verb: Verb) -> Result<(), Failure> {
         if failure.found.starts_with("channel.close ") {
             self.client.send(MAIN, channel::CloseOk {}).await?;
-            self.reopen().await
+            // RabbitMQ repeats the close for a timeout at each tick. A repeat must not hit the next channel.
+            if verb != Verb::TimeOut {
+                return self.reopen().await;
+            }
         } else if failure.found.starts_with("connection.close ") {
             self.client.send(0, connection::CloseOk {}).await?;
-            *self = Self::new(self.cx, self.kind, self.queue.clone()).await?;
-            Ok(())
         } else {
-            Err(failure.clone())
+            return Err(failure.clone());
         }
+        *self = Self::new(self.cx, self.kind, self.queue.clone()).await?;
+        Ok(())
     }
 
     async fn reopen(&mut self) -> Result<(), Failure> {
@@ -127,7 +130,7 @@ impl<'a> Player<'a> {
         loop {
             match self.step(step).await {
                 Err(failure) if step.verb == Verb::Declare && busy(&failure) => {
-                    self.recover_from(&failure).await?
+                    self.recover_from(&failure, step.verb).await?
                 }
                 outcome => return outcome,
             }
