@@ -46,8 +46,8 @@ const DIFFERS: Differences = &[(
     "connection.close 502",
 )];
 
-/// The profile of 4.3 is that of a node which permits transient queues. The broker in memory refuses them, as a node with
-/// the default settings does.
+/// The profile of 4.3 is that of a node which permits transient queues. The broker in memory refuses them, as a node
+/// with the default settings does.
 #[rustfmt::skip]
 const NO_TRANSIENT_QUEUES: Differences = &[
     ("queue.arguments/expires-deletes-an-unused-queue", "connection.close 541"),

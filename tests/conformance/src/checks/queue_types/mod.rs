@@ -1,7 +1,7 @@
 //! Classic queues, quorum queues and streams: one file of [scripts](script) a subject.
 //!
-//! A script expects what RabbitMQ 4.0 does, or what 4.3 does if it is about something that 4.0 lacks. What is found names
-//! every step with another result, so a deviation in a profile describes that version exactly.
+//! A script expects what RabbitMQ 4.0 does, or what 4.3 does if it is about something that 4.0 lacks. What is found
+//! names every step with another result, so a deviation in a profile describes that version exactly.
 
 mod message;
 mod player;

@@ -19,7 +19,7 @@ const DEAD_LETTERS: u16 = 3;
 
 /// More than the default delivery limit.
 const BOUNCES: usize = 25;
-/// How long `time-out` waits. RabbitMQ 4.0 looks for timeouts once a minute unless its `channel_tick_interval` is shorter.
+/// How long `time-out` waits. RabbitMQ 4.0 looks for timeouts once a minute by default.
 const TIME_OUT: Duration = Duration::from_secs(2);
 /// The pause before a queue is asked again.
 const AGAIN: Duration = Duration::from_millis(10);
@@ -123,8 +123,8 @@ impl<'a> Player<'a> {
         self.client.open_channel(MAIN).await
     }
 
-    /// A busy RabbitMQ gives up a new quorum queue after five seconds. That says nothing about the rule, so the declaration
-    /// is repeated, until the check's deadline at most.
+    /// A busy RabbitMQ gives up a new quorum queue after five seconds. That says nothing about the rule, so the
+    /// declaration is repeated, until the check's deadline at most.
     async fn attempt(&mut self, step: &Step) -> Outcome {
         let busy = |failure: &Failure| failure.to_string().contains("cluster_not_formed");
         loop {

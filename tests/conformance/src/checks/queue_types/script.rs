@@ -18,15 +18,15 @@
 //! | `wait MILLISECONDS` | sends nothing for that long | |
 //! | `time-out` | waits for a consumer timeout; without one the check ends as informational | the broker's method |
 //!
-//! - The flags of a declaration are `transient`, `exclusive`, `auto-delete`, `unnamed`, `untyped` (no `x-queue-type`) and
-//!   `dead-letters` (they go to where `dead` reads them).
-//! - An argument is `KEY=VALUE`. A value is an integer, `true`, `false`, `@SECONDS` for a timestamp, `[a,b]` for an array
-//!   of strings, or a string, in quotes if it looks like one of the others.
+//! - The flags of a declaration are `transient`, `exclusive`, `auto-delete`, `unnamed`, `untyped` (no `x-queue-type`)
+//!   and `dead-letters` (they go to where `dead` reads them).
+//! - An argument is `KEY=VALUE`. A value is an integer, `true`, `false`, `@SECONDS` for a timestamp, `[a,b]` for an
+//!   array of strings, or a string, in quotes if it looks like one of the others.
 //! - Properties are `priority=N` and `expiration=N`. Any other key is a header.
 //! - A message is its body and those of the named fields that it has: `consumer`, `redelivered`, `reason` (of its last
 //!   death), or a header. Messages are separated by commas.
-//! - A step other than `publish` and `dead` may result in `channel.close CODE` or `connection.close CODE`. The script goes
-//!   on with a new channel or connection. If the script did not expect that, it goes on at its next `declare`.
+//! - A step other than `publish` and `dead` may result in `channel.close CODE` or `connection.close CODE`. The script
+//!   goes on with a new channel or connection: at its next `declare`, if it did not expect the error.
 //!
 //! Quorum queues apply a settlement later. `get` and `drain` come after it; otherwise wait with `ready` or `receive`.
 
