@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use amqp_codec::{Method, basic, exchange, queue, table, tx};
+use amqp_codec::{Method, basic, channel, exchange, queue, table, tx};
 
 use crate::client::{Channel, Client, Held};
 use crate::queues::{Kind, Queue, name};
@@ -140,6 +140,10 @@ impl<'s> Player<'s> {
             None => {
                 self.next = index + 1;
                 let (client, action, remark) = self.resolve(&self.sequence.steps[index])?;
+                let (client, action) = match self.holder_of_deleted(&action) {
+                    Some(holder) => (holder, Action::Send(channel::Close::default().into())),
+                    None => (client, action),
+                };
                 if self.reads_both_ends(client, &action) {
                     return None;
                 }
@@ -260,6 +264,23 @@ impl<'s> Player<'s> {
             Action::Send(method) if self.would_race(step.client, method) => None,
             action => Some((step.client, action.clone(), String::new())),
         }
+    }
+
+    /// A client that may hold deliveries of a deleted queue that is about to be declared again. RabbitMQ would settle
+    /// other messages of the new queue in their place.
+    fn holder_of_deleted(&self, action: &Action) -> Option<usize> {
+        let Action::Send(Method::QueueDeclare(declare)) = action else {
+            return None;
+        };
+        let holds = |&&(client, queue): &&(usize, usize)| {
+            self.sequence.queues[queue].declare == *declare
+                && !self.declared.contains(&queue)
+                && !self.clients[client]
+                    .channel
+                    .as_ref()
+                    .is_none_or(Channel::is_idle)
+        };
+        self.readers.iter().find(holds).map(|(client, _)| *client)
     }
 
     /// Whether a channel would read both a queue and the one that takes its dead letters. These would race with the end

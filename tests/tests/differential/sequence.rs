@@ -81,7 +81,14 @@ pub(crate) fn generate(seed: u64, version: Version, prefix: &str) -> Sequence {
             ])
         })
         .collect();
-    let queues = queues::generate(&mut dice, version, prefix, clients.len());
+    let mut queues = queues::generate(&mut dice, version, prefix, clients.len());
+    if clients.contains(&Transactions) {
+        // A queue must not vanish before a commit.
+        for Queue { declare, .. } in &mut queues {
+            declare.durable |= declare.exclusive;
+            (declare.exclusive, declare.auto_delete) = (false, false);
+        }
+    }
     clients.push(Plain);
     let sequence = Sequence {
         prefix: prefix.to_owned(),
@@ -444,15 +451,11 @@ impl Generator {
         let stream = self.queue().kind == Kind::Stream;
         let no_ack = self.dice.percent(if stream { 3 } else { 10 });
         let quorum = self.queue().kind == Kind::Quorum;
-        // On 4.3, a single active consumer that ends while it gives way stays in the queue, and takes messages later.
+        // A single active consumer that ends while it gives way stays in the queue: on 4.0 if a message dies with it.
+        let declared = &self.queue().declare.arguments;
         let keeps_dead_consumer = quorum
-            && self.version == Version::V4_3
-            && self
-                .queue()
-                .declare
-                .arguments
-                .get_bool("x-single-active-consumer")
-                == Some(true);
+            && declared.get_bool("x-single-active-consumer") == Some(true)
+            && (self.version == Version::V4_3 || declared.get_i64("x-delivery-limit") >= Some(0));
         if no_ack && quorum {
             // The prefetch would count until the channel has acked in the background.
             self.qos(&[0]);

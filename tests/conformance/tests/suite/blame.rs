@@ -6,13 +6,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use amqp_broker::Broker;
+use amqp_broker::{Broker, Version};
 use amqp_codec::{Method, MethodId, ReplyCode, channel, connection, exchange, queue};
 use amqp_conformance::check::DEADLINE;
 use amqp_conformance::control::Control;
 use amqp_conformance::report::{self, CheckResult};
 use amqp_conformance::runner::{self, Found, Options};
-use amqp_conformance::{Check, Profile, Target, Verdict, checks};
+use amqp_conformance::{Check, Target, Verdict, checks};
 
 use crate::broker::{
     Action, Fault, Out, Passing, Unit, client, drops, fault, ignores, method_frame,
@@ -65,11 +65,7 @@ impl Faulty {
 
     async fn run_with(&self, options: &Options, wanted: impl Fn(&Check) -> bool) -> Found {
         let all = checks::all();
-        let profile = concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/../broker/suite/conformance.toml"
-        );
-        let profile = Profile::load(profile, &all).expect("the profile of the broker");
+        let profile = crate::in_memory::of(Version::V4_0);
         let checks = all.into_iter().filter(wanted).map(Rc::new).collect();
         let target = Target::parse(&self.url).expect("a URL");
         runner::run(checks, &target, Some(&profile), options, |_| {}).await

@@ -6,6 +6,8 @@ mod blame;
 mod broker;
 mod brokers;
 mod documents;
+#[path = "../../../broker/suite/tests/common/profile.rs"]
+mod in_memory;
 mod lost;
 #[path = "../common/operator.rs"]
 mod operator;

@@ -136,7 +136,15 @@ async fn node() -> SocketAddr {
 /// Runs an eighth of the suite and what is `named`.
 async fn run(address: SocketAddr, options: &Options, eighth: usize, named: &[&str]) -> Found {
     let long = std::env::var_os("AMQP_CONFORMANCE").is_some_and(|it| it == "long");
-    let wanted = |at: usize, name: &str| long || at % 8 == eighth || named.contains(&name);
+    // These brokers share one node, which cannot start quorum queues and streams for all of them at once.
+    let scripted = |name: &str| {
+        ["queue.classic/", "queue.quorum/", "queue.stream/"]
+            .iter()
+            .any(|it| name.starts_with(it))
+    };
+    let wanted = |at: usize, name: &str| {
+        !scripted(name) && (long || at % 8 == eighth || named.contains(&name))
+    };
     run_those(address, options, wanted).await
 }
 

@@ -214,7 +214,7 @@ impl<S: Subscriber> Consumers<S> {
         let load = &mut self.all[place].load;
         load.held = load.held.saturating_sub(1);
         let (was_full, has_ended) = (
-            std::mem::take(&mut load.is_full),
+            std::mem::take(&mut load.is_full) | std::mem::take(&mut load.is_stuck),
             self.is_giving_way || load.overdue > 0,
         );
         if self.active == Some(number) && has_ended && load.held == 0 {

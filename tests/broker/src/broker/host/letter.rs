@@ -1,3 +1,4 @@
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -306,6 +307,7 @@ impl Letter {
         if self.blind_copies.is_some() {
             keys.extend(keys_in(&self.message.headers(), "CC").unwrap_or_default());
         }
+        keys.extend(self.blind_copies.iter().flatten().cloned());
         let mut deaths = self.deaths.clone();
         let before = deaths
             .iter()
@@ -322,7 +324,7 @@ impl Letter {
                 count: 1,
                 time,
                 exchange: self.message.exchange().into_owned(),
-                routing_keys: keys.clone(),
+                routing_keys: self.without_blind_copies(&keys),
                 original_expiration: properties.expiration.clone().map(ShortStr::into_owned),
             },
         };
@@ -330,9 +332,8 @@ impl Letter {
         let mut headers = self.message.headers().into_owned();
         tell_deaths(&mut headers, &deaths, &self.message.exchange());
         let blind_copies = self.blind_copies.clone().filter(|_| settings.key.is_none());
-        match &settings.key {
-            Some(key) => keys = vec![key.clone()],
-            None => keys.extend(blind_copies.iter().flatten().cloned()),
+        if let Some(key) = &settings.key {
+            keys = vec![key.clone()];
         }
         let dead = with_headers(&self.message, headers, true);
         let key = keys.first().cloned().unwrap_or_default();
@@ -353,6 +354,22 @@ impl Letter {
             gauge,
         };
         (letter, keys)
+    }
+
+    /// Removes the first key that equals each blind copy, as RabbitMQ does.
+    fn without_blind_copies(&self, keys: &[Name]) -> Vec<Name> {
+        let mut hidden: HashMap<&[u8], usize> = HashMap::new();
+        for key in self.blind_copies.iter().flatten() {
+            *hidden.entry(key.as_bytes()).or_default() += 1;
+        }
+        let is_shown = |key: &&Name| {
+            hidden
+                .get_mut(key.as_bytes())
+                .filter(|left| **left > 0)
+                .map(|left| *left -= 1)
+                .is_none()
+        };
+        keys.iter().filter(is_shown).cloned().collect()
     }
 
     /// Whether the dead letter has been in this queue before, and no client has rejected it since. It would then

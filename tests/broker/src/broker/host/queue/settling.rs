@@ -1,5 +1,6 @@
 //! The end of a delivery: the client settles it, its channel ends, or its time is over.
 
+use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 use super::super::client::{Origin, Subscriber};
@@ -20,7 +21,7 @@ pub(crate) struct Overdue<S> {
 }
 
 impl<S: Subscriber> Queue<S> {
-    /// Settles deliveries. Like RabbitMQ, it takes them by consumer tag, and delivers again after each consumer.
+    /// Settles deliveries. Like RabbitMQ, it takes them by consumer tag and priority, and delivers again after each consumer.
     pub(in super::super) fn settle(
         &mut self,
         how: Settlement,
@@ -28,8 +29,13 @@ impl<S: Subscriber> Queue<S> {
         now: Instant,
     ) {
         deliveries.sort_by_key(|held| {
-            let tag = self.out.get(&held.ticket).map(|out| &out.holder.tag);
-            (tag, held.holder)
+            let out = self.out.get(&held.ticket);
+            let priority = out.and_then(|out| out.entry.letter.priority).unwrap_or(0);
+            (
+                out.map(|out| &out.holder.tag),
+                held.holder,
+                Reverse(priority.min(self.settings.max_priority)),
+            )
         });
         for same in deliveries.chunk_by(|one, other| one.holder == other.holder) {
             for held in same {
