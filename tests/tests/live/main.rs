@@ -75,10 +75,6 @@ macro_rules! unless_different_in_memory {
         #[ignore = "the test kills the queue's Erlang process"]
         $($test)+
     };
-    (streams $($test:tt)+) => {
-        #[ignore = "it has no streams"]
-        $($test)+
-    };
     (what_the_broker_sees $($test:tt)+) => {
         #[ignore = "it does not list what clients say about themselves"]
         $($test)+

@@ -1,26 +1,22 @@
 //! Answers the events of a connection with the help of its virtual host.
 
+mod login;
+mod publishing;
+
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use amqp_codec::{Method, MethodId, ReplyCode, basic, connection, exchange, queue, tx};
+use amqp_codec::{Method, MethodId, basic, connection, exchange, queue, tx};
 
-use super::faults::{ConnectFault, Fault, PublishFault};
-use super::host::{Client, Got, Held, Origin, QueueId, Route, Sender, Settlement};
+use super::host::{Client, Got, Held, Origin, QueueId, Settlement};
 use super::link::{Host, Link, Remote};
-use super::passwords::{Secret, Validity};
 use super::refusal::Refusal;
 use super::server::Shared;
-use super::sync::{lock, now};
-use crate::protocol::{
-    ChannelEnded, ChannelId, ConsumerId, Event, Input, Login, Outcome, Publish, PublishId,
-    Redelivered,
-};
-
-/// How much memory the messages may take that a connection publishes in transactions and has not committed, in bytes.
-const TRANSACTIONS_MAX: usize = 256 << 20;
+use super::sync::now;
+use crate::protocol::{ChannelEnded, ChannelId, ConsumerId, Event, Input, Outcome, Redelivered};
+use publishing::Posted;
 
 /// The state of a client that the protocol layer does not keep.
 pub(crate) struct Session {
@@ -37,13 +33,6 @@ pub(crate) struct Session {
     commits: u64,
     /// Lines for the log. A subscriber is the user's code, so they wait until nothing is locked.
     news: Vec<String>,
-}
-
-/// A publish with its route.
-struct Posted {
-    id: PublishId,
-    mandatory: bool,
-    route: Route,
 }
 
 impl Session {
@@ -176,93 +165,6 @@ impl Session {
     fn remote(&self, id: ConsumerId) -> Remote {
         let link = Arc::clone(&self.link);
         Remote { link, id }
-    }
-
-    fn login(&mut self, login: &Login) {
-        let name = login.client_properties.get_str("connection_name");
-        let name = name.unwrap_or(&self.user).to_owned();
-        let fault = self
-            .broker
-            .faults
-            .connect
-            .pick(|filter| filter.connection.as_ref().is_none_or(|it| *it == name));
-        let _ = self.link.name.set(name);
-        self.news.extend(
-            fault
-                .iter()
-                .map(|(fault, _)| format!("a fault strikes the login: {fault:?}")),
-        );
-        match fault.map(|(fault, _)| fault) {
-            Some(ConnectFault::Refuse(reason)) => {
-                return self.link.protocol().refuse_login(&reason);
-            }
-            Some(ConnectFault::CutAfter(bytes)) => self.link.wire().cut_after = Some(bytes),
-            Some(ConnectFault::CutAt(method)) => self.link.wire().cut_at = Some(method),
-            Some(ConnectFault::Silence) => {
-                let mut wire = self.link.wire();
-                (wire.reads_nothing, wire.writes_nothing) = (true, true);
-            }
-            None => {}
-        }
-        if login.mechanism == "ANONYMOUS" {
-            // Like RabbitMQ by default.
-            "guest".clone_into(&mut self.user);
-            return self.link.protocol().accept_login();
-        }
-        let Some((user, password)) = login.user_and_password() else {
-            // RabbitMQ sends no error for malformed data either.
-            return self.link.wire().cut_when_written = true;
-        };
-        let secret = Secret::new(&user, &password);
-        let is_valid = match self.broker.validity(&secret) {
-            None => self.broker.users.accepts(&user, &password),
-            Some(validity) => validity == Validity::Valid,
-        };
-        if !is_valid {
-            let reason = format!(
-                "Login was refused using authentication mechanism {}. For details see the broker logfile.",
-                login.mechanism
-            );
-            return self.link.protocol().refuse_login(&reason);
-        }
-        self.user = user;
-        self.link.protocol().accept_login();
-        self.show(secret);
-    }
-
-    fn show(&self, secret: Secret) {
-        *lock(&self.link.secret) = Some(secret);
-        self.broker.check_secret(&self.link);
-    }
-
-    /// Takes any secret that has not expired.
-    fn update_secret(&self, password: &str) -> Result<(), Refusal> {
-        let secret = Secret::new(&self.user, password);
-        if self.broker.validity(&secret) == Some(Validity::Expired) {
-            let text = "New secret was refused by one of the backends";
-            return Err(Refusal::new(ReplyCode::NOT_ALLOWED, text));
-        }
-        self.show(secret);
-        Ok(())
-    }
-
-    fn open(&mut self, name: &str) {
-        let user = &self.user;
-        let Some(host) = self.broker.hosts.get(name) else {
-            return self.refuse(ChannelId::CONNECTION, &Refusal::no_host(name));
-        };
-        let Some(access) = self.broker.users.enter(user, name) else {
-            let text = format!("access to vhost '{name}' refused for user '{user}'");
-            let refusal = Refusal::new(ReplyCode::NOT_ALLOWED, text);
-            return self.refuse(ChannelId::CONNECTION, &refusal);
-        };
-        let _ = self.link.host.set(Arc::downgrade(host));
-        let connection = self.link.id;
-        self.place = Some((Arc::clone(host), Client::new(connection, access)));
-        self.news.push(format!(
-            "the user '{user}' has opened the virtual host '{name}'"
-        ));
-        self.link.protocol().accept_open();
     }
 
     fn request(
@@ -414,139 +316,6 @@ impl Session {
             connection,
             channel,
         }
-    }
-
-    fn publish(&mut self, host: &Host, client: &Client, publish: Publish) -> Result<(), Refusal> {
-        let Publish {
-            id,
-            message,
-            mandatory,
-            in_transaction,
-        } = publish;
-        let origin = self.origin(id.channel());
-        let posted = Posted {
-            id,
-            mandatory,
-            route: host.look(|host| host.route(client, origin, message))?,
-        };
-        if !in_transaction {
-            self.take(host, &posted, Sender::Channel(origin));
-            return Ok(());
-        }
-        self.in_transactions += posted.route.letter.cost();
-        let transaction = self.transactions.entry(id.channel()).or_default();
-        transaction.push(posted);
-        match self.in_transactions > TRANSACTIONS_MAX {
-            true => {
-                let text = "the open transactions are too large";
-                Err(Refusal::new(ReplyCode::RESOURCE_ERROR, text))
-            }
-            false => Ok(()),
-        }
-    }
-
-    /// Ends a transaction and returns its publishes.
-    fn end_transaction(&mut self, channel: ChannelId) -> Vec<Posted> {
-        let posted = self.transactions.remove(&channel).unwrap_or_default();
-        for posted in &posted {
-            self.in_transactions -= posted.route.letter.cost();
-        }
-        posted
-    }
-
-    fn commit(&mut self, host: &Host, channel: ChannelId) -> Result<(), Refusal> {
-        self.commits += 1;
-        let sender = Sender::Commit(self.origin(channel), self.commits);
-        let mut complete = true;
-        for posted in self.end_transaction(channel) {
-            complete &= self.take(host, &posted, sender);
-        }
-        match complete {
-            true => Ok(()),
-            false => Err(Refusal::precondition("partial tx completion")),
-        }
-    }
-
-    /// Puts a message into its queues, and confirms, returns or rejects it. Returns false if it was rejected.
-    fn take(&mut self, host: &Host, posted: &Posted, sender: Sender) -> bool {
-        let (id, letter) = (posted.id, &posted.route.letter);
-        let fault = self.fault(host, &posted.route);
-        self.news.extend(
-            fault
-                .iter()
-                .map(|(fault, _)| format!("a fault strikes a publish: {fault:?}")),
-        );
-        let return_it = || {
-            self.link
-                .tell(|protocol| protocol.return_message(id, ReplyCode::NO_ROUTE, &letter.message));
-        };
-        match &fault {
-            Some((PublishFault::Nack, _)) => {
-                self.link.tell(|protocol| protocol.reject(id));
-                return false;
-            }
-            Some((PublishFault::Lose, _)) => return true,
-            Some((PublishFault::Return, _)) => {
-                return_it();
-                self.link.confirm(id);
-                return true;
-            }
-            Some((PublishFault::ReturnAfterAck, _)) => {
-                self.link.confirm(id);
-                return_it();
-                return true;
-            }
-            Some((PublishFault::Close(code, text), _)) => {
-                self.link.fail(id.channel(), *code, text);
-                return true;
-            }
-            Some((
-                PublishFault::HoldConfirm | PublishFault::DelayConfirm(_) | PublishFault::Cut,
-                _,
-            ))
-            | None => {}
-        }
-        if posted.mandatory
-            && posted.route.queues.is_empty()
-            && host.look(|host| host.is_unroutable(&posted.route))
-        {
-            return_it();
-        }
-        if !host.with(|host, now| host.put(&posted.route, sender, now)) {
-            self.link.tell(|protocol| protocol.reject(id));
-            return false;
-        }
-        match fault {
-            Some((PublishFault::HoldConfirm, fault)) => {
-                let link = Arc::clone(&self.link);
-                fault.hold(move || link.confirm(id));
-            }
-            Some((PublishFault::DelayConfirm(time), _)) => {
-                let link = Arc::clone(&self.link);
-                self.link.later(time, move || link.confirm(id));
-            }
-            Some((PublishFault::Cut, _)) => self.link.cut_here(),
-            _ => self.link.confirm(id),
-        }
-        true
-    }
-
-    /// The fault that a test has chosen for this message.
-    fn fault(&self, host: &Host, route: &Route) -> Option<(PublishFault, Fault)> {
-        let message = &route.letter.message;
-        self.broker.faults.publish.pick(|filter| {
-            let reaches = |name: &String| {
-                message.exchange() == name.as_str()
-                    || host.look(|host| host.reaches(route, name.as_bytes()))
-            };
-            let has_key = |key: &String| message.routing_key() == key.as_str();
-            filter.name.as_ref().is_none_or(reaches)
-                && filter.routing_key.as_ref().is_none_or(has_key)
-                && filter
-                    .connection
-                    .as_ref()
-                    .is_none_or(|name| name == self.link.name())
-        })
     }
 }
 

@@ -6,7 +6,7 @@ use amqp_codec::{ReplyCode, ShortStr};
 
 use super::super::access::{Access, Right};
 use super::super::refusal::Refusal;
-use super::entry::Held;
+use super::held::Held;
 use crate::protocol::{ChannelId, Delivered, Message};
 
 /// A client's consumer.

@@ -3,8 +3,8 @@ use std::collections::BTreeMap;
 use amqp_codec::{ShortStr, Table, Value, exchange};
 
 use super::super::refusal::Refusal;
-use super::entry::QueueId;
 use super::gauge::Gauge;
+use super::held::QueueId;
 use super::name::Name;
 use super::topic;
 use super::value::{erlang, same_value, type_name};

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use amqp_codec::{Array, RawTable, ShortStr, Table, Value};
 
 use super::super::refusal::Refusal;
-use super::entry::QueueId;
 use super::gauge::Gauge;
+use super::held::QueueId;
 use super::name::Name;
 use super::settings::DeadLetters;
 use super::value::type_name;

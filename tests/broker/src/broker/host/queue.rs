@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 
 use super::client::{ConnectionId, Origin, Subscriber};
 use super::consumers::{Consumers, Holder};
-use super::entry::{Entry, QueueId};
+use super::entry::Entry;
 use super::gauge::Gauge;
+use super::held::QueueId;
 use super::letter::{Dead, Letter, Reason};
 use super::log::Log;
 use super::name::Name;

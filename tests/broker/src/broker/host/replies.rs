@@ -5,7 +5,7 @@ use amqp_codec::{ShortStr, basic};
 
 use super::super::refusal::Refusal;
 use super::client::{Origin, Subscriber};
-use super::entry::Held;
+use super::held::Held;
 use super::letter::Letter;
 use super::name::{Name, unique_name};
 use crate::protocol::Delivered;

@@ -3,7 +3,7 @@
 use std::fmt::{self, Display};
 use std::str::FromStr;
 
-use super::entry::Settlement;
+use super::held::Settlement;
 use crate::protocol::{Dialect, GlobalPrefetch};
 
 /// The RabbitMQ that a broker behaves like. The text form is `4.0` or `4.3`.

@@ -7,7 +7,8 @@ use amqp_codec::basic;
 
 use super::super::client::{Origin, Subscriber};
 use super::super::consumers::{Holder, Tag};
-use super::super::entry::{Entry, Held};
+use super::super::entry::Entry;
+use super::super::held::Held;
 use super::super::ready::Taken;
 use super::super::rules::{Limit, Returns, Timeout};
 use super::{Out, Queue, count};

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use super::super::client::{Origin, Subscriber};
 use super::super::consumers::{Holder, Tag};
-use super::super::entry::{Entry, Held, Settlement};
+use super::super::entry::Entry;
+use super::super::held::{Held, Settlement};
 use super::super::letter::Reason;
 use super::super::rules::{Limit, Returns, Timeout, Turns};
 use super::{Out, Queue};

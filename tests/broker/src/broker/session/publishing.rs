@@ -1,0 +1,162 @@
+//! Publishes, transactions, and the faults that strike them.
+
+use std::sync::Arc;
+
+use amqp_codec::ReplyCode;
+
+use super::super::faults::{Fault, PublishFault};
+use super::super::host::{Client, Route, Sender};
+use super::super::link::Host;
+use super::super::refusal::Refusal;
+use super::Session;
+use crate::protocol::{ChannelId, Publish, PublishId};
+
+/// How much memory the messages may take that a connection publishes in transactions and has not committed, in bytes.
+const TRANSACTIONS_MAX: usize = 256 << 20;
+
+/// A publish with its route.
+pub(super) struct Posted {
+    id: PublishId,
+    mandatory: bool,
+    route: Route,
+}
+
+impl Session {
+    pub(super) fn publish(
+        &mut self,
+        host: &Host,
+        client: &Client,
+        publish: Publish,
+    ) -> Result<(), Refusal> {
+        let Publish {
+            id,
+            message,
+            mandatory,
+            in_transaction,
+        } = publish;
+        let origin = self.origin(id.channel());
+        let posted = Posted {
+            id,
+            mandatory,
+            route: host.look(|host| host.route(client, origin, message))?,
+        };
+        if !in_transaction {
+            self.take(host, &posted, Sender::Channel(origin));
+            return Ok(());
+        }
+        self.in_transactions += posted.route.letter.cost();
+        let transaction = self.transactions.entry(id.channel()).or_default();
+        transaction.push(posted);
+        match self.in_transactions > TRANSACTIONS_MAX {
+            true => {
+                let text = "the open transactions are too large";
+                Err(Refusal::new(ReplyCode::RESOURCE_ERROR, text))
+            }
+            false => Ok(()),
+        }
+    }
+
+    /// Ends a transaction and returns its publishes.
+    pub(super) fn end_transaction(&mut self, channel: ChannelId) -> Vec<Posted> {
+        let posted = self.transactions.remove(&channel).unwrap_or_default();
+        for posted in &posted {
+            self.in_transactions -= posted.route.letter.cost();
+        }
+        posted
+    }
+
+    pub(super) fn commit(&mut self, host: &Host, channel: ChannelId) -> Result<(), Refusal> {
+        self.commits += 1;
+        let sender = Sender::Commit(self.origin(channel), self.commits);
+        let mut complete = true;
+        for posted in self.end_transaction(channel) {
+            complete &= self.take(host, &posted, sender);
+        }
+        match complete {
+            true => Ok(()),
+            false => Err(Refusal::precondition("partial tx completion")),
+        }
+    }
+
+    /// Puts a message into its queues, and confirms, returns or rejects it. Returns false if it was rejected.
+    fn take(&mut self, host: &Host, posted: &Posted, sender: Sender) -> bool {
+        let (id, letter) = (posted.id, &posted.route.letter);
+        let fault = self.fault(host, &posted.route);
+        self.news.extend(
+            fault
+                .iter()
+                .map(|(fault, _)| format!("a fault strikes a publish: {fault:?}")),
+        );
+        let return_it = || {
+            self.link
+                .tell(|protocol| protocol.return_message(id, ReplyCode::NO_ROUTE, &letter.message));
+        };
+        match &fault {
+            Some((PublishFault::Nack, _)) => {
+                self.link.tell(|protocol| protocol.reject(id));
+                return false;
+            }
+            Some((PublishFault::Lose, _)) => return true,
+            Some((PublishFault::Return, _)) => {
+                return_it();
+                self.link.confirm(id);
+                return true;
+            }
+            Some((PublishFault::ReturnAfterAck, _)) => {
+                self.link.confirm(id);
+                return_it();
+                return true;
+            }
+            Some((PublishFault::Close(code, text), _)) => {
+                self.link.fail(id.channel(), *code, text);
+                return true;
+            }
+            Some((
+                PublishFault::HoldConfirm | PublishFault::DelayConfirm(_) | PublishFault::Cut,
+                _,
+            ))
+            | None => {}
+        }
+        if posted.mandatory
+            && posted.route.queues.is_empty()
+            && host.look(|host| host.is_unroutable(&posted.route))
+        {
+            return_it();
+        }
+        if !host.with(|host, now| host.put(&posted.route, sender, now)) {
+            self.link.tell(|protocol| protocol.reject(id));
+            return false;
+        }
+        match fault {
+            Some((PublishFault::HoldConfirm, fault)) => {
+                let link = Arc::clone(&self.link);
+                fault.hold(move || link.confirm(id));
+            }
+            Some((PublishFault::DelayConfirm(time), _)) => {
+                let link = Arc::clone(&self.link);
+                self.link.later(time, move || link.confirm(id));
+            }
+            Some((PublishFault::Cut, _)) => self.link.cut_here(),
+            _ => self.link.confirm(id),
+        }
+        true
+    }
+
+    /// The fault that a test has chosen for this message.
+    fn fault(&self, host: &Host, route: &Route) -> Option<(PublishFault, Fault)> {
+        let message = &route.letter.message;
+        self.broker.faults.publish.pick(|filter| {
+            let reaches = |name: &String| {
+                message.exchange() == name.as_str()
+                    || host.look(|host| host.reaches(route, name.as_bytes()))
+            };
+            let has_key = |key: &String| message.routing_key() == key.as_str();
+            filter.name.as_ref().is_none_or(reaches)
+                && filter.routing_key.as_ref().is_none_or(has_key)
+                && filter
+                    .connection
+                    .as_ref()
+                    .is_none_or(|name| name == self.link.name())
+        })
+    }
+}
