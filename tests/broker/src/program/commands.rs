@@ -49,7 +49,7 @@ impl<'b> Commands<'b> {
             Some(("fault", _)) => self.fault(&command, &mut request),
             _ => self.broker(&command, &mut request),
         }?;
-        finish(request)?;
+        message::finish(request)?;
         action.await
     }
 
@@ -316,14 +316,6 @@ fn delay(request: &mut Object) -> Result<Duration, String> {
     match request.need("milliseconds")? {
         milliseconds @ ..=86_400_000 => Ok(Duration::from_millis(milliseconds)),
         _ => Err(request.wrong("milliseconds", "at most 86400000, a day")),
-    }
-}
-
-/// Fails if a key was not read.
-pub(super) fn finish(request: Object) -> Result<(), String> {
-    match request.rest().next() {
-        Some(key) => Err(format!("the command does not take the key {key}")),
-        None => Ok(()),
     }
 }
 

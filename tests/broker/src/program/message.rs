@@ -8,7 +8,6 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::{Map, Value as Json, json};
 
-use super::commands::finish;
 use crate::json::{FromJson, Object};
 
 /// Takes `body` or `body_base64`. It takes both if they agree, so that a message that was read can be put again.
@@ -190,4 +189,12 @@ fn short(object: &mut Object, key: &str) -> Result<Option<ShortStr<'static>>, St
     Ok(object
         .get::<Typed<ShortStr<'static>>>(key)?
         .map(|text| text.0))
+}
+
+/// Fails if a key was not read.
+pub(super) fn finish(request: Object) -> Result<(), String> {
+    match request.rest().next() {
+        Some(key) => Err(format!("the command does not take the key {key}")),
+        None => Ok(()),
+    }
 }
