@@ -1,6 +1,7 @@
 //! What a restart keeps.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use amqp_client::QueueType::{Classic, Quorum, Stream};
 use amqp_client::{
@@ -104,7 +105,23 @@ pub(crate) async fn survivors(
 
     let connection = open().await;
     let channel = async || connection.open_channel().await.unwrap();
-    for name in ["durable", "transient"] {
+    // A stream is down, and then without a replica, for a moment after the node has started.
+    let from_first = || {
+        Consume::new("stream")
+            .prefetch(10)
+            .stream_offset(StreamOffset::First)
+    };
+    let mut stream = loop {
+        match channel().await.consume(from_first()).await {
+            Ok(consumer) => break consumer,
+            Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+        }
+    };
+    // RabbitMQ 4.3 keeps transient exchanges. The broker in memory shows the forgotten `durable`.
+    let exchanges = ["durable"]
+        .into_iter()
+        .chain((version == Version::V4_0).then_some("transient"));
+    for name in exchanges {
         let exists = channel()
             .await
             .exchange_declare(exchange(name).passive())
@@ -123,12 +140,8 @@ pub(crate) async fn survivors(
     for (name, _) in queues {
         let channel = channel().await;
         if name == "stream" {
-            let consume = Consume::new(name)
-                .prefetch(10)
-                .stream_offset(StreamOffset::First);
-            let mut consumer = channel.consume(consume).await.unwrap();
             while seen.last().unwrap() != "stream: new" {
-                let delivery = consumer.next().await.unwrap().unwrap();
+                let delivery = stream.next().await.unwrap().unwrap();
                 seen.push(format!("stream: {}", delivery.body().escape_ascii()));
             }
             continue;
