@@ -103,19 +103,20 @@ pub(crate) async fn survivors(
             .to_string(),
     ];
 
-    let connection = open().await;
-    let channel = async || connection.open_channel().await.unwrap();
-    // A stream is down, and then without a replica, for a moment after the node has started.
+    let channel = async || open().await.open_channel().await.unwrap();
+    // For a moment after the node has started, a stream refuses consumers, or ends their connection.
     let from_first = || {
         Consume::new("stream")
             .prefetch(10)
             .stream_offset(StreamOffset::First)
     };
-    let mut stream = loop {
-        match channel().await.consume(from_first()).await {
-            Ok(consumer) => break consumer,
-            Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+    let (first, mut stream) = loop {
+        if let Ok(mut consumer) = channel().await.consume(from_first()).await
+            && let Some(Ok(first)) = consumer.next().await
+        {
+            break (first, consumer);
         }
+        tokio::time::sleep(Duration::from_millis(100)).await;
     };
     // RabbitMQ 4.3 keeps transient exchanges. The broker in memory shows the forgotten `durable`.
     let exchanges = ["durable"]
@@ -140,6 +141,7 @@ pub(crate) async fn survivors(
     for (name, _) in queues {
         let channel = channel().await;
         if name == "stream" {
+            seen.push(format!("stream: {}", first.body().escape_ascii()));
             while seen.last().unwrap() != "stream: new" {
                 let delivery = stream.next().await.unwrap().unwrap();
                 seen.push(format!("stream: {}", delivery.body().escape_ascii()));

@@ -155,13 +155,15 @@ impl Broker {
         self.shared.restart();
     }
 
-    /// Gives a user one more password, like a new token. The user's other passwords stay valid.
+    /// Gives a user one more password, like a new token. The user's other passwords stay valid. A user that the
+    /// builder does not know can log in with it, but has no permissions.
     pub fn add_password(&self, user: &str, password: &str) {
         self.shared
             .set_validity(Secret::new(user, password), Validity::Valid);
     }
 
-    /// Lets a password expire like a token of OAuth 2: logins and connection.update-secret with it are refused.
+    /// Lets a password expire like a token of OAuth 2: logins and connection.update-secret with it are refused. The
+    /// password need not be known yet.
     ///
     /// On [`Version::V4_0`], a connection that has not replaced it stays open, and gets the channel error 403 for all that
     /// needs a permission. On [`Version::V4_3`], it is closed with 320.

@@ -112,14 +112,10 @@ impl Values {
                 let is_age = age(&text.to_string()).is_some();
                 (!is_age).then(|| "invalid_max_age".to_owned())
             }
-            (Self::Offset, Value::LongStr(_), _)
-                if version.rules().checks_offset && !is_offset(value) =>
-            {
-                Some(format!(
-                    "{{invalid_stream_offset_arg,{{longstr,{}}}}}",
-                    erlang(value)
-                ))
-            }
+            (Self::Offset, Value::LongStr(_), _) if !is_offset(value) => Some(format!(
+                "{{invalid_stream_offset_arg,{{longstr,{}}}}}",
+                erlang(value)
+            )),
             (Self::Integer, _, Some(_))
             | (Self::Offset, ..)
             | (Self::Flag, Value::Bool(_), _)

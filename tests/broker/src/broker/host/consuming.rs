@@ -197,9 +197,11 @@ fn check_consumer<S: Subscriber>(
     let rules = queue.settings.rules;
     let offset = consume.arguments.get("x-stream-offset");
     let offset = offset.filter(|offset| queue.is_stream() && !is_offset(offset));
+    let text = offset.as_ref().and_then(Value::as_str);
+    let is_word = text.is_some_and(|text| !text.starts_with(|it: char| it.is_ascii_digit()));
     // An empty text stands for a channel of RabbitMQ that crashes.
     let crash = || Err(Refusal::new(ReplyCode::INTERNAL_ERROR, ""));
-    if matches!(offset, Some(Value::LongStr(_))) && !subject.version.rules().checks_offset {
+    if is_word && !subject.version.rules().checks_offset {
         return crash();
     }
     subject.check_arguments(rules, &consume.arguments, |rules| rules.consumer_arguments)?;
@@ -216,7 +218,8 @@ fn check_consumer<S: Subscriber>(
             "{subject} does not support global qos"
         )));
     }
-    if offset.is_some() {
+    let filter = consume.arguments.get("x-stream-filter");
+    if offset.is_some() || matches!(filter, Some(Value::Array(values)) if values.is_empty()) {
         return crash();
     }
     let is_in_use = match consume.exclusive && !rules.is_replicated {

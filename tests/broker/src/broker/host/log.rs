@@ -15,12 +15,19 @@ const OVERHEAD: usize = 100;
 
 #[derive(Debug, Default)]
 pub(super) struct Log {
-    records: VecDeque<(Instant, Arc<Letter>)>,
-    /// The offset of the first record.
-    first: u64,
+    records: VecDeque<Record>,
+    /// The offset of the next record.
+    end: u64,
     /// The oldest first. The last one takes new records.
     segments: VecDeque<Segment>,
     bytes: usize,
+}
+
+#[derive(Debug)]
+struct Record {
+    offset: u64,
+    time: Instant,
+    letter: Arc<Letter>,
 }
 
 #[derive(Debug)]
@@ -42,21 +49,25 @@ pub(super) struct Cursor {
 
 impl Log {
     pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<Letter>> {
-        self.records.iter().map(|(_, letter)| letter)
-    }
-
-    fn end(&self) -> u64 {
-        self.first + self.records.len() as u64
+        self.records.iter().map(|record| &record.letter)
     }
 
     /// Adds a message. Like RabbitMQ, looks at the limits only when a new segment begins.
     pub(super) fn push(&mut self, letter: Arc<Letter>, settings: &Settings, now: Instant) {
         let bytes = OVERHEAD + letter.message.size();
-        self.records.push_back((now, letter));
-        self.bytes += bytes;
-        if let Some(last) = self.segments.back_mut()
-            && last.bytes < settings.segment_bytes
-        {
+        let is_full = self
+            .segments
+            .back()
+            .is_some_and(|last| last.bytes >= settings.segment_bytes);
+        // RabbitMQ begins each further segment with a record of its own, so that offsets have gaps.
+        let offset = self.end + u64::from(is_full);
+        self.records.push_back(Record {
+            offset,
+            time: now,
+            letter,
+        });
+        (self.end, self.bytes) = (offset + 1, self.bytes + bytes);
+        if let Some(last) = self.segments.back_mut().filter(|_| !is_full) {
             (last.records, last.bytes, last.newest) = (last.records + 1, last.bytes + bytes, now);
             return;
         }
@@ -80,16 +91,15 @@ impl Log {
     fn drop_segment(&mut self) {
         if let Some(segment) = self.segments.pop_front() {
             self.records.drain(..segment.records);
-            self.first += segment.records as u64;
             self.bytes -= segment.bytes;
         }
     }
 
     /// Removes all messages. Offsets go on.
     pub(super) fn clear(&mut self) {
-        let first = self.end();
+        let end = self.end;
         *self = Self {
-            first,
+            end,
             ..Self::default()
         };
     }
@@ -102,19 +112,23 @@ impl Log {
         unix_time: Duration,
     ) -> Cursor {
         let since = |age: Duration| {
-            let older = self.records.partition_point(|(time, _)| now - *time > age);
-            self.first + older as u64
+            let older = self
+                .records
+                .partition_point(|record| now - record.time > age);
+            self.records
+                .get(older)
+                .map_or(self.end, |record| record.offset)
         };
         let offset = match arguments.get("x-stream-offset") {
-            None => self.end(),
+            None => self.end,
             Some(Value::Timestamp(seconds)) => {
                 let age = unix_time.checked_sub(Duration::from_secs(seconds));
-                age.map_or(self.end(), since)
+                age.map_or(self.end, since)
             }
             Some(value) => match value.as_str() {
-                Some("first") => self.first,
-                Some("last") => self.end().saturating_sub(1),
-                Some(text) => age(text).map_or(self.end(), since),
+                Some("first") => 0,
+                Some("last") => self.end.saturating_sub(1),
+                Some(text) => age(text).map_or(self.end, since),
                 None => value
                     .as_i64()
                     .and_then(|it| it.try_into().ok())
@@ -137,22 +151,26 @@ impl Log {
 
     /// Moves the cursor to the next message that it wants, and returns that.
     pub(super) fn seek(&self, cursor: &mut Cursor) -> Option<&Arc<Letter>> {
-        cursor.offset = cursor.offset.max(self.first);
-        loop {
-            let (_, letter) = self
-                .records
-                .get((cursor.offset - self.first).try_into().ok()?)?;
-            let is_wanted = cursor.filter.as_ref().is_none_or(|filter| {
-                let headers = letter.message.headers();
-                let value = headers.get_bytes("x-stream-filter-value");
-                value.map_or(cursor.wants_unfiltered, |value| {
-                    filter.iter().any(|it| it == value)
-                })
-            });
-            if is_wanted {
-                return Some(letter);
-            }
-            cursor.offset += 1;
-        }
+        let passed = self
+            .records
+            .partition_point(|record| record.offset < cursor.offset);
+        let found = self
+            .records
+            .range(passed..)
+            .find(|record| cursor.wants(&record.letter));
+        cursor.offset = found.map_or(self.end.max(cursor.offset), |record| record.offset);
+        found.map(|record| &record.letter)
+    }
+}
+
+impl Cursor {
+    fn wants(&self, letter: &Letter) -> bool {
+        self.filter.as_ref().is_none_or(|filter| {
+            let headers = letter.message.headers();
+            let value = headers.get_bytes("x-stream-filter-value");
+            value.map_or(self.wants_unfiltered, |value| {
+                filter.iter().any(|it| it == value)
+            })
+        })
     }
 }

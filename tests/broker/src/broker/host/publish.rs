@@ -1,3 +1,4 @@
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -17,13 +18,19 @@ pub(crate) struct Route {
     pub(crate) letter: Arc<Letter>,
     /// Without duplicates.
     pub(crate) queues: Vec<QueueId>,
+    /// The routing keys of requesters that it reaches by direct reply-to.
+    replies: Vec<Name>,
 }
 
 impl Route {
     pub(super) fn new(mut letter: Letter, queues: Vec<QueueId>) -> Self {
         letter.count_places(queues.len());
         let letter = Arc::new(letter);
-        Self { letter, queues }
+        Self {
+            letter,
+            queues,
+            replies: Vec::new(),
+        }
     }
 }
 
@@ -78,7 +85,16 @@ impl<S: Subscriber> VirtualHost<S> {
             let keys = std::iter::once(&key).chain(copies);
             self.find_queues(&exchange, keys, &message.headers(), &mut queues);
         }
-        Route::new(letter, queues)
+        let keys = std::iter::once(&key)
+            .chain(copies)
+            .filter(|_| exchange.is_empty());
+        let keys = keys.filter(|key| replies::is_reply_key(key));
+        let replies: BTreeSet<Name> = keys.map(|key| key.clone().into_owned()).collect();
+        let replies = replies.into_iter().collect();
+        Route {
+            replies,
+            ..Route::new(letter, queues)
+        }
     }
 
     /// Follows the bindings of an exchange, including those to other exchanges.
@@ -130,10 +146,8 @@ impl<S: Subscriber> VirtualHost<S> {
 
     /// Whether a mandatory message with this route is returned.
     pub(crate) fn is_unroutable(&self, route: &Route) -> bool {
-        let message = &route.letter.message;
-        let is_reply =
-            message.exchange().is_empty() && replies::is_reply_key(&message.routing_key());
-        route.queues.is_empty() && !(is_reply && self.version.rules().routes_replies)
+        route.queues.is_empty()
+            && (route.replies.is_empty() || !self.version.rules().routes_replies)
     }
 
     /// Whether the route contains the queue with this name.
@@ -144,8 +158,8 @@ impl<S: Subscriber> VirtualHost<S> {
 
     /// Puts a message into its queues. Returns whether all of them took it.
     pub(crate) fn put(&mut self, route: &Route, sender: Sender, now: Instant) -> bool {
-        if route.queues.is_empty() {
-            self.replies.deliver(&route.letter);
+        for key in &route.replies {
+            self.replies.deliver(key, &route.letter);
         }
         let mut taken = true;
         for id in &route.queues {

@@ -48,7 +48,8 @@ pub(super) fn is_pseudo_queue(name: &ShortStr<'_>) -> bool {
 
 /// Whether this is the routing key of a reply, whether or not its requester is still there.
 pub(super) fn is_reply_key(key: &ShortStr<'_>) -> bool {
-    key.as_bytes().starts_with(b"amq.rabbitmq.reply-to.")
+    let unique = key.as_bytes().strip_prefix(b"amq.rabbitmq.reply-to.");
+    unique.is_some_and(|it| it.len() == 32 && it.iter().all(u8::is_ascii_hexdigit))
 }
 
 impl<S: Subscriber> Replies<S> {
@@ -101,9 +102,8 @@ impl<S: Subscriber> Replies<S> {
     }
 
     /// Delivers a reply as soon as there is room. It is dropped if the requester has gone.
-    pub(super) fn deliver(&mut self, letter: &Arc<Letter>) {
-        let key = letter.message.routing_key();
-        if let Some(requester) = self.0.iter_mut().find(|requester| requester.key == key) {
+    pub(super) fn deliver(&mut self, key: &Name, letter: &Arc<Letter>) {
+        if let Some(requester) = self.0.iter_mut().find(|requester| requester.key == *key) {
             requester.waiting.push_back(Arc::clone(letter));
             requester.deliver();
         }

@@ -61,7 +61,7 @@ pub(crate) struct NodeRules {
     pub(super) compares_ages: bool,
     /// `x-queue-mode` may have any value.
     pub(super) ignores_mode: bool,
-    /// A stream offset that is an unknown text gets 406. Otherwise it crashes the channel.
+    /// A stream offset that is an unknown word gets 406. Otherwise it crashes the channel.
     pub(super) checks_offset: bool,
     /// How two error texts spell "quorum" and the space before `x-stream-filter-size-bytes`.
     pub(super) spelling: (&'static str, &'static str),

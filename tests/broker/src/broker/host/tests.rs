@@ -155,7 +155,13 @@ impl World {
         let consuming = self.host.consume(
             &self.client,
             CHANNEL,
-            (&consume, Default::default()),
+            (
+                &consume,
+                crate::protocol::Prefetch {
+                    consumer: 1000,
+                    channel: 0,
+                },
+            ),
             inbox.clone(),
             self.now,
         );
@@ -588,4 +594,58 @@ fn an_at_least_once_dead_letter_stays_until_it_has_a_route() {
     world.host.send_dead_letters(world.now);
     assert!(world.put("source", "4"));
     assert_eq!(world.bodies("target"), ["1", "2", "4"]);
+}
+
+#[test]
+fn each_further_segment_of_a_stream_skips_an_offset() {
+    let mut world = World::new();
+    world.queue(
+        "log",
+        table! { "x-queue-type" => "stream", "x-stream-max-segment-size-bytes" => 200 },
+    );
+    for body in ["0", "1", "3", "4", "6"] {
+        world.put("log", body);
+    }
+    for (offset, bodies) in [(2, "346"), (4, "46"), (6, "6"), (7, "")] {
+        let inbox = Inbox::with_room(9);
+        world.consume("log", &inbox, table! { "x-stream-offset" => offset });
+        assert_eq!(inbox.bodies().concat(), bodies);
+    }
+}
+
+#[test]
+fn a_reply_arrives_through_the_default_exchange_alone() {
+    let mut world = World::new();
+    let inbox = Inbox::with_room(9);
+    let (queue, no_ack) = (short!("amq.rabbitmq.reply-to"), true);
+    let consume = Consume {
+        queue,
+        no_ack,
+        ..Default::default()
+    };
+    let asked = (&consume, Default::default());
+    world
+        .host
+        .consume(&world.client, CHANNEL, asked, inbox.clone(), world.now)
+        .unwrap();
+    let key: &'static str = world
+        .host
+        .replies
+        .key_for(CHANNEL)
+        .unwrap()
+        .to_string()
+        .leak();
+    let headers = Some(table! { "CC" => amqp_codec::Array::from([key]) }.into());
+    world.publish("", key, &Properties::EMPTY, "plain");
+    world.publish("amq.direct", key, &Properties::EMPTY, "wrong");
+    world.publish(
+        "",
+        "nowhere",
+        &Properties {
+            headers,
+            ..Properties::EMPTY
+        },
+        "copy",
+    );
+    assert_eq!(inbox.bodies(), ["plain", "copy"]);
 }
