@@ -93,7 +93,12 @@ impl Client {
         if self.channel.is_none() {
             let mode = self.mode;
             let raw = self.raw().await;
-            raw.open_channel(WORK).await;
+            raw.send(WORK, channel::Open::default()).await;
+            // RabbitMQ 4.0 can deliver to the last channel with this number after its close-ok.
+            let is_open_ok = |method: &Method<'_>| matches!(method, Method::ChannelOpenOk(_));
+            while let event @ Event::Frame(_) = raw.next_on(WORK).await
+                && !event.method().is_some_and(|method| is_open_ok(&method))
+            {}
             match mode {
                 Mode::Plain => {}
                 Mode::Confirms => {
