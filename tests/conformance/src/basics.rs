@@ -4,12 +4,13 @@
 //! basic check of that method: if that one fails in the same way, the fault has nothing to do with the rule of the
 //! first.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use amqp_codec::{Method, MethodId as Id, ShortStr};
 
+use crate::event::{ELSEWHERE, SILENCE};
 use crate::failure::Failure;
 
 /// A method in its plainest use.
@@ -62,11 +63,13 @@ pub(crate) const CLOSE: &str = "connection.close/answered";
 pub(crate) const CANCEL: &str = "basic.cancel/answered";
 pub(crate) const DELETE_QUEUE: &str = "queue.delete/removes-with-its-messages";
 pub(crate) const DELETE_EXCHANGE: &str = "exchange.delete/removes";
+/// No request tells of this use: a check says when it has [read a wrong count](Usage::miscounted).
+const COUNT: &str = "queue.declare/answered-with-name-and-counts";
 /// It does what the teardown of other checks avoids, because brokers have hung at it. So it runs last, and alone.
 pub(crate) const LAST: &str = "connection.close/with-a-consumer-on-an-exclusive-queue";
 
 #[rustfmt::skip]
-pub(crate) static BASICS: [Basic; 24] = [
+pub(crate) static BASICS: [Basic; 26] = [
     basic(CLOSE, Id::CONNECTION_CLOSE, Id::CONNECTION_CLOSE_OK),
     basic("channel.open/answered", Id::CHANNEL_OPEN, Id::CHANNEL_OPEN_OK),
     basic("basic.qos/answered", Id::BASIC_QOS, Id::BASIC_QOS_OK),
@@ -83,12 +86,14 @@ pub(crate) static BASICS: [Basic; 24] = [
     basic("basic.get/empty", Id::BASIC_GET, Id::BASIC_GET_OK),
     basic("basic.consume/answered", Id::BASIC_CONSUME, Id::BASIC_CONSUME_OK),
     basic("basic.consume/ok-before-the-first-delivery", Id::BASIC_CONSUME, Id::BASIC_DELIVER),
+    queue(COUNT, |_| false),
     basic(CANCEL, Id::BASIC_CANCEL, Id::BASIC_CANCEL_OK),
     basic("routing/unbound-gets-nothing-more", Id::QUEUE_UNBIND, Id::QUEUE_UNBIND_OK),
     basic(DELETE_QUEUE, Id::QUEUE_DELETE, Id::QUEUE_DELETE_OK),
     basic(DELETE_EXCHANGE, Id::EXCHANGE_DELETE, Id::EXCHANGE_DELETE_OK),
     basic("exchange.bind/routes-on", Id::EXCHANGE_BIND, Id::EXCHANGE_BIND_OK),
     basic("confirm.select/answered", Id::CONFIRM_SELECT, Id::CONFIRM_SELECT_OK),
+    basic("basic.publish/confirmed-when-routed", Id::CONFIRM_SELECT, Id::BASIC_ACK),
     basic("tx.select/answered", Id::TX_SELECT, Id::TX_SELECT_OK),
     basic("tx.commit/empty", Id::TX_COMMIT, Id::TX_COMMIT_OK),
 ];
@@ -124,6 +129,8 @@ pub(crate) struct Usage {
     /// For each answer, the basic that asked for it last.
     awaited: RefCell<Vec<&'static Basic>>,
     cut_short: Cell<Option<&'static str>>,
+    /// The first stumble that the check has told of, because its failure will not show it.
+    told: OnceCell<Stumble>,
     /// Connection, channel and tag.
     consumers: RefCell<Vec<(usize, u16, ShortStr<'static>)>>,
 }
@@ -209,19 +216,46 @@ impl Usage {
         self.cut_short.set(Some(basic));
     }
 
+    /// queue.declare-ok has this message count, and the check needs another.
+    pub(crate) fn miscounted(&self, count: u32) {
+        self.told.get_or_init(|| Stumble {
+            basic: COUNT,
+            found: Some(count.to_string()),
+        });
+    }
+
+    /// The check goes on after this failure, and will end with another.
+    pub(crate) fn goes_on_after(&self, failure: &Failure) {
+        if let Some(stumble) = self.missed_answer(failure) {
+            self.told.get_or_init(|| stumble);
+        }
+    }
+
     /// The basic at which the check failed, if it was one.
     pub(crate) fn stumble(&self, failure: Option<&Failure>) -> Option<Stumble> {
         if let Some(basic) = self.cut_short.get() {
             return Some(Stumble { basic, found: None });
         }
         let failure = failure?;
+        let told = self.told.get().cloned();
+        told.or_else(|| self.missed_answer(failure))
+    }
+
+    fn missed_answer(&self, failure: &Failure) -> Option<Stumble> {
         // The name of a method, then `on channel` or `or`: a failure about the fields of the answer is none of these.
         let (answer, rest) = failure.expected.split_once(' ')?;
         let awaited = self.awaited.borrow();
-        let basic = awaited.iter().find(|it| it.answer.to_string() == answer)?;
+        // A request that was sent in pieces is not among the awaited.
+        let mut basics = awaited.iter().copied().chain(&BASICS);
+        let basic = basics.find(|it| it.answer.to_string() == answer)?;
+        // What other channels have got meanwhile makes no difference.
+        let found = match &failure.detail {
+            Some(detail) if detail.starts_with(ELSEWHERE) => SILENCE,
+            _ => &failure.found,
+        };
         (rest.starts_with("on channel ") || rest.starts_with("or ")).then(|| Stumble {
             basic: basic.check,
-            found: Some(failure.found.clone()),
+            found: Some(found.to_owned()),
         })
     }
 

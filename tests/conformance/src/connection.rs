@@ -13,6 +13,7 @@ use amqp_codec::{
     channel, connection, content as codec, frame,
 };
 
+use crate::basics::Usage;
 use crate::ending::Ending;
 use crate::event::Event;
 use crate::failure::Failure;
@@ -96,6 +97,10 @@ impl Connection {
     /// tune-ok is sent.
     pub fn frame_max(&self) -> u32 {
         self.frame_max
+    }
+
+    pub(crate) fn usage(&self) -> &Usage {
+        &self.record.usage
     }
 
     /// Writes a remark into the transcript.

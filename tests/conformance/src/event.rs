@@ -32,6 +32,9 @@ pub enum Event {
     Elsewhere(OwnedFrame),
 }
 
+/// How [`Event::Elsewhere`] begins when it is told at length.
+pub(crate) const ELSEWHERE: &str = "nothing on that channel, but ";
+
 impl Event {
     /// The method, if this is a frame with one.
     pub fn method(&self) -> Option<Method<'static>> {
@@ -86,7 +89,7 @@ impl fmt::Display for Event {
             Self::Reset(kind) => write!(f, "failure of the connection: {kind}"),
             Self::Silence(patience) => write!(f, "nothing for {patience:?}"),
             Self::Elsewhere(frame) => {
-                f.write_str("nothing on that channel, but ")?;
+                f.write_str(ELSEWHERE)?;
                 write_frame(frame, f)
             }
             Self::Protocol(_) | Self::End => f.write_str(&self.found()),

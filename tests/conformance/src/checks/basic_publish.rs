@@ -71,7 +71,7 @@ pub(super) fn checks() -> Vec<Check> {
                 }
                 client.expect_acks(1, 100).await?;
                 let count = client.message_count(1, &queue).await?;
-                ensure_eq("message count", &count, &100)
+                client.ensure_count("message count", count, 100)
             }),
         check("basic.publish/immediate-without-consumer-returned")
             .should(

@@ -191,7 +191,7 @@ fn order() -> Vec<Check> {
                             return Err(Failure::unexpected("basic.return before its basic.ack", &event));
                         }
                     } else {
-                        return Err(Failure::unexpected("basic.return or basic.ack", &event));
+                        return Err(Failure::unexpected("basic.ack or basic.return", &event));
                     }
                 }
                 ensure_eq("messages returned", &returned, &10)

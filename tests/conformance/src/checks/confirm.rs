@@ -172,7 +172,7 @@ async fn settled_once(client: &mut Connection, last: u64) -> Result<(), Failure>
         let event = client.next_on(1).await;
         let (tag, multiple) = match event.method() {
             Some(Method::BasicAck(it)) => (it.delivery_tag, it.multiple),
-            _ => return Err(Failure::unexpected("basic.ack", &event)),
+            _ => return Err(Failure::unexpected("basic.ack on channel 1", &event)),
         };
         match multiple {
             true => open.retain(|it| *it > tag),
@@ -206,7 +206,7 @@ fn settling() -> Vec<Check> {
                 settled_once(&mut client, 1000).await?;
                 client.barrier(1).await?;
                 let count = client.message_count(1, &queue).await?;
-                ensure_eq("message count", &count, &1000)
+                client.ensure_count("message count", count, 1000)
             }),
         check("confirm/unroutable-acked")
             .rabbitmq(CONFIRMS, "a message that no queue takes, and that is not mandatory, is acked")

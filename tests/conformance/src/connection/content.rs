@@ -301,10 +301,13 @@ impl Connection {
     ) -> Result<BTreeMap<u64, Confirm>, Failure> {
         let mut confirms = BTreeMap::new();
         while (confirms.len() as u64) < last - settled {
-            let event = self.next_on(channel).await;
+            let event = self.answer_on(channel, MethodId::BASIC_ACK).await;
             let (tag, multiple, confirm) = match event.method() {
                 Some(Method::BasicAck(it)) => (it.delivery_tag, it.multiple, Confirm::Ack),
                 Some(Method::BasicNack(it)) => (it.delivery_tag, it.multiple, Confirm::Nack),
+                _ if confirms.is_empty() => {
+                    return Err(Failure::unexpected("basic.ack or basic.nack", &event));
+                }
                 _ => {
                     let missing = last - settled - confirms.len() as u64;
                     let expected = format_args!("{missing} more confirms of {last}");

@@ -113,10 +113,20 @@ impl Connection {
         loop {
             let ready = self.message_count(channel, queue.as_ref()).await?;
             if ready == messages || Instant::now() >= deadline {
-                return ensure_eq("messages ready", &ready, &messages);
+                return self.ensure_count("messages ready", ready, messages);
             }
             sleep(AGAIN).await;
         }
+    }
+
+    /// As [`ensure_eq`], for the message count of queue.declare-ok. If that is wrong anyway, its own rule is to blame.
+    pub(crate) fn ensure_count(
+        &self,
+        what: &str,
+        count: u32,
+        expected: u32,
+    ) -> Result<(), Failure> {
+        ensure_eq(what, &count, &expected).inspect_err(|_| self.usage().miscounted(count))
     }
 
     /// Waits until there is no such queue: a broker may take its time to delete one that nobody asked it to. Costs the

@@ -110,7 +110,24 @@ fn is_fatal(result: &CheckResult) -> bool {
 
 /// Two crashes look alike, whatever their causes are.
 fn same_cause(one: &CheckResult, other: &CheckResult) -> bool {
-    cause(one) == cause(other) && (!is_fatal(one) || one.check == other.check)
+    let gist = |result| {
+        let (verdict, expected, found) = cause(result);
+        (verdict, expected.map(words), found.map(words))
+    };
+    gist(one) == gist(other) && (!is_fatal(one) || one.check == other.check)
+}
+
+/// Without counts, tags and the numbers of steps, which are incidental. Reply codes stay.
+fn words(text: &str) -> Vec<&str> {
+    let before = std::iter::once("").chain(text.split(' '));
+    let telling = before.zip(text.split(' ')).filter(|(before, word)| {
+        let is_number = word
+            .trim_end_matches(['.', ',', ';'])
+            .parse::<u64>()
+            .is_ok();
+        !is_number || before.ends_with(".close") || *before == "code"
+    });
+    telling.map(|(_, word)| word).collect()
 }
 
 /// On which channel something was expected makes no difference.
@@ -181,12 +198,19 @@ fn one_cause(Cause { results, blocked }: &Cause<'_>, command: Option<String>) ->
     let first = results[0];
     let mut lines = Vec::new();
     if results.len() > 1 {
-        let (verdict, expected, found) = cause(first);
-        let (expected, found) = (expected.unwrap_or("nothing"), found.unwrap_or("nothing"));
-        let (count, names) = (results.len(), labels(results));
-        lines.push(format!(
-            "{verdict}: {count} checks expected {expected}, found {found}: {names}"
-        ));
+        let mut what = match cause(first) {
+            (_, Some(expected), Some(found)) => format!(" expected {expected}, found {found}"),
+            (_, None, Some(why)) => format!(", {why}"),
+            (Verdict::StaleDeviation, ..) => {
+                " pass, though the profile lists a deviation".to_owned()
+            }
+            _ => String::new(),
+        };
+        if results.iter().any(|it| cause(it) != cause(first)) {
+            what.push_str(", or the same with other numbers");
+        }
+        let (verdict, count, names) = (first.verdict, results.len(), labels(results));
+        lines.push(format!("{verdict}: {count} checks{what}: {names}"));
     }
     lines.extend(facts(first));
     if !blocked.is_empty() {

@@ -7,15 +7,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use amqp_broker::{Broker, Version};
-use amqp_codec::{Method, MethodId, ReplyCode, channel, connection, exchange, queue};
+use amqp_codec::{Method, MethodId, ReplyCode, basic, channel, connection, exchange, queue};
 use amqp_conformance::check::DEADLINE;
 use amqp_conformance::control::Control;
 use amqp_conformance::report::{self, CheckResult};
 use amqp_conformance::runner::{self, Found, Options};
-use amqp_conformance::{Check, Target, Verdict, checks};
+use amqp_conformance::{Check, Profile, Target, Verdict, checks};
 
 use crate::broker::{
-    Action, Fault, Out, Passing, Unit, client, drops, fault, ignores, method_frame,
+    Action, Fault, Out, Passing, Unit, client, drops, fault, ignores, method_frame, rewrites,
 };
 use crate::proxy;
 
@@ -334,8 +334,124 @@ async fn a_broker_without_transient_queues_costs_one_check() {
     });
     let broker = Faulty::start(|_| vec![refuses]).await;
     let (found, _) = broker
-        .run(|it| ["queue.declare", "queue.arguments"].contains(&it.group()))
+        .run(|it| {
+            ["queue.declare", "queue.arguments"].contains(&it.group())
+                || it.name.ends_with("/flags-refused")
+        })
         .await;
     assert_blamed(&found, &["queue.declare/transient-answered"]);
     assert!(found.results.iter().all(|it| it.needs().is_none()));
+}
+
+/// Runs these checks behind the fault, with a patience of two seconds.
+async fn behind(fault: Fault, checks: &[&str]) -> Found {
+    let options = Options {
+        timeout_factor: 0.5,
+        ..Options::default()
+    };
+    let broker = Faulty::start(|_| vec![fault]).await;
+    broker
+        .run_with(&options, |it| checks.contains(&it.name))
+        .await
+}
+
+/// The first check alone is to blame, and all others need it.
+async fn assert_all_need_the_first(fault: Fault, checks: &[&str]) {
+    let found = behind(fault, checks).await;
+    assert_blamed(&found, &checks[..1]);
+    assert_eq!(blocked(&found, checks[0]).len(), checks.len() - 1);
+}
+
+#[tokio::test]
+async fn missing_confirms_blame_one_check() {
+    let checks = [
+        "basic.publish/confirmed-when-routed",
+        "basic.return/acked-after-it",
+        "confirm/thousand-in-flight",
+        "queue.arguments/stream-read-from-its-first",
+        // It gets a delivery on another channel meanwhile.
+        "queue.classic/consumer-priority",
+        // A known deviation.
+        "queue.quorum/delayed-retry-holds-back",
+    ];
+    assert_all_need_the_first(drops(MethodId::BASIC_ACK), &checks).await;
+}
+
+#[tokio::test]
+async fn a_wrong_message_count_blames_one_check() {
+    let checks = [
+        "queue.declare/answered-with-name-and-counts",
+        "basic.publish/confirmed-when-routed",
+        "confirm/thousand-in-flight",
+        "connection.tune/server-keeps-to-frame-max",
+        "queue.delete/removes-with-its-messages",
+        "queue.quorum/order-after-a-close",
+    ];
+    let fault = rewrites(|it: &mut queue::DeclareOk<'static>| it.message_count = 0);
+    assert_all_need_the_first(fault, &checks).await;
+}
+
+#[tokio::test]
+async fn a_missing_qos_ok_blames_one_check_and_makes_no_deviation_stale() {
+    let checks = [
+        "basic.qos/answered",
+        "basic.consume/no-local",
+        "framing/method-octet-by-octet",
+    ];
+    assert_all_need_the_first(drops(MethodId::BASIC_QOS_OK), &checks).await;
+}
+
+#[tokio::test]
+async fn a_refused_step_of_a_script_blames_the_check_of_its_method() {
+    let refuses = client(|_, _: basic::Qos, out| {
+        let close = connection::Close {
+            reply_code: ReplyCode::NOT_ALLOWED,
+            ..Default::default()
+        };
+        out.tell_client(&Unit::method(0, &close));
+    });
+    assert_all_need_the_first(
+        refuses,
+        &["basic.qos/answered", "queue.classic/consumer-priority"],
+    )
+    .await;
+}
+
+/// Only the first publish is confirmed, so 99 confirms are missing in one check and 9 in the other.
+#[tokio::test]
+async fn counts_do_not_split_a_cause_but_reply_codes_do() {
+    let first_only = rewrites(|it: &mut basic::Ack| it.delivery_tag = 1);
+    let checks = [
+        "basic.publish/confirmed-when-routed",
+        "confirm/persistent-to-durable",
+    ];
+    let mut found = behind(first_only, &checks).await;
+    assert_blamed(&found, &checks);
+    let causes = report::causes(found.results.iter());
+    let heading = "failed: 2 checks expected 99 more confirms of 100, found silence, or the same with other numbers: ";
+    assert!(causes[0].starts_with(heading), "{causes:?}");
+    found.results[0].found = Some("channel.close 404".to_owned());
+    found.results[1].found = Some("channel.close 406".to_owned());
+    assert_eq!(report::causes(found.results.iter()).len(), 2);
+}
+
+#[tokio::test]
+async fn the_heading_of_stale_deviations_says_that_they_pass() {
+    let broker = Faulty::start(|_| Vec::new()).await;
+    let (all, target) = (checks::all(), Target::parse(&broker.url).expect("a URL"));
+    let profile = Profile::load("rabbitmq-4.0", &all).expect("a built-in profile");
+    let stale = all
+        .into_iter()
+        .filter(|it| ["framing/unknown-class", "framing/unknown-method"].contains(&it.name));
+    let found = runner::run(
+        stale.map(Rc::new).collect(),
+        &target,
+        Some(&profile),
+        &Options::default(),
+        |_| {},
+    )
+    .await;
+    let causes = report::causes(found.results.iter());
+    let heading = "stale deviation: 2 checks pass, though the profile lists a deviation: framing/";
+    assert!(causes[0].starts_with(heading), "{causes:?}");
 }

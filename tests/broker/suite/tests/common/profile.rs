@@ -41,12 +41,8 @@ const DIFFERS: Differences = &[(
 
 /// The profile of 4.3 is that of a node which permits transient queues. The broker in memory refuses them, as a node
 /// with the default settings does.
-#[rustfmt::skip]
-const NO_TRANSIENT_QUEUES: Differences = &[
-    ("queue.declare/transient-answered", "connection.close 541"),
-    ("queue.quorum/flags-refused", "1. declare transient -> connection.close 541"),
-    ("queue.stream/flags-refused", "1. declare transient -> connection.close 541"),
-];
+const NO_TRANSIENT_QUEUES: Differences =
+    &[("queue.declare/transient-answered", "connection.close 541")];
 
 /// The profile of this RabbitMQ, with the listed differences.
 pub(crate) fn of(version: Version) -> Profile {

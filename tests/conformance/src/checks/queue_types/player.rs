@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::message::{self, Message};
 use super::script::{NOTHING, OK, Script, Step, Verb};
+use crate::checks::steps::unless_none_is_transient;
 use crate::connection::Confirm;
 use crate::event::{Event, SILENCE};
 use crate::{Connection, Context, Failure, verify};
@@ -43,10 +44,11 @@ pub(super) async fn play(cx: &Context, kind: &str, script: &Script) -> Result<()
                 (failure.found.clone(), Some(failure))
             }
         };
-        if result != step.expected {
+        if result != step.expected && !excused(cx, step, refusal.as_ref()).await {
             expected.push(format!("{} -> {}", step.label, step.expected));
             found.push(format!("{} -> {result}", step.label));
             if let Some(refusal) = refusal {
+                player.client.usage().goes_on_after(&refusal);
                 first_refusal.get_or_insert(refusal);
                 while steps.next_if(|it| it.verb != Verb::Declare).is_some() {}
             }
@@ -64,6 +66,18 @@ pub(super) async fn play(cx: &Context, kind: &str, script: &Script) -> Result<()
         },
         None => Failure::new(expected, found),
     })
+}
+
+/// A broker without transient queues may refuse one in its own way, where the script expects a refusal.
+async fn excused(cx: &Context, step: &Step, refusal: Option<&Failure>) -> bool {
+    match refusal {
+        Some(refusal) if step.has("transient") && step.expected != OK => {
+            unless_none_is_transient(cx, Err(refusal.clone()))
+                .await
+                .is_ok()
+        }
+        _ => false,
+    }
 }
 
 struct Player<'a> {
@@ -249,9 +263,13 @@ impl Player<'_> {
     async fn count(&mut self, step: &Step, of: fn(&queue::DeclareOk<'_>) -> u32) -> Outcome {
         let deadline = Instant::now() + self.client.patience();
         loop {
-            let count = of(&self.ask().await?).to_string();
-            if count == step.expected || Instant::now() >= deadline {
-                return Ok(count);
+            let count = of(&self.ask().await?);
+            let right = count.to_string() == step.expected;
+            if right || Instant::now() >= deadline {
+                if !right && step.verb == Verb::Ready {
+                    self.client.usage().miscounted(count);
+                }
+                return Ok(count.to_string());
             }
             sleep(AGAIN).await;
         }
