@@ -344,14 +344,18 @@ impl<'s> Player<'s> {
         Some((queue.home, Action::Send(get.into()), String::new()))
     }
 
-    /// Whether the outcome is left open: a global prefetch for more than one new consumer, or a queue that is deleted
-    /// before a commit.
+    /// Whether the outcome is left open: a global prefetch for more than one new consumer or beside dead letters, or a
+    /// queue that is deleted before a commit.
     fn would_race(&self, client: usize, method: &Method<'_>) -> bool {
         let channel = self.clients[client].channel.as_ref();
         match method {
             Method::BasicQos(qos) => qos.global && !channel.is_none_or(Channel::is_idle),
-            Method::BasicConsume(_) => {
-                channel.is_some_and(|it| it.shares_limit && !it.consumers.is_empty())
+            Method::BasicConsume(consume) => {
+                let is_target = |it: &Queue| it.name() == consume.queue && it.takes_dead_letters;
+                let has_rivals = |it: &Channel| {
+                    !it.consumers.is_empty() || self.sequence.queues.iter().any(is_target)
+                };
+                channel.is_some_and(|it| it.shares_limit && has_rivals(it))
             }
             Method::QueueDelete(_) => self
                 .in_transaction
