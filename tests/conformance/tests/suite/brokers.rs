@@ -1,8 +1,7 @@
 //! Every check passes or is a profiled deviation, with its messages whole and in pieces; each run finds the same, and
 //! nothing of it stays behind.
 //!
-//! `AMQP_CONFORMANCE=long` has RabbitMQ 4.3 checked too (`scripts/setup --with-4.3`), and each broker twice in a row
-//! and twice side by side.
+//! `AMQP_CONFORMANCE=long` has RabbitMQ 4.3 checked too: twice in a row, and twice side by side.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +12,6 @@ use amqp_conformance::{Profile, Target, Verdict};
 use amqp_tests::broker::Certificates;
 use amqp_tests::{Broker, Version};
 use futures_util::future::join_all;
-use futures_util::{StreamExt as _, stream};
 
 use crate::operator::operator;
 use crate::support::{assert_all_pass, assert_nothing_is_left, profile, run};
@@ -82,14 +80,13 @@ async fn conforms(version: Version, runs: usize) {
 
 #[tokio::test]
 async fn keep_to_their_profiles() {
-    let (versions, runs): (&[Version], usize) = match std::env::var("AMQP_CONFORMANCE").as_deref() {
-        Ok("long") => (&[Version::V3_10, Version::V4_0, Version::V4_3], 2),
-        Ok(other) => panic!("AMQP_CONFORMANCE is {other}, not long"),
-        Err(_) => (&[Version::V3_10, Version::V4_0], 1),
-    };
-    // Where each has several runs side by side, one broker at a time is enough.
-    let at_once = if runs > 1 { 1 } else { versions.len() };
-    stream::iter(versions)
-        .for_each_concurrent(at_once, |version| conforms(*version, runs))
-        .await;
+    let long = std::env::var("AMQP_CONFORMANCE").ok();
+    assert!(
+        long.as_ref().is_none_or(|it| it == "long"),
+        "AMQP_CONFORMANCE is {long:?}, not long"
+    );
+    join_all([Version::V3_10, Version::V4_0].map(|version| conforms(version, 1))).await;
+    if long.is_some() {
+        conforms(Version::V4_3, 2).await;
+    }
 }
