@@ -15,7 +15,7 @@ use amqp_benches::load::{self, Failure, Options, Work};
 use amqp_benches::null_broker::{Config, NullBroker, tls};
 use amqp_benches::wire::{self, method};
 use amqp_benches::workload::{Kind, Report};
-use amqp_tests::broker::Certificates;
+use amqp_tests::rabbitmq::Certificates;
 
 #[tokio::test]
 async fn every_client_has_every_message_acked() {

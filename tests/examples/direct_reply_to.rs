@@ -11,7 +11,7 @@ use amqp_client::{
     Channel, ConfirmChannel, Connection, Consume, Consumer, DIRECT_REPLY_TO, Delivery, Message,
     Outcome, QueueDeclare,
 };
-use amqp_tests::broker::{Broker, Version};
+use amqp_tests::rabbitmq::{Broker, Version};
 use tokio::time::timeout;
 
 /// The queue for requests.

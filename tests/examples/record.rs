@@ -15,8 +15,8 @@ use amqp_client::{
     Binding, Channel, Connection, Consume, ExchangeDeclare, ExchangeDelete, ExchangeKind, Message,
     Outcome, QueueDeclare, QueueDelete, table,
 };
-use amqp_tests::broker::{Broker, Version};
 use amqp_tests::proxy::Proxy;
+use amqp_tests::rabbitmq::{Broker, Version};
 
 type Done = Result<(), Box<dyn Error>>;
 

@@ -1,6 +1,6 @@
 //! Helpers for the project's tests:
 //!
-//! - [`broker`]: private RabbitMQ nodes, which a test starts, stops, freezes and kills.
+//! - [`rabbitmq`]: private RabbitMQ nodes, which a test starts, stops, freezes and kills.
 //! - [`peer`]: a scripted server in raw frames, over TCP or in memory with virtual time.
 //! - [`raw`]: a client in raw frames, to ask a broker without the client under test. [`drain`] reads a queue.
 //! - [`proxy`]: a TCP proxy that cuts, holds, delays and throttles at chosen bytes.
@@ -16,18 +16,18 @@
 )]
 
 pub mod address;
-pub mod broker;
 pub mod peer;
 pub mod process;
 pub mod proxy;
 mod queue;
+pub mod rabbitmq;
 pub mod raw;
 mod relay;
 pub mod wire;
 
-pub use broker::{Broker, Version};
 pub use peer::Peer;
 pub use proxy::Proxy;
 pub use queue::{Got, drain};
+pub use rabbitmq::{Broker, Version};
 pub use raw::RawClient;
 pub use relay::Relay;

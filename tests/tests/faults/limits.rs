@@ -7,8 +7,8 @@ use amqp_client::{
     Client, ConnectOptions, Connection, Consume, ExchangeDeclare, ExchangeKind, Message, Outcome,
     QueueDeclare, QueueType, UnknownReason,
 };
-use amqp_tests::broker::Vhost;
 use amqp_tests::proxy::{Faults, Plan};
+use amqp_tests::rabbitmq::Vhost;
 use amqp_tests::{Broker, Proxy, Version};
 
 use crate::node::set;

@@ -7,7 +7,7 @@ use amqp_client::codec::ReplyCode;
 use amqp_client::error::{CloseCause, Closed, Initiator};
 use amqp_client::{Message, Outcome};
 use amqp_tests::Broker;
-use amqp_tests::broker::Vhost;
+use amqp_tests::rabbitmq::Vhost;
 
 use crate::broker;
 use crate::support::{confirm_channel, connect, no_connection_left, soon};

@@ -11,7 +11,7 @@ use amqp_client::{
     QueueDeclare, UnknownReason,
 };
 use amqp_tests::Broker;
-use amqp_tests::broker::Vhost;
+use amqp_tests::rabbitmq::Vhost;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use amqp_codec::{MethodId, basic, confirm, connection, table};
-use amqp_tests::broker::{Certificates, ControlError};
+use amqp_tests::rabbitmq::{Certificates, ControlError};
 use amqp_tests::wire::DEADLINE;
 use amqp_tests::{Broker, RawClient, Version};
 

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use amqp_broker::Permissions;
 use amqp_client::codec::ReplyCode;
 use amqp_tests::Version;
-use amqp_tests::broker::Vhost;
+use amqp_tests::rabbitmq::Vhost;
 use tokio::runtime::Runtime;
 
 /// The runtime of the brokers in memory, because tests count the tasks of their own runtime.

@@ -6,8 +6,8 @@ use amqp_client::codec::{Frame, Limits, Method, RawFrame, ReplyCode, short};
 use amqp_client::error::{CloseCause, ErrorKind, Initiator, UsageError};
 use amqp_client::{ConnectOptions, Connection, Message, Outcome, UnknownReason};
 use amqp_tests::Version;
-use amqp_tests::broker::Vhost;
 use amqp_tests::proxy::{Flow, Link};
+use amqp_tests::rabbitmq::Vhost;
 use tokio::runtime::Handle;
 
 use crate::broker::Broker;

@@ -15,7 +15,7 @@ use amqp_client::{
     QueueOverflow, QueueType, StreamOffset,
 };
 use amqp_tests::RawClient;
-use amqp_tests::broker::Vhost;
+use amqp_tests::rabbitmq::Vhost;
 
 use crate::broker::Broker;
 use crate::support::{channel, confirm_channel, connect, declare, name, raw, soon, until, word};

@@ -12,8 +12,8 @@ use amqp_client::{
     Channel, ConfirmChannel, ConfirmOptions, ConnectOptions, Connection, Outcome, QueueDeclare,
     UnknownReason,
 };
-use amqp_tests::broker::Vhost;
 use amqp_tests::proxy::Link;
+use amqp_tests::rabbitmq::Vhost;
 use amqp_tests::{Proxy, RawClient};
 use bytes::Bytes;
 use tokio::time::timeout;

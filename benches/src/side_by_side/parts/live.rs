@@ -1,7 +1,7 @@
 //! Confirmed publishing to a RabbitMQ of our own.
 
 use amqp_client::{Connection, QueueDeclare};
-use amqp_tests::broker::{Broker, Version};
+use amqp_tests::rabbitmq::{Broker, Version};
 
 use super::{
     AMQP_CLIENT, AMQPRS, Client, Job, LAPIN, LAPIN_FUTURES, RABBITMQ_C, SOCKET, lapins_best,

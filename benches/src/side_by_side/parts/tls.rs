@@ -1,6 +1,6 @@
 //! Confirmed publishing over TLS, against plaintext and against lapin.
 
-use amqp_tests::broker::Certificates;
+use amqp_tests::rabbitmq::Certificates;
 
 use super::{AMQP_CLIENT, Job, LAPIN, LAPIN_FUTURES};
 use crate::load::{Failure, Work};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use amqp_conformance::report::CheckResult;
 use amqp_conformance::runner::Options;
 use amqp_conformance::{Profile, Target, Verdict};
-use amqp_tests::broker::Certificates;
+use amqp_tests::rabbitmq::Certificates;
 use amqp_tests::{Broker, Version};
 use futures_util::future::join_all;
 

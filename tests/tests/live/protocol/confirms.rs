@@ -5,7 +5,7 @@ use amqp_client::error::Initiator;
 use amqp_client::{
     ConfirmChannel, Consume, Message, Outcome, QueueDeclare, QueueDelete, QueueType, UnknownReason,
 };
-use amqp_tests::broker::Vhost;
+use amqp_tests::rabbitmq::Vhost;
 use futures_util::future::join_all;
 
 use crate::broker::Broker;
