@@ -31,7 +31,7 @@
 //! | the broker returns a publish | fails immediately with `Unroutable`, unless [`Publisher::on_unroutable`] reroutes it | stays valid | continues |
 //! | a confirm or an ack takes too long | fails with `Unknown` at the deadline | if its ack is late, the broker closes the channel (RabbitMQ 4.3 cancels the consumer, and only on a quorum queue): see the next two rows | see the next two rows |
 //! | the broker closes a channel | is repeated with the same id, or fails with `Invalid` if it caused the close | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on a new channel |
-//! | the broker cancels a consumer | continues | stays valid; on RabbitMQ 4.3 it is delivered again, and an ack returns [`Settled::ComesAgain`] | continues when the queue exists |
+//! | the broker cancels a consumer | continues | stays valid, unless its classic queue went down; on RabbitMQ 4.3 it is delivered again, and an ack returns [`Settled::ComesAgain`] | continues when the queue exists |
 //! | a queue is unavailable | to other queues continues; RabbitMQ may close the connection once | as below if the connection closes | backs off, and continues when the queue is back |
 //! | the token expires | as in the next row | as in the next row | as in the next row |
 //! | the connection is lost | is repeated with the same id on the next connection | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on the next connection |
@@ -278,7 +278,7 @@ impl Client {
     /// deadline](crate::ConnectOptions::rpc_deadline).
     ///
     /// # Cancel safety
-    /// Dropping the future cancels the consumer.
+    /// Dropping the future cancels the consumer. With `no_ack`, that can [lose messages](ClientEvent::MessagesLost).
     pub async fn consume(&self, consume: Consume) -> Result<Subscription, Error> {
         Subscription::start(self.handle.clone(), consume).await
     }
@@ -364,13 +364,14 @@ impl Client {
             state.borrow().is_ready() || subscriptions.all().iter().any(|it| it.has_consumer());
         let session = session.borrow().clone().filter(|_| is_in_use);
         let connection = session.map(|it| it.main.connection.clone());
-        consuming.send_replace(false);
+        consuming.replace(false);
         for feed in subscriptions.all() {
             feed.stop();
         }
         let settled = async {
             if let Some(connection) = &connection {
                 tokio::select! {
+                    biased;
                     () = open_consumers.closed() => {}
                     // Deliveries cannot be settled without a connection, so the wait ends. The broker redelivers the
                     // messages.

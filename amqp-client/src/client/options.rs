@@ -10,7 +10,6 @@ use tokio::time::{Instant, timeout};
 use super::event::ClientEvent;
 use super::session::backoff::Backoff;
 use super::session::credentials::Provider;
-use super::session::random::shuffle;
 use super::user_code;
 use crate::api::Connection;
 use crate::auth::Secret;
@@ -205,7 +204,7 @@ impl ClientOptions {
     pub(super) fn next_addresses(&self) -> ConnectOptions {
         let mut connect = self.connect.clone();
         if !self.in_order {
-            shuffle(&mut connect.addresses);
+            fastrand::shuffle(&mut connect.addresses);
         }
         connect
     }

@@ -5,11 +5,11 @@ use std::task::Waker;
 
 use amqp_codec::ShortStr;
 use parking_lot::Mutex;
-use tokio::sync::watch;
 
 use super::life::Phase;
 use super::source::Source;
 use crate::api::{Consume, Consumer};
+use crate::client::session::watched::Watched;
 use crate::error::{Closed, Error};
 
 /// Why a subscription was interrupted.
@@ -27,7 +27,7 @@ pub enum Interruption {
 pub(in crate::client) struct Feed {
     pub(super) consume: Consume,
     slot: Mutex<Slot>,
-    status: watch::Sender<Status>,
+    status: Watched<Status>,
 }
 
 /// What the subscription reads at each poll.
@@ -79,12 +79,11 @@ impl Feed {
     }
 
     pub(super) fn update(&self, change: impl FnOnce(&mut Status)) {
-        self.status.send_modify(change);
+        self.status.modify(change);
     }
 
     pub(in crate::client) async fn wait_for(&self, holds: impl Fn(&Status) -> bool) {
-        // The wait cannot fail, because `self` owns the sender.
-        let _ = self.status.subscribe().wait_for(holds).await;
+        self.status.wait_for(holds).await;
     }
 
     /// Returns what the subscription does next. `waker` is woken when that changes.
@@ -186,7 +185,7 @@ impl Feeds {
         let feed = Arc::new(Feed {
             consume,
             slot: Mutex::default(),
-            status: watch::Sender::new(status),
+            status: Watched::new(status),
         });
         let mut feeds = self.0.lock();
         feeds.retain(|feed| feed.strong_count() > 0);

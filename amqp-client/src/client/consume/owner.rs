@@ -214,9 +214,10 @@ impl Owner {
             let patience = shared.options.give_up_consuming_after().min(NEVER);
             let until = refused_since.map_or_else(|| Instant::now() + NEVER, |at| at + patience);
             let was_declared = tokio::select! {
+                biased;
+                () = shared.topology.declared(&key) => true,
                 _ = pause(self.backoff.next(), until) => false,
                 _ = self.pool.connection.closed() => false,
-                () = shared.topology.declared(&key) => true,
             };
             let session = self.choose_connection(until).await;
             let started = self.resume().await;
@@ -295,18 +296,6 @@ impl Drop for Owner {
 
 /// Waits for an open connection whose topology is restored.
 async fn wait_for_session(shared: &Shared) -> Arc<Session> {
-    let mut sessions = shared.session.subscribe();
-    let is_open = |session: &Option<Arc<Session>>| {
-        (session.as_ref()).is_some_and(|session| session.main.connection.is_open())
-    };
-    let session = sessions
-        .wait_for(is_open)
-        .await
-        .ok()
-        .and_then(|session| session.clone());
-    match session {
-        Some(session) => session,
-        // `wait_for` fails only if the client is gone. Closing the client ends this task anyway.
-        None => std::future::pending().await,
-    }
+    let open = |it: &Option<Arc<Session>>| it.clone().filter(|it| it.main.connection.is_open());
+    shared.session.find(open).await
 }

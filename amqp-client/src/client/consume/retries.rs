@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use amqp_codec::Table;
 use amqp_codec::basic::Properties;
-use tokio::sync::watch;
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::delivery::Delivery;
@@ -37,8 +37,8 @@ pub(super) struct Failures {
     pub(super) schedule: Schedule,
     /// `None` if failed messages are left to the queue's dead-letter exchange.
     pub(super) places: Option<Places>,
-    /// The stop signal. Its sender is dropped when the worker must stop.
-    pub(super) stopped: watch::Receiver<()>,
+    /// The stop signal. Its receiver is dropped when the worker must stop.
+    pub(super) stopped: mpsc::Sender<()>,
 }
 
 impl Failures {
@@ -48,7 +48,7 @@ impl Failures {
     }
 
     pub(super) fn is_stopping(&self) -> bool {
-        self.stopped.has_changed().is_err()
+        self.stopped.is_closed()
     }
 
     /// How often the message has failed before this delivery.
@@ -105,9 +105,7 @@ impl Failures {
 
     /// Returns `false` if the worker stops before the delay is over.
     async fn pause(&self, delay: Duration) -> bool {
-        timeout(delay, self.stopped.clone().changed())
-            .await
-            .is_err()
+        timeout(delay, self.stopped.closed()).await.is_err()
     }
 
     /// Publishes a copy to a retry queue or, without a `delay`, to the queue for parked messages.

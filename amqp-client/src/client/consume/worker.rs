@@ -6,7 +6,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::mpsc;
 use tracing::Instrument;
 
 use super::delivery::Delivery;
@@ -188,7 +188,7 @@ impl Worker {
             true => None,
             false => Some(places(&client, &handling.queue, &consume, &schedule).await?),
         };
-        let (running, stopped) = watch::channel(());
+        let (stopped, running) = mpsc::channel(1);
         let stop = async move {
             stop.await;
             drop(running);

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::random::random;
 use crate::config::NEVER;
 
 /// The lowest values of `first` and `longest`. Shorter delays would flood a broker that is down.
@@ -52,7 +51,7 @@ impl Backoff {
     pub(in crate::client) fn next(&mut self) -> Duration {
         let span = self.span;
         self.span = span.saturating_mul(2).min(self.longest);
-        span.mul_f64(random() as f64 / u64::MAX as f64)
+        span.mul_f64(fastrand::f64())
     }
 
     /// Resets the span to its initial value.

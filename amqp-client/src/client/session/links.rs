@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use tokio::sync::watch;
-
 use super::pool::Pool;
+use super::watched::Watched;
 use crate::api::Connection;
 
 /// A main connection, and the connections that live beside it. They end with it, so that nothing is published before
@@ -22,7 +21,7 @@ pub(in crate::client) struct Session {
 
 /// A connection that is opened when somebody wants it.
 #[derive(Default)]
-pub(in crate::client) struct Side(watch::Sender<Phase>);
+pub(in crate::client) struct Side(Watched<Phase>);
 
 #[derive(Clone, Default)]
 pub(super) enum Phase {
@@ -54,7 +53,7 @@ impl Session {
 
     /// Opens no more connections. Returns the second and the spare one.
     pub(super) fn end(&self) -> [Option<Connection>; 2] {
-        [&self.second, &self.spare].map(|side| match side.0.send_replace(Phase::Ended) {
+        [&self.second, &self.spare].map(|side| match side.0.replace(Phase::Ended) {
             Phase::Open(pool) => Some(pool.connection.clone()).filter(Connection::is_open),
             Phase::Unused | Phase::Wanted | Phase::Failed(_) | Phase::Ended => None,
         })
@@ -93,38 +92,27 @@ impl Side {
     }
 
     async fn wait(&self, gives_up: fn(&Phase) -> bool) -> Option<Arc<Pool>> {
-        let mut phases = self.0.subscribe();
         loop {
-            self.set_if(|phase| matches!(phase, Phase::Unused), Phase::Wanted);
-            let phase = phases.borrow_and_update().clone();
+            self.0
+                .replace_if(|phase| matches!(phase, Phase::Unused), Phase::Wanted);
+            let changed = self.0.changed();
+            let phase: Phase = self.0.borrow().clone();
             match phase {
                 Phase::Open(pool) if pool.connection.is_open() => return Some(pool),
                 phase if gives_up(&phase) => return None,
                 Phase::Unused => continue,
                 Phase::Open(_) | Phase::Wanted | Phase::Failed(_) | Phase::Ended => {}
             }
-            phases.changed().await.ok()?;
+            changed.await;
         }
     }
 
     pub(super) async fn wanted(&self) {
-        let mut phases = self.0.subscribe();
-        // The wait cannot fail, because `self` owns the sender.
-        let _ = phases.wait_for(|it| matches!(it, Phase::Wanted)).await;
+        self.0.wait_for(|it| matches!(it, Phase::Wanted)).await;
     }
 
     pub(super) fn set(&self, phase: Phase) {
-        self.set_if(|phase| !matches!(phase, Phase::Ended), phase);
-    }
-
-    fn set_if(&self, may_change: fn(&Phase) -> bool, mut phase: Phase) {
-        // The old phase may hold a connection, so it is dropped outside of the lock.
-        self.0.send_if_modified(|current| {
-            let changes = may_change(current);
-            if changes {
-                std::mem::swap(current, &mut phase);
-            }
-            changes
-        });
+        self.0
+            .replace_if(|phase| !matches!(phase, Phase::Ended), phase);
     }
 }

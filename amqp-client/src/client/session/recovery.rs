@@ -57,7 +57,7 @@ async fn report_and_wait(options: &ClientOptions, error: Arc<Error>, retry_in: D
 pub(in crate::client) fn start(shared: &Arc<Shared>, first: Option<Link>) {
     let first = first.map(|link| {
         let session = new_session(shared, 1, &link);
-        shared.session.send_replace(Some(session.clone()));
+        shared.session.replace(Some(session.clone()));
         shared.set_state(State::Ready(link.connection.clone()));
         (link, session)
     });
@@ -72,7 +72,7 @@ pub(in crate::client) fn start(shared: &Arc<Shared>, first: Option<Link>) {
         }
         shared.recorder.blocked(false);
         // `recover` may have set the session after the client was closed. Dropping it closes its connections.
-        drop(shared.session.send_replace(None));
+        drop(shared.session.replace(None));
     });
 }
 
@@ -114,7 +114,7 @@ async fn recover(shared: &Shared, mut first: Option<(Link, Arc<Session>)>) {
         for connection in session.end().into_iter().flatten() {
             tokio::spawn(async move { connection.close().await });
         }
-        drop((shared.session.send_replace(None), session, link));
+        drop((shared.session.replace(None), session, link));
         if !shared.set_state(State::Recovering(closed.clone())) {
             return;
         }
@@ -145,7 +145,7 @@ async fn become_ready(shared: &Shared, session: &Arc<Session>) -> Infallible {
     let (options, connection) = (&shared.options, &session.main.connection);
     shared.topology.restored().await;
     if connection.is_open() {
-        shared.session.send_replace(Some(session.clone()));
+        shared.session.replace(Some(session.clone()));
         wait_for_consume_attempts(shared, session.number).await;
         shared.wait_for_second(session).await;
     }

@@ -12,11 +12,12 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backoff::{Backoff, pause};
 use super::errors::{Verdict, accuses};
+use super::ids::Ids;
 use super::links::Session;
 use super::mistakes::Failure;
 use super::pool::Pool;
-use super::random::Ids;
 use super::suspects::{Reading, Suspects};
+use super::watched::Watched;
 use crate::api::Connection;
 use crate::client::consume::feed::Feeds;
 use crate::client::event::{ClientEvent, State};
@@ -44,15 +45,15 @@ pub(in crate::client) enum Route<'r> {
 
 pub(in crate::client) struct Shared {
     pub(in crate::client) options: ClientOptions,
-    pub(in crate::client) state: watch::Sender<State>,
+    pub(in crate::client) state: Watched<State>,
     /// The current connection, set once its topology is restored. Subscriptions restart their consumers on this
     /// connection before the client becomes ready.
-    pub(in crate::client) session: watch::Sender<Option<Arc<Session>>>,
+    pub(in crate::client) session: Watched<Option<Arc<Session>>>,
     pub(in crate::client) topology: Writer,
     pub(in crate::client) suspects: Suspects,
     pub(in crate::client) subscriptions: Feeds,
     /// Set to `false` to end all subscriptions.
-    pub(in crate::client) consuming: watch::Sender<bool>,
+    pub(in crate::client) consuming: Watched<bool>,
     /// The connections that [`Client::close`](crate::client::Client::close) closes.
     pub(in crate::client) closing: tokio::sync::Mutex<Vec<Connection>>,
     /// Each task that owns a consumer holds a receiver, until the consumer has ended and its deliveries are settled or
@@ -72,11 +73,11 @@ impl Shared {
         Shared {
             topology: Writer::new(options.clone()),
             options,
-            state: watch::Sender::new(State::Connecting),
-            session: watch::Sender::new(None),
+            state: Watched::new(State::Connecting),
+            session: Watched::new(None),
             suspects: Suspects::default(),
             subscriptions: Feeds::default(),
-            consuming: watch::Sender::new(true),
+            consuming: Watched::new(true),
             closing: tokio::sync::Mutex::default(),
             open_consumers: watch::Sender::new(()),
             ids: Ids::new(),
@@ -104,27 +105,17 @@ impl Shared {
 
     /// Changes the state, unless the client is closed. Returns whether the state was changed.
     pub(in crate::client) fn set_state(&self, new: State) -> bool {
-        let mut old = Some(new);
-        let changed = self.state.send_if_modified(|state| {
-            let is_open = !state.is_closed();
-            if is_open && let Some(new) = old.take() {
-                old = Some(std::mem::replace(state, new));
-            }
-            is_open
-        });
-        // Dropping the old state may drop a connection, which must happen outside of the lock.
-        drop(old);
-        changed
+        self.state.replace_if(|state| !state.is_closed(), new)
     }
 
     /// Closes the client. Returns its main, second and spare connection.
     pub(in crate::client) fn close(&self) -> [Option<Connection>; 3] {
-        let old = self.state.send_replace(State::Closed);
+        let old = self.state.replace(State::Closed);
         if !old.is_closed() {
             self.options.report(ClientEvent::Closed);
         }
-        let session = self.session.send_replace(None);
-        self.consuming.send_replace(false);
+        let session = self.session.replace(None);
+        self.consuming.replace(false);
         let main = match old {
             State::Ready(connection) => Some(connection),
             State::Connecting | State::Recovering(_) | State::Closed => None,
@@ -134,15 +125,11 @@ impl Shared {
     }
 
     pub(in crate::client) async fn closed(&self) {
-        let mut state = self.state.subscribe();
-        // `wait_for` cannot fail, because `self` owns the sender.
-        let _ = state.wait_for(State::is_closed).await;
+        self.state.wait_for(State::is_closed).await;
     }
 
     pub(in crate::client) async fn stopped_consuming(&self) {
-        let mut consuming = self.consuming.subscribe();
-        // `wait_for` cannot fail, because `self` owns the sender.
-        let _ = consuming.wait_for(|consuming| !consuming).await;
+        self.consuming.wait_for(|consuming| !consuming).await;
     }
 
     /// Returns the session if the client is ready.
@@ -183,16 +170,18 @@ impl Shared {
 
     /// Waits until the client is ready, and returns the pool for this route. Returns `None` if the client is closed.
     pub(in crate::client) async fn pool(&self, route: Route<'_>) -> Option<Arc<Pool>> {
-        let mut state = self.state.subscribe();
-        while !state.borrow_and_update().is_closed() {
+        loop {
+            let changed = self.state.changed();
+            if self.state.borrow().is_closed() {
+                return None;
+            }
             if let Some(session) = self.ready_session()
                 && let Some(pool) = self.pool_of(&session, route).await
             {
                 return Some(pool);
             }
-            state.changed().await.ok()?;
+            changed.await;
         }
-        None
     }
 
     /// Returns `None` if the session ends first.

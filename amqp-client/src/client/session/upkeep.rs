@@ -72,6 +72,7 @@ pub(super) async fn tend(
         }
     };
     tokio::select! {
+        biased;
         () = watch => {}
         never = renew => match never {},
         () = tidy => {}
@@ -122,6 +123,7 @@ pub(super) async fn keep_spare(
                 let _ = pool.connection.close().await;
             };
             tokio::select! {
+                biased;
                 () = tend(shared, session, &pool, expires) => {}
                 () = unused => {}
             }

@@ -1,6 +1,6 @@
 //! The recorded items that the broker may lack, and when each is tried again.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::Instant;
 
@@ -9,7 +9,7 @@ use crate::client::session::backoff::Backoff;
 
 #[derive(Default)]
 pub(super) struct Repairs {
-    items: HashMap<Key, Repair>,
+    items: BTreeMap<Key, Repair>,
     due: BTreeSet<(Instant, Key)>,
 }
 

@@ -20,9 +20,10 @@ mod task;
 mod transport;
 mod wire;
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinHandle;
 
 pub use access::Permissions;
@@ -99,6 +100,16 @@ impl Broker {
     /// The address that the broker listens on.
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Serves a client over this stream, without a socket and without TLS. With a pipe such as `tokio::io::duplex`, a test
+    /// can run in tokio's paused time.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub fn serve(&self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
+        let client: SocketAddr = (Ipv4Addr::LOCALHOST, 0).into();
+        tokio::spawn(task::serve(Arc::clone(&self.shared), stream, client));
     }
 
     /// Chooses a fault for messages that are published to the exchange with this name, or that reach the queue with

@@ -99,6 +99,7 @@ impl Shared {
             match next {
                 None => self.timer.notified().await,
                 Some(next) => tokio::select! {
+                    biased;
                     () = tokio::time::sleep_until(next.into()) => {}
                     () = self.timer.notified() => {}
                 },

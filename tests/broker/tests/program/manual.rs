@@ -41,7 +41,9 @@ fn methods<'s>(source: &'s str, owner: &str) -> Vec<&'s str> {
 #[tokio::test]
 async fn every_fault_and_inspection_has_a_command_in_the_manual() {
     // The command line, the end of the input, and the keys `queue` and `client` stand for these.
-    const OTHERWISE: [&str; 6] = ["builder", "start", "stop", "queue", "queue_in", "client"];
+    const OTHERWISE: [&str; 7] = [
+        "builder", "start", "serve", "stop", "queue", "queue_in", "client",
+    ];
     let source = sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/broker"));
     let manual = read("../../docs/broker-program.md");
     let mut program = Program::start("0 --control").await;

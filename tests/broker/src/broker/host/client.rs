@@ -90,7 +90,7 @@ impl Client {
 }
 
 /// A channel of a connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Origin {
     pub(crate) connection: ConnectionId,
     pub(crate) channel: ChannelId,

@@ -68,7 +68,7 @@ pub(crate) struct VirtualHost<S> {
     default_type: &'static str,
     policies: Policies,
     exchanges: BTreeMap<Name, Exchange>,
-    queues: HashMap<QueueId, Queue<S>>,
+    queues: BTreeMap<QueueId, Queue<S>>,
     names: HashMap<Name, QueueId>,
     replies: Replies<S>,
     /// The deadlines of queues, when messages or the queues themselves expire.
@@ -117,7 +117,7 @@ impl<S: Subscriber> VirtualHost<S> {
             default_type: "classic",
             policies: Policies::default(),
             exchanges: exchanges.into(),
-            queues: HashMap::new(),
+            queues: BTreeMap::new(),
             names: HashMap::new(),
             replies: Replies::new(),
             timers: BTreeSet::new(),

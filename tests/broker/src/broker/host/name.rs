@@ -18,10 +18,8 @@ pub(super) fn cleaned(name: &ShortStr<'_>) -> Name {
     Name::try_from(rest).unwrap_or_default()
 }
 
-/// A name that nobody can guess.
+/// A name that no other has.
 pub(super) fn unique_name(prefix: &str) -> Name {
-    use std::hash::{BuildHasher, RandomState};
-    let random = || RandomState::new().hash_one(prefix);
-    let name = format!("{prefix}{:016x}{:016x}", random(), random());
+    let name = format!("{prefix}{:032x}", fastrand::u128(..));
     Name::try_from(name).unwrap_or_default()
 }

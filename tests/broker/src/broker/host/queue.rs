@@ -4,7 +4,7 @@ mod delivering;
 mod limits;
 mod settling;
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -61,7 +61,7 @@ pub(super) struct Queue<S> {
     /// The weight of `delayed` and `dead`.
     pub(super) bytes_aside: usize,
     /// The channels that have published. Only for a soft limit.
-    pub(super) publishers: HashMap<Origin, Gate>,
+    pub(super) publishers: BTreeMap<Origin, Gate>,
     /// How many messages have come since it was declared.
     pub(super) arrived: u64,
     /// The place of a message that has not had to wait yet.
@@ -99,7 +99,7 @@ impl<S: Subscriber> Queue<S> {
             delayed: BTreeMap::new(),
             dead: VecDeque::new(),
             bytes_aside: 0,
-            publishers: HashMap::new(),
+            publishers: BTreeMap::new(),
             arrived: 0,
             just_arrived: None,
             used: now,

@@ -1,21 +1,9 @@
-//! Random numbers from the standard library, seeded by the system. They are good enough for retry jitter, for shuffling
-//! addresses and for unique ids.
+//! Unique ids. They come from the operating system, so that no seed can make two clients share one.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use amqp_codec::ShortStr;
-
-pub(in crate::client) fn random() -> u64 {
-    RandomState::new().hash_one(())
-}
-
-/// Shuffles the items.
-pub(in crate::client) fn shuffle<T>(items: &mut [T]) {
-    for last in (1..items.len()).rev() {
-        items.swap(last, (random() % (last as u64 + 1)) as usize);
-    }
-}
 
 /// A generator of unique ids, each made of 84 random bits and a counter. An id has 22 characters, so that it fits in a
 /// [`ShortStr`] without an allocation.
@@ -30,13 +18,13 @@ const DIGITS: &[u8; 64] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmno
 
 impl Ids {
     pub(in crate::client) fn new() -> Self {
-        let mut prefix = [0; PREFIX_LEN];
-        // The prefix needs 84 random bits, but `random` returns only 64. So each half gets its own random number.
-        for part in prefix.chunks_mut(PREFIX_LEN / 2) {
-            write_digits(random(), part);
+        let mut prefix: [u8; PREFIX_LEN] = [0; PREFIX_LEN];
+        if getrandom::getrandom(&mut prefix).is_err() {
+            // The standard library has its own ways to get a key from the system.
+            prefix = prefix.map(|_| RandomState::new().hash_one(()) as u8);
         }
         Ids {
-            prefix,
+            prefix: prefix.map(|byte| DIGITS[usize::from(byte % 64)]),
             next: AtomicU64::new(0),
         }
     }
@@ -72,16 +60,5 @@ mod tests {
         let ids: HashSet<_> = (0..1000).flat_map(|_| [one.next(), other.next()]).collect();
         assert_eq!(ids.len(), 2000);
         assert!(ids.iter().all(|id| id.len() == ID_LEN));
-    }
-
-    #[test]
-    fn a_shuffle_keeps_every_item_and_gives_every_order() {
-        let mut orders = HashSet::new();
-        for _ in 0..1000 {
-            let mut items = [1, 2, 3];
-            shuffle(&mut items);
-            orders.insert(items);
-        }
-        assert_eq!(orders.len(), 6);
     }
 }

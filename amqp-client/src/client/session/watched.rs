@@ -1,0 +1,83 @@
+//! A value that tasks can wait for.
+
+use tokio::sync::futures::Notified;
+use tokio::sync::{Notify, watch};
+
+/// Wakes its waiters in the order in which they came. A `watch` channel alone wakes them in a random order that no seed
+/// controls, so a simulation could not be replayed.
+#[derive(Default)]
+pub(in crate::client) struct Watched<T> {
+    value: watch::Sender<T>,
+    changed: Notify,
+}
+
+impl<T> Watched<T> {
+    pub(in crate::client) fn new(value: T) -> Self {
+        Watched {
+            value: watch::Sender::new(value),
+            changed: Notify::new(),
+        }
+    }
+
+    #[inline]
+    pub(in crate::client) fn borrow(&self) -> watch::Ref<'_, T> {
+        self.value.borrow()
+    }
+
+    /// Returns a receiver for the application.
+    pub(in crate::client) fn subscribe(&self) -> watch::Receiver<T> {
+        self.value.subscribe()
+    }
+
+    /// Returns the old value, so that it is dropped outside of the lock.
+    pub(in crate::client) fn replace(&self, value: T) -> T {
+        let old: T = self.value.send_replace(value);
+        self.changed.notify_waiters();
+        old
+    }
+
+    /// Replaces the value if `may_change` allows it, and returns whether it did.
+    pub(in crate::client) fn replace_if(
+        &self,
+        may_change: impl Fn(&T) -> bool,
+        mut value: T,
+    ) -> bool {
+        // The old value may hold a connection, so it is dropped outside of the lock.
+        let has_changed: bool = self.value.send_if_modified(|current| {
+            let changes: bool = may_change(current);
+            if changes {
+                std::mem::swap(current, &mut value);
+            }
+            changes
+        });
+        if has_changed {
+            self.changed.notify_waiters();
+        }
+        has_changed
+    }
+
+    pub(in crate::client) fn modify(&self, change: impl FnOnce(&mut T)) {
+        self.value.send_modify(change);
+        self.changed.notify_waiters();
+    }
+
+    /// Completes at the first change after this call.
+    pub(in crate::client) fn changed(&self) -> Notified<'_> {
+        self.changed.notified()
+    }
+
+    /// Waits until `find` returns something.
+    pub(in crate::client) async fn find<R>(&self, find: impl Fn(&T) -> Option<R>) -> R {
+        loop {
+            let changed: Notified<'_> = self.changed();
+            if let Some(found) = find(&self.borrow()) {
+                return found;
+            }
+            changed.await;
+        }
+    }
+
+    pub(in crate::client) async fn wait_for(&self, holds: impl Fn(&T) -> bool) {
+        self.find(|value| holds(value).then_some(())).await;
+    }
+}
