@@ -377,4 +377,11 @@ impl<M> Channel<M> {
     pub fn returns(&self) -> Returns {
         Returns::new(self.core.clone())
     }
+
+    /// Keeps no messages for [`returns`](Self::returns), which nobody will call.
+    #[cfg(feature = "client")]
+    pub(crate) fn without_returns(self) -> Self {
+        self.core.discard_returns();
+        self
+    }
 }

@@ -341,6 +341,11 @@ impl ChannelCore {
         })
     }
 
+    #[cfg(feature = "client")]
+    pub(crate) fn discard_returns(&self) {
+        self.shared().with(|state| state.discard_returns(self.slot));
+    }
+
     /// Removes the waker of a dropped `Returns` stream.
     pub(crate) fn forget_returns(&self, key: u64) {
         self.shared()

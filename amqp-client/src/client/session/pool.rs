@@ -114,7 +114,7 @@ impl Pool {
         let opened = async {
             let start = || self.start_for_publishing();
             let (opening, seat) = self.in_turn(&self.publishing_turn, until, start).await?;
-            Ok((opening.await?, seat))
+            Ok((opening.await?.without_returns(), seat))
         };
         self.noted(opened.await)
     }
@@ -133,7 +133,10 @@ impl Pool {
             let (found, seat) = self.in_turn(&self.publishing_turn, until, find).await?;
             let channel = match found {
                 Found::Idle(channel) => channel,
-                Found::New(opening) => opening.await?.confirm_select_with(options.clone()).await?,
+                Found::New(opening) => {
+                    let channel: Channel = opening.await?.without_returns();
+                    channel.confirm_select_with(options.clone()).await?
+                }
             };
             Ok(Lease {
                 channel,

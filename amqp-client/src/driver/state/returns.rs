@@ -29,6 +29,8 @@ pub(super) struct ReturnsQueue {
     missed: u64,
     /// Whether the program has begun to read the returned messages.
     has_reader: bool,
+    /// Nobody can ever read them, so none is buffered.
+    is_discarding: bool,
     /// The streams that wait for the next message.
     pub(super) waiting: Queue<()>,
 }
@@ -45,7 +47,7 @@ impl State {
             Level::WARN
         };
         self.emit_event(level, event(channel, &returned));
-        let Some(slot) = slot else {
+        let Some(slot) = slot.filter(|slot| !self.channels[*slot].returns.is_discarding) else {
             return self.discard(returned);
         };
         self.return_totals.messages += 1;
@@ -122,6 +124,11 @@ impl State {
                 Poll::Pending
             }
         }
+    }
+
+    #[cfg(feature = "client")]
+    pub(in crate::driver) fn discard_returns(&mut self, slot: usize) {
+        self.channels[slot].returns.is_discarding = true;
     }
 
     pub(in crate::driver) fn forget_returns(&mut self, slot: usize, key: u64) {
