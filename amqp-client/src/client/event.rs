@@ -74,13 +74,14 @@ pub enum ClientEvent {
     /// The client is closed. Calls that are still running may report more events after this one.
     Closed,
     /// Messages will never reach the application. A subscription with [`no_ack`](crate::Consume::no_ack) has exceeded
-    /// its [budget](crate::Consume::budget) or has ended with unread deliveries, the retention of a stream has
-    /// removed unread messages, or a worker on a stream has stopped and could not park a failed message.
+    /// its [budget](crate::Consume::budget), has ended with unread deliveries or was given up while it started, the
+    /// retention of a stream has removed unread messages, or a worker on a stream has stopped and could not park a
+    /// failed message.
     #[non_exhaustive]
     MessagesLost {
         /// The queue of the subscription.
         queue: ShortStr<'static>,
-        /// The number of messages. `None` after an exceeded budget: the broker does not say how many it had removed.
+        /// The number of messages. `None` if the broker may have removed some, and does not say how many.
         /// For a stream this is an upper bound: it counts offsets, and some hold the broker's own records.
         count: Option<u64>,
     },

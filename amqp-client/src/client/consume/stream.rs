@@ -18,7 +18,7 @@ use crate::client::event::ClientEvent;
 use crate::client::session::errors::Verdict;
 use crate::client::session::pool::Pool;
 use crate::client::session::shared::Shared;
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::proto::STREAM_OFFSET;
 
 /// A stream that does not deliver a known message in this time no longer has it. The broker reports no error.
@@ -243,11 +243,35 @@ pub(super) async fn open(
     sent.method.queue = name.clone();
     let channel = pool.channel().await?;
     let reading = (MethodId::BASIC_CONSUME, consume.method.queue.clone());
-    let consumer = (shared
+    let mut unanswered = Unanswered(
+        consume
+            .method
+            .no_ack
+            .then_some((shared, &consume.method.queue)),
+    );
+    let consumer = shared
         .suspects
-        .watch(reading, name, &pool.connection, channel.consume(sent)))
-    .await?;
-    Ok(Source::new(consume.clone(), channel, Some(consumer)))
+        .watch(reading, name, &pool.connection, channel.consume(sent))
+        .await;
+    if !consumer
+        .as_ref()
+        .is_err_and(|error| error.kind() == ErrorKind::Timeout)
+    {
+        unanswered.0 = None;
+    }
+    drop(unanswered);
+    Ok(Source::new(consume.clone(), channel, Some(consumer?)))
+}
+
+/// Reports a loss if the client gives up on basic.consume with `no_ack`. The broker may have begun to deliver.
+struct Unanswered<'a>(Option<(&'a Shared, &'a ShortStr<'static>)>);
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        if let Some((shared, queue)) = self.0 {
+            shared.report_loss(queue, None);
+        }
+    }
 }
 
 /// Asks whether a queue is a stream. RabbitMQ logs a channel error if it is none.
