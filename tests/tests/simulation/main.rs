@@ -1,5 +1,5 @@
-//! A deterministic simulation: the client, its driver included, against a model of a broker over a simulated network,
-//! all from one seed and in virtual time.
+//! Deterministic simulations over a simulated network, each from one seed and in virtual time. [`service`] runs whole
+//! services with `Client`. The other modules run connections, their driver included, against a model of a broker:
 //!
 //! - The client is the real one: [`Connection::open_over`](amqp_client::Connection::open_over) one end of a stream that
 //!   [`network`] makes. Client, broker and programs are tasks of one runtime with a single thread and a paused clock.
@@ -9,7 +9,7 @@
 //!   [`explain`] looks for the reason of each failure when it happens.
 //! - There is no second thread. What one could do between a connection's task having found nothing to do and its going to
 //!   sleep, a program does from within the poll of its stream
-//!   ([`World::act_meanwhile`](world::World::act_meanwhile)).
+//!   ([`act_meanwhile`](journal::Journal::act_meanwhile)).
 //! - Some seeds are *calm*: network and broker are fast, and no deadline of the client's is. There a call that takes long
 //!   was not woken, for which no deadline and no heartbeat is allowed to make up. In seeds that are *faultless* too,
 //!   nobody ends anything, and every call has to succeed.
@@ -24,58 +24,82 @@
 mod broker;
 mod checks;
 mod explain;
+mod journal;
 mod log;
 mod network;
 mod plan;
 mod random;
 mod runner;
+mod service;
 mod truth;
 mod workload;
 mod world;
 
 use std::ops::Range;
 
+use self::journal::Report;
 use self::plan::{Lie, Plan};
+use self::runner::Simulation;
+use self::world::World;
 
-/// The default number of seeds.
-const SEEDS: u64 = 1000;
+const CONNECTIONS: Simulation = Simulation {
+    filter: "truth",
+    simulate: |seed, record| simulate(seed, Plan::of(seed), record),
+};
 
-fn seeds() -> Range<u64> {
-    let Ok(range) = std::env::var("AMQP_SIM_SEEDS") else {
-        return 0..SEEDS;
-    };
-    let range = range
-        .split_once("..")
-        .and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
-    range.expect("AMQP_SIM_SEEDS is FROM..TO")
+const SERVICES: Simulation = Simulation {
+    filter: "services_hold",
+    simulate: |seed, record| service::simulate(seed, None, record),
+};
+
+fn simulate(seed: u64, plan: Plan, record: bool) -> Report {
+    let mut world = None;
+    let journal = runner::play(seed, record, |journal| {
+        workload::run(world.insert(World::new(journal, plan)).clone())
+    });
+    checks::check(&world.unwrap());
+    journal.report()
 }
 
-#[test]
-fn the_client_tells_the_truth_and_ends_every_call() {
+fn chosen_seeds() -> Option<Range<u64>> {
+    let range = std::env::var("AMQP_SIM_SEEDS").ok()?;
+    let range = range
+        .split_once("..")
+        .and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?))
+        .filter(|range: &Range<u64>| !range.is_empty());
+    Some(range.expect("AMQP_SIM_SEEDS is FROM..TO, with at least one seed"))
+}
+
+/// Runs the chosen seeds, or the first `usual` ones. So many must come to all that is to be `reached`.
+fn run(simulation: Simulation, usual: u64, reached: &[&str]) {
     if let Ok(seed) = std::env::var("AMQP_SIM_SEED") {
-        return replay(seed.parse().expect("AMQP_SIM_SEED is a number"));
+        let report = (simulation.simulate)(seed.parse().expect("AMQP_SIM_SEED is a number"), true);
+        for line in &report.lines {
+            eprintln!("{line}");
+        }
+        return assert!(report.faults.is_empty(), "{:#?}", report.faults);
     }
-    let summary = runner::run(seeds());
+    let summary = runner::run(simulation, chosen_seeds().unwrap_or(0..usual));
     eprintln!("{} seeds, {} events", summary.seeds, summary.events);
     for (what, seeds) in &summary.seen {
         eprintln!("{seeds:>7} seeds: {what}");
     }
-    // Checks that the simulated events include all important ones.
-    for what in world::REACHED {
+    for what in reached {
         assert!(
-            summary.seen.contains_key(what) || summary.seeds < SEEDS,
+            summary.seen.contains_key(what) || summary.seeds < usual,
             "in no seed: {what}"
         );
     }
 }
 
-/// Simulates one seed and prints its trace.
-fn replay(seed: u64) {
-    let report = runner::simulate(seed, true);
-    for line in &report.lines {
-        eprintln!("{line}");
-    }
-    assert!(report.faults.is_empty(), "{:#?}", report.faults);
+#[test]
+fn the_client_tells_the_truth_and_ends_every_call() {
+    run(CONNECTIONS, 1000, &world::REACHED);
+}
+
+#[test]
+fn services_hold_their_invariants() {
+    run(SERVICES, 200, service::REACHED);
 }
 
 /// The checks find a broker that lies, so that they can fail.
@@ -85,23 +109,39 @@ fn every_lie_of_the_broker_is_found() {
         let found = (0..200).find(|seed| {
             let mut plan = Plan::of(*seed);
             plan.broker.lie = Some(lie);
-            let report = runner::simulate_plan(*seed, plan, false);
-            !report.faults.is_empty()
+            !simulate(*seed, plan, false).faults.is_empty()
         });
         assert!(found.is_some(), "{lie:?} is not found");
     }
 }
 
 #[test]
+fn the_checks_of_services_find_what_nobody_told_them() {
+    for (secret, complaint) in service::SECRETS {
+        let is_found = (0..100).any(|seed| {
+            let report = service::simulate(seed, Some(secret), false);
+            report.faults.iter().any(|it| it.contains(complaint))
+        });
+        assert!(is_found, "no seed says: {complaint}");
+    }
+}
+
+#[test]
 fn a_seed_replays_exactly() {
-    for seed in (0..40).chain(1_000_000..1_000_040) {
-        let (once, again) = (runner::simulate(seed, true), runner::simulate(seed, true));
+    let (connections, services) = ((0..40).chain(1_000_000..1_000_040), 0..20);
+    let services = chosen_seeds()
+        .unwrap_or(services)
+        .map(|seed| (SERVICES, seed));
+    for (Simulation { filter, simulate }, seed) in
+        connections.map(|seed| (CONNECTIONS, seed)).chain(services)
+    {
+        let (once, again) = (simulate(seed, true), simulate(seed, true));
         let differs = once.lines.iter().zip(&again.lines).find(|(a, b)| a != b);
-        assert_eq!(differs, None, "seed {seed}");
+        assert_eq!(differs, None, "{filter}, seed {seed}");
         assert_eq!(
             (once.hash, once.events),
             (again.hash, again.events),
-            "seed {seed}"
+            "{filter}, seed {seed}"
         );
     }
 }

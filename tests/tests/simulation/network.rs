@@ -14,8 +14,8 @@ use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
+use super::journal::Journal;
 use super::random::Random;
-use super::world::World;
 
 /// The properties of the network.
 #[derive(Debug, Clone, Copy)]
@@ -54,10 +54,17 @@ pub(crate) enum Ending {
 /// How often one end may ask for bytes or room while no time passes.
 const POLLS_AT_ONCE: u32 = 200_000;
 
-/// The two ends of a new connection: the client's and the server's.
-pub(crate) fn connect(world: &Arc<World>, number: usize, random: &mut Random) -> (End, End) {
+/// The two ends of a new connection: the client's and the server's. `on_cut` is called at the cut of the roads.
+pub(crate) fn connect(
+    journal: &Arc<Journal>,
+    roads: Roads,
+    number: usize,
+    random: &mut Random,
+    on_cut: impl Fn() + Send + 'static,
+) -> (End, End) {
     let link = Arc::new(Mutex::new(Link {
-        roads: world.plan.roads,
+        roads,
+        on_cut: Box::new(on_cut),
         random: random.fork(),
         ways: [Way::default(), Way::default()],
         broken: false,
@@ -66,7 +73,7 @@ pub(crate) fn connect(world: &Arc<World>, number: usize, random: &mut Random) ->
         polled_at: Instant::now(),
     }));
     let mut end = |writes| End {
-        world: world.clone(),
+        journal: journal.clone(),
         link: link.clone(),
         number,
         writes,
@@ -78,7 +85,7 @@ pub(crate) fn connect(world: &Arc<World>, number: usize, random: &mut Random) ->
 
 /// One end of a connection.
 pub(crate) struct End {
-    world: Arc<World>,
+    journal: Arc<Journal>,
     link: Arc<Mutex<Link>>,
     number: usize,
     /// The direction that this end writes to: 0 leads to the server, 1 to the client.
@@ -89,6 +96,7 @@ pub(crate) struct End {
 
 struct Link {
     roads: Roads,
+    on_cut: Box<dyn Fn() + Send>,
     random: Random,
     ways: [Way; 2],
     /// Reset: both ends get errors.
@@ -207,7 +215,7 @@ impl End {
         link.polls += 1;
         if link.polls == POLLS_AT_ONCE {
             let (number, name) = (self.number, self.name());
-            self.world.fault(format_args!(
+            self.journal.fault(format_args!(
                 "connection {number}: the {name} polls its stream without end"
             ));
         }
@@ -231,7 +239,7 @@ impl AsyncRead for End {
         let this = self.get_mut();
         let polled = this.poll_read_now(cx, buffer);
         if polled.is_pending() && this.is_client() {
-            this.world.finds_nothing(this.number, cx.waker());
+            this.journal.finds_nothing(this.number, cx.waker());
         }
         polled
     }
@@ -268,7 +276,7 @@ impl End {
             let taken = way.take(now, wanted, buffer);
             if taken > 0 {
                 drop(guard);
-                this.world.note(format_args!(
+                this.journal.note(format_args!(
                     "{}: {} bytes reach the {}",
                     this.number,
                     taken,
@@ -357,12 +365,17 @@ impl AsyncWrite for End {
         if let Some(cut) = cut.filter(|_| lost) {
             link.roads.cut = None;
             link.break_off(cut.how);
-            drop(guard);
-            this.world.cut(this.number, cut);
-        } else {
-            drop(guard);
+            this.journal
+                .note(format_args!("{}: CUT {cut:?}", this.number));
+            this.journal.saw(match cut.how {
+                Ending::Reset => "reset",
+                Ending::Closed => "end of stream",
+                Ending::Silence => "silence",
+            });
+            (link.on_cut)();
         }
-        this.world.note(format_args!(
+        drop(guard);
+        this.journal.note(format_args!(
             "{}: {} writes {} bytes",
             this.number,
             this.name(),
@@ -392,7 +405,7 @@ impl AsyncWrite for End {
 impl Drop for End {
     fn drop(&mut self) {
         if self.is_client() {
-            self.world.task_is_gone(self.number);
+            self.journal.task_is_gone(self.number);
         }
         let mut link = self.link.lock().unwrap();
         if link.silent {

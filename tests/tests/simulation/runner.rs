@@ -6,14 +6,12 @@ use std::fmt::Write as _;
 use std::ops::Range;
 use std::panic;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Once, mpsc};
+use std::sync::{Arc, Once, mpsc};
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle};
 
-use super::plan::Plan;
-use super::world::{Report, World};
-use super::{checks, workload};
+use super::journal::{Journal, Report};
 
 /// The limit for one simulation in virtual time. Each call has a deadline of seconds.
 const LIMIT: Duration = Duration::from_secs(3600);
@@ -39,45 +37,53 @@ pub(crate) struct Summary {
     pub(crate) seen: BTreeMap<&'static str, u64>,
 }
 
-/// Simulates one seed. With `record`, the report has the trace in words.
-pub(crate) fn simulate(seed: u64, record: bool) -> Report {
-    simulate_plan(seed, Plan::of(seed), record)
+/// A kind of simulation.
+#[derive(Clone, Copy)]
+pub(crate) struct Simulation {
+    /// A part of the name of its test.
+    pub(crate) filter: &'static str,
+    /// Simulates one seed. If told to record, the report has the trace in words.
+    pub(crate) simulate: fn(u64, bool) -> Report,
 }
 
-/// The same with another plan.
-pub(crate) fn simulate_plan(seed: u64, plan: Plan, record: bool) -> Report {
+/// Runs `work` in virtual time. Calls that do not end, tasks that are left and panics are failures.
+pub(crate) fn play<F>(seed: u64, record: bool, work: impl FnOnce(Arc<Journal>) -> F) -> Arc<Journal>
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    // The client and the broker draw from the generator of their thread.
+    fastrand::seed(seed);
     catch_panics();
     PANICS.with_borrow_mut(|panics| *panics = Some(Vec::new()));
     let runtime = Builder::new_current_thread()
-        .enable_time()
+        .enable_all()
         .start_paused(true)
         .build()
         .unwrap();
-    let world = runtime.block_on(async {
-        let world = World::new(seed, plan, record);
-        let work = tokio::spawn(workload::run(world.clone()));
+    let journal = runtime.block_on(async {
+        let journal = Journal::new(seed, record);
+        let work = tokio::spawn(work(journal.clone()));
         if tokio::time::timeout(LIMIT, work).await.is_err() {
-            let waiting = world.waiting().join("\n    ");
-            world.fault(format_args!(
+            let waiting = journal.waiting().join("\n    ");
+            journal.fault(format_args!(
                 "after {LIMIT:?} there are calls that have not ended:\n    {waiting}"
             ));
         } else {
             tokio::time::sleep(AFTERMATH).await;
             let tasks = Handle::current().metrics().num_alive_tasks();
             if tasks > 0 {
-                world.fault(format_args!("{tasks} tasks are left when all is done"));
+                journal.fault(format_args!("{tasks} tasks are left when all is done"));
             }
         }
-        world
+        journal
     });
     // Drops the remaining tasks, which may panic too.
     drop(runtime);
     let panics = PANICS.with_borrow_mut(Option::take).unwrap_or_default();
     for panic in panics {
-        world.fault(format_args!("{panic}"));
+        journal.fault(format_args!("{panic}"));
     }
-    checks::check(&world);
-    world.report()
+    journal
 }
 
 thread_local! {
@@ -109,7 +115,7 @@ fn catch_panics() {
 ///
 /// # Panics
 /// Some seeds fail. The message has the failures, the commands that replay them, and the trace of the first.
-pub(crate) fn run(seeds: Range<u64>) -> Summary {
+pub(crate) fn run(Simulation { filter, simulate }: Simulation, seeds: Range<u64>) -> Summary {
     let next = AtomicU64::new(seeds.start);
     let (results, reports) = mpsc::channel();
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
@@ -117,7 +123,7 @@ pub(crate) fn run(seeds: Range<u64>) -> Summary {
     let mut failures: BTreeMap<u64, Vec<String>> = BTreeMap::new();
     let mut running: BTreeMap<usize, u64> = BTreeMap::new();
     // The threads are not scoped, so that one that hangs does not keep the others from reporting.
-    let next = std::sync::Arc::new(next);
+    let next = Arc::new(next);
     for thread in 0..threads {
         let (results, next, end) = (results.clone(), next.clone(), seeds.end);
         std::thread::spawn(move || {
@@ -163,19 +169,23 @@ pub(crate) fn run(seeds: Range<u64>) -> Summary {
                     failures.entry(*seed).or_default().push(hung);
                 }
                 // Replaying such a seed would hang too.
-                panic!("{}", describe(&seeds, &summary, &failures, None));
+                panic!("{}", describe(filter, &seeds, &summary, &failures, None));
             }
         }
     }
     if let Some(first) = failures.keys().next() {
         let again = simulate(*first, true);
-        panic!("{}", describe(&seeds, &summary, &failures, Some(&again)));
+        panic!(
+            "{}",
+            describe(filter, &seeds, &summary, &failures, Some(&again))
+        );
     }
     summary
 }
 
 /// The failures, and how to reproduce them.
 fn describe(
+    filter: &str,
     seeds: &Range<u64>,
     summary: &Summary,
     failures: &BTreeMap<u64, Vec<String>>,
@@ -189,7 +199,7 @@ fn describe(
     for (seed, faults) in failures {
         let _ = writeln!(
             text,
-            "\nseed {seed}: AMQP_SIM_SEED={seed} cargo test -p amqp-tests --test simulation truth -- --nocapture"
+            "\nseed {seed}: AMQP_SIM_SEED={seed} cargo test -p amqp-tests --test simulation {filter} -- --nocapture"
         );
         for fault in faults.iter().take(5) {
             let _ = writeln!(text, "    {fault}");

@@ -53,7 +53,9 @@ async fn open(actor: &mut Actor) -> Option<(Connection, Who)> {
         truth.connections.len() - 1
     };
     let mut random = Random::of(world.seed, "network", number as u64);
-    let (client, server) = network::connect(&world, number, &mut random);
+    let known = world.clone();
+    let on_cut = move || known.truth().connections[number].broken = true;
+    let (client, server) = network::connect(&world, world.plan.roads, number, &mut random, on_cut);
     let broker = Broker::new(world.clone(), number, server, random.fork());
     tokio::spawn(broker.serve());
     let plan = &world.plan;

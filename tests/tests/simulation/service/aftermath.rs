@@ -1,0 +1,236 @@
+//! What must hold for the first service when the faults have stopped.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use amqp_client::Message;
+use tokio::runtime::Handle;
+use tokio::time::sleep;
+
+use super::declaring::scratch;
+use super::ledger::Told;
+use super::plan::{Kind, REQUESTS, Role, Route, Stay};
+use super::publishing::request;
+use super::user::User;
+
+/// The longest backoff is 30 seconds. A repair may need a few attempts, and an attempt may meet a deadline.
+const RECOVERY: Duration = Duration::from_secs(120);
+
+/// Waits until there is no complaint, and records the one that stays.
+async fn eventually(user: &User, complaint: impl Fn() -> Option<String>) {
+    let (mut waited, mut pause) = (Duration::ZERO, Duration::from_millis(100));
+    while let Some(complaint) = complaint() {
+        if waited > RECOVERY {
+            return user.stage.fault(format_args!("{complaint}"));
+        }
+        sleep(pause).await;
+        (waited, pause) = (waited + pause, (pause * 2).min(Duration::from_secs(5)));
+    }
+}
+
+fn lasting_readers(user: &User, queue: usize) -> usize {
+    let roles = user.stage.plan.services[0].iter();
+    roles
+        .filter(|it| {
+            [
+                Role::Subscriber(queue, Stay::Lasting),
+                Role::Worker(queue, Stay::Lasting),
+            ]
+            .contains(it)
+        })
+        .count()
+}
+
+/// The client becomes ready by itself. Then the topology is as declared, and each subscription receives.
+pub(super) async fn recovers(user: &mut User) {
+    let (stage, client) = (user.stage.clone(), user.client.clone());
+    for (number, queue) in stage.plan.queues.iter().enumerate() {
+        // The client learns of a deleted queue only when something names it.
+        if lasting_readers(user, number) == 0
+            && !user.at_broker(number).exists()
+            && queue.kind != Kind::ServerNamed
+        {
+            let (id, message) = stage.message(Some(number), "", 0);
+            let _ = client.publisher().publish("", &queue.name, message).await;
+            stage.tell(id, Told::Unknown);
+        }
+    }
+    eventually(user, || {
+        let health = client.health();
+        let lacks =
+            |number: &usize| user.at_broker(*number).consumers() != lasting_readers(user, *number);
+        match (0..stage.plan.queues.len()).find(lacks) {
+            Some(number) => Some(format!(
+                "q{number} has {} consumers; {health}",
+                user.at_broker(number).consumers()
+            )),
+            None => (!health.is_ready()).then(|| format!("the client does not recover: {health}")),
+        }
+    })
+    .await;
+    for number in 0..stage.plan.queues.len() {
+        probe(user, number).await;
+    }
+    let known = user.service.tally().scratch;
+    for (number, exists) in known.into_iter().enumerate() {
+        let (Some(exists), name) = (exists, scratch(0, number)) else {
+            continue;
+        };
+        let is_bound = client
+            .publisher()
+            .publish("amq.direct", &name, Message::new(""))
+            .await
+            .is_ok();
+        if (stage.broker.queue(&name).exists(), is_bound) != (exists, exists) {
+            stage.fault(format_args!(
+                "{name} is not as declared: the last call says {exists}, bound: {is_bound}"
+            ));
+        }
+    }
+    if stage.plan.services[0].contains(&Role::Server(Stay::Lasting)) {
+        eventually(user, || {
+            (stage.broker.queue(REQUESTS).consumers() != 1).then(|| "no server".to_owned())
+        })
+        .await;
+        // The first request may be the one that meets an expired token.
+        if !request(user, 0).await && !request(user, 0).await {
+            stage.fault(format_args!("the server does not answer"));
+        }
+    }
+}
+
+/// Publishes through the queue's exchanges, and waits until its readers have taken all that it has.
+async fn probe(user: &mut User, number: usize) {
+    let (stage, publisher) = (user.stage.clone(), user.client.publisher());
+    let (queue, readers) = (&stage.plan.queues[number], lasting_readers(user, number));
+    let exchanges = queue.exchanges();
+    let exchange = &exchanges[user.random.index(exchanges.len())];
+    let is_drained = |user: &User| {
+        readers == 0 || queue.kind == Kind::Stream || user.at_broker(number).ready() == 0
+    };
+    eventually(user, || {
+        (!is_drained(user)).then(|| format!("{} is not drained", queue.name))
+    })
+    .await;
+    let (id, message) = stage.message(Some(number), exchange, 0);
+    let published = publisher.publish(exchange, &queue.name, message).await;
+    stage.tell(
+        id,
+        if published.is_ok() {
+            Told::Confirmed
+        } else {
+            Told::Unknown
+        },
+    );
+    let is_full = queue.max_length.is_some() && readers == 0;
+    if let (Err(failure), false) = (&published, is_full) {
+        let route: Route = queue.route;
+        return stage.fault(format_args!(
+            "{} with {route:?} is not as declared: {failure:#}",
+            queue.name
+        ));
+    }
+    let wanted = if queue.kind == Kind::Stream {
+        readers
+    } else {
+        readers.min(1)
+    };
+    let has_arrived = || {
+        let readers =
+            std::collections::BTreeSet::from_iter(stage.ledger().messages[id].handled.clone());
+        readers.len() >= wanted
+    };
+    eventually(user, || {
+        (!has_arrived()).then(|| format!("the readers of {} do not receive", queue.name))
+    })
+    .await;
+    sleep(Duration::from_secs(5)).await;
+}
+
+/// The metrics agree with the broker, and with what the tasks have counted.
+pub(super) async fn counts_truly(user: &User) {
+    let (stage, client) = (&user.stage, &user.client);
+    eventually(user, || {
+        let queues =
+            (0..stage.plan.queues.len()).map(|number| user.at_broker(number).unacked() as u64);
+        let (metrics, unacked) = (client.metrics(), queues.sum::<u64>());
+        let is_idle = (
+            metrics.in_flight,
+            metrics.in_flight_bytes,
+            metrics.unacked,
+            unacked,
+        ) == (0, 0, 0, 0);
+        (!is_idle)
+            .then(|| format!("the broker has {unacked} unacked, and the client says {metrics:?}"))
+    })
+    .await;
+    let (metrics, tally) = (client.metrics(), user.service.tally());
+    let complain = |what: &str| {
+        stage.fault(format_args!(
+            "the metrics have the wrong {what}: {metrics:?}"
+        ))
+    };
+    let wires = stage.wires();
+    let wires = wires.all.iter().filter(|it| it.service == 0);
+    if metrics.reconnects > stage.ledger().reconnects
+        || metrics.reconnects >= wires.clone().count() as u64
+    {
+        complain("number of reconnects, or no fault explains them");
+    }
+    // Workers, servers and these checks publish and take more than the tasks count.
+    let (said, counted) = (metrics.published, tally.published);
+    let roles = &stage.plan.services[0];
+    let has_handlers = roles
+        .iter()
+        .any(|it| matches!(it, Role::Worker(..) | Role::Server(_)));
+    if metrics.delivered < tally.delivered || !has_handlers && metrics.delivered != tally.delivered
+    {
+        complain("number of deliveries");
+    }
+    let failures = |it: amqp_client::client::Outcomes| {
+        [
+            it.unroutable,
+            it.rejected,
+            it.unknown,
+            it.not_sent,
+            it.invalid,
+        ]
+    };
+    if failures(said)
+        .iter()
+        .zip(failures(counted))
+        .any(|(said, counted)| *said < counted)
+        || said.sent != counted.sent
+        || !(counted.confirmed..=wires.map(|it| it.publishes).sum()).contains(&said.confirmed)
+    {
+        complain("outcomes");
+    }
+}
+
+/// A client without work keeps only its connections and some channels to publish on.
+pub(super) async fn goes_idle(user: &User) {
+    let stage = &user.stage;
+    let exchanges: usize = stage
+        .plan
+        .queues
+        .iter()
+        .map(|it| it.exchanges().len())
+        .sum();
+    eventually(user, || {
+        let wires = stage.wires();
+        let open = wires.all.iter().filter(|it| it.is_open);
+        let (connections, channels) = (open.clone().count(), open.map(|it| it.channels.len()).sum::<usize>());
+        // Of the broker, of the simulation and of the client: 2 each. Then 2 for each connection.
+        let tasks = Handle::current().metrics().num_alive_tasks().saturating_sub(6 + 2 * connections);
+        let bodies = Arc::strong_count(&stage.bodies) - 1;
+        let consumers: usize = (0..stage.plan.queues.len()).map(|it| user.at_broker(it).consumers()).sum();
+        let is_idle = connections <= 2 && channels <= 2 * exchanges + 24 && (tasks, bodies, consumers) == (0, 0, 0);
+        (!is_idle).then(|| {
+            format!(
+                "an idle client has {connections} connections, {channels} channels, {consumers} consumers, \
+                 {bodies} bodies and {tasks} tasks too many"
+            )
+        })
+    })
+    .await;
+}

@@ -1,0 +1,218 @@
+//! A service starts, runs its tasks, and ends.
+
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use amqp_client::client::ClientEvent;
+use amqp_client::{Client, ClientOptions, ConnectOptions};
+use tokio::sync::broadcast::{self, error::RecvError};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::plan::{Role, Stay};
+use super::stage::{Flag, Stage};
+use super::user::{Service, User};
+use super::{declaring, handling, publishing, reading, tap};
+use crate::random::Random;
+
+/// A service that runs.
+pub(super) struct Running {
+    pub(super) user: User,
+    /// The tasks that end by themselves.
+    pub(super) busy: JoinSet<()>,
+    /// Those that run until they are stopped.
+    pub(super) lasting: JoinSet<()>,
+}
+
+fn options(stage: &Arc<Stage>, service: usize, random: &mut Random) -> ClientOptions {
+    let plan = &stage.plan;
+    let connect = ConnectOptions::new()
+        .heartbeat(plan.heartbeat)
+        .rpc_deadline(plan.deadline)
+        .close_deadline(plan.deadline);
+    let (mut options, has_provider) = (ClientOptions::new(connect), random.chance(200));
+    if has_provider {
+        let stage = stage.clone();
+        options = options.secret_provider(move || {
+            let token = stage.wires().token.to_string();
+            async move { Ok::<_, Infallible>((token, Duration::from_secs(40))) }
+        });
+    }
+    if random.chance(300) {
+        options = options.separate_connections();
+    }
+    let stage = stage.clone();
+    options.open_with(move |connect| {
+        let token = stage.wires().token.to_string();
+        let connect = if has_provider {
+            connect
+        } else {
+            connect.credentials("guest", token)
+        };
+        tap::open(stage.clone(), service, connect)
+    })
+}
+
+/// Notes the events of a client. Ends when the client's memory is freed.
+async fn listen(stage: Arc<Stage>, service: usize, mut events: broadcast::Receiver<ClientEvent>) {
+    loop {
+        match events.recv().await {
+            Ok(ClientEvent::MessagesLost { queue, .. }) => {
+                stage.note(format_args!(
+                    "service {service}: messages of {queue} are lost"
+                ));
+                let number = stage
+                    .plan
+                    .queues
+                    .iter()
+                    .position(|it| it.name.as_bytes() == queue.as_bytes());
+                stage.ledger().queue(number.unwrap()).has_reported_loss = true;
+            }
+            Ok(ClientEvent::Ready) => stage.note(format_args!("service {service}: ready")),
+            Ok(event) if stage.is_recorded() => {
+                stage.note(format_args!("service {service}: {event:?}"))
+            }
+            Ok(_) | Err(RecvError::Lagged(_)) => {}
+            Err(RecvError::Closed) => break,
+        }
+    }
+}
+
+pub(super) async fn start(stage: Arc<Stage>, number: usize) -> Running {
+    let mut random = Random::of(stage.seed, "service", number as u64);
+    let options = options(&stage, number, &mut random);
+    tokio::spawn(listen(stage.clone(), number, options.events()));
+    let connected = match random.chance(500) {
+        true => Client::connect(options.clone()).await.ok(),
+        false => None,
+    };
+    let service = Service {
+        number,
+        stop: Flag::new(),
+        closing: Flag::new(),
+        tally: Mutex::default(),
+    };
+    let mut user = User {
+        stage: stage.clone(),
+        service: Arc::new(service),
+        client: connected.unwrap_or_else(|| Client::start(options).unwrap()),
+        random,
+        ready_at: None,
+    };
+    declare(&mut user).await;
+    let (mut busy, mut lasting) = (JoinSet::new(), JoinSet::new());
+    for role in &stage.plan.services[number] {
+        let user = user.fork();
+        let tasks = match role {
+            Role::Subscriber(_, Stay::Lasting)
+            | Role::Worker(_, Stay::Lasting)
+            | Role::Server(Stay::Lasting) => &mut lasting,
+            _ => &mut busy,
+        };
+        match *role {
+            Role::Publisher(queue) => tasks.spawn(publishing::publisher(user, queue)),
+            Role::Transaction(queue) => tasks.spawn(publishing::transactions(user, queue)),
+            Role::Requester => tasks.spawn(publishing::requests(user)),
+            Role::Getter(queue) => tasks.spawn(reading::getter(user, queue)),
+            Role::Subscriber(queue, stay) => tasks.spawn(reading::subscriber(user, queue, stay)),
+            Role::Worker(queue, stay) => tasks.spawn(handling::worker(user, queue, stay)),
+            Role::Server(stay) => tasks.spawn(handling::server(user, stay)),
+            Role::Declarer => tasks.spawn(declaring::declarer(user)),
+        };
+    }
+    lasting.spawn(watch_health(user.fork()));
+    Running {
+        user,
+        busy,
+        lasting,
+    }
+}
+
+/// Insists until the topology is declared. Sometimes two tasks declare it at once.
+async fn declare(user: &mut User) {
+    let (client, topology) = (
+        user.client.clone(),
+        user.stage.plan.topology(user.service.number),
+    );
+    loop {
+        let twice = user
+            .random
+            .chance(300)
+            .then(|| client.declare(topology.clone()));
+        let twice = futures_util::future::OptionFuture::from(twice);
+        let both = async { tokio::join!(client.declare(topology.clone()), twice).0 };
+        let declared = user.risk("declare", 4, both).await;
+        if user.value("declare", declared).is_some() {
+            return;
+        }
+        sleep(user.random.millis(500)).await;
+    }
+}
+
+/// Away from faults, a ready client has a consumer at the broker for each subscription.
+async fn watch_health(user: User) {
+    let (stage, service) = (&user.stage, &user.service);
+    while !service.stop.is_set() && !service.closing.is_set() {
+        let is_quiet = !stage.ledger().has_fault_in(&(stage.now()..=stage.now()));
+        let reading = service.tally().reading.clone();
+        if is_quiet && !reading.is_empty() && user.client.health().is_ready() {
+            for (number, queue) in stage.plan.queues.iter().enumerate() {
+                let (has, wants) = (
+                    user.at_broker(number).consumers(),
+                    reading.iter().filter(|it| **it == number),
+                );
+                // The news of a consumer timeout may be on its way.
+                if has < wants.count() && !queue.consumer_timeout {
+                    stage.fault(format_args!(
+                        "health is ready, but {} has {has} consumers",
+                        queue.name
+                    ));
+                }
+            }
+        }
+        sleep(Duration::from_millis(1300)).await;
+    }
+}
+
+impl Running {
+    pub(super) async fn stop(&mut self) {
+        self.user.service.stop.set();
+        while self.busy.join_next().await.is_some() || self.lasting.join_next().await.is_some() {}
+    }
+
+    pub(super) async fn close(&mut self) {
+        let client = self.user.client.clone();
+        self.user.service.closing.set();
+        // A close that is dropped can be called again.
+        while self.user.risk("close", 2, client.close()).await.is_none() {}
+    }
+}
+
+/// Runs a service that begins and ends while the others are busy.
+pub(super) async fn pass(stage: Arc<Stage>, number: usize) {
+    let mut random = Random::of(stage.seed, "passing", number as u64);
+    sleep(random.millis(stage.plan.busy / 2)).await;
+    let mut running = start(stage.clone(), number).await;
+    sleep(random.millis(stage.plan.busy)).await;
+    match random.index(4) {
+        0 => {
+            // A handler that has finished may not get to its ack.
+            stage.strike("service dropped", 0);
+            running.user.service.closing.set();
+        }
+        1 => {
+            stage.saw("all handles dropped");
+            running.stop().await;
+        }
+        2 => {
+            stage.saw("closed while busy");
+            running.close().await;
+            running.stop().await;
+        }
+        _ => {
+            running.stop().await;
+            running.close().await;
+        }
+    }
+}

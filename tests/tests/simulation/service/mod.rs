@@ -1,0 +1,161 @@
+//! Whole services with real `Client`s, against the broker in memory. docs/simulation.md lists the invariants.
+//!
+//! [`plan`] draws the setup and [`faults`] what goes wrong. [`life`] runs a service, whose tasks write into the
+//! [`ledger`]. When the faults have stopped, [`aftermath`] checks the service that is left. Last, the ledger is held
+//! against the broker's queues.
+
+mod aftermath;
+mod declaring;
+mod faults;
+mod handling;
+mod ledger;
+mod life;
+mod plan;
+mod publishing;
+mod reading;
+mod stage;
+mod tap;
+mod user;
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use amqp_broker::Broker;
+use amqp_broker::protocol::Config;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+pub(crate) use self::faults::SECRETS;
+use self::faults::Secret;
+use self::plan::{DEAD, MESSAGE_MAX, Plan};
+use self::stage::{Flag, Stage, id_of};
+use self::user::User;
+use crate::journal::{Journal, Report};
+use crate::random::Random;
+use crate::runner;
+
+/// What the usual seeds have [seen](Journal::saw).
+pub(crate) const REACHED: &[&str] = &[
+    "alarm",
+    "all handles dropped",
+    "bad confirms",
+    "call dropped",
+    "call not polled",
+    "channel error",
+    "closed while busy",
+    "comes again",
+    "committed",
+    "confirmed",
+    "consumer timeout",
+    "cut",
+    "dead letter",
+    "declared and deleted",
+    "deleted queue",
+    "expired token",
+    "explained duplicate",
+    "got",
+    "handler panics",
+    "handler takes too long",
+    "interruption",
+    "invalid",
+    "not sent",
+    "parked",
+    "prefetch changed",
+    "queued",
+    "rejected",
+    "replayed",
+    "reply",
+    "restart",
+    "retry",
+    "service dropped",
+    "silence",
+    "stalled",
+    "subscription not polled",
+    "trap",
+    "unavailable queue",
+    "unknown",
+    "unroutable",
+];
+
+pub(crate) fn simulate(seed: u64, secret: Option<Secret>, record: bool) -> Report {
+    runner::play(seed, record, |journal| run(journal, secret)).report()
+}
+
+async fn set_up(journal: Arc<Journal>) -> Arc<Stage> {
+    let plan = Plan::of(journal.seed);
+    journal.note(format_args!("seed {}: {plan:?}", journal.seed));
+    let config = Config::default()
+        .channel_max(plan.channel_max)
+        .frame_max(plan.frame_max)
+        .message_max(MESSAGE_MAX as u64);
+    let broker = Broker::builder().version(plan.version).config(config);
+    let broker = broker.start().await.unwrap();
+    broker.add_password("guest", "0");
+    broker.queue(DEAD).declare();
+    Arc::new(Stage {
+        journal,
+        plan,
+        broker,
+        ledger: Mutex::default(),
+        wires: Mutex::default(),
+        calm: Flag::new(),
+        bodies: Arc::default(),
+    })
+}
+
+async fn run(journal: Arc<Journal>, secret: Option<Secret>) {
+    let stage = set_up(journal).await;
+    if let Some(Secret::Early(strike)) = secret {
+        strike(&stage.broker);
+    }
+    let mut others = JoinSet::new();
+    for number in 0..stage.plan.faults {
+        others.spawn(faults::one(
+            stage.clone(),
+            Random::of(stage.seed, "fault", number),
+        ));
+    }
+    for number in 1..stage.plan.services.len() {
+        others.spawn(life::pass(stage.clone(), number));
+    }
+    let mut first = life::start(stage.clone(), 0).await;
+    while others.join_next().await.is_some() || first.busy.join_next().await.is_some() {}
+
+    stage.note(format_args!("the faults have stopped"));
+    stage.wires().traps.clear();
+    stage.calm.set();
+    if let Some(Secret::Late(strike)) = secret {
+        strike(&stage.broker);
+    }
+    // The news of the last fault reaches the client.
+    sleep(Duration::from_secs(1)).await;
+    aftermath::recovers(&mut first.user).await;
+    aftermath::counts_truly(&first.user).await;
+    first.stop().await;
+    aftermath::goes_idle(&first.user).await;
+    look_into_queues(&first.user);
+    first.close().await;
+    stage.ledger().judge(&stage.plan, &stage);
+}
+
+/// Enters the messages that the broker still has into the ledger.
+fn look_into_queues(user: &User) {
+    let stage = &user.stage;
+    let queues = (0..stage.plan.queues.len()).map(|number| user.name_of(number));
+    let places = ["", ".retry", ".retry.1", ".retry.2", ".parked"];
+    let names = queues.flat_map(|queue| places.map(|place| format!("{queue}{place}")));
+    for name in names.chain([DEAD.to_owned()]) {
+        for message in stage.broker.queue(&name).messages() {
+            stage.saw(if name == DEAD {
+                "dead letter"
+            } else if name.ends_with("parked") {
+                "parked"
+            } else {
+                "queued"
+            });
+            stage.ledger().messages[id_of(message.body())]
+                .found_in
+                .push(name.clone());
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! What a seed chooses before the services start.
+
+use std::time::Duration;
+
+use amqp_broker::Version;
+use amqp_client::{
+    Binding, ExchangeDeclare, ExchangeKind, QueueDeclare, QueueOverflow, QueueType, Topology,
+};
+
+use crate::network::Roads;
+use crate::random::Random;
+
+/// The queue that gets all dead letters.
+pub(super) const DEAD: &str = "dead";
+/// The queue of the servers.
+pub(super) const REQUESTS: &str = "requests";
+/// The largest body that the broker takes.
+pub(super) const MESSAGE_MAX: usize = 20_000;
+
+#[derive(Debug)]
+pub(super) struct Plan {
+    pub(super) version: Version,
+    pub(super) roads: Roads,
+    pub(super) channel_max: u16,
+    pub(super) frame_max: u32,
+    pub(super) heartbeat: u16,
+    /// The deadline of calls, of publishes and of closing.
+    pub(super) deadline: Duration,
+    /// How many milliseconds the users are busy.
+    pub(super) busy: u64,
+    pub(super) faults: u64,
+    /// How often in a thousand calls the user drops the future, or does not poll it for a while.
+    pub(super) impatience: u32,
+    pub(super) queues: Vec<Queue>,
+    /// The first one outlives the faults. The others come and go.
+    pub(super) services: Vec<Vec<Role>>,
+}
+
+#[derive(Debug)]
+pub(super) struct Queue {
+    pub(super) name: String,
+    pub(super) kind: Kind,
+    pub(super) route: Route,
+    pub(super) max_length: Option<u64>,
+    pub(super) single_active: bool,
+    pub(super) consumer_timeout: bool,
+    /// The delays of its workers. `None` if they dead-letter their failures.
+    pub(super) retries: Option<Vec<Duration>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Classic,
+    Quorum,
+    Stream,
+    /// Exclusive to the first service.
+    ServerNamed,
+}
+
+/// The exchanges that lead to a queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Route {
+    Default,
+    Durable(usize),
+    Transient,
+    AutoDelete,
+}
+
+/// A task of a service. The number is that of its queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Publisher(usize),
+    Transaction(usize),
+    Getter(usize),
+    Subscriber(usize, Stay),
+    Worker(usize, Stay),
+    Server(Stay),
+    Requester,
+    Declarer,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stay {
+    /// As long as its service.
+    Lasting,
+    /// It ends and begins again while the users are busy.
+    Passing,
+}
+
+impl Plan {
+    pub(super) fn of(seed: u64) -> Plan {
+        let random = &mut Random::of(seed, "services", 0);
+        let version = random.pick(&[Version::V4_0, Version::V4_3]);
+        let queues = (0..random.between(1, 3)).map(|number| Queue::draw(number, version, random));
+        let queues: Vec<Queue> = queues.collect();
+        let services =
+            (0..random.pick(&[1, 1, 2, 2, 3])).map(|number| roles(number, &queues, random));
+        let services = services.collect();
+        Plan {
+            version,
+            roads: Roads {
+                latency: random.pick(&[0, 1, 5, 30]),
+                window: 1 << 20,
+                chop: random.pick(&[0, 0, 0, 50]),
+                stall: 0,
+                cut: None,
+            },
+            channel_max: random.pick(&[2047, 2047, 32]),
+            frame_max: random.pick(&[131_072, 8192]),
+            heartbeat: random.pick(&[60, 60, 6]),
+            deadline: Duration::from_secs(random.pick(&[30, 30, 6])),
+            busy: random.pick(&[500, 3000, 12_000]),
+            faults: random.pick(&[0, 0, 1, 1, 2, 3, 5]),
+            impatience: random.pick(&[0, 50, 250]),
+            queues,
+            services,
+        }
+    }
+
+    /// What a service declares.
+    pub(super) fn topology(&self, service: usize) -> Topology {
+        let queues = self.queues.iter().filter(|it| it.is_for(service));
+        queues.fold(Topology::new(), |topology, queue| queue.add_to(topology))
+    }
+}
+
+fn roles(service: usize, queues: &[Queue], random: &mut Random) -> Vec<Role> {
+    let mut roles = Vec::new();
+    let stay = |random: &mut Random| random.pick(&[Stay::Lasting, Stay::Passing]);
+    for (number, queue) in queues.iter().enumerate().filter(|it| it.1.is_for(service)) {
+        let is_named = queue.kind != Kind::ServerNamed;
+        let can_get = queue.kind != Kind::Stream && !queue.single_active;
+        for (role, chance) in [
+            (
+                Role::Publisher(number),
+                if service == 0 { 900 } else { 300 },
+            ),
+            (Role::Transaction(number), 150),
+            (Role::Getter(number), if can_get { 150 } else { 0 }),
+            (
+                Role::Subscriber(number, Stay::Lasting),
+                if is_named { 0 } else { 1000 },
+            ),
+            (Role::Subscriber(number, stay(random)), 500),
+            (
+                Role::Worker(number, stay(random)),
+                if is_named { 450 } else { 0 },
+            ),
+        ] {
+            roles.extend(random.chance(chance).then_some(role));
+        }
+    }
+    let has_requests = random.chance(250);
+    for (role, chance) in [
+        (
+            Role::Server(stay(random)),
+            if has_requests { 900 } else { 50 },
+        ),
+        (Role::Requester, if has_requests { 1000 } else { 0 }),
+        (Role::Declarer, 250),
+    ] {
+        roles.extend(random.chance(chance).then_some(role));
+    }
+    roles
+}
+
+impl Queue {
+    fn draw(number: u64, version: Version, random: &mut Random) -> Queue {
+        use Kind::{Classic, Quorum, ServerNamed, Stream};
+        let kind = random.pick(&[
+            Classic,
+            Classic,
+            Quorum,
+            Quorum,
+            Quorum,
+            Stream,
+            Stream,
+            ServerNamed,
+        ]);
+        let is_plain = matches!(kind, Classic | Quorum);
+        let route = match random.index(20) {
+            0..6 if kind != ServerNamed => Route::Default,
+            6..10 => Route::Transient,
+            10..14 => Route::AutoDelete,
+            14 => Route::Durable(40),
+            _ => Route::Durable(1),
+        };
+        let can_time_out = kind == Quorum || kind == Classic && version == Version::V4_0;
+        let delays =
+            (0..random.between(0, 2)).map(|_| Duration::from_millis(random.pick(&[100, 1500])));
+        let delays = delays.collect();
+        Queue {
+            name: format!("q{number}"),
+            kind,
+            route,
+            max_length: (is_plain && random.chance(100)).then(|| random.between(2, 10)),
+            single_active: is_plain && random.chance(150),
+            consumer_timeout: can_time_out && random.chance(200),
+            retries: (!is_plain || random.chance(850)).then_some(delays),
+        }
+    }
+
+    fn is_for(&self, service: usize) -> bool {
+        service == 0 || self.kind != Kind::ServerNamed
+    }
+
+    /// The exchanges through which the queue's name, as routing key, reaches it.
+    pub(super) fn exchanges(&self) -> Vec<String> {
+        let count = match self.route {
+            Route::Default => return vec![String::new()],
+            Route::Durable(count) => count,
+            Route::Transient | Route::AutoDelete => 1,
+        };
+        (0..count)
+            .map(|it| format!("{}-x{it}", self.name))
+            .collect()
+    }
+
+    pub(super) fn add_to(&self, topology: Topology) -> Topology {
+        let name = self.name.as_str();
+        let mut queue = QueueDeclare::new(name);
+        if self.kind != Kind::Stream {
+            queue = queue.dead_letter_exchange("").dead_letter_routing_key(DEAD);
+        }
+        if let Some(length) = self.max_length {
+            queue = queue
+                .max_length(length)
+                .overflow(QueueOverflow::RejectPublish);
+        }
+        if self.single_active {
+            queue = queue.single_active_consumer();
+        }
+        if self.consumer_timeout {
+            queue = queue.consumer_timeout(Duration::from_secs(2));
+        }
+        let mut topology = match self.kind {
+            Kind::Classic => topology.queue(queue.durable()),
+            Kind::Quorum => topology.queue(
+                queue
+                    .durable()
+                    .queue_type(QueueType::Quorum)
+                    .delivery_limit(5),
+            ),
+            Kind::Stream => topology.queue(queue.durable().queue_type(QueueType::Stream)),
+            Kind::ServerNamed => topology.server_named_queue(name, queue.exclusive()),
+        };
+        for exchange in self.exchanges().iter().filter(|it| !it.is_empty()) {
+            let declare = ExchangeDeclare::new(exchange, ExchangeKind::Direct);
+            topology = topology.exchange(match self.route {
+                Route::Default | Route::Durable(_) => declare.durable(),
+                Route::Transient => declare,
+                Route::AutoDelete => declare.durable().auto_delete(),
+            });
+            topology = topology.binding(Binding::queue(name).to(exchange).key(name));
+        }
+        topology
+    }
+}

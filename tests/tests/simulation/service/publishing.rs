@@ -1,0 +1,269 @@
+//! The tasks that publish: with confirms, without, in transactions, and requests.
+
+use std::sync::Arc;
+
+use amqp_client::client::{FailureReason, PublishFailure, Published, RequestFailure};
+use amqp_client::error::CommitError;
+use amqp_client::{Message, Publication, Publisher};
+use futures_util::future::join_all;
+use futures_util::{SinkExt, StreamExt};
+
+use super::ledger::Told;
+use super::plan::{MESSAGE_MAX, REQUESTS, Role, Stay};
+use super::stage::id_of;
+use super::user::User;
+
+/// A message that is in the ledger, with its route.
+fn draw(user: &mut User, queue: usize) -> (usize, Publication) {
+    let planned = &user.stage.plan.queues[queue];
+    let exchanges = planned.exchanges();
+    let exchange = &exchanges[user.random.index(exchanges.len())];
+    let size = if user.random.chance(20) {
+        10_000
+    } else {
+        user.random.index(40)
+    };
+    let (id, message) = user.stage.message(Some(queue), exchange, size);
+    (
+        id,
+        Publication::new(exchange, &planned.name, message).unwrap(),
+    )
+}
+
+fn conclude(user: &User, queue: usize, id: usize, outcome: Result<Published, PublishFailure>) {
+    let mut tally = user.service.tally();
+    let counts = &mut tally.published;
+    let reason = outcome.err().map(|failure| failure.reason);
+    let (count, told, seen) = match &reason {
+        None => (&mut counts.confirmed, Told::Confirmed, "confirmed"),
+        Some(FailureReason::Unroutable { .. }) => {
+            (&mut counts.unroutable, Told::InNoQueue, "unroutable")
+        }
+        Some(FailureReason::NotSent(_)) => (&mut counts.not_sent, Told::InNoQueue, "not sent"),
+        Some(FailureReason::Rejected) => (&mut counts.rejected, Told::Unknown, "rejected"),
+        Some(FailureReason::Unknown(_)) => (&mut counts.unknown, Told::Unknown, "unknown"),
+        Some(_) => (&mut counts.invalid, Told::Unknown, "invalid"),
+    };
+    *count += 1;
+    user.stage.saw(seen);
+    user.stage.tell(id, told);
+    // A batch does not send what follows a refused message.
+    if let Some(reason) = reason.filter(|_| user.stage.plan.queues[queue].max_length.is_none()) {
+        user.failed("a publish", &reason);
+    }
+}
+
+pub(super) async fn publisher(mut user: User, queue: usize) {
+    let mut publisher = user.client.publisher().deadline(user.stage.plan.deadline);
+    publisher = match user.random.index(10) {
+        0 => publisher.attempts(1),
+        1 => publisher.report_unknown(),
+        2 => publisher.mark_duplicates().new_channel_after_nack(),
+        3 => publisher.fail_while_disconnected(),
+        4 => publisher.in_flight(2, 1 << 20),
+        _ => publisher,
+    };
+    let is_wide = user.stage.plan.queues[queue].exchanges().len() > 1;
+    for _ in 0..8 {
+        let count = user.random.between(1, if is_wide { 24 } else { 5 });
+        let messages: Vec<_> = (0..count).map(|_| draw(&mut user, queue)).collect();
+        match user.random.index(10) {
+            0 => batch(&mut user, &publisher, queue, messages).await,
+            1 => sink(&mut user, &publisher, queue, messages).await,
+            2 => forget(&mut user, messages).await,
+            _ => {
+                let each = messages.into_iter().map(|(id, publication)| {
+                    let (mut user, publish) = (user.fork(), publisher.publish_again(publication));
+                    async move {
+                        match user.risk("publish", 1, publish).await {
+                            Some(outcome) => conclude(&user, queue, id, outcome),
+                            None => user.stage.tell(id, Told::Unknown),
+                        }
+                    }
+                });
+                join_all(each.collect::<Vec<_>>()).await;
+            }
+        }
+        if !user.goes_on(8).await {
+            break;
+        }
+    }
+}
+
+async fn batch(
+    user: &mut User,
+    publisher: &Publisher,
+    queue: usize,
+    messages: Vec<(usize, Publication)>,
+) {
+    let (mut batch, mut ids) = (publisher.batch(), Vec::new());
+    for (id, it) in messages {
+        batch.add(it.exchange, it.routing_key, it.message);
+        ids.push(id);
+    }
+    let outcomes = user.risk("batch", 1, batch.commit()).await;
+    for (id, outcome) in ids.into_iter().zip(outcomes.into_iter().flatten()) {
+        conclude(user, queue, id, outcome);
+    }
+}
+
+async fn sink(
+    user: &mut User,
+    publisher: &Publisher,
+    queue: usize,
+    messages: Vec<(usize, Publication)>,
+) {
+    let (mut sink, count) = (publisher.sink(3), messages.len() as u32);
+    let all = async move {
+        let (mut input, outcomes) = (&mut sink).split();
+        let send = async {
+            for (id, mut it) in messages {
+                it.message = it.message.message_id(format!("{id:06}"));
+                input.feed(it).await.unwrap();
+            }
+            input.close().await.unwrap();
+        };
+        tokio::join!(send, outcomes.collect::<Vec<_>>()).1
+    };
+    for outcome in user.call("sink", count, all).await.into_iter().flatten() {
+        let id = match &outcome {
+            Ok(published) => id_of(published.id.as_bytes()),
+            Err(failure) => id_of(failure.publication.message.body()),
+        };
+        conclude(user, queue, id, outcome);
+    }
+}
+
+async fn forget(user: &mut User, messages: Vec<(usize, Publication)>) {
+    let publisher = user.client.fire_and_forget();
+    for (id, it) in messages {
+        let publish = publisher.publish(it.exchange, it.routing_key, it.message);
+        let sent = user.risk("fire and forget", 7, publish).await;
+        let sent = sent.map(|sent| sent.map_err(|failure| failure.reason));
+        let is_sent = user.value("fire and forget", sent).is_some();
+        user.service.tally().published.sent += u64::from(is_sent);
+        user.stage.tell(
+            id,
+            if is_sent {
+                Told::Unknown
+            } else {
+                Told::InNoQueue
+            },
+        );
+    }
+}
+
+pub(super) async fn transactions(mut user: User, queue: usize) {
+    let mut transaction = user.client.transaction();
+    for _ in 0..5 {
+        let mut ids = Vec::new();
+        for _ in 0..user.random.between(1, 3) {
+            let (id, it) = draw(&mut user, queue);
+            let publish = transaction.publish(it.exchange, it.routing_key, it.message.mandatory());
+            let sent = user.risk("publish in a transaction", 7, publish).await;
+            match sent {
+                Some(Ok(())) => {
+                    ids.push(id);
+                    continue;
+                }
+                // With nothing to commit, a transaction does not depend on its old channel.
+                Some(Err(failure)) if ids.is_empty() => {
+                    user.failed("a transaction", &failure.reason)
+                }
+                Some(Err(failure)) => user.suffers("a transaction", &failure.reason),
+                None => {}
+            }
+            user.stage.tell(id, Told::InNoQueue);
+        }
+        user.service.tally().published.sent += ids.len() as u64;
+        let (mut told, mut returned) = (Told::InNoQueue, Vec::new());
+        if user.random.chance(150) {
+            transaction.roll_back();
+        } else {
+            match user.risk("commit", 2, transaction.commit()).await {
+                Some(Ok(committed)) => {
+                    user.stage.saw("committed");
+                    returned.extend(
+                        committed
+                            .returned
+                            .iter()
+                            .map(|it| id_of(it.publication.message.body())),
+                    );
+                    told = Told::Committed;
+                }
+                Some(Err(error @ CommitError::NotCommitted(_))) => user.suffers("a commit", &error),
+                Some(Err(_)) | None => told = Told::Unknown,
+            }
+        }
+        for id in ids {
+            user.stage.tell(
+                id,
+                if returned.contains(&id) {
+                    Told::InNoQueue
+                } else {
+                    told
+                },
+            );
+        }
+        if !user.goes_on(5).await {
+            break;
+        }
+    }
+}
+
+pub(super) async fn requests(mut user: User) {
+    for _ in 0..5 {
+        let each = (0..user.random.between(1, 4)).map(|_| {
+            let mut user = user.fork();
+            async move {
+                let size = if user.random.chance(40) {
+                    MESSAGE_MAX
+                } else {
+                    0
+                };
+                request(&mut user, size).await
+            }
+        });
+        join_all(each.collect::<Vec<_>>()).await;
+        if !user.goes_on(5).await {
+            break;
+        }
+    }
+}
+
+/// Returns whether a server has answered.
+pub(super) async fn request(user: &mut User, size: usize) -> bool {
+    let stage = Arc::clone(&user.stage);
+    let (id, message): (usize, Message) = stage.message(None, "", size);
+    let requester = user.client.requester().deadline(stage.plan.deadline);
+    let reply = user
+        .risk("request", 1, requester.request(REQUESTS, message))
+        .await;
+    let answered = match &reply {
+        Some(Ok(reply)) => Some(id_of(reply.body())),
+        Some(Err(RequestFailure::Failed(text))) => Some(id_of(text.as_bytes())),
+        Some(Err(RequestFailure::NotPublished(
+            FailureReason::Unroutable { .. } | FailureReason::NotSent(_),
+        ))) => {
+            stage.tell(id, Told::InNoQueue);
+            return false;
+        }
+        Some(Err(error))
+            if size == 0 && stage.plan.services[0].contains(&Role::Server(Stay::Lasting)) =>
+        {
+            user.failed("a request", error);
+            None
+        }
+        Some(Err(_)) | None => None,
+    };
+    // A request is sent once, whatever happens.
+    stage.ledger().messages[id].exposed.remove(0);
+    match answered {
+        Some(other) if other != id => {
+            stage.fault(format_args!("request {id} gets the reply to {other}"))
+        }
+        Some(_) => stage.saw("reply"),
+        None => {}
+    }
+    answered.is_some()
+}

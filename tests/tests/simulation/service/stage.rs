@@ -1,0 +1,176 @@
+//! What all tasks of one simulation share.
+
+use std::ops::Deref;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use amqp_broker::Broker;
+use amqp_client::Message;
+use amqp_client::codec::MethodId;
+use bytes::Bytes;
+use tokio::sync::Semaphore;
+
+use super::ledger::{Entry, Ledger, Told};
+use super::plan::Plan;
+use crate::journal::Journal;
+use crate::network::Ending;
+
+pub(super) struct Stage {
+    pub(super) journal: Arc<Journal>,
+    pub(super) plan: Plan,
+    pub(super) broker: Broker,
+    pub(super) ledger: Mutex<Ledger>,
+    pub(super) wires: Mutex<Wires>,
+    /// Set when the faults have stopped. From then on, users behave well.
+    pub(super) calm: Flag,
+    /// Each body that was published and still exists holds a clone.
+    pub(super) bodies: Arc<()>,
+}
+
+/// The connections, as their taps see them.
+#[derive(Default)]
+pub(super) struct Wires {
+    pub(super) all: Vec<Wire>,
+    /// The number of the valid password.
+    pub(super) token: u64,
+    /// What happens to a connection when one of these methods passes.
+    pub(super) traps: Vec<(MethodId, Trap)>,
+}
+
+#[derive(Default)]
+pub(super) struct Wire {
+    pub(super) service: usize,
+    pub(super) is_open: bool,
+    pub(super) channels: Vec<u16>,
+    /// How often the client has sent basic.publish.
+    pub(super) publishes: u64,
+    /// The faults that last until this connection ends.
+    pub(super) faults: Vec<usize>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Trap {
+    Break(Ending),
+    InternalError,
+}
+
+/// Wakes its waiters in the order in which they came.
+pub(super) struct Flag(Semaphore);
+
+impl Flag {
+    pub(super) fn new() -> Self {
+        Flag(Semaphore::new(0))
+    }
+
+    pub(super) fn set(&self) {
+        self.0.close();
+    }
+
+    pub(super) fn is_set(&self) -> bool {
+        self.0.is_closed()
+    }
+
+    pub(super) async fn wait(&self) {
+        let _ = self.0.acquire().await;
+    }
+}
+
+struct Body {
+    text: String,
+    _counted: Arc<()>,
+}
+
+impl AsRef<[u8]> for Body {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
+}
+
+/// The number of the message with this body.
+pub(super) fn id_of(body: &[u8]) -> usize {
+    std::str::from_utf8(&body[..6]).unwrap().parse().unwrap()
+}
+
+impl Stage {
+    pub(super) fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.ledger.lock().unwrap()
+    }
+
+    pub(super) fn wires(&self) -> MutexGuard<'_, Wires> {
+        self.wires.lock().unwrap()
+    }
+
+    /// Enters a message into the ledger. It is exposed until [`tell`](Self::tell).
+    pub(super) fn message(
+        &self,
+        queue: Option<usize>,
+        exchange: &str,
+        size: usize,
+    ) -> (usize, Message) {
+        let mut ledger = self.ledger();
+        let id = ledger.messages.len();
+        ledger.messages.push(Entry {
+            queue,
+            exchange: exchange.to_owned(),
+            began: self.now(),
+            told: Told::Unknown,
+            handled: Vec::new(),
+            has_failed_in_worker: false,
+            exposed: vec![self.now()..=u64::MAX],
+            found_in: Vec::new(),
+        });
+        let body = Body {
+            text: format!("{id:06}{}", " ".repeat(size)),
+            _counted: self.bodies.clone(),
+        };
+        (id, Message::new(Bytes::from_owner(body)))
+    }
+
+    pub(super) fn tell(&self, id: usize, told: Told) {
+        self.note(format_args!("message {id}: {told:?}"));
+        let entry = &mut self.ledger().messages[id];
+        (entry.told, entry.exposed[0]) = (told, entry.began..=self.now());
+    }
+
+    /// A fault between `since` and now may bring the message back.
+    pub(super) fn expose(&self, id: usize, since: u64) {
+        self.ledger().messages[id].exposed.push(since..=self.now());
+    }
+
+    pub(super) fn handled(&self, id: usize, reader: u64, since: u64) {
+        self.note(format_args!("message {id}: handled by {reader}"));
+        self.expose(id, since);
+        self.ledger().messages[id].handled.push(reader);
+    }
+
+    /// Begins a fault that may cost each client so many connections. Returns its number.
+    pub(super) fn begin_fault(&self, what: &'static str, reconnects: u64) -> usize {
+        self.note(format_args!("FAILURE ON PURPOSE: {what}"));
+        self.saw(what);
+        let mut ledger = self.ledger();
+        ledger.reconnects += reconnects;
+        ledger.faults.push(self.now()..=u64::MAX);
+        ledger.faults.len() - 1
+    }
+
+    pub(super) fn end_fault(&self, number: usize) {
+        let fault = &mut self.ledger().faults[number];
+        *fault = *fault.start()..=self.now();
+    }
+
+    /// A fault of one moment.
+    pub(super) fn strike(&self, what: &'static str, reconnects: u64) {
+        self.end_fault(self.begin_fault(what, reconnects));
+    }
+
+    pub(super) fn is_faultless(&self) -> bool {
+        self.ledger().faults.is_empty()
+    }
+}
+
+impl Deref for Stage {
+    type Target = Arc<Journal>;
+
+    fn deref(&self) -> &Arc<Journal> {
+        &self.journal
+    }
+}

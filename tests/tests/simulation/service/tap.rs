@@ -1,0 +1,178 @@
+//! The client's end of a connection. It reads the frames that pass, and springs the traps.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use amqp_client::codec::frame::OwnedFrame;
+use amqp_client::codec::{Limits, Method, MethodId, ReplyCode};
+use amqp_client::{ConnectOptions, Connection, Error};
+use bytes::{Buf, BytesMut};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::stage::{Stage, Trap, Wire};
+use crate::network::{self, End};
+use crate::random::Random;
+
+/// Opens a connection to the broker of the stage.
+pub(super) async fn open(
+    stage: Arc<Stage>,
+    service: usize,
+    options: ConnectOptions,
+) -> Result<Connection, Error> {
+    let number = stage.wires().all.len();
+    stage.wires().all.push(Wire {
+        service,
+        is_open: true,
+        ..Wire::default()
+    });
+    stage.note(format_args!("{number}: a connection of service {service}"));
+    let mut random = Random::of(stage.seed, "network", number as u64);
+    let (end, server) = network::connect(&stage, stage.plan.roads, number, &mut random, || ());
+    stage.broker.serve(server);
+    let tap = Tap {
+        stage,
+        end,
+        number,
+        buffers: Default::default(),
+    };
+    Connection::open_over(tap, options.connection_name(number.to_string())).await
+}
+
+struct Tap {
+    stage: Arc<Stage>,
+    end: End,
+    number: usize,
+    /// The incomplete frame that the client writes, and the one that it reads.
+    buffers: [BytesMut; 2],
+}
+
+impl Tap {
+    fn pass(&mut self, way: usize, bytes: &[u8]) {
+        self.buffers[way].extend_from_slice(bytes);
+        loop {
+            let buffer = &mut self.buffers[way];
+            if buffer.starts_with(b"A") {
+                match buffer.len() {
+                    ..8 => return,
+                    _ => buffer.advance(8),
+                }
+            }
+            let Some(frame) = OwnedFrame::split_from(buffer, &Limits::UNLIMITED).unwrap() else {
+                return;
+            };
+            if let Some(id) = frame.as_raw().method_id() {
+                self.see(way == 1, id, &frame);
+                self.spring(id);
+            }
+        }
+    }
+
+    fn see(&self, is_from_broker: bool, id: MethodId, frame: &OwnedFrame) {
+        let (stage, number, channel) = (&self.stage, self.number, frame.channel);
+        let arrow = if is_from_broker { "<-" } else { "->" };
+        // Consumer tags and ids come from the operating system, so the trace leaves them out.
+        let details = match id {
+            MethodId::CHANNEL_CLOSE
+            | MethodId::CONNECTION_CLOSE
+            | MethodId::BASIC_ACK
+            | MethodId::BASIC_NACK
+                if stage.is_recorded() =>
+            {
+                format!("{:?}", frame.method().unwrap())
+            }
+            _ => String::new(),
+        };
+        stage.note(format_args!("{number}.{channel} {arrow} {id} {details}"));
+        let close = |code: ReplyCode, text: &[u8]| {
+            let text = String::from_utf8_lossy(text);
+            if text.contains("timed out") {
+                stage.strike("consumer timeout", 0);
+            } else if (501..=505).contains(&code.0) || text.contains("unknown delivery tag") {
+                stage.fault(format_args!(
+                    "connection {number} breaks the protocol: {text}"
+                ));
+            }
+        };
+        match id {
+            MethodId::CHANNEL_OPEN => stage.wires().all[number].channels.push(channel),
+            MethodId::CHANNEL_CLOSE_OK => stage.wires().all[number]
+                .channels
+                .retain(|it| *it != channel),
+            MethodId::BASIC_PUBLISH => stage.wires().all[number].publishes += 1,
+            // RabbitMQ 4.3 ends a consumer that has timed out in this way.
+            MethodId::BASIC_CANCEL
+                if is_from_broker && stage.plan.queues.iter().any(|it| it.consumer_timeout) =>
+            {
+                stage.strike("consumer timeout", 0);
+            }
+            MethodId::CHANNEL_CLOSE | MethodId::CONNECTION_CLOSE => match frame.method() {
+                Some(Method::ChannelClose(it)) => close(it.reply_code, it.reply_text.as_bytes()),
+                Some(Method::ConnectionClose(it)) => close(it.reply_code, it.reply_text.as_bytes()),
+                _ => {}
+            },
+            _ => {}
+        }
+    }
+
+    fn spring(&self, id: MethodId) {
+        let mut wires = self.stage.wires();
+        let Some(place) = wires.traps.iter().position(|(method, _)| *method == id) else {
+            return;
+        };
+        let (_, trap) = wires.traps.remove(place);
+        drop(wires);
+        self.stage.strike("trap", 1);
+        match (trap, self.stage.broker.client(&self.number.to_string())) {
+            (Trap::Break(how), _) => self.end.break_off(how),
+            (Trap::InternalError, Some(client)) => {
+                client.close(ReplyCode::INTERNAL_ERROR, "INTERNAL_ERROR")
+            }
+            (Trap::InternalError, None) => {}
+        }
+    }
+}
+
+impl AsyncRead for Tap {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.end).poll_read(cx, buffer))?;
+        self.pass(1, &buffer.filled()[before..]);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Tap {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let written = ready!(Pin::new(&mut self.end).poll_write(cx, bytes))?;
+        self.pass(0, &bytes[..written]);
+        Poll::Ready(Ok(written))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.end).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.end).poll_shutdown(cx)
+    }
+}
+
+impl Drop for Tap {
+    fn drop(&mut self) {
+        let wire = &mut self.stage.wires().all[self.number];
+        wire.is_open = false;
+        for fault in wire.faults.drain(..) {
+            self.stage.end_fault(fault);
+        }
+    }
+}

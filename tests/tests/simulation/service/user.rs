@@ -1,0 +1,174 @@
+//! One task of a service, and how it makes a call.
+
+use std::fmt::Debug;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use amqp_client::Client;
+use amqp_client::client::Outcomes;
+use tokio::time::{sleep, timeout};
+
+use super::stage::{Flag, Stage};
+use crate::random::Random;
+
+/// What the tasks of one service share.
+pub(super) struct Service {
+    pub(super) number: usize,
+    /// Asks the tasks to end.
+    pub(super) stop: Flag,
+    /// The client is closing, so that calls may fail.
+    pub(super) closing: Flag,
+    pub(super) tally: Mutex<Tally>,
+}
+
+/// What the tasks of a service have counted themselves.
+#[derive(Default)]
+pub(super) struct Tally {
+    pub(super) published: Outcomes,
+    pub(super) delivered: u64,
+    /// The queue of each subscription that runs, and that does not change its consumer.
+    pub(super) reading: Vec<usize>,
+    /// Whether a queue of the declarers exists after the last call on it, if that is known.
+    pub(super) scratch: [Option<bool>; 2],
+}
+
+impl Service {
+    pub(super) fn tally(&self) -> MutexGuard<'_, Tally> {
+        self.tally.lock().unwrap()
+    }
+}
+
+pub(super) struct User {
+    pub(super) stage: Arc<Stage>,
+    pub(super) service: Arc<Service>,
+    pub(super) client: Client,
+    pub(super) random: Random,
+    /// When the last call began, if the client was ready then.
+    pub(super) ready_at: Option<u64>,
+}
+
+impl User {
+    pub(super) fn fork(&mut self) -> User {
+        User {
+            stage: self.stage.clone(),
+            service: self.service.clone(),
+            client: self.client.clone(),
+            random: self.random.fork(),
+            ready_at: None,
+        }
+    }
+
+    /// The broker's name for a queue of the plan.
+    pub(super) fn name_of(&self, queue: usize) -> String {
+        let name = &self.stage.plan.queues[queue].name;
+        self.client
+            .queue_name(name)
+            .map_or(name.clone(), |it| it.to_string())
+    }
+
+    pub(super) fn at_broker(&self, queue: usize) -> amqp_broker::Queue {
+        self.stage.broker.queue(&self.name_of(queue))
+    }
+
+    /// Pauses, so that about `steps` fit into the busy time. Returns whether there is time for another.
+    pub(super) async fn goes_on(&mut self, steps: u64) -> bool {
+        if self.random.chance(600) {
+            sleep(self.random.millis(3 * self.stage.plan.busy / steps)).await;
+        }
+        self.stage.now() < self.stage.plan.busy && !self.service.stop.is_set()
+    }
+
+    /// Makes a call, which must end within so many deadlines.
+    pub(super) async fn call<T>(
+        &mut self,
+        what: &str,
+        deadlines: u32,
+        call: impl Future<Output = T>,
+    ) -> Option<T> {
+        self.begin(what);
+        self.finish(what, deadlines, call).await
+    }
+
+    /// The same, but the user may drop the future, or not poll it for a while.
+    pub(super) async fn risk<T>(
+        &mut self,
+        what: &str,
+        deadlines: u32,
+        call: impl Future<Output = T>,
+    ) -> Option<T> {
+        let mut call = pin!(call);
+        self.begin(what);
+        if self.random.chance(self.stage.plan.impatience) && !self.stage.calm.is_set() {
+            let patience = self.random.millis(6 * self.stage.plan.roads.latency);
+            if let Ok(result) = timeout(patience, &mut call).await {
+                return Some(result);
+            }
+            if self.random.chance(700) {
+                self.stage.note(format_args!(
+                    "service {}: drops {what}",
+                    self.service.number
+                ));
+                self.stage.saw("call dropped");
+                return None;
+            }
+            self.stage.saw("call not polled");
+            sleep(self.random.millis(2000)).await;
+        }
+        self.finish(what, deadlines, call).await
+    }
+
+    fn begin(&mut self, what: &str) {
+        self.stage.note(format_args!(
+            "service {}: begins {what}",
+            self.service.number
+        ));
+        let is_ready = !self.stage.is_faultless() && self.client.health().is_ready();
+        self.ready_at = is_ready.then(|| self.stage.now());
+    }
+
+    async fn finish<T>(
+        &self,
+        what: &str,
+        deadlines: u32,
+        call: impl Future<Output = T>,
+    ) -> Option<T> {
+        let limit = self.stage.plan.deadline * deadlines + Duration::from_millis(50);
+        let result = timeout(limit, call).await;
+        if result.is_err() {
+            self.stage
+                .fault(format_args!("{what} has not ended after {limit:?}"));
+        }
+        result.ok()
+    }
+
+    /// Records an error that an earlier fault may explain.
+    pub(super) fn suffers(&self, what: &str, error: &dyn Debug) {
+        self.record(self.stage.is_faultless(), what, error);
+    }
+
+    /// Records the error of the last call. If health was ready, only a fault during the call explains it.
+    pub(super) fn failed(&self, what: &str, error: &dyn Debug) {
+        let ledger = self.stage.ledger();
+        // The client learns of a deleted queue only when something names it.
+        let has_deleted = ledger.queues.values().any(|it| it.deleted_at.is_some());
+        let was_well = self
+            .ready_at
+            .is_some_and(|at| !has_deleted && !ledger.has_fault_in(&(at..=self.stage.now())));
+        self.record(was_well || ledger.faults.is_empty(), what, error);
+    }
+
+    fn record(&self, is_unexplained: bool, what: &str, error: &dyn Debug) {
+        if is_unexplained && !self.service.closing.is_set() {
+            self.stage
+                .fault(format_args!("{what} fails without a fault: {error:?}"));
+        } else if self.stage.is_recorded() {
+            self.stage.note(format_args!("{what} fails: {error:?}"));
+        }
+    }
+
+    /// Returns the value of a call that has succeeded.
+    pub(super) fn value<T>(&self, what: &str, result: Option<Result<T, impl Debug>>) -> Option<T> {
+        result?.inspect_err(|error| self.failed(what, error)).ok()
+    }
+}
