@@ -1,6 +1,5 @@
 //! Counts of publishes.
 
-#[cfg(doc)]
 use crate::outcome::Outcome;
 
 /// The number of publishes with each outcome.
@@ -48,5 +47,19 @@ impl Counts {
             late: self.late.saturating_sub(earlier.late),
             late_returns: self.late_returns.saturating_sub(earlier.late_returns),
         }
+    }
+
+    #[expect(
+        clippy::arithmetic_side_effects,
+        reason = "a u64 does not overflow by counting publishes"
+    )]
+    pub(crate) fn add(&mut self, outcome: &Outcome) {
+        let count = match outcome {
+            Outcome::Acked => &mut self.acked,
+            Outcome::Returned(_) => &mut self.returned,
+            Outcome::Nacked(_) => &mut self.nacked,
+            Outcome::Unknown { .. } => &mut self.unknown,
+        };
+        *count += 1;
     }
 }

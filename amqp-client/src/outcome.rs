@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use amqp_codec::{ReplyCode, ShortStr};
 
-use crate::counts::Counts;
 use crate::error::{Closed, OneLine};
 use crate::message::Publication;
 
@@ -90,7 +89,7 @@ impl Outcome {
 #[non_exhaustive]
 pub enum UnknownReason {
     /// No confirm arrived within the channel's confirm timeout. A confirm that arrives later does not change the
-    /// outcome, but is counted in [`late`](Counts::late).
+    /// outcome, but is counted in [`late`](crate::Counts::late).
     TimedOut,
     /// The broker closed the channel or connection because of this publish, and would refuse the same publish again.
     ///
@@ -191,20 +190,4 @@ pub enum FollowedBy {
     /// No ack or nack arrived, because the confirm timed out, the channel or connection ended first, or the channel is
     /// not in confirm mode.
     Nothing,
-}
-
-impl Counts {
-    #[expect(
-        clippy::arithmetic_side_effects,
-        reason = "a u64 does not overflow by counting publishes"
-    )]
-    pub(crate) fn add(&mut self, outcome: &Outcome) {
-        let count = match outcome {
-            Outcome::Acked => &mut self.acked,
-            Outcome::Returned(_) => &mut self.returned,
-            Outcome::Nacked(_) => &mut self.nacked,
-            Outcome::Unknown { .. } => &mut self.unknown,
-        };
-        *count += 1;
-    }
 }

@@ -2,7 +2,8 @@
 //!
 //! `queue.rs` and the folder `queue` count as one file; a folder with a `mod.rs` does not. Unit tests are not checked. A
 //! name that a module passes on (`pub use`) belongs to the file that defines it. A `mod.rs` may pass on names of its own
-//! and of lower layers without depending on them, as long as its own code does not use them.
+//! and of lower layers without depending on them, as long as its own code does not use them. An import for the
+//! documentation counts like any other.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +32,7 @@ fn is_left_out(attributes: &[Attribute]) -> bool {
     let is_cfg = |it: &&Attribute| it.path().is_ident("cfg");
     let words = |it: &Attribute| it.parse_args::<syn::Path>();
     let mut cfgs = attributes.iter().filter(is_cfg).map(words);
-    cfgs.any(|cfg| cfg.is_ok_and(|it| it.is_ident("test") || it.is_ident("doc")))
+    cfgs.any(|cfg| cfg.is_ok_and(|it| it.is_ident("test")))
 }
 
 impl Mentions {
@@ -239,28 +240,45 @@ impl Files {
     }
 }
 
-fn check(package: &str, layers: &[&str]) {
+fn files_of(package: &str) -> Files {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut files = Files::default();
     files.read(&tests.join("..").join(package).join("src"), &Vec::new());
     assert!(files.0.len() > 20, "{:?}", files.0.keys());
+    files
+}
+
+fn check(files: &Files, layers: &[&str]) {
     let faults = files.faults(layers);
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
 #[test]
 fn client() {
-    check("amqp-client", &["client", "api", "driver", "proto"]);
+    check(
+        &files_of("amqp-client"),
+        &["client", "api", "driver", "proto"],
+    );
 }
 
 #[test]
 fn codec() {
-    check("amqp-codec", &["link"]);
+    check(&files_of("amqp-codec"), &["link"]);
 }
 
 #[test]
 fn broker() {
-    check("tests/broker", &["broker", "protocol"]);
+    check(&files_of("tests/broker"), &["broker", "protocol"]);
+}
+
+#[test]
+fn loads_of_the_benchmarks() {
+    let mut files = files_of("benches");
+    // Elsewhere in this package, an index and its files use each other.
+    files
+        .0
+        .retain(|module, _| module.first().is_none_or(|it| it == "load"));
+    check(&files, &[]);
 }
 
 /// The faults of a package with the layers `api` and `proto`, after these files are added to it.
@@ -332,6 +350,14 @@ fn what_is_wrong_is_found() {
                 "mod other; pub struct Api; fn run() { other::run() }",
             ),
             ("api/other", "use super::Api;"),
+        ],
+        // One of the imports is for the documentation.
+        [
+            (
+                "api/queue",
+                "#[cfg(doc)] use super::other::Other; pub struct Queue;",
+            ),
+            ("api/other", "pub struct Other(super::queue::Queue);"),
         ],
         // A file that is no index passes a name on.
         [

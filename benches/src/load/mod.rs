@@ -3,15 +3,16 @@
 pub mod amqp_client;
 #[cfg(feature = "peers")]
 pub mod amqprs;
+mod failure;
 pub mod floor;
 #[cfg(feature = "peers")]
 pub mod lapin;
+mod messages;
 mod options;
 pub mod publisher;
 pub mod scale;
 pub mod socket;
 
-use std::error::Error;
 use std::fs;
 use std::time::Instant;
 
@@ -20,12 +21,10 @@ use cpu_time::ProcessTime;
 use hdrhistogram::Histogram;
 use stats_alloc::INSTRUMENTED_SYSTEM;
 
+pub use failure::Failure;
 pub use options::{Options, Work};
 
 use crate::workload::{Latency, Report};
-
-/// Any error. A load treats all of them alike.
-pub type Failure = Box<dyn Error + Send + Sync>;
 
 /// A client for a load: one connection and one channel, prepared for the work in the options.
 pub trait Client: Sized + Send + 'static {

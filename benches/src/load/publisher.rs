@@ -10,7 +10,7 @@ use amqp_client::client::{self, Publisher};
 use futures_util::future::{MaybeDone, maybe_done};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
-use super::amqp_client::Messages;
+use super::messages::Messages;
 use super::{Client, Failure, Options, Work, not_done};
 use crate::workload::{CONFIRM_TIMEOUT, Kind};
 

@@ -13,7 +13,8 @@ use amqp_client::{
 use cpu_time::ProcessTime;
 use tokio::task::JoinSet;
 
-use super::amqp_client::{Messages, check, open};
+use super::amqp_client::{check, open};
+use super::messages::Messages;
 use super::{Failure, Snapshot};
 use crate::workload::{self, Kind, Report};
 
