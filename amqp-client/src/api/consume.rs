@@ -25,7 +25,7 @@ use crate::proto::{ConsumerId, STREAM_OFFSET};
 /// Consume from the pseudo-queue with [`Consume::direct_reply_to`]. Then publish requests on the same channel, with
 /// this name as [`Message::reply_to`](crate::Message::reply_to). RabbitMQ replaces that property with a generated
 /// routing key. The receiver publishes its reply to the default exchange with that key.
-/// `tests/examples/direct_reply_to.rs` shows both sides.
+/// The requester and the server of the recovering client do all this for you.
 pub const DIRECT_REPLY_TO: ShortStr<'static> = short!("amq.rabbitmq.reply-to");
 
 /// The default prefetch limit of a consumer.

@@ -789,6 +789,8 @@ async fn direct_reply_to(broker: &'static Broker) {
                 .mandatory();
             let confirm = channel.publish("", "square", request).await.unwrap();
             assert_eq!(soon("an ack", confirm).await, Outcome::Acked);
+        }
+        for number in [2, 3, 4] {
             let reply = next(&mut replies).await;
             assert_eq!(reply.body(), (number * number).to_string().as_bytes());
             assert_eq!(
