@@ -67,6 +67,14 @@ impl<'a> Named<'a> {
 
     /// The error if the test does not exist.
     fn missing(&self) -> Option<String> {
+        if self.suite == "hostile" {
+            let name = format!("\"{}\"", self.function);
+            let mut files = fs::read_dir(root().join("tests/tests/hostile/cases")).unwrap();
+            let exists = files.any(|file| {
+                fs::read_to_string(file.unwrap().path()).is_ok_and(|it| it.contains(&name))
+            });
+            return (!exists).then(|| format!("no hostile case {name}"));
+        }
         let file = self.file();
         let Ok(source) = fs::read_to_string(&file) else {
             return Some(format!("no file {}", file.display()));
@@ -161,6 +169,8 @@ fn what_is_no_test_is_told() {
         assert!(!is_test(source, other), "{other}");
     }
     let gone = Named::parse("live/flow::no_such_test").unwrap();
+    assert!(gone.missing().is_some());
+    let gone = Named::parse("hostile::frame/bad").unwrap();
     assert!(gone.missing().is_some());
     let gone = Named::parse("live/no_such_module::no_such_test").unwrap();
     assert!(gone.missing().is_some());

@@ -1,5 +1,5 @@
-//! Violations of the protocol on an open connection. The peer gets the right code, and all pending calls end. If only
-//! one channel is concerned, only that channel is closed.
+//! What a violation of the protocol does to the calls that are pending. If only one channel is concerned, only that
+//! channel is closed. `hostile/cases` lists the violations, with their codes.
 
 use std::time::Duration;
 
@@ -66,212 +66,20 @@ fn body(channel: u16, bytes: &[u8]) -> Vec<u8> {
     raw(frame::BODY, channel, bytes)
 }
 
-/// The violations that end the connection: a description, the bytes, and the expected code.
-fn faults() -> Vec<(&'static str, Vec<u8>, ReplyCode)> {
-    let mut bad_end = raw(frame::METHOD, PLAIN, &[0, 60, 0, 11]);
-    *bad_end.last_mut().unwrap() = 0;
-    let mut huge = vec![frame::BODY, 0, 2];
-    huge.extend_from_slice(&u32::MAX.to_be_bytes());
-    let large = body(PLAIN, &vec![0; 131_072 - 7]);
-    let join = |parts: &[Vec<u8>]| parts.concat();
-    let flags = [0, 0];
-    vec![
-        ("a frame without its end", bad_end, ReplyCode::FRAME_ERROR),
+#[tokio::test(start_paused = true)]
+async fn a_fault_of_the_connection_ends_all_calls() {
+    // Different parts of the client find these.
+    let faults = [
+        ("frame", raw(4, PLAIN, &[]), ReplyCode::FRAME_ERROR),
+        ("content", body(PLAIN, b"x"), ReplyCode::UNEXPECTED_FRAME),
+        ("channel", deliver(NEVER), ReplyCode::CHANNEL_ERROR),
         (
-            "a frame of an unknown type",
-            raw(4, PLAIN, &[]),
-            ReplyCode::FRAME_ERROR,
-        ),
-        ("a frame of 4 GiB", huge, ReplyCode::FRAME_ERROR),
-        (
-            "a body frame above frame_max",
-            large,
-            ReplyCode::FRAME_ERROR,
-        ),
-        (
-            "a heartbeat with a payload",
-            raw(frame::HEARTBEAT, 0, &[1]),
-            ReplyCode::FRAME_ERROR,
-        ),
-        (
-            "a heartbeat on a channel",
-            raw(frame::HEARTBEAT, 1, &[]),
-            ReplyCode::FRAME_ERROR,
-        ),
-        (
-            "a protocol header",
-            b"AMQP\0\0\x09\x01".to_vec(),
-            ReplyCode::FRAME_ERROR,
-        ),
-        (
-            "a method of no class",
-            raw(frame::METHOD, PLAIN, &[0, 99, 0, 1]),
-            ReplyCode::COMMAND_INVALID,
-        ),
-        (
-            "an unknown method",
-            raw(frame::METHOD, PLAIN, &[0, 60, 0, 99]),
-            ReplyCode::COMMAND_INVALID,
-        ),
-        (
-            "half a method id",
-            raw(frame::METHOD, PLAIN, &[0, 60]),
-            ReplyCode::SYNTAX_ERROR,
-        ),
-        (
-            "a method without its fields",
-            raw(frame::METHOD, PLAIN, &[0, 60, 0, 80, 0]),
-            ReplyCode::SYNTAX_ERROR,
-        ),
-        (
-            "a method with bytes behind it",
-            raw(frame::METHOD, PLAIN, &[0, 60, 0, 11, 1]),
-            ReplyCode::SYNTAX_ERROR,
-        ),
-        (
-            "a header without its method",
-            header(PLAIN, 60, 0, 1, &flags),
-            ReplyCode::UNEXPECTED_FRAME,
-        ),
-        (
-            "a body without its header",
-            body(PLAIN, b"x"),
-            ReplyCode::UNEXPECTED_FRAME,
-        ),
-        (
-            "a body instead of a header",
-            join(&[deliver(PLAIN), body(PLAIN, b"x")]),
-            ReplyCode::UNEXPECTED_FRAME,
-        ),
-        (
-            "a method instead of a header",
-            join(&[deliver(PLAIN), method(PLAIN, basic::QosOk {})]),
-            ReplyCode::UNEXPECTED_FRAME,
-        ),
-        (
-            "a method in the midst of a body",
-            join(&[
-                deliver(PLAIN),
-                header(PLAIN, 60, 0, 10, &flags),
-                body(PLAIN, b"x"),
-                method(PLAIN, basic::QosOk {}),
-            ]),
-            ReplyCode::UNEXPECTED_FRAME,
-        ),
-        (
-            "a second header",
-            join(&[
-                deliver(PLAIN),
-                header(PLAIN, 60, 0, 10, &flags),
-                header(PLAIN, 60, 0, 10, &flags),
-            ]),
-            ReplyCode::UNEXPECTED_FRAME,
-        ),
-        (
-            "a header of another class",
-            join(&[deliver(PLAIN), header(PLAIN, 50, 0, 1, &flags)]),
-            ReplyCode::UNEXPECTED_FRAME,
-        ),
-        (
-            "a header with a weight",
-            join(&[deliver(PLAIN), header(PLAIN, 60, 1, 1, &flags)]),
-            ReplyCode::UNEXPECTED_FRAME,
-        ),
-        (
-            "a body longer than announced",
-            join(&[
-                deliver(PLAIN),
-                header(PLAIN, 60, 0, 3, &flags),
-                body(PLAIN, b"four"),
-            ]),
-            ReplyCode::FRAME_ERROR,
-        ),
-        (
-            "properties that are cut off",
-            join(&[deliver(PLAIN), header(PLAIN, 60, 0, 1, &[0x80, 0, 200])]),
-            ReplyCode::SYNTAX_ERROR,
-        ),
-        (
-            "property flags that go on",
-            join(&[deliver(PLAIN), header(PLAIN, 60, 0, 1, &[0, 1, 0, 0])]),
-            ReplyCode::SYNTAX_ERROR,
-        ),
-        (
-            "a method on a channel that never was",
-            deliver(NEVER),
-            ReplyCode::CHANNEL_ERROR,
-        ),
-        (
-            "a body on a channel that never was",
-            body(NEVER, b"x"),
-            ReplyCode::CHANNEL_ERROR,
-        ),
-        (
-            "a close of a channel that never was",
-            method(NEVER, channel::Close::default()),
-            ReplyCode::CHANNEL_ERROR,
-        ),
-        (
-            "a close-ok to no close",
-            method(PLAIN, channel::CloseOk {}),
-            ReplyCode::COMMAND_INVALID,
-        ),
-        (
-            "a connection.close-ok to no close",
-            method(0, connection::CloseOk {}),
-            ReplyCode::COMMAND_INVALID,
-        ),
-        (
-            "a second start",
-            method(0, connection::Start::default()),
-            ReplyCode::COMMAND_INVALID,
-        ),
-        (
-            "a second tune",
-            method(0, connection::Tune::default()),
-            ReplyCode::COMMAND_INVALID,
-        ),
-        (
-            "a connection's method on a channel",
-            method(PLAIN, connection::CloseOk {}),
-            ReplyCode::COMMAND_INVALID,
-        ),
-        (
-            "a channel's method on channel 0",
-            method(0, basic::QosOk {}),
-            ReplyCode::COMMAND_INVALID,
-        ),
-        (
-            "a method that only clients send",
-            method(PLAIN, queue::Declare::default()),
-            ReplyCode::COMMAND_INVALID,
-        ),
-        (
-            "a publish",
-            method(PLAIN, basic::Publish::default()),
-            ReplyCode::COMMAND_INVALID,
-        ),
-        (
-            "a reply that nobody asked for",
-            method(CONFIRMING, basic::QosOk {}),
-            ReplyCode::COMMAND_INVALID,
-        ),
-        (
-            "a reply to something else",
+            "reply",
             method(PLAIN, basic::QosOk {}),
             ReplyCode::COMMAND_INVALID,
         ),
-        (
-            "a message that nobody asked for",
-            method(PLAIN, basic::GetOk::default()),
-            ReplyCode::COMMAND_INVALID,
-        ),
-    ]
-}
-
-#[tokio::test(start_paused = true)]
-async fn faults_of_the_connection() {
-    for (what, bytes, code) in faults() {
+    ];
+    for (what, bytes, code) in faults {
         let (mut peer, connection, confirming, on) = confirming().await;
         let (plain, plain_on) = plain_channel(&mut peer, &connection).await;
         assert_eq!((on, plain_on), (CONFIRMING, PLAIN));
@@ -372,53 +180,39 @@ async fn peer_that_does_not_care_about_our_close() {
 
 #[tokio::test(start_paused = true)]
 async fn confirm_that_cannot_be_ends_its_channel_alone() {
-    let bogus: [(u64, bool, bool); 6] = [
-        (3, false, true),
-        (3, true, true),
-        (u64::MAX, true, true),
-        (0, false, true),
-        (3, false, false),
-        (u64::MAX, false, false),
+    let (mut peer, connection) = connected_with_channels(2).await;
+    let (channel, on) = confirm_channel(&mut peer, &connection, ConfirmOptions::default()).await;
+    let (other, other_on) =
+        confirm_channel(&mut peer, &connection, ConfirmOptions::default()).await;
+    let kept = other.publish("", "q", Message::new("kept")).await.unwrap();
+    let confirms = [
+        channel.publish("", "q", Message::new("1")).await.unwrap(),
+        channel.publish("", "q", Message::new("2")).await.unwrap(),
     ];
-    for (tag, multiple, ack) in bogus {
-        let (mut peer, connection) = connected_with_channels(2).await;
-        let (channel, on) =
-            confirm_channel(&mut peer, &connection, ConfirmOptions::default()).await;
-        let (other, other_on) =
-            confirm_channel(&mut peer, &connection, ConfirmOptions::default()).await;
-        let kept = other.publish("", "q", Message::new("kept")).await.unwrap();
-        let confirms = [
-            channel.publish("", "q", Message::new("1")).await.unwrap(),
-            channel.publish("", "q", Message::new("2")).await.unwrap(),
-        ];
-        for _ in 0..3 {
-            peer.expect_publish().await;
-        }
-        match ack {
-            true => peer.send_ack(on, tag, multiple).await,
-            false => peer.send_nack(on, tag, multiple).await,
-        }
-        let close = peer.accept_channel_close(on).await;
-        assert_eq!(close.reply_code, ReplyCode::PRECONDITION_FAILED);
-        for confirm in confirms {
-            let Outcome::Unknown {
-                reason: UnknownReason::ChannelClosed(closed),
-                ..
-            } = confirm.await
-            else {
-                panic!("nobody confirmed it")
-            };
-            assert_eq!(closed.initiator, Initiator::Library);
-            let violation = Violation::UnknownConfirm { tag, last: 2 };
-            assert_eq!(closed.cause, Some(CloseCause::Violation(violation)));
-        }
-        // The other channel continues.
-        peer.send_ack(other_on, 1, false).await;
-        assert_eq!(kept.await, Outcome::Acked);
-        assert!(connection.is_open());
-        let (_next, again) = plain_channel(&mut peer, &connection).await;
-        assert_eq!(again, on);
+    for _ in 0..3 {
+        peer.expect_publish().await;
     }
+    peer.send_ack(on, 3, false).await;
+    let close = peer.accept_channel_close(on).await;
+    assert_eq!(close.reply_code, ReplyCode::PRECONDITION_FAILED);
+    for confirm in confirms {
+        let Outcome::Unknown {
+            reason: UnknownReason::ChannelClosed(closed),
+            ..
+        } = confirm.await
+        else {
+            panic!("nobody confirmed it")
+        };
+        assert_eq!(closed.initiator, Initiator::Library);
+        let violation = Violation::UnknownConfirm { tag: 3, last: 2 };
+        assert_eq!(closed.cause, Some(CloseCause::Violation(violation)));
+    }
+    // The other channel continues.
+    peer.send_ack(other_on, 1, false).await;
+    assert_eq!(kept.await, Outcome::Acked);
+    assert!(connection.is_open());
+    let (_next, again) = plain_channel(&mut peer, &connection).await;
+    assert_eq!(again, on);
 }
 
 #[tokio::test(start_paused = true)]
@@ -443,34 +237,32 @@ async fn confirm_on_a_channel_without_confirms() {
 /// Delivery tags only increase. If a tag came twice, the wrong message could be acked.
 #[tokio::test(start_paused = true)]
 async fn delivery_tag_that_does_not_grow_ends_its_channel_alone() {
-    for second in [1, 0] {
-        let (mut peer, connection) =
-            connected_with(4096, Greeting::default(), ConnectOptions::new()).await;
-        let (channel, on) = plain_channel(&mut peer, &connection).await;
-        let ok = basic::ConsumeOk {
-            consumer_tag: short!("c"),
-        };
-        let answer = async {
-            peer.accept_consumer(on, ok).await;
-        };
-        let (consumer, ()) = tokio::join!(channel.consume(Consume::new(short!("q"))), answer);
-        let mut consumer = consumer.unwrap();
-        peer.send_deliver(on, "c", 1, &Properties::EMPTY, b"x")
-            .await;
-        peer.send_deliver(on, "c", second, &Properties::EMPTY, b"y")
-            .await;
-        let close = peer.accept_channel_close(on).await;
-        assert_eq!(close.reply_code, ReplyCode::PRECONDITION_FAILED);
-        assert_eq!(consumer.next().await.unwrap().unwrap().body(), b"x");
-        let error = consumer.next().await.unwrap().unwrap_err();
-        let violation = Violation::DeliveryTag(second);
-        assert_eq!(
-            error.closed().unwrap().cause,
-            Some(CloseCause::Violation(violation))
-        );
-        assert!(consumer.next().await.is_none());
-        assert!(connection.is_open());
-    }
+    let (mut peer, connection) =
+        connected_with(4096, Greeting::default(), ConnectOptions::new()).await;
+    let (channel, on) = plain_channel(&mut peer, &connection).await;
+    let ok = basic::ConsumeOk {
+        consumer_tag: short!("c"),
+    };
+    let answer = async {
+        peer.accept_consumer(on, ok).await;
+    };
+    let (consumer, ()) = tokio::join!(channel.consume(Consume::new(short!("q"))), answer);
+    let mut consumer = consumer.unwrap();
+    peer.send_deliver(on, "c", 1, &Properties::EMPTY, b"x")
+        .await;
+    peer.send_deliver(on, "c", 1, &Properties::EMPTY, b"y")
+        .await;
+    let close = peer.accept_channel_close(on).await;
+    assert_eq!(close.reply_code, ReplyCode::PRECONDITION_FAILED);
+    assert_eq!(consumer.next().await.unwrap().unwrap().body(), b"x");
+    let error = consumer.next().await.unwrap().unwrap_err();
+    let violation = Violation::DeliveryTag(1);
+    assert_eq!(
+        error.closed().unwrap().cause,
+        Some(CloseCause::Violation(violation))
+    );
+    assert!(consumer.next().await.is_none());
+    assert!(connection.is_open());
 }
 
 // ----- what is no fault -----

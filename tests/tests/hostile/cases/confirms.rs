@@ -55,6 +55,20 @@ pub(crate) fn cases() -> Vec<Case> {
             2,
         ),
         unknown(
+            "confirm/ack_through_the_last_number_there_is",
+            Scene::Confirming,
+            ack(ON, u64::MAX, true),
+            u64::MAX,
+            2,
+        ),
+        unknown(
+            "confirm/nack_of_the_last_number_there_is",
+            Scene::Confirming,
+            nack(ON, u64::MAX, false),
+            u64::MAX,
+            2,
+        ),
+        unknown(
             "confirm/ack_of_number_0",
             Scene::Confirming,
             ack(ON, 0, false),

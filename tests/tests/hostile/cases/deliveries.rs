@@ -34,6 +34,7 @@ pub(crate) fn cases() -> Vec<Case> {
     vec![
         tags("delivery/tag_twice", [5, 5], 5).told(ON, MethodId::BASIC_NACK, 1),
         tags("delivery/tag_goes_back", [5, 4], 4).told(ON, MethodId::BASIC_NACK, 1),
+        tags("delivery/tag_goes_back_to_0", [1, 0], 0).told(ON, MethodId::BASIC_NACK, 1),
         tags("delivery/tag_0", [0, 1], 0),
         tags("delivery/last_tag_there_is", [u64::MAX, 1], u64::MAX),
         case(

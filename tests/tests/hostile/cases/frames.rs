@@ -169,6 +169,12 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .connection(ReplyCode::CHANNEL_ERROR, Violation::ChannelNotOpen(NEVER)),
         case(
+            "frame/body_on_a_channel_that_never_was",
+            Scene::Idle,
+            [send(body(NEVER, b"x"))],
+        )
+        .connection(ReplyCode::CHANNEL_ERROR, Violation::ChannelNotOpen(NEVER)),
+        case(
             "frame/body_on_channel_65535",
             Scene::Idle,
             [send(body(u16::MAX, b"x"))],
