@@ -5,6 +5,7 @@
 //! - [`raw`]: a client in raw frames, to ask a broker without the client under test. [`drain`] reads a queue.
 //! - [`proxy`]: a TCP proxy that cuts, holds, delays and throttles at chosen bytes.
 //! - [`Relay`]: a proxy that reads frames. It adds latency, counts methods, and refuses chosen ones.
+//! - [`pki`]: certificate authorities and certificates.
 //! - [`process`]: runs a test in a process of its own, to measure its memory.
 //! - [`wire`]: the framed connection that `peer` and `raw` share: sending, waiting with a deadline, the transcript.
 //!
@@ -17,6 +18,7 @@
 
 pub mod address;
 pub mod peer;
+pub mod pki;
 pub mod process;
 pub mod proxy;
 mod queue;

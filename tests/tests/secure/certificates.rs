@@ -17,8 +17,8 @@ use tempfile::TempDir;
 use tokio_rustls::TlsAcceptor;
 
 use crate::node::soon;
-use crate::pki::{Authority, Certified, Validity};
 use crate::tls_settings::provider;
+use amqp_tests::pki::{Authority, Certified, Validity};
 
 type Chain = Vec<CertificateDer<'static>>;
 

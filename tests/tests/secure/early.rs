@@ -9,7 +9,7 @@ use amqp_tests::Version;
 use tempfile::TempDir;
 
 use crate::node::{ClientCertificates, Listener, Node, node, soon};
-use crate::pki::{Authority, Validity};
+use amqp_tests::pki::{Authority, Validity};
 
 #[tokio::test]
 async fn a_mistake_in_tls_ends_the_first_connect() {

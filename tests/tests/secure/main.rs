@@ -26,7 +26,6 @@ mod certificates;
 mod early;
 mod login;
 mod node;
-mod pki;
 mod secrets;
 mod tls;
 mod tls_settings;

@@ -10,7 +10,7 @@ use amqp_tests::{Broker, Version};
 use tokio::sync::{Mutex, OnceCell};
 use tokio::time::timeout;
 
-use crate::pki::{Authority, Certified, Validity};
+use amqp_tests::pki::{Authority, Certified, Validity};
 
 /// A node, and the authority that it trusts and whose certificates it has.
 pub(crate) struct Node {

@@ -10,7 +10,7 @@ use tracing_subscriber::fmt::MakeWriter;
 
 use crate::node::ClientCertificates::Wanted;
 use crate::node::{Listener, Node, connect, exchange, node, soon, works};
-use crate::pki::Validity;
+use amqp_tests::pki::Validity;
 
 /// The secret. It is part of no other word.
 const SECRET: &str = "xyzzySesame";

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::node::ClientCertificates::{Required, Wanted};
 use crate::node::{Listener, Node, connect, works};
-use crate::pki::{Authority, Validity};
+use amqp_tests::pki::{Authority, Validity};
 
 on_each_broker!(
     a_private_authority_and_the_right_name,

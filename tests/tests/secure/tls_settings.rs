@@ -19,7 +19,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::node::{connect, soon, works};
-use crate::pki::{Authority, Certified, Validity};
+use amqp_tests::pki::{Authority, Certified, Validity};
 
 const KEY: &str = "MC4CAQAwBQYDK2VwBCIEIP0secret0secret0secret0secret0secret0secre";
 

@@ -10,7 +10,8 @@ use rcgen::{
 };
 
 /// An authority that writes its files to a given directory.
-pub(crate) struct Authority {
+#[derive(Debug)]
+pub struct Authority {
     directory: PathBuf,
     issuer: Issuer<'static, KeyPair>,
     pem: String,
@@ -18,21 +19,27 @@ pub(crate) struct Authority {
 
 /// A certificate and its key in PEM files.
 #[derive(Debug, Clone)]
-pub(crate) struct Certified {
-    pub(crate) certificate: PathBuf,
-    pub(crate) key: PathBuf,
+pub struct Certified {
+    /// The certificate.
+    pub certificate: PathBuf,
+    /// Its key.
+    pub key: PathBuf,
 }
 
 /// The time in which a certificate is valid.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Validity {
+pub enum Validity {
+    /// It is valid.
     Now,
+    /// It has expired.
     Past,
+    /// It is not valid yet.
     Future,
 }
 
 impl Authority {
-    pub(crate) fn new(name: &str, directory: &Path) -> Self {
+    /// Makes an authority that differs from all others.
+    pub fn new(name: &str, directory: &Path) -> Self {
         let key = KeyPair::generate().unwrap();
         let mut parameters = CertificateParams::default();
         parameters.distinguished_name.push(DnType::CommonName, name);
@@ -49,7 +56,7 @@ impl Authority {
     }
 
     /// An authority that this one certifies. It has no file.
-    pub(crate) fn intermediate(&self, name: &str) -> Self {
+    pub fn intermediate(&self, name: &str) -> Self {
         let key: KeyPair = KeyPair::generate().unwrap();
         let mut parameters: CertificateParams = CertificateParams::default();
         parameters.distinguished_name.push(DnType::CommonName, name);
@@ -62,16 +69,17 @@ impl Authority {
     }
 
     /// Its own certificate.
-    pub(crate) fn ca(&self) -> PathBuf {
+    pub fn ca(&self) -> PathBuf {
         self.directory.join("ca.pem")
     }
 
-    pub(crate) fn ca_pem(&self) -> &str {
+    /// Its own certificate, as text.
+    pub fn ca_pem(&self) -> &str {
         &self.pem
     }
 
     /// A certificate for a server of these names or addresses.
-    pub(crate) fn server(&self, names: &[&str], validity: Validity) -> Certified {
+    pub fn server(&self, names: &[&str], validity: Validity) -> Certified {
         let names = names.iter().map(|name| (*name).to_owned());
         let mut parameters = CertificateParams::new(names.collect::<Vec<_>>()).unwrap();
         parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
@@ -86,7 +94,7 @@ impl Authority {
     }
 
     /// A certificate for a client of this common name.
-    pub(crate) fn client(&self, common_name: &str) -> Certified {
+    pub fn client(&self, common_name: &str) -> Certified {
         let mut parameters = CertificateParams::default();
         parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         let name = &mut parameters.distinguished_name;
