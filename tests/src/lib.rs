@@ -6,6 +6,7 @@
 //! - [`proxy`]: a TCP proxy that cuts, holds, delays and throttles at chosen bytes.
 //! - [`Relay`]: a proxy that reads frames. It adds latency, counts methods, and refuses chosen ones.
 //! - [`pki`]: certificate authorities and certificates.
+//! - [`Log`]: captures what the client logs.
 //! - [`process`]: runs a test in a process of its own, to measure its memory.
 //! - [`wire`]: the framed connection that `peer` and `raw` share: sending, waiting with a deadline, the transcript.
 //!
@@ -17,6 +18,7 @@
 )]
 
 pub mod address;
+pub mod log;
 pub mod peer;
 pub mod pki;
 pub mod process;
@@ -27,6 +29,7 @@ pub mod raw;
 mod relay;
 pub mod wire;
 
+pub use log::Log;
 pub use peer::Peer;
 pub use proxy::Proxy;
 pub use queue::{Got, drain};

@@ -5,8 +5,9 @@ use std::time::Duration;
 use amqp_client::codec::basic::{self, Properties};
 use amqp_client::codec::{short, table};
 use amqp_client::{Connection, Consume, Consumer, Delivery, Message};
+use amqp_tests::Log;
+use tracing::Level;
 
-use super::log::{capture, captured};
 use super::support::{MemoryPeer, connected, plain_channel};
 
 /// A consumer on its own channel, and the number of the channel.
@@ -33,15 +34,13 @@ async fn delivered(peer: &mut MemoryPeer, on: u16, tag: u64, consumer: &mut Cons
 }
 
 /// The number of warnings about dropped deliveries since the last call.
-fn warnings() -> usize {
-    let log = captured();
-    capture();
-    log.matches("a delivery was dropped").count()
+fn warnings(log: &Log) -> usize {
+    log.take().matches("a delivery was dropped").count()
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_first_on_a_channel_is_logged() {
-    capture();
+    let log = Log::of_this_thread(Level::TRACE);
     let (mut peer, connection) = connected().await;
     let (mut consumer, on) = consuming(&mut peer, &connection, Consume::new("q")).await;
     delivered(&mut peer, on, 1, &mut consumer)
@@ -52,11 +51,15 @@ async fn the_first_on_a_channel_is_logged() {
     let (_, other) = delivered(&mut peer, on, 3, &mut consumer)
         .await
         .into_parts();
-    assert_eq!(warnings(), 0, "these are settled, or can be");
+    assert_eq!(warnings(&log), 0, "these are settled, or can be");
     drop(delivered(&mut peer, on, 4, &mut consumer).await);
-    assert_eq!(warnings(), 1);
+    assert_eq!(warnings(&log), 1);
     drop(delivered(&mut peer, on, 5, &mut consumer).await);
-    assert_eq!(warnings(), 0, "one line for a channel, not for a message");
+    assert_eq!(
+        warnings(&log),
+        0,
+        "one line for a channel, not for a message"
+    );
     acker.ack().unwrap();
     other.ack().unwrap();
     for _ in 1..=3 {
@@ -66,7 +69,7 @@ async fn the_first_on_a_channel_is_logged() {
     let no_ack = Consume::new("q").no_ack();
     let (mut consumer, on) = consuming(&mut peer, &connection, no_ack).await;
     drop(delivered(&mut peer, on, 1, &mut consumer).await);
-    assert_eq!(warnings(), 0, "it needs no ack");
+    assert_eq!(warnings(&log), 0, "it needs no ack");
 }
 
 /// The offset belongs to a message only in its stream. A consumer of the copy would take it for a message of a stream, and
@@ -88,7 +91,7 @@ async fn a_forwarded_message_has_no_stream_offset() {
 
 #[tokio::test(start_paused = true)]
 async fn they_go_back_if_the_consumer_says_so() {
-    capture();
+    let log = Log::of_this_thread(Level::TRACE);
     let (mut peer, connection) = connected().await;
     let consume = Consume::new("q").requeue_dropped();
     let (mut consumer, on) = consuming(&mut peer, &connection, consume).await;
@@ -102,12 +105,12 @@ async fn they_go_back_if_the_consumer_says_so() {
         .unwrap();
     peer.expect::<basic::Ack>(on).await;
     peer.expect_silence(Duration::from_secs(1)).await;
-    assert_eq!(warnings(), 0);
+    assert_eq!(warnings(&log), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn those_settled_with_a_later_delivery_are_not_logged() {
-    capture();
+    let log = Log::of_this_thread(Level::TRACE);
     let ways: [fn(&Delivery) -> _; 4] = [
         Delivery::ack_multiple,
         Delivery::requeue_multiple,
@@ -123,8 +126,8 @@ async fn those_settled_with_a_later_delivery_are_not_logged() {
         }
         settle(&batch[9]).unwrap();
         drop(batch);
-        assert_eq!(warnings(), 0);
+        assert_eq!(warnings(&log), 0);
         drop(delivered(&mut peer, on, 11, &mut consumer).await);
-        assert_eq!(warnings(), 1);
+        assert_eq!(warnings(&log), 1);
     }
 }

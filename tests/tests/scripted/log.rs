@@ -1,80 +1,28 @@
-//! The log of the client, captured for one thread.
-
-use std::cell::RefCell;
-use std::io;
-use std::sync::Once;
+//! The log of the client.
 
 use amqp_client::Message;
 use amqp_client::codec::{ReplyCode, channel};
-use tracing_subscriber::filter::dynamic_filter_fn;
-use tracing_subscriber::fmt::format::FmtSpan;
-use tracing_subscriber::prelude::*;
+use amqp_tests::Log;
+use tracing::Level;
 
 use super::support::{connected, plain_channel, settle};
-
-thread_local! {
-    /// The log of this thread, while a test captures it.
-    static CAPTURED: RefCell<Option<Vec<u8>>> = const { RefCell::new(None) };
-}
-
-/// Writes to the log of the current thread.
-struct ToThread;
-
-impl io::Write for ToThread {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        CAPTURED.with_borrow_mut(|captured| {
-            captured
-                .iter_mut()
-                .for_each(|all| all.extend_from_slice(bytes));
-        });
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-/// Captures the log of this thread from now on.
-///
-/// There is one subscriber for all threads, because tracing caches its callsites wrongly if threads have their own
-/// subscribers.
-pub(super) fn capture() {
-    static SUBSCRIBER: Once = Once::new();
-    SUBSCRIBER.call_once(|| {
-        let wanted = dynamic_filter_fn(|_, _| CAPTURED.with_borrow(Option::is_some));
-        let layer = tracing_subscriber::fmt::layer()
-            .with_span_events(FmtSpan::FULL)
-            .with_writer(|| ToThread)
-            .with_ansi(false)
-            .with_filter(wanted);
-        tracing_subscriber::registry().with(layer).init();
-    });
-    CAPTURED.set(Some(Vec::new()));
-}
-
-/// Returns the captured log of this thread.
-pub(super) fn captured() -> String {
-    String::from_utf8(CAPTURED.take().unwrap()).unwrap()
-}
 
 /// The body of a large message is not copied into the frames, and has left the buffer when it is sent.
 #[tokio::test(start_paused = true)]
 async fn a_large_message_is_logged_once() {
     let (mut peer, connection) = connected().await;
     let (channel, _) = plain_channel(&mut peer, &connection).await;
-    capture();
+    let log = Log::of_this_thread(Level::TRACE);
     let publish = channel.publish("", "q", Message::new(vec![7; 1_000_000]));
     let (sent, _) = tokio::join!(publish, peer.expect_publish());
     sent.unwrap();
     settle().await;
-    assert_eq!(captured().matches("sent header").count(), 1);
+    assert_eq!(log.count("sent header"), 1);
 }
 
 /// The events of the client that were logged on this thread at `INFO` or above, without the time, the spans and the
 /// number of the connection.
-fn shown_to_operators() -> Vec<String> {
-    let log = captured();
+fn shown_to_operators(log: &str) -> Vec<String> {
     let lines = log.lines().filter(|line| {
         let level = line.split_whitespace().nth(1);
         level.is_some_and(|level| ["INFO", "WARN", "ERROR"].contains(&level))
@@ -93,7 +41,7 @@ fn shown_to_operators() -> Vec<String> {
 #[tokio::test(start_paused = true)]
 async fn operators_see_connections_and_what_the_broker_closes() {
     for is_lost in [false, true] {
-        capture();
+        let log = Log::of_this_thread(Level::TRACE);
         let (mut peer, connection) = connected().await;
         let (channel, on) = plain_channel(&mut peer, &connection).await;
         let (closed, _) = tokio::join!(channel.close(), peer.accept_channel_close(on));
@@ -115,6 +63,6 @@ async fn operators_see_connections_and_what_the_broker_closes() {
             "channel closed channel={on} closed=closed by the server: 404 NOT_FOUND no queue 'q'"
         );
         let expected = ["connection open", &channel, end];
-        assert_eq!(shown_to_operators(), expected);
+        assert_eq!(shown_to_operators(&log.text()), expected);
     }
 }

@@ -2,9 +2,10 @@
 
 use amqp_client::codec::{ReplyCode, basic, short};
 use amqp_client::{ConnectOptions, Consume, Message, Outcome};
+use amqp_tests::Log;
 use amqp_tests::peer::Greeting;
+use tracing::Level;
 
-use super::log::{capture, captured};
 use super::support::{confirm_channel, connected_with, no_task_left, plain_channel, settle};
 
 const PASSWORD: &str = "hunter2-correct-horse";
@@ -107,9 +108,9 @@ async fn everything() -> String {
 
 #[tokio::test(start_paused = true)]
 async fn no_payload_and_no_secret_is_shown_at_any_level() {
-    capture();
+    let log = Log::of_this_thread(Level::TRACE);
     let shown = everything().await;
-    let log = captured();
+    let log = log.text();
     tells_nothing(&shown);
     tells_nothing(&log);
     // The log has frames, publishes and errors.
@@ -158,7 +159,7 @@ async fn no_payload_and_no_secret_is_shown_at_any_level() {
 /// The error of a refused login has the user, not the password.
 #[tokio::test(start_paused = true)]
 async fn refused_credentials_do_not_show_the_password() {
-    capture();
+    let log = Log::of_this_thread(Level::TRACE);
     let (mut peer, stream) = amqp_tests::Peer::in_memory(4096);
     let options = ConnectOptions::new().credentials("app", PASSWORD);
     let server = async {
@@ -171,7 +172,7 @@ async fn refused_credentials_do_not_show_the_password() {
     let (opened, ()) = tokio::join!(amqp_client::Connection::open_over(stream, options), server);
     let error = opened.unwrap_err();
     tells_nothing(&format!("{error} {error:?}"));
-    tells_nothing(&captured());
+    tells_nothing(&log.text());
 
     let uri = format!("amqp://app:{PASSWORD}@localhost/v?heartbeat=nonsense");
     let error = ConnectOptions::try_from(uri.as_str()).unwrap_err();

@@ -1,12 +1,9 @@
 //! No password, token or key is ever in a log, an error or the output of `Debug`.
 
-use std::io;
-use std::sync::{Arc, Mutex};
-
 use amqp_client::config::{Tls, Verify};
 use amqp_client::{ConnectOptions, Connection, Sasl, Uri};
-use amqp_tests::Version;
-use tracing_subscriber::fmt::MakeWriter;
+use amqp_tests::{Log, Version};
+use tracing::Level;
 
 use crate::node::ClientCertificates::Wanted;
 use crate::node::{Listener, Node, connect, exchange, node, soon, works};
@@ -14,46 +11,6 @@ use amqp_tests::pki::Validity;
 
 /// The secret. It is part of no other word.
 const SECRET: &str = "xyzzySesame";
-
-/// The log of this process, at all levels.
-#[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<u8>>>);
-
-impl io::Write for Log {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap().extend_from_slice(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-impl<'a> MakeWriter<'a> for Log {
-    type Writer = Log;
-
-    fn make_writer(&'a self) -> Log {
-        self.clone()
-    }
-}
-
-impl Log {
-    /// For the whole process, because some events are logged on other threads.
-    fn of_everything() -> Self {
-        let log = Log::default();
-        tracing_subscriber::fmt()
-            .with_max_level(tracing::Level::TRACE)
-            .with_ansi(false)
-            .with_writer(log.clone())
-            .init();
-        log
-    }
-
-    fn text(&self) -> String {
-        String::from_utf8_lossy(&self.0.lock().unwrap()).into_owned()
-    }
-}
 
 #[track_caller]
 fn is_clean(text: &str) {
@@ -162,7 +119,8 @@ async fn unverified(node: &'static Node) {
 
 #[tokio::test]
 async fn in_no_log_no_error_and_no_debug_output() {
-    let log = Log::of_everything();
+    // Some events are logged on other threads.
+    let log = Log::of_all_threads(Level::TRACE);
     let mut key_lines = Vec::new();
     for version in [Version::V3_10, Version::V4_0] {
         let node = node(version).await;

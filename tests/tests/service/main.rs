@@ -11,12 +11,11 @@ mod rpc;
 mod support;
 mod trace;
 
-use tracing::subscriber::{DefaultGuard, set_global_default};
+use tracing::subscriber::DefaultGuard;
 
-/// Sets the subscriber of this thread, and one for all other threads. If only one thread has a subscriber, `tracing`
-/// caches an event as disabled when another thread reaches it first.
+/// Sets the subscriber of this thread.
 fn subscribe(subscriber: impl Into<tracing::Dispatch>) -> DefaultGuard {
-    let _ = set_global_default(tracing_subscriber::registry());
+    amqp_tests::log::install();
     let subscriber = subscriber.into();
     tracing::dispatcher::set_default(&subscriber)
 }

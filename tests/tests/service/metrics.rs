@@ -11,8 +11,10 @@ use amqp_client::{
     ConnectOptions, Consume, DeadLetterStrategy, Message, QueueDeclare, QueueOverflow, QueueType,
     Topology,
 };
+use amqp_tests::Log;
 use futures_util::{FutureExt, StreamExt, stream};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
+use tracing::Level;
 
 use crate::support::*;
 
@@ -431,18 +433,11 @@ async fn the_recorder_of_the_crate_metrics_gets_each_change_once_from_calls_at_t
 /// Each outcome is one event. It has the data to find the message, and not the body.
 #[test]
 fn each_outcome_is_one_log_event_without_the_payload() {
-    let log = Log::default();
-    let writer = log.clone();
-    let subscriber = tracing_subscriber::fmt()
-        .with_max_level(tracing::Level::DEBUG)
-        .with_ansi(false)
-        .with_writer(move || writer.clone())
-        .finish();
+    let log = Log::of_this_thread(Level::DEBUG);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .unwrap();
-    let _guard = crate::subscribe(subscriber);
     runtime.block_on(async {
         let (_broker, client) = stage().await;
         let publisher = client.publisher();
@@ -506,13 +501,7 @@ fn each_outcome_is_one_log_event_without_the_payload() {
 /// A service may take routing keys and ids from its callers.
 #[tokio::test]
 async fn names_cannot_add_lines_to_the_log() {
-    let log = Log::default();
-    let writer = log.clone();
-    let subscriber = tracing_subscriber::fmt()
-        .with_max_level(tracing::Level::TRACE)
-        .with_writer(move || writer.clone())
-        .finish();
-    let _guard = crate::subscribe(subscriber);
+    let log = Log::of_this_thread(Level::TRACE);
     let (_broker, client) = stage().await;
     let name = "key\nforged";
     let order = message("tea").message_id(name).correlation_id(name);
@@ -527,13 +516,7 @@ async fn names_cannot_add_lines_to_the_log() {
 #[tokio::test]
 async fn options_that_rabbitmq_ignores_are_logged() {
     let node = amqp_tests::Broker::shared(amqp_tests::Version::V4_3).await;
-    let log = Log::default();
-    let writer = log.clone();
-    let subscriber = tracing_subscriber::fmt()
-        .with_max_level(tracing::Level::WARN)
-        .with_writer(move || writer.clone())
-        .finish();
-    let _guard = crate::subscribe(subscriber);
+    let log = Log::of_this_thread(Level::WARN);
     let client = connect(options(node.address())).await;
     let queue = |name: &str, kind: QueueType| QueueDeclare::new(name).durable().queue_type(kind);
     let lossy = queue("ignores-strategy", QueueType::Quorum)
@@ -565,23 +548,4 @@ async fn options_that_rabbitmq_ignores_are_logged() {
         until(text, || log.text().lines().any(is_it)).await;
     }
     assert!(!log.text().contains("heeds"), "{}", log.text());
-}
-
-#[derive(Clone, Default)]
-struct Log(std::sync::Arc<std::sync::Mutex<Vec<u8>>>);
-
-impl Log {
-    fn text(&self) -> String {
-        String::from_utf8(self.0.lock().unwrap().clone()).unwrap()
-    }
-}
-
-impl std::io::Write for Log {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().unwrap().write(bytes)
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
 }

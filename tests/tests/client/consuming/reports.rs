@@ -1,11 +1,10 @@
 //! A subscription that stalls, or loses messages, or is about to, says so.
 
-use std::cell::RefCell;
-
 use amqp_client::Overflow;
 use amqp_client::QueueType::{Classic, Quorum, Stream};
 use amqp_client::client::{ClientEvent, NotReady};
-use amqp_tests::Version;
+use amqp_tests::{Log, Version};
+use tracing::Level;
 
 use super::queue::*;
 use crate::support::*;
@@ -14,36 +13,6 @@ on_each_stage!(
     dropped_deliveries_show_in_health,
     losses_without_acks_are_reported
 );
-
-thread_local! {
-    static WARNINGS: RefCell<Vec<u8>> = RefCell::default();
-}
-
-/// The warnings of this test's thread.
-struct Log;
-
-impl Log {
-    fn start() -> Log {
-        let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN);
-        let _ = subscriber.with_writer(|| Log).try_init();
-        WARNINGS.take();
-        Log
-    }
-
-    fn count(&self, text: &str) -> usize {
-        WARNINGS.with_borrow(|log| String::from_utf8_lossy(log).matches(text).count())
-    }
-}
-
-impl std::io::Write for Log {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        WARNINGS.with_borrow_mut(|log| log.write(bytes))
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
 
 async fn dropped_deliveries_show_in_health(stage: Stage) {
     for kind in [Classic, Quorum, Stream] {
@@ -70,7 +39,7 @@ async fn dropped_deliveries_show_in_health(stage: Stage) {
 }
 
 async fn losses_without_acks_are_reported(stage: Stage) {
-    let log = Log::start();
+    let log = Log::of_this_thread(Level::WARN);
     let queue = Queue::new(stage, Classic).await;
     queue.fill(0..400).await;
     let (client, mut events) = queue.client_with_events().await;
@@ -102,7 +71,7 @@ async fn losses_without_acks_are_reported(stage: Stage) {
 
 #[tokio::test]
 async fn unread_messages_near_the_delivery_limit_are_logged_on_v4_0() {
-    let log = Log::start();
+    let log = Log::of_this_thread(Level::WARN);
     let queue = Queue::new(Version::V4_0, Quorum).await;
     queue.fill(0..60).await;
     for _ in 0..=10 {
