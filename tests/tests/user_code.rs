@@ -4,10 +4,6 @@
 //! This is a separate test program because it has one subscriber for all threads.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-#[path = "scripted/support.rs"]
-#[allow(dead_code, reason = "it serves other programs too")]
-mod support;
-
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,16 +15,15 @@ use amqp_client::{
     AuthError, ConfirmChannel, ConfirmOptions, ConnectOptions, Connection, Credentials, Limits,
     Login, Mechanism, Message, Outcome, Sasl,
 };
+use amqp_test_support::scripted::{
+    MemoryPeer, PIPE, confirm_channel, confirming, connected_with, on_a_thread, poll_once,
+};
 use amqp_tests::Peer;
 use bytes::Bytes;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tracing::Level;
 use tracing_subscriber::layer::{Layer, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
-
-use support::{
-    MemoryPeer, PIPE, confirm_channel, confirming, connected_with, on_a_thread, poll_once,
-};
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 /// A buffer that returns to its pool when it is dropped.
 struct Pooled {

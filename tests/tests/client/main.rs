@@ -51,5 +51,6 @@ mod recovery;
 mod restarts;
 mod rules;
 mod scripted;
-mod support;
 mod worker;
+
+use amqp_test_support::client as support;

@@ -27,15 +27,11 @@ macro_rules! on_each_broker {
 }
 
 mod alarm;
-#[path = "../live/broker.rs"]
-#[allow(dead_code, reason = "the live tests need all of it")]
-mod broker;
 mod events;
 mod limits;
 mod lost;
 mod node;
 mod stalled;
-#[path = "../live/support.rs"]
-#[allow(dead_code, reason = "the live tests need all of it")]
-mod support;
 mod traffic;
+
+use amqp_test_support::{broker, live as support};

@@ -88,7 +88,6 @@ macro_rules! unless_different_in_memory {
 
 mod acknowledgements;
 mod blocked;
-mod broker;
 mod channel_errors;
 mod concurrent;
 mod cuts;
@@ -101,10 +100,11 @@ mod mixed;
 mod protocol;
 mod recording;
 mod returns;
-mod support;
 mod topology;
 mod truth;
 mod tx;
+
+use amqp_test_support::{broker, live as support};
 
 /// The broker in memory passes nine of ten tests.
 #[test]

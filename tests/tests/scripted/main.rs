@@ -20,9 +20,10 @@ mod pipe;
 mod quorum;
 mod refusals;
 mod secrets;
-mod support;
 mod tx;
 mod unread;
 mod violations;
 mod waiting;
 mod wakeups;
+
+use amqp_test_support::scripted as support;

@@ -6,11 +6,9 @@ mod health;
 mod metrics;
 mod policies;
 mod rpc;
-#[path = "../client/support.rs"]
-#[allow(dead_code, reason = "the tests of the client use the rest")]
-mod support;
 mod trace;
 
+use amqp_test_support::client as support;
 use tracing::subscriber::DefaultGuard;
 
 /// Sets the subscriber of this thread.

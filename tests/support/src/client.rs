@@ -14,7 +14,7 @@ const STEP: Duration = Duration::from_secs(60);
 
 /// Waits for a future that must complete soon. The failure says what it waited for.
 #[track_caller]
-pub(crate) fn soon<F: Future>(what: &str, future: F) -> impl Future<Output = F::Output> {
+pub fn soon<F: Future>(what: &str, future: F) -> impl Future<Output = F::Output> {
     let caller = std::panic::Location::caller();
     async move {
         match timeout(STEP, future).await {
@@ -26,7 +26,7 @@ pub(crate) fn soon<F: Future>(what: &str, future: F) -> impl Future<Output = F::
 
 /// Repeats a check until it succeeds, for changes without an event.
 #[track_caller]
-pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) -> impl Future<Output = ()> {
+pub fn until(what: &str, mut holds: impl FnMut() -> bool) -> impl Future<Output = ()> {
     soon(what, async move {
         while !holds() {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -35,30 +35,32 @@ pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) -> impl Future<
 }
 
 /// Options without a delay before the next connection.
-pub(crate) fn options(address: SocketAddr) -> ClientOptions {
+pub fn options(address: SocketAddr) -> ClientOptions {
     let connect = ConnectOptions::new().address(address.ip().to_string(), address.port());
     quick(connect)
 }
 
-pub(crate) fn quick(connect: ConnectOptions) -> ClientOptions {
+/// These options, with short delays between connections.
+pub fn quick(connect: ConnectOptions) -> ClientOptions {
     let ms = Duration::from_millis;
     ClientOptions::new(connect).backoff(ms(10), ms(100))
 }
 
 /// A broker with the queue `work`, and a client.
-pub(crate) async fn stage() -> (Broker, Client) {
+pub async fn stage() -> (Broker, Client) {
     let broker = restartable().await;
     assert!(broker.queue("work").declare());
     let client = connect(options(broker.address())).await;
     (broker, client)
 }
 
-pub(crate) async fn connect(options: ClientOptions) -> Client {
+/// A client that is connected.
+pub async fn connect(options: ClientOptions) -> Client {
     soon("a client", Client::connect(options)).await.unwrap()
 }
 
 /// A client that waits for an hour when it closes, so that a test notices for what it waits.
-pub(crate) async fn patient(broker: &Broker) -> Client {
+pub async fn patient(broker: &Broker) -> Client {
     let address = broker.address();
     let connect = ConnectOptions::new()
         .address(address.ip().to_string(), address.port())
@@ -67,14 +69,14 @@ pub(crate) async fn patient(broker: &Broker) -> Client {
 }
 
 /// Ends all connections without a word.
-pub(crate) fn cut(broker: &Broker) {
+pub fn cut(broker: &Broker) {
     for client in broker.clients() {
         client.cut();
     }
 }
 
 /// Stops the broker. Returns the address for another one.
-pub(crate) async fn stop(broker: Broker, client: &Client) -> SocketAddr {
+pub async fn stop(broker: Broker, client: &Client) -> SocketAddr {
     let address = broker.address();
     broker.stop().await;
     soon("the end of the connection", async {
@@ -89,18 +91,19 @@ pub(crate) async fn stop(broker: Broker, client: &Client) -> SocketAddr {
     address
 }
 
-pub(crate) async fn start(address: SocketAddr) -> Broker {
+/// Starts a broker on this address, as soon as it is free.
+pub async fn start(address: SocketAddr) -> Broker {
     let started = when_free(|| Broker::builder().address(address).start());
     started.await.unwrap()
 }
 
 /// Starts a broker on an address that stays free while the broker is stopped.
-pub(crate) async fn restartable() -> Broker {
+pub async fn restartable() -> Broker {
     start((private_host(), 0).into()).await
 }
 
 /// Waits until the client has noticed the end of its connection, and is ready again.
-pub(crate) async fn reconnected(client: &Client, cut: impl FnOnce()) {
+pub async fn reconnected(client: &Client, cut: impl FnOnce()) {
     let mut state = client.state();
     state.mark_unchanged();
     cut();
@@ -111,17 +114,20 @@ pub(crate) async fn reconnected(client: &Client, cut: impl FnOnce()) {
     .await;
 }
 
-pub(crate) async fn consume(client: &Client, queue: &'static str) -> Subscription {
+/// A subscription with the default options.
+pub async fn consume(client: &Client, queue: &'static str) -> Subscription {
     soon("a subscription", client.consume(Consume::new(queue)))
         .await
         .unwrap()
 }
 
-pub(crate) async fn next(subscription: &mut Subscription) -> Delivery {
+/// The next delivery, which must come soon.
+pub async fn next(subscription: &mut Subscription) -> Delivery {
     let next = soon("a delivery", subscription.next()).await;
     next.expect("the subscription goes on")
 }
 
-pub(crate) fn message(body: &'static str) -> Message {
+/// A message without properties.
+pub fn message(body: &'static str) -> Message {
     Message::new(body)
 }

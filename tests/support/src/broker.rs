@@ -13,14 +13,14 @@ use tokio::runtime::Runtime;
 static BROKERS: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
 
 /// The name of a virtual host that needs percent-encoding in a URI.
-pub(crate) const ODD_VHOST: &str = "a/b %";
+pub const ODD_VHOST: &str = "a/b %";
 /// A virtual host that guest may not use, in memory.
 const FORBIDDEN: &str = "forbidden";
 /// A user without permissions, in memory.
 const NOBODY: &str = "nobody";
 
 /// The broker of a test, with the operations of an operator.
-pub(crate) enum Broker {
+pub enum Broker {
     /// A RabbitMQ node.
     Node(amqp_tests::Broker),
     /// The broker in memory. Each test has its own.
@@ -29,12 +29,12 @@ pub(crate) enum Broker {
 
 impl Broker {
     /// The node of this version that all tests share.
-    pub(crate) async fn shared(version: Version) -> Self {
+    pub async fn shared(version: Version) -> Self {
         Self::Node(amqp_tests::Broker::shared(version).await.clone())
     }
 
     /// Starts a broker in memory.
-    pub(crate) async fn in_memory() -> Self {
+    pub async fn in_memory() -> Self {
         let mut builder = amqp_broker::Broker::builder()
             .virtual_host(FORBIDDEN)
             .user(NOBODY, "p")
@@ -51,7 +51,7 @@ impl Broker {
     }
 
     /// Starts another broker like this one, for one test.
-    pub(crate) async fn alone(&self) -> Self {
+    pub async fn alone(&self) -> Self {
         match self {
             Self::Node(node) => Self::Node(amqp_tests::Broker::start(node.version()).await),
             Self::Memory(_) => Self::in_memory().await,
@@ -59,14 +59,15 @@ impl Broker {
     }
 
     /// Its version of RabbitMQ, or the version whose behaviour it has.
-    pub(crate) fn version(&self) -> Version {
+    pub fn version(&self) -> Version {
         match self {
             Self::Node(node) => node.version(),
             Self::Memory(_) => Version::V4_0,
         }
     }
 
-    pub(crate) fn address(&self) -> SocketAddr {
+    /// Where it listens.
+    pub fn address(&self) -> SocketAddr {
         match self {
             Self::Node(node) => node.address(),
             Self::Memory(broker) => broker.address(),
@@ -74,7 +75,7 @@ impl Broker {
     }
 
     /// The URI of the user guest on the default virtual host.
-    pub(crate) fn uri(&self) -> String {
+    pub fn uri(&self) -> String {
         match self {
             Self::Node(node) => node.uri(),
             Self::Memory(broker) => broker.url(),
@@ -82,7 +83,7 @@ impl Broker {
     }
 
     /// A new virtual host for one test.
-    pub(crate) async fn vhost(&self, purpose: &str) -> Vhost {
+    pub async fn vhost(&self, purpose: &str) -> Vhost {
         match self {
             Self::Node(node) => node.vhost(purpose).await,
             Self::Memory(_) => self.vhost_in_memory("test"),
@@ -97,7 +98,7 @@ impl Broker {
     }
 
     /// A virtual host that guest may not use.
-    pub(crate) async fn forbidden_vhost(&self) -> Vhost {
+    pub async fn forbidden_vhost(&self) -> Vhost {
         let Self::Node(node) = self else {
             return self.vhost_in_memory(FORBIDDEN);
         };
@@ -111,7 +112,7 @@ impl Broker {
     }
 
     /// Adds [`ODD_VHOST`].
-    pub(crate) async fn add_odd_vhost(&self) {
+    pub async fn add_odd_vhost(&self) {
         // In memory this virtual host always exists.
         if let Self::Node(node) = self {
             node.eval(&format!(
@@ -124,7 +125,7 @@ impl Broker {
     }
 
     /// Adds a user with the password `p` who may connect to the virtual host, and has no other permissions.
-    pub(crate) async fn user_without_rights(&self, vhost: &Vhost) -> String {
+    pub async fn user_without_rights(&self, vhost: &Vhost) -> String {
         let Self::Node(node) = self else {
             return NOBODY.to_owned();
         };
@@ -140,7 +141,7 @@ impl Broker {
     }
 
     /// Whether the queue exists.
-    pub(crate) async fn has_queue(&self, vhost: &Vhost, queue: &str) -> bool {
+    pub async fn has_queue(&self, vhost: &Vhost, queue: &str) -> bool {
         match self {
             Self::Node(node) => {
                 let lookup = format!(
@@ -154,7 +155,7 @@ impl Broker {
     }
 
     /// Whether the virtual host has a connection.
-    pub(crate) async fn has_connections(&self, vhost: &Vhost) -> bool {
+    pub async fn has_connections(&self, vhost: &Vhost) -> bool {
         match self {
             Self::Node(_) => self.connections(vhost, "pid").await != "[]",
             Self::Memory(broker) => !broker.clients().is_empty(),
@@ -162,7 +163,7 @@ impl Broker {
     }
 
     /// One item of `rabbitmqctl list_connections` for the connections of a virtual host, in Erlang's notation.
-    pub(crate) async fn connections(&self, vhost: &Vhost, item: &str) -> String {
+    pub async fn connections(&self, vhost: &Vhost, item: &str) -> String {
         self.eval(&format!(
             "[V || [{{vhost, <<\"{}\">>}}, {{_, V}}] <- rabbit_networking:connection_info_all([vhost, {item}])]",
             vhost.name
@@ -171,7 +172,7 @@ impl Broker {
     }
 
     /// Closes the connections of a virtual host with this text.
-    pub(crate) async fn close_connections(&self, vhost: &str, reason: &str) {
+    pub async fn close_connections(&self, vhost: &str, reason: &str) {
         match self {
             Self::Node(node) => node.close_connections(vhost, reason).await,
             Self::Memory(broker) => {
@@ -183,7 +184,7 @@ impl Broker {
     }
 
     /// Blocks publishers.
-    pub(crate) async fn raise_alarm(&self) {
+    pub async fn raise_alarm(&self) {
         match self {
             Self::Node(node) => node.raise_alarm().await,
             Self::Memory(broker) => broker.block("low on memory"),
@@ -191,7 +192,7 @@ impl Broker {
     }
 
     /// Unblocks publishers.
-    pub(crate) async fn clear_alarm(&self) {
+    pub async fn clear_alarm(&self) {
         match self {
             Self::Node(node) => node.clear_alarm().await,
             Self::Memory(broker) => broker.unblock(),
@@ -199,7 +200,7 @@ impl Broker {
     }
 
     /// Evaluates an Erlang expression in the node.
-    pub(crate) async fn eval(&self, expression: &str) -> String {
+    pub async fn eval(&self, expression: &str) -> String {
         match self {
             Self::Node(node) => node.eval(expression).await,
             Self::Memory(_) => panic!("the broker in memory does not speak Erlang: {expression}"),

@@ -15,24 +15,24 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 /// A peer at one end of a pipe.
-pub(crate) type MemoryPeer = Peer<DuplexStream>;
+pub type MemoryPeer = Peer<DuplexStream>;
 
 /// The default size of the pipe in each direction.
-pub(crate) const PIPE: usize = 64 * 1024;
+pub const PIPE: usize = 64 * 1024;
 
 /// An open connection and its peer.
-pub(crate) async fn connected() -> (MemoryPeer, Connection) {
+pub async fn connected() -> (MemoryPeer, Connection) {
     connected_with(PIPE, Greeting::default(), ConnectOptions::new()).await
 }
 
 /// An open connection with at most this many channels, so that their numbers are soon used again.
-pub(crate) async fn connected_with_channels(max: u16) -> (MemoryPeer, Connection) {
+pub async fn connected_with_channels(max: u16) -> (MemoryPeer, Connection) {
     let options = ConnectOptions::new().channel_max(max);
     connected_with(PIPE, Greeting::default(), options).await
 }
 
 /// An open connection over a pipe that holds `capacity` bytes in each direction.
-pub(crate) async fn connected_with(
+pub async fn connected_with(
     capacity: usize,
     greeting: Greeting,
     options: ConnectOptions,
@@ -46,12 +46,12 @@ pub(crate) async fn connected_with(
 }
 
 /// An open connection with a channel in confirm mode, and the channel's number.
-pub(crate) async fn confirming() -> (MemoryPeer, Connection, ConfirmChannel, u16) {
+pub async fn confirming() -> (MemoryPeer, Connection, ConfirmChannel, u16) {
     confirming_with(ConfirmOptions::default()).await
 }
 
 /// The same, with these options.
-pub(crate) async fn confirming_with(
+pub async fn confirming_with(
     options: ConfirmOptions,
 ) -> (MemoryPeer, Connection, ConfirmChannel, u16) {
     let (mut peer, connection) = connected().await;
@@ -60,7 +60,7 @@ pub(crate) async fn confirming_with(
 }
 
 /// Opens another channel in confirm mode.
-pub(crate) async fn confirm_channel(
+pub async fn confirm_channel(
     peer: &mut MemoryPeer,
     connection: &Connection,
     options: ConfirmOptions,
@@ -73,7 +73,7 @@ pub(crate) async fn confirm_channel(
 }
 
 /// Opens another channel, in no mode.
-pub(crate) async fn plain_channel(
+pub async fn plain_channel(
     peer: &mut MemoryPeer,
     connection: &Connection,
 ) -> (amqp_client::Channel, u16) {
@@ -82,12 +82,12 @@ pub(crate) async fn plain_channel(
 }
 
 /// A mandatory message with this body.
-pub(crate) fn mandatory(body: impl Into<Vec<u8>>) -> Message {
+pub fn mandatory(body: impl Into<Vec<u8>>) -> Message {
     Message::new(body.into()).mandatory()
 }
 
 /// The name of an outcome.
-pub(crate) fn word(outcome: &Outcome) -> &'static str {
+pub fn word(outcome: &Outcome) -> &'static str {
     match outcome {
         Outcome::Acked => "acked",
         Outcome::Returned(_) => "returned",
@@ -97,13 +97,13 @@ pub(crate) fn word(outcome: &Outcome) -> &'static str {
 }
 
 /// Lets all other tasks run until they wait. The clock must be paused, and moves by a millisecond.
-pub(crate) async fn settle() {
+pub async fn settle() {
     tokio::time::sleep(Duration::from_millis(1)).await;
 }
 
 /// Runs a test on its own thread and runtime. Fails after [`DEADLINE`], because the test may lock itself out or never
 /// yield.
-pub(crate) fn on_a_thread(expected: &str, test: impl Future<Output = ()> + Send + 'static) {
+pub fn on_a_thread(expected: &str, test: impl Future<Output = ()> + Send + 'static) {
     let (done, is_done) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -122,7 +122,7 @@ pub(crate) fn on_a_thread(expected: &str, test: impl Future<Output = ()> + Send 
 ///
 /// The body of a test is not a task, but a spawned peer is.
 #[track_caller]
-pub(crate) fn no_task_left() -> impl Future<Output = ()> {
+pub fn no_task_left() -> impl Future<Output = ()> {
     let caller = std::panic::Location::caller();
     async move {
         settle().await;
@@ -132,18 +132,18 @@ pub(crate) fn no_task_left() -> impl Future<Output = ()> {
 }
 
 /// The output of a future, and the virtual time that it took.
-pub(crate) async fn timed<F: Future>(future: F) -> (F::Output, Duration) {
+pub async fn timed<F: Future>(future: F) -> (F::Output, Duration) {
     let began = Instant::now();
     (future.await, began.elapsed())
 }
 
 /// Counts its wakeups.
 #[derive(Default)]
-pub(crate) struct Woken(AtomicUsize);
+pub struct Woken(AtomicUsize);
 
 impl Woken {
     /// The number of wakeups so far.
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.0.load(Ordering::SeqCst)
     }
 }
@@ -155,7 +155,7 @@ impl Wake for Woken {
 }
 
 /// Polls a future once, and counts its wakeups afterwards.
-pub(crate) fn poll_once<F: Future + ?Sized>(future: Pin<&mut F>) -> (Poll<F::Output>, Arc<Woken>) {
+pub fn poll_once<F: Future + ?Sized>(future: Pin<&mut F>) -> (Poll<F::Output>, Arc<Woken>) {
     let woken = Arc::new(Woken::default());
     let waker = Waker::from(woken.clone());
     (future.poll(&mut Context::from_waker(&waker)), woken)
@@ -163,7 +163,7 @@ pub(crate) fn poll_once<F: Future + ?Sized>(future: Pin<&mut F>) -> (Poll<F::Out
 
 /// The moment at which a future is dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum DropAt {
+pub enum DropAt {
     /// Directly after this number of polls.
     Polled(usize),
     /// After this number of polls and another wakeup.
@@ -174,7 +174,7 @@ pub(crate) enum DropAt {
 ///
 /// # Panics
 /// Nothing wakes the future, not even its own deadline.
-pub(crate) async fn drop_at<F: Future>(future: F, at: DropAt) -> Option<F::Output> {
+pub async fn drop_at<F: Future>(future: F, at: DropAt) -> Option<F::Output> {
     let mut future = Box::pin(future);
     let (DropAt::Polled(polls) | DropAt::Woken(polls)) = at;
     for poll in 1..=polls {
@@ -203,7 +203,7 @@ impl Wake for Bell {
 
 /// Drops a future at every possible moment. `once` runs with each moment, until it returns true because the future was
 /// ready before.
-pub(crate) async fn at_every_drop<F: Future<Output = bool>>(mut once: impl FnMut(DropAt) -> F) {
+pub async fn at_every_drop<F: Future<Output = bool>>(mut once: impl FnMut(DropAt) -> F) {
     for kind in [DropAt::Polled, DropAt::Woken] {
         let mut polls = 0;
         while !once(kind(polls)).await {

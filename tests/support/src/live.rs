@@ -1,4 +1,4 @@
-//! Helpers of the tests.
+//! Connections, channels and queues on a running broker, and waiting with a deadline.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -26,10 +26,8 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(300);
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a test against a broker, which stays until the program ends.
-pub(crate) async fn run<F>(
-    broker: impl Future<Output = Broker>,
-    test: impl FnOnce(&'static Broker) -> F,
-) where
+pub async fn run<F>(broker: impl Future<Output = Broker>, test: impl FnOnce(&'static Broker) -> F)
+where
     F: Future<Output = ()>,
 {
     let test = test(Box::leak(Box::new(broker.await)));
@@ -39,7 +37,7 @@ pub(crate) async fn run<F>(
 }
 
 /// Waits for a future that must complete soon. The failure says what it waited for.
-pub(crate) async fn soon<F: Future>(what: &str, future: F) -> F::Output {
+pub async fn soon<F: Future>(what: &str, future: F) -> F::Output {
     match timeout(STEP_TIMEOUT, future).await {
         Ok(output) => output,
         Err(_) => panic!("{what}: not within {STEP_TIMEOUT:?}"),
@@ -47,7 +45,7 @@ pub(crate) async fn soon<F: Future>(what: &str, future: F) -> F::Output {
 }
 
 /// Waits for a call that gets no answer. The clock of the test jumps to the deadline of the call.
-pub(crate) async fn at_its_deadline<F: Future>(call: F) -> F::Output {
+pub async fn at_its_deadline<F: Future>(call: F) -> F::Output {
     tokio::time::pause();
     let output = soon("a timeout", call).await;
     tokio::time::resume();
@@ -55,7 +53,7 @@ pub(crate) async fn at_its_deadline<F: Future>(call: F) -> F::Output {
 }
 
 /// Repeats a check until it succeeds, for changes without an event.
-pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     soon(what, async {
         while !holds().await {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -65,31 +63,35 @@ pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
 }
 
 /// Polls a future once. It is not polled again when it is woken.
-pub(crate) async fn poll_once<F: Future + Unpin>(mut future: F) -> Poll<F::Output> {
+pub async fn poll_once<F: Future + Unpin>(mut future: F) -> Poll<F::Output> {
     poll_fn(|cx| Poll::Ready(Pin::new(&mut future).poll(cx))).await
 }
 
 /// A text that is known to be short.
-pub(crate) fn name(text: impl Into<String>) -> ShortStr<'static> {
+pub fn name(text: impl Into<String>) -> ShortStr<'static> {
     ShortStr::try_from(text.into()).expect("a name of at most 255 bytes")
 }
 
-pub(crate) async fn connect(uri: &str) -> Connection {
+/// An open connection.
+pub async fn connect(uri: &str) -> Connection {
     soon("a connection", Connection::open(uri)).await.unwrap()
 }
 
-pub(crate) async fn channel(connection: &Connection) -> Channel {
+/// A new channel, in no mode.
+pub async fn channel(connection: &Connection) -> Channel {
     soon("a channel", connection.open_channel()).await.unwrap()
 }
 
-pub(crate) async fn confirm_channel(connection: &Connection) -> ConfirmChannel {
+/// A new channel in confirm mode.
+pub async fn confirm_channel(connection: &Connection) -> ConfirmChannel {
     let channel = channel(connection).await;
     soon("confirm.select", channel.confirm_select())
         .await
         .unwrap()
 }
 
-pub(crate) async fn confirm_channel_with(
+/// The same, with these options.
+pub async fn confirm_channel_with(
     connection: &Connection,
     options: ConfirmOptions,
 ) -> ConfirmChannel {
@@ -100,7 +102,7 @@ pub(crate) async fn confirm_channel_with(
 }
 
 /// A connection through a proxy, with options made from its URI.
-pub(crate) async fn connect_through(
+pub async fn connect_through(
     broker: &Broker,
     vhost: &Vhost,
     options: impl FnOnce(ConnectOptions) -> ConnectOptions,
@@ -116,7 +118,7 @@ pub(crate) async fn connect_through(
 }
 
 /// Declares a queue without arguments.
-pub(crate) async fn declare(connection: &Connection, queue: &str) {
+pub async fn declare(connection: &Connection, queue: &str) {
     let channel = channel(connection).await;
     let declare = QueueDeclare::new(name(queue)).durable();
     soon("a queue", channel.queue_declare(declare))
@@ -126,7 +128,7 @@ pub(crate) async fn declare(connection: &Connection, queue: &str) {
 }
 
 /// Declares a queue for a single message, and publishes one to it. The queue rejects all others.
-pub(crate) async fn declare_full(connection: &Connection, queue: &str) {
+pub async fn declare_full(connection: &Connection, queue: &str) {
     let channel = confirm_channel(connection).await;
     let declare = QueueDeclare::new(name(queue))
         .durable()
@@ -140,14 +142,14 @@ pub(crate) async fn declare_full(connection: &Connection, queue: &str) {
 }
 
 /// A raw client on a vhost, with channel 1 open.
-pub(crate) async fn raw(address: SocketAddr, vhost: &Vhost) -> RawClient {
+pub async fn raw(address: SocketAddr, vhost: &Vhost) -> RawClient {
     let mut raw = RawClient::open(address, &vhost.name).await;
     raw.open_channel(1).await;
     raw
 }
 
 /// Takes all messages out of a queue in raw frames. It consumes them, which is faster for many messages.
-pub(crate) async fn drain(raw: &mut RawClient, queue: &str) -> Vec<Bytes> {
+pub async fn drain(raw: &mut RawClient, queue: &str) -> Vec<Bytes> {
     let count = raw.message_count(1, queue).await;
     let consume = basic::Consume {
         queue: name(queue),
@@ -180,7 +182,7 @@ pub(crate) async fn drain(raw: &mut RawClient, queue: &str) -> Vec<Bytes> {
 }
 
 /// Waits until the broker has no connection on this vhost.
-pub(crate) async fn no_connection_left(broker: &Broker, vhost: &Vhost) {
+pub async fn no_connection_left(broker: &Broker, vhost: &Vhost) {
     until("no connection left on the broker", async || {
         !broker.has_connections(vhost).await
     })
@@ -188,7 +190,7 @@ pub(crate) async fn no_connection_left(broker: &Broker, vhost: &Vhost) {
 }
 
 /// The name of an outcome.
-pub(crate) fn word(outcome: &Outcome) -> &'static str {
+pub fn word(outcome: &Outcome) -> &'static str {
     match outcome {
         Outcome::Acked => "acked",
         Outcome::Returned(_) => "returned",
@@ -205,7 +207,7 @@ pub(crate) fn word(outcome: &Outcome) -> &'static str {
 }
 
 /// Counts the names.
-pub(crate) fn tally<'a>(words: impl IntoIterator<Item = &'a str>) -> BTreeMap<&'a str, usize> {
+pub fn tally<'a>(words: impl IntoIterator<Item = &'a str>) -> BTreeMap<&'a str, usize> {
     let mut tally = BTreeMap::new();
     for word in words {
         *tally.entry(word).or_default() += 1;

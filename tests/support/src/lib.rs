@@ -1,0 +1,7 @@
+//! Helpers that several test programs share, and that use the client. The harness, `amqp-tests`, does not use it.
+#![allow(clippy::unwrap_used, reason = "its panics are the tests' failures")]
+
+pub mod broker;
+pub mod client;
+pub mod live;
+pub mod scripted;
