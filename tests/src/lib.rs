@@ -5,6 +5,7 @@
 //! - [`raw`]: a client in raw frames, to ask a broker without the client under test. [`drain`] reads a queue.
 //! - [`proxy`]: a TCP proxy that cuts, holds, delays and throttles at chosen bytes.
 //! - [`Relay`]: a proxy that reads frames. It adds latency, counts methods, and refuses chosen ones.
+//! - [`wrong`]: a proxy that makes a broker break a rule.
 //! - [`pki`]: certificate authorities and certificates.
 //! - [`Log`]: captures what the client logs.
 //! - [`process`]: runs a test in a process of its own, to measure its memory.
@@ -28,6 +29,7 @@ pub mod rabbitmq;
 pub mod raw;
 mod relay;
 pub mod wire;
+pub mod wrong;
 
 pub use log::Log;
 pub use peer::Peer;

@@ -1,13 +1,10 @@
 //! The suite against private RabbitMQ nodes, each with its profile: `private 3.10 4.0 -- ARGUMENT...`, where the
 //! arguments are those of amqp-conformance. `scripts/conformance` runs it.
 
-#[path = "../tests/common/operator.rs"]
-mod operator;
-
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use amqp_conformance::cli::{self, Arguments};
+use amqp_conformance::control::Control;
 use amqp_tests::{Broker, Version};
 use clap::Parser as _;
 
@@ -23,7 +20,7 @@ async fn main() -> ExitCode {
             return ExitCode::from(2);
         };
         let node = Broker::builder(node).permit_transient_queues();
-        let broker = Arc::new(node.start().await);
+        let broker = node.start().await;
         let mut line = vec![
             "amqp-conformance".to_owned(),
             "--url".to_owned(),
@@ -35,7 +32,7 @@ async fn main() -> ExitCode {
             format!("rabbitmq-{version}"),
         ]);
         line.extend(options.iter().skip(1).cloned());
-        let operator = operator::operator(Arc::clone(&broker));
+        let operator = Control::new(move |what, vhost| broker.clone().operate(what, vhost));
         let arguments = Arguments::parse_from(line);
         let ran = cli::main(arguments, Some(operator), &mut std::io::stdout()).await;
         if ran != ExitCode::SUCCESS {

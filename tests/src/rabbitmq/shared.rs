@@ -70,6 +70,23 @@ impl Broker {
             .await;
     }
 
+    /// Does what a check of the conformance suite asks of an operator.
+    ///
+    /// # Errors
+    /// `what` is unknown.
+    pub async fn operate(self, what: String, vhost: String) -> Result<(), String> {
+        match what.as_str() {
+            "raise-alarm" => self.raise_alarm().await,
+            "clear-alarm" => self.clear_alarm().await,
+            "close-connections" => {
+                self.close_connections(&vhost, "closed by the operator")
+                    .await
+            }
+            _ => return Err(format!("what is {what}?")),
+        }
+        Ok(())
+    }
+
     /// Raises the memory alarm, so that the node blocks connections that publish. When this returns, all of them have
     /// been told.
     ///

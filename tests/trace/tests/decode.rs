@@ -1,32 +1,41 @@
 //! Runs `amqp-decode` on recordings made here.
 #![allow(clippy::unwrap_used)]
 
+use std::io::Write as _;
 use std::path::Path;
+use std::process::{Command, Stdio};
 
 use amqp_codec::basic::{self, Properties};
 use amqp_codec::{
     Frame, ProtocolHeader, RawFrame, Table, Value, connection, content, frame, queue, short, table,
 };
-use clap::Parser as _;
-
-// Built with this test: a program of its own would take longer to build than to run.
-#[allow(dead_code, reason = "only the program uses its main function")]
-#[path = "../src/bin/amqp-decode.rs"]
-mod program;
 
 /// What the program prints of a recording, and why it ended early if it did.
-fn decode(recording: &[u8], arguments: &[&str]) -> (String, Result<(), program::Failure>) {
-    let arguments = ["decode"].iter().chain(arguments);
-    let arguments = program::Arguments::parse_from(arguments);
-    let mut output = Vec::new();
-    let ended = program::run(&arguments, recording, &mut output);
-    (String::from_utf8(output).unwrap(), ended)
+fn decode(recording: &[u8], arguments: &[&str]) -> (String, Result<(), String>) {
+    let mut program = Command::new(env!("CARGO_BIN_EXE_amqp-decode"));
+    let program = program
+        .args(arguments)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let mut child = program.spawn().unwrap();
+    child.stdin.take().unwrap().write_all(recording).unwrap();
+    let output = child.wait_with_output().unwrap();
+    let ended = match output.status.success() {
+        true => Ok(()),
+        false => Err(String::from_utf8(output.stderr).unwrap()),
+    };
+    (String::from_utf8(output.stdout).unwrap(), ended)
 }
 
 /// Output and error of a run that fails.
 fn failure(recording: &[u8], arguments: &[&str]) -> (String, String) {
     let (output, ended) = decode(recording, arguments);
-    (output, ended.unwrap_err().to_string())
+    let error = ended.unwrap_err();
+    (
+        output,
+        error.strip_prefix("error: ").unwrap().trim_end().to_owned(),
+    )
 }
 
 /// What a client sends that publishes one message.

@@ -2,13 +2,11 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-#[path = "common/profile.rs"]
-mod profile;
-
 use std::rc::Rc;
 use std::sync::Arc;
 
 use amqp_broker::{Broker, Version};
+use amqp_broker_suite::profile;
 use amqp_conformance::control::Control;
 use amqp_conformance::runner::{self, Options};
 use amqp_conformance::{Target, Verdict, checks, report};
@@ -35,7 +33,7 @@ async fn keeps_to_its_profile(version: Version, untimed: &[&str]) {
         ..Options::default()
     };
     let all = checks::all().into_iter().map(Rc::new).collect();
-    let found = runner::run(all, &target, Some(&profile::of(version)), &options, |_| {}).await;
+    let found = runner::run(all, &target, Some(&profile(version)), &options, |_| {}).await;
     let results = found.results.iter();
     let failures = results.clone().filter(|it| it.verdict.fails(true));
     let failures: Vec<String> = failures.map(report::failure).collect();

@@ -14,10 +14,10 @@ use amqp_conformance::report::{self, CheckResult};
 use amqp_conformance::runner::{self, Found, Options};
 use amqp_conformance::{Check, Profile, Target, Verdict, checks};
 
-use crate::broker::{
+use amqp_tests::wrong::proxy;
+use amqp_tests::wrong::{
     Action, Fault, Out, Passing, Unit, client, drops, fault, ignores, method_frame, rewrites,
 };
-use crate::proxy;
 
 const DELETE: &str = "exchange.delete/removes";
 const CLOSE: &str = "connection.close/with-a-consumer-on-an-exclusive-queue";
@@ -65,7 +65,7 @@ impl Faulty {
 
     async fn run_with(&self, options: &Options, wanted: impl Fn(&Check) -> bool) -> Found {
         let all = checks::all();
-        let profile = crate::in_memory::of(Version::V4_0);
+        let profile = amqp_broker_suite::profile(Version::V4_0);
         let checks = all.into_iter().filter(wanted).map(Rc::new).collect();
         let target = Target::parse(&self.url).expect("a URL");
         runner::run(checks, &target, Some(&profile), options, |_| {}).await

@@ -4,8 +4,8 @@
 //! `AMQP_CONFORMANCE=long` has RabbitMQ 4.3 checked too: twice in a row, and twice side by side.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
+use amqp_conformance::control::Control;
 use amqp_conformance::report::CheckResult;
 use amqp_conformance::runner::Options;
 use amqp_conformance::{Profile, Target, Verdict};
@@ -13,7 +13,6 @@ use amqp_tests::rabbitmq::Certificates;
 use amqp_tests::{Broker, Version};
 use futures_util::future::join_all;
 
-use crate::operator::operator;
 use crate::support::{assert_all_pass, assert_nothing_is_left, profile, run};
 use crate::targets::assert_tls_is_told;
 
@@ -43,7 +42,8 @@ async fn conforms(version: Version, runs: usize) {
     let certificates = Certificates::generate();
     let node = Broker::builder(version).tls(&certificates.node(false));
     // The specification has rules for transient queues.
-    let broker = Arc::new(node.permit_transient_queues().start().await);
+    let broker = node.permit_transient_queues().start().await;
+    let operated = broker.clone();
     assert_tls_is_told(broker.tls_address()).await;
     // Before 4.3, a channel looks for consumer timeouts at each tick, by default once a minute.
     broker
@@ -56,7 +56,9 @@ async fn conforms(version: Version, runs: usize) {
         timeout_factor: PATIENT,
         chop: true,
         hurt: true,
-        control: Some(operator(Arc::clone(&broker))),
+        control: Some(Control::new(move |what, vhost| {
+            operated.clone().operate(what, vhost)
+        })),
         ..Options::default()
     };
     let first = checked(&target, &profile, &alone).await;

@@ -8,7 +8,7 @@ use amqp_conformance::report::Report;
 use tokio::process::Command;
 
 use crate::blame::Faulty;
-use crate::broker::{Fault, misreads, replaces, rewrites};
+use amqp_tests::wrong::{Fault, misreads, replaces, rewrites};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_amqp-conformance");
 const PASSWORD: &str = "s3cret";

@@ -1,6 +1,6 @@
 use amqp_codec::{LongStr, ReplyCode, Table, connection, table};
 
-use crate::broker::{WrongBroker, answers, confuses_codes, ends_at_method, misreads, wrong};
+use amqp_tests::wrong::{WrongBroker, answers, confuses_codes, ends_at_method, misreads, wrong};
 
 pub(crate) fn brokers() -> Vec<WrongBroker> {
     vec![

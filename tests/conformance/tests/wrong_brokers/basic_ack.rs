@@ -1,6 +1,6 @@
 use amqp_codec::{MethodId, basic};
 
-use crate::broker::{WrongBroker, drops, ignores, misreads, rewrites, wrong};
+use amqp_tests::wrong::{WrongBroker, drops, ignores, misreads, rewrites, wrong};
 
 pub(crate) fn brokers() -> Vec<WrongBroker> {
     [acks(), rejects(), deliveries()]

@@ -1,6 +1,6 @@
 use amqp_codec::{MethodId, Table, basic, connection, short, table};
 
-use crate::broker::{
+use amqp_tests::wrong::{
     WrongBroker, answers, drops, misreads, misreads_properties, postpones, rewrites, wrong,
 };
 

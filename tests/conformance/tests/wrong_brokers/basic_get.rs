@@ -1,6 +1,6 @@
 use amqp_codec::{MethodId, ReplyCode, basic, channel};
 
-use crate::broker::{
+use amqp_tests::wrong::{
     Passing, Unit, WrongBroker, answers, drops, duplicates, fault, misreads_properties, replaces,
     rewrites, rewrites_properties, wrong,
 };

@@ -1,7 +1,7 @@
 use amqp_codec::{MethodId, basic};
 use std::time::Duration;
 
-use crate::broker::{
+use amqp_tests::wrong::{
     WrongBroker, delays, drops, misreads, postpones, rewrites, rewrites_body, wrong,
 };
 

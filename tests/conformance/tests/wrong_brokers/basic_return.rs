@@ -1,7 +1,7 @@
 use amqp_codec::{MethodId, OwnedFrame, ReplyCode, Table, basic, exchange, frame, short};
 use bytes::Bytes;
 
-use crate::broker::{
+use amqp_tests::wrong::{
     WrongBroker, drops, duplicates, misreads, postpones, rewrites, rewrites_body,
     rewrites_properties, server, shows_copies, wrong,
 };

@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use amqp_codec::{MethodId, ReplyCode, ShortStr, basic, channel, queue};
 
-use crate::broker::{
+use amqp_tests::wrong::{
     Action, Fault, Out, Passing, Unit, WrongBroker, answers, drops, fault, ignores, rewrites,
     server, typed, wrong,
 };

@@ -1,6 +1,6 @@
 use amqp_codec::{MethodId, ReplyCode, basic, connection, short};
 
-use crate::broker::{
+use amqp_tests::wrong::{
     Passing, Unit, WrongBroker, client, drops, fault, method_frame, misreads, rewrites, wrong,
 };
 

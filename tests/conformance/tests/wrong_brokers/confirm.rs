@@ -1,6 +1,6 @@
 use amqp_codec::{MethodId, basic, confirm, tx};
 
-use crate::broker::{
+use amqp_tests::wrong::{
     Fault, Out, Passing, Unit, WrongBroker, answers, client, drops, duplicates, fault,
     method_frame, misreads, replaces, rewrites, wrong,
 };

@@ -3,7 +3,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use amqp_codec::{MethodId, ReplyCode, ShortStr, basic, connection, queue};
 
-use crate::broker::{
+use amqp_tests::wrong::{
     Action, Fault, Out, Passing, Unit, WrongBroker, confuses_codes, drops, ends_at_method, fault,
     ignores, never_ends, rewrites, typed, wrong,
 };

@@ -1,6 +1,6 @@
 use amqp_codec::{MethodId, ReplyCode, channel, connection};
 
-use crate::broker::{
+use amqp_tests::wrong::{
     Out, Passing, Unit, WrongBroker, ends_at, ends_at_method, fault, misreads, rewrites, typed,
     wrong,
 };

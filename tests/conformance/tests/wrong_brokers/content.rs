@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use amqp_codec::{MethodId, OwnedFrame, ReplyCode, basic, connection, frame, queue};
 
-use crate::broker::{
+use amqp_tests::wrong::{
     Action, Fault, Out, Passing, Unit, WrongBroker, answers, client, confuses_codes, drops,
     ends_at, fault, frames, method_frame, server, typed, wrong,
 };

@@ -1,6 +1,6 @@
 use amqp_codec::{MethodId, ReplyCode, Table, channel, exchange, short};
 
-use crate::broker::{
+use amqp_tests::wrong::{
     Unit, WrongBroker, answers, client, drops, method_frame, misreads, rewrites, wrong,
 };
 

@@ -1,6 +1,6 @@
 use amqp_codec::{Array, Limits, MethodId, RawTable, ReplyCode, Table, Value, connection};
 
-use crate::broker::{Fault, WrongBroker, rewrites, rewrites_properties, wrong};
+use amqp_tests::wrong::{Fault, WrongBroker, rewrites, rewrites_properties, wrong};
 
 /// What is got has other values in its headers than what was published.
 fn values(change: fn(Value<'static>) -> Value<'static>) -> Fault {

@@ -1,6 +1,6 @@
 use amqp_codec::{ReplyCode, basic, frame};
 
-use crate::broker::{
+use amqp_tests::wrong::{
     Out, Passing, WrongBroker, confuses_codes, ends_at, fault, frames, overhears, typed, wrong,
 };
 
@@ -60,7 +60,7 @@ pub(crate) fn brokers() -> Vec<WrongBroker> {
 }
 
 /// From this one on every basic.qos is lost.
-fn loses_questions(from: u32) -> crate::broker::Fault {
+fn loses_questions(from: u32) -> amqp_tests::wrong::Fault {
     fault(move || {
         let mut asked = 0;
         move |passing, out: &mut Out| match passing {
@@ -76,7 +76,7 @@ fn loses_questions(from: u32) -> crate::broker::Fault {
 }
 
 /// After the protocol header, what is no frame is no error.
-fn overhears_bytes() -> crate::broker::Fault {
+fn overhears_bytes() -> amqp_tests::wrong::Fault {
     fault(|| {
         |passing, out: &mut Out| match passing {
             Passing::ClientBytes(bytes) if !bytes.starts_with(b"AMQP") => {}

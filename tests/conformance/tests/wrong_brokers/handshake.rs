@@ -1,6 +1,6 @@
 use amqp_codec::{LongStr, MethodId, ProtocolHeader, ReplyCode, connection, table};
 
-use crate::broker::{
+use amqp_tests::wrong::{
     Action, Out, Passing, WrongBroker, answers, cuts_instead_of, drops, ends_at, ends_at_method,
     fault, frames, never_ends, replaces, resets_instead_of, rewrites, wrong,
 };
@@ -177,7 +177,7 @@ pub(crate) fn brokers() -> Vec<WrongBroker> {
 /// What the broker says instead of a protocol header.
 fn rewrites_header(
     act: impl Fn(Vec<u8>, &mut Out) + Send + Sync + Clone + 'static,
-) -> crate::broker::Fault {
+) -> amqp_tests::wrong::Fault {
     fault(move || {
         let act = act.clone();
         move |passing, out: &mut Out| match passing {
@@ -188,7 +188,7 @@ fn rewrites_header(
 }
 
 /// Whatever the client begins with is taken for the right header.
-fn serves_any_header() -> crate::broker::Fault {
+fn serves_any_header() -> amqp_tests::wrong::Fault {
     fault(|| {
         |passing, out: &mut Out| match passing {
             Passing::ClientBytes(_) => {

@@ -1,6 +1,6 @@
 use amqp_codec::{basic, connection, frame};
 
-use crate::broker::{
+use amqp_tests::wrong::{
     Action, Fault, Out, Passing, Unit, WrongBroker, answers, ends_at, fault, misreads, never_ends,
     overhears, wrong,
 };

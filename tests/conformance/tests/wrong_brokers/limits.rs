@@ -1,6 +1,6 @@
 use amqp_codec::{MethodId, ShortStr, Table, basic, frame, queue};
 
-use crate::broker::{
+use amqp_tests::wrong::{
     WrongBroker, ends_at, ends_at_method, misreads, misreads_properties, rewrites_body, server,
     wrong,
 };

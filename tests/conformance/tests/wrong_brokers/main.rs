@@ -1,16 +1,12 @@
 //! Each check can fail: brokers that are wrong on purpose, each caught by the checks that it names.
 //!
-//! A wrong broker is a real RabbitMQ behind a [proxy](proxy) that changes what is said: one file a group of checks says
-//! which, in the words of [`WrongBroker`](broker::WrongBroker). For each of them a check that it names must pass through
-//! the same proxy when nothing is changed, and fail when it is. And each check can pass: what no RabbitMQ does as the
-//! specification says is [mended](mended). A broker that is [strange](strange) in one way costs no other check.
+//! A wrong broker is a real RabbitMQ behind a [proxy](amqp_tests::wrong::proxy) that changes what is said: one file a
+//! group of checks says which, in the words of [`WrongBroker`]. For each of them a check that it names must pass
+//! through the same proxy when nothing is changed, and fail when it is. And each check can pass: what no RabbitMQ does
+//! as the specification says is [mended](mended). A broker that is [strange](strange) in one way costs no other check.
 //! `cargo test --test wrong_brokers NAME` runs one.
 
-mod broker;
 mod mended;
-#[path = "../common/operator.rs"]
-mod operator;
-mod proxy;
 mod strange;
 mod trial;
 
@@ -40,9 +36,8 @@ mod routing;
 mod tx;
 
 use amqp_conformance::{Profile, checks};
+use amqp_tests::wrong::WrongBroker;
 use libtest_mimic::{Arguments, Trial};
-
-use broker::WrongBroker;
 
 /// How many wrong brokers there are at least.
 const AT_LEAST: usize = 60;

@@ -7,7 +7,7 @@ use amqp_codec::{
     short,
 };
 
-use crate::broker::{
+use amqp_tests::wrong::{
     Fault, Out, Passing, Unit, confuses_codes, cuts_instead_of, fault, frames, method_frame,
     misreads, rewrites, server, typed,
 };

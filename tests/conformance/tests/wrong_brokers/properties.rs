@@ -1,7 +1,7 @@
 use amqp_codec::basic::Properties;
 use amqp_codec::{MethodId, short};
 
-use crate::broker::{
+use amqp_tests::wrong::{
     Fault, WrongBroker, drops, misreads_properties, rewrites_properties, shows_copies, wrong,
 };
 

@@ -1,6 +1,6 @@
 use amqp_codec::{MethodId, ReplyCode, basic, channel, queue, short};
 
-use crate::broker::{
+use amqp_tests::wrong::{
     Fault, Passing, Unit, WrongBroker, answers, client, drops, fault, misreads, rewrites, wrong,
 };
 
@@ -105,7 +105,7 @@ fn declare() -> Vec<WrongBroker> {
         wrong("queue.declare/forgets-which-was-last", {
             client(|channel, it: Purge, out| match it.queue.is_empty() {
                 true => out.tell_client(&Unit::method(channel, &queue::PurgeOk::default())),
-                false => out.tell_server(&crate::broker::method_frame(channel, &it)),
+                false => out.tell_server(&amqp_tests::wrong::method_frame(channel, &it)),
             })
         })
         .caught_by([
@@ -175,7 +175,7 @@ fn exclusive() -> Vec<WrongBroker> {
                     };
                     out.tell_client(&Unit::method(channel, &close));
                 } else {
-                    out.tell_server(&crate::broker::method_frame(channel, &it));
+                    out.tell_server(&amqp_tests::wrong::method_frame(channel, &it));
                 }
             })
         })

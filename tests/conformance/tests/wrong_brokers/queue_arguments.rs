@@ -1,6 +1,6 @@
 use amqp_codec::{MethodId, Table, basic, queue};
 
-use crate::broker::{
+use amqp_tests::wrong::{
     Unit, WrongBroker, client, method_frame, misreads, misreads_properties, replaces,
     rewrites_properties, wrong,
 };

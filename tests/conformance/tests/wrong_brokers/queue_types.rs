@@ -1,6 +1,6 @@
 use amqp_codec::{MethodId, ReplyCode, Table, Value, basic, connection, queue, table};
 
-use crate::broker::{
+use amqp_tests::wrong::{
     Fault, Out, Passing, Unit, WrongBroker, answers, fault, ignores, misreads, misreads_properties,
     rewrites, wrong,
 };

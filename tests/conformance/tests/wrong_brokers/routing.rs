@@ -1,6 +1,6 @@
 use amqp_codec::{MethodId, ShortStr, Table, Value, basic, exchange, queue, short, table};
 
-use crate::broker::{
+use amqp_tests::wrong::{
     Fault, Passing, Unit, WrongBroker, duplicates, fault, misreads, rewrites, wrong,
 };
 

@@ -24,10 +24,10 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use crate::broker::{
+use amqp_tests::wrong::proxy;
+use amqp_tests::wrong::{
     Action, Fault, Out, Passing, Unit, client, drops, fault, frames, method_frame, rewrites, typed,
 };
-use crate::proxy;
 
 pub(crate) fn trials() -> Vec<Trial> {
     let mut trials = vec![

@@ -14,10 +14,9 @@ use futures_util::{StreamExt as _, stream};
 use libtest_mimic::Failed;
 use tokio::sync::{Mutex, MutexGuard, OnceCell};
 
-use crate::broker::{Fault, WrongBroker, nothing};
 use crate::mended::MendedBroker;
-use crate::operator::operator;
-use crate::proxy;
+use amqp_tests::wrong::proxy;
+use amqp_tests::wrong::{Fault, WrongBroker, nothing};
 
 /// Short, because a wrong broker is often one that says nothing; and for a machine that is busy otherwise.
 const TIMEOUT_FACTORS: [f64; 3] = [0.25, 1.0, 4.0];
@@ -124,18 +123,18 @@ fn conforms(check: &str) -> bool {
 enum Node {
     Shared(SocketAddr),
     /// For checks that hurt, one at a time.
-    Hurt(MutexGuard<'static, Option<Arc<Broker>>>),
+    Hurt(MutexGuard<'static, Option<Broker>>),
 }
 
 impl Node {
     async fn of(check: &str) -> Self {
-        static HURT: Mutex<Option<Arc<Broker>>> = Mutex::const_new(None);
+        static HURT: Mutex<Option<Broker>> = Mutex::const_new(None);
         if !checks::all().iter().any(|it| it.name == check && it.hurts) {
             return Self::Shared(Broker::shared(VERSION).await.address());
         }
         let mut node = HURT.lock().await;
         if node.is_none() {
-            *node = Some(Arc::new(Broker::start(VERSION).await));
+            *node = Some(Broker::start(VERSION).await);
         }
         Self::Hurt(node)
     }
@@ -150,7 +149,12 @@ impl Node {
     fn operator(&self) -> Option<Control> {
         match self {
             Self::Shared(_) => None,
-            Self::Hurt(node) => node.as_ref().map(Arc::clone).map(operator),
+            Self::Hurt(node) => {
+                let node = node.as_ref()?.clone();
+                Some(Control::new(move |what, vhost| {
+                    node.clone().operate(what, vhost)
+                }))
+            }
         }
     }
 }

@@ -1,6 +1,6 @@
 use amqp_codec::{MethodId, tx};
 
-use crate::broker::{WrongBroker, answers, drops, wrong};
+use amqp_tests::wrong::{WrongBroker, answers, drops, wrong};
 
 pub(crate) fn brokers() -> Vec<WrongBroker> {
     vec![
@@ -40,8 +40,8 @@ pub(crate) fn brokers() -> Vec<WrongBroker> {
             "tx.rollback/publishes-vanish",
         ]),
         wrong("tx.rollback/commits", {
-            crate::broker::client(|channel, _: tx::Rollback, out| {
-                out.tell_server(&crate::broker::method_frame(channel, &tx::Commit {}));
+            amqp_tests::wrong::client(|channel, _: tx::Rollback, out| {
+                out.tell_server(&amqp_tests::wrong::method_frame(channel, &tx::Commit {}));
             })
         })
         .caught_by([

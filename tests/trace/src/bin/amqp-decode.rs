@@ -22,7 +22,7 @@ use thiserror::Error;
 /// Prints a recorded AMQP 0-9-1 byte stream of one direction, a line a frame.
 #[derive(Parser)]
 #[command(name = "amqp-decode", version)]
-pub(crate) struct Arguments {
+struct Arguments {
     /// The recording; standard input if there is none.
     file: Option<PathBuf>,
     /// Check that encoding each frame anew gives the same bytes.
@@ -46,7 +46,7 @@ fn main() -> ExitCode {
 
 /// Why it ended early. Offsets count from the start of the stream.
 #[derive(Debug, Error)]
-pub(crate) enum Failure {
+enum Failure {
     #[error("{0} ({code})", code = .0.reply_code())]
     Decode(DecodeError),
     #[error("{error} at offset {offset} on channel {channel} ({code})", code = .error.reply_code())]
@@ -67,8 +67,7 @@ pub(crate) enum Failure {
     Io(#[from] io::Error),
 }
 
-/// What the program does; its tests call it too.
-pub(crate) fn run<'a>(
+fn run<'a>(
     arguments: &Arguments,
     input: impl Read + 'a,
     output: impl Write,

@@ -13,16 +13,16 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::broker::{Action, Fault, Hook, Out, Passing, Unit, content_left};
+use super::{Action, Fault, Hook, Out, Passing, Unit, content_left};
 
 /// Listens on a free port; ends with the runtime.
-pub(crate) async fn start(node: SocketAddr, fault: Fault) -> SocketAddr {
+pub async fn start(node: SocketAddr, fault: Fault) -> SocketAddr {
     let (_up, down) = watch::channel(false);
     start_that_goes_down(node, fault, down).await
 }
 
 /// As [`start`]. While it is `down` every connection ends, and new ones do at once.
-pub(crate) async fn start_that_goes_down(
+pub async fn start_that_goes_down(
     node: SocketAddr,
     fault: Fault,
     down: watch::Receiver<bool>,

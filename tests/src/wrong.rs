@@ -1,9 +1,11 @@
 //! What a broker can do wrong, in the words of who writes one down:
 //!
-//! ```ignore
+//! ```text
 //! wrong("acks the next publish", rewrites(|ack: &mut basic::Ack| ack.delivery_tag += 1))
 //!     .caught_by(["basic.publish/confirmed-when-routed"]),
 //! ```
+
+pub mod proxy;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,20 +18,23 @@ use amqp_codec::{
 
 /// A broker that is wrong on purpose.
 #[derive(Clone)]
-pub(crate) struct WrongBroker {
-    pub(crate) name: &'static str,
-    pub(crate) caught_by: Vec<&'static str>,
-    pub(crate) fault: Fault,
+pub struct WrongBroker {
+    /// `GROUP/what-it-does-wrong`.
+    pub name: &'static str,
+    /// The checks that must fail.
+    pub caught_by: Vec<&'static str>,
+    /// What it does.
+    pub fault: Fault,
 }
 
 /// What is wrong; each connection has a state of its own.
-pub(crate) type Fault = Arc<dyn Fn() -> Hook + Send + Sync>;
+pub type Fault = Arc<dyn Fn() -> Hook + Send + Sync>;
 
 /// Sees all that goes over one connection, and says what becomes of it.
-pub(crate) type Hook = Box<dyn FnMut(Passing, &mut Out) + Send>;
+pub type Hook = Box<dyn FnMut(Passing, &mut Out) + Send>;
 
 /// What goes by.
-pub(crate) enum Passing {
+pub enum Passing {
     /// From the broker: a frame, or a method with its whole content.
     Server(Unit),
     /// From the broker: what is no frame, as a protocol header.
@@ -44,21 +49,26 @@ pub(crate) enum Passing {
 
 /// What a broker says at once.
 #[derive(Debug, Clone)]
-pub(crate) struct Unit {
-    pub(crate) channel: u16,
+pub struct Unit {
+    /// The channel.
+    pub channel: u16,
     /// One frame; or the method, the header and the bodies of a content.
-    pub(crate) frames: Vec<OwnedFrame>,
+    pub frames: Vec<OwnedFrame>,
 }
 
 /// What goes on from here.
 #[derive(Debug, Default)]
-pub(crate) struct Out {
-    pub(crate) actions: Vec<Action>,
+pub struct Out {
+    /// In their order.
+    pub actions: Vec<Action>,
 }
 
+/// What the proxy does.
 #[derive(Debug)]
-pub(crate) enum Action {
+pub enum Action {
+    /// Sends bytes to the check.
     ToClient(Vec<u8>),
+    /// Sends bytes to the broker.
     ToServer(Vec<u8>),
     /// Nothing goes to the check for this long.
     Wait(Duration),
@@ -69,7 +79,8 @@ pub(crate) enum Action {
 }
 
 impl Out {
-    pub(crate) fn pass(&mut self, passing: Passing) {
+    /// Passes it on unchanged.
+    pub fn pass(&mut self, passing: Passing) {
         match passing {
             Passing::Server(unit) => self.tell_client(&unit),
             Passing::ServerBytes(bytes) => self.act(Action::ToClient(bytes)),
@@ -79,16 +90,19 @@ impl Out {
         }
     }
 
-    pub(crate) fn tell_client(&mut self, unit: &Unit) {
+    /// Sends this to the check.
+    pub fn tell_client(&mut self, unit: &Unit) {
         let bytes = unit.frames.iter().flat_map(bytes).collect();
         self.actions.push(Action::ToClient(bytes));
     }
 
-    pub(crate) fn tell_server(&mut self, frame: &OwnedFrame) {
+    /// Sends this to the broker.
+    pub fn tell_server(&mut self, frame: &OwnedFrame) {
         self.actions.push(Action::ToServer(bytes(frame)));
     }
 
-    pub(crate) fn act(&mut self, action: Action) {
+    /// Adds an action.
+    pub fn act(&mut self, action: Action) {
         self.actions.push(action);
     }
 }
@@ -106,23 +120,26 @@ fn bytes(frame: &OwnedFrame) -> Vec<u8> {
 
 impl Unit {
     /// A method without content.
-    pub(crate) fn method(channel: u16, method: &impl MethodFields) -> Self {
+    pub fn method(channel: u16, method: &impl MethodFields) -> Self {
         Self {
             channel,
             frames: vec![method_frame(channel, method)],
         }
     }
 
-    pub(crate) fn id(&self) -> Option<MethodId> {
+    /// Which method it begins with, if any.
+    pub fn id(&self) -> Option<MethodId> {
         self.frames.first()?.method().map(|method| method.id())
     }
 
-    pub(crate) fn typed<M: OwnedMethod>(&self) -> Option<M> {
+    /// The method, if it is this one.
+    pub fn typed<M: OwnedMethod>(&self) -> Option<M> {
         M::try_from(self.frames.first()?.method()?).ok()
     }
 }
 
-pub(crate) fn method_frame(channel: u16, method: &impl MethodFields) -> OwnedFrame {
+/// The frame of a method.
+pub fn method_frame(channel: u16, method: &impl MethodFields) -> OwnedFrame {
     let mut encoded = Vec::new();
     frame::encode_method(channel, method, &mut encoded).expect("the method fits a frame");
     OwnedFrame {
@@ -143,7 +160,7 @@ fn header_frame(channel: u16, header: &ContentHeader<'_>) -> OwnedFrame {
 }
 
 /// A broker with this fault. The name says what it does: `GROUP/what-it-does-wrong`.
-pub(crate) fn wrong(name: &'static str, fault: Fault) -> WrongBroker {
+pub fn wrong(name: &'static str, fault: Fault) -> WrongBroker {
     WrongBroker {
         name,
         caught_by: Vec::new(),
@@ -153,14 +170,14 @@ pub(crate) fn wrong(name: &'static str, fault: Fault) -> WrongBroker {
 
 impl WrongBroker {
     /// The checks that must fail.
-    pub(crate) fn caught_by<const N: usize>(mut self, checks: [&'static str; N]) -> Self {
+    pub fn caught_by<const N: usize>(mut self, checks: [&'static str; N]) -> Self {
         self.caught_by.extend(checks);
         self
     }
 }
 
 /// Any fault: the hook is made anew for each connection.
-pub(crate) fn fault<H>(make: impl Fn() -> H + Send + Sync + 'static) -> Fault
+pub fn fault<H>(make: impl Fn() -> H + Send + Sync + 'static) -> Fault
 where
     H: FnMut(Passing, &mut Out) + Send + 'static,
 {
@@ -168,12 +185,12 @@ where
 }
 
 /// Nothing is wrong.
-pub(crate) fn nothing() -> Fault {
+pub fn nothing() -> Fault {
     fault(|| |passing, out: &mut Out| out.pass(passing))
 }
 
 /// The broker never ends the stream.
-pub(crate) fn never_ends() -> Fault {
+pub fn never_ends() -> Fault {
     fault(|| {
         |passing, out: &mut Out| match passing {
             Passing::ServerEnd => {}
@@ -183,7 +200,7 @@ pub(crate) fn never_ends() -> Fault {
 }
 
 /// What is done to each frame of the client's.
-pub(crate) fn frames(act: impl Fn(OwnedFrame, &mut Out) + Send + Sync + Clone + 'static) -> Fault {
+pub fn frames(act: impl Fn(OwnedFrame, &mut Out) + Send + Sync + Clone + 'static) -> Fault {
     fault(move || {
         let act = act.clone();
         move |passing, out: &mut Out| match passing {
@@ -194,9 +211,7 @@ pub(crate) fn frames(act: impl Fn(OwnedFrame, &mut Out) + Send + Sync + Clone + 
 }
 
 /// The broker ends the stream at such a frame of the client's.
-pub(crate) fn ends_at(
-    which: impl Fn(&OwnedFrame) -> bool + Send + Sync + Clone + 'static,
-) -> Fault {
+pub fn ends_at(which: impl Fn(&OwnedFrame) -> bool + Send + Sync + Clone + 'static) -> Fault {
     frames(move |frame, out| match which(&frame) {
         true => out.act(Action::Cut),
         false => out.tell_server(&frame),
@@ -204,9 +219,7 @@ pub(crate) fn ends_at(
 }
 
 /// The broker does not hear such a frame of the client's.
-pub(crate) fn overhears(
-    which: impl Fn(&OwnedFrame) -> bool + Send + Sync + Clone + 'static,
-) -> Fault {
+pub fn overhears(which: impl Fn(&OwnedFrame) -> bool + Send + Sync + Clone + 'static) -> Fault {
     frames(move |frame, out| {
         if !which(&frame) {
             out.tell_server(&frame);
@@ -215,19 +228,19 @@ pub(crate) fn overhears(
 }
 
 /// The broker ends the stream at such a method of the client's.
-pub(crate) fn ends_at_method<M: OwnedMethod>(
+pub fn ends_at_method<M: OwnedMethod>(
     which: impl Fn(&M) -> bool + Send + Sync + Clone + 'static,
 ) -> Fault {
     ends_at(move |frame| typed::<M>(frame).is_some_and(|it| which(&it)))
 }
 
 /// The method in a frame, if it is this one.
-pub(crate) fn typed<M: OwnedMethod>(frame: &OwnedFrame) -> Option<M> {
+pub fn typed<M: OwnedMethod>(frame: &OwnedFrame) -> Option<M> {
     M::try_from(frame.method()?).ok()
 }
 
 /// The broker says another code in connection.close.
-pub(crate) fn confuses_codes(from: ReplyCode, to: ReplyCode) -> Fault {
+pub fn confuses_codes(from: ReplyCode, to: ReplyCode) -> Fault {
     rewrites(move |it: &mut connection::Close<'static>| {
         if it.reply_code == from {
             it.reply_code = to;
@@ -236,10 +249,7 @@ pub(crate) fn confuses_codes(from: ReplyCode, to: ReplyCode) -> Fault {
 }
 
 /// What is done to what the broker says, if it is this method; all else passes.
-pub(crate) fn server(
-    id: MethodId,
-    act: impl Fn(Unit, &mut Out) + Send + Sync + Clone + 'static,
-) -> Fault {
+pub fn server(id: MethodId, act: impl Fn(Unit, &mut Out) + Send + Sync + Clone + 'static) -> Fault {
     fault(move || {
         let act = act.clone();
         move |passing, out: &mut Out| match passing {
@@ -250,12 +260,12 @@ pub(crate) fn server(
 }
 
 /// The broker never says this method, with its content if it has one.
-pub(crate) fn drops(id: MethodId) -> Fault {
+pub fn drops(id: MethodId) -> Fault {
     server(id, |_, _| {})
 }
 
 /// The broker says this method twice.
-pub(crate) fn duplicates(id: MethodId) -> Fault {
+pub fn duplicates(id: MethodId) -> Fault {
     server(id, |unit, out| {
         out.tell_client(&unit);
         out.tell_client(&unit);
@@ -263,7 +273,7 @@ pub(crate) fn duplicates(id: MethodId) -> Fault {
 }
 
 /// The broker says this method after what it says next on the channel.
-pub(crate) fn postpones(id: MethodId) -> Fault {
+pub fn postpones(id: MethodId) -> Fault {
     fault(move || {
         let mut held: Option<Unit> = None;
         move |passing, out: &mut Out| match passing {
@@ -280,7 +290,7 @@ pub(crate) fn postpones(id: MethodId) -> Fault {
 }
 
 /// The broker thinks for a while before it says this method; nothing overtakes it.
-pub(crate) fn delays(id: MethodId, duration: Duration) -> Fault {
+pub fn delays(id: MethodId, duration: Duration) -> Fault {
     server(id, move |unit, out| {
         out.act(Action::Wait(duration));
         out.tell_client(&unit);
@@ -288,17 +298,17 @@ pub(crate) fn delays(id: MethodId, duration: Duration) -> Fault {
 }
 
 /// The broker ends the stream instead of saying this method.
-pub(crate) fn cuts_instead_of(id: MethodId) -> Fault {
+pub fn cuts_instead_of(id: MethodId) -> Fault {
     server(id, |_, out| out.act(Action::Cut))
 }
 
 /// The broker resets the connection instead of saying this method.
-pub(crate) fn resets_instead_of(id: MethodId) -> Fault {
+pub fn resets_instead_of(id: MethodId) -> Fault {
     server(id, |_, out| out.act(Action::Reset))
 }
 
 /// The broker says another method instead.
-pub(crate) fn replaces<M: MethodFields>(
+pub fn replaces<M: MethodFields>(
     id: MethodId,
     by: impl Fn() -> M + Send + Sync + Clone + 'static,
 ) -> Fault {
@@ -308,9 +318,7 @@ pub(crate) fn replaces<M: MethodFields>(
 }
 
 /// The broker says something else in this method.
-pub(crate) fn rewrites<M: OwnedMethod>(
-    rewrite: impl Fn(&mut M) + Send + Sync + Clone + 'static,
-) -> Fault {
+pub fn rewrites<M: OwnedMethod>(rewrite: impl Fn(&mut M) + Send + Sync + Clone + 'static) -> Fault {
     server(M::ID, move |mut unit, out| {
         if let Some(mut method) = unit.typed::<M>() {
             rewrite(&mut method);
@@ -321,7 +329,7 @@ pub(crate) fn rewrites<M: OwnedMethod>(
 }
 
 /// The broker changes the properties of the contents of this method.
-pub(crate) fn rewrites_properties(
+pub fn rewrites_properties(
     id: MethodId,
     rewrite: impl Fn(&mut Properties<'static>) + Send + Sync + Clone + 'static,
 ) -> Fault {
@@ -338,7 +346,7 @@ pub(crate) fn rewrites_properties(
 }
 
 /// Puts into the headers whom a message was copied to, as if the server had not taken it out.
-pub(crate) fn shows_copies(properties: &mut Properties<'static>) {
+pub fn shows_copies(properties: &mut Properties<'static>) {
     let headers = properties.headers.take().unwrap_or_default();
     let mut headers = headers
         .decode(&Limits::UNLIMITED)
@@ -349,7 +357,7 @@ pub(crate) fn shows_copies(properties: &mut Properties<'static>) {
 }
 
 /// The broker changes the bodies of the contents of this method; their lengths must stay.
-pub(crate) fn rewrites_body(
+pub fn rewrites_body(
     id: MethodId,
     rewrite: impl Fn(&mut [u8]) + Send + Sync + Clone + 'static,
 ) -> Fault {
@@ -364,9 +372,7 @@ pub(crate) fn rewrites_body(
 }
 
 /// The broker understands something else by this method of the client's: a field that it ignores, for one.
-pub(crate) fn misreads<M: OwnedMethod>(
-    rewrite: impl Fn(&mut M) + Send + Sync + Clone + 'static,
-) -> Fault {
+pub fn misreads<M: OwnedMethod>(rewrite: impl Fn(&mut M) + Send + Sync + Clone + 'static) -> Fault {
     client::<M>(move |channel, mut method, out| {
         rewrite(&mut method);
         out.tell_server(&method_frame(channel, &method));
@@ -374,12 +380,12 @@ pub(crate) fn misreads<M: OwnedMethod>(
 }
 
 /// The broker does not hear this method of the client's.
-pub(crate) fn ignores<M: OwnedMethod>() -> Fault {
+pub fn ignores<M: OwnedMethod>() -> Fault {
     client::<M>(|_, _, _| {})
 }
 
 /// The broker answers this method, and does nothing.
-pub(crate) fn answers<M: OwnedMethod, A: MethodFields>(
+pub fn answers<M: OwnedMethod, A: MethodFields>(
     answer: impl Fn(M) -> A + Send + Sync + Clone + 'static,
 ) -> Fault {
     client::<M>(move |channel, method, out| {
@@ -388,7 +394,7 @@ pub(crate) fn answers<M: OwnedMethod, A: MethodFields>(
 }
 
 /// What is done to what the client says, if it is this method; all else passes.
-pub(crate) fn client<M: OwnedMethod>(
+pub fn client<M: OwnedMethod>(
     act: impl Fn(u16, M, &mut Out) + Send + Sync + Clone + 'static,
 ) -> Fault {
     fault(move || {
@@ -404,7 +410,7 @@ pub(crate) fn client<M: OwnedMethod>(
 }
 
 /// The broker understands something else by the content headers of the client's.
-pub(crate) fn misreads_properties(
+pub fn misreads_properties(
     rewrite: impl Fn(&mut Properties<'static>) + Send + Sync + Clone + 'static,
 ) -> Fault {
     fault(move || {
@@ -424,7 +430,7 @@ pub(crate) fn misreads_properties(
 }
 
 /// Whether this is a method that a content follows, and how long its body is once the header is there.
-pub(crate) fn content_left(frames: &[OwnedFrame]) -> Option<u64> {
+fn content_left(frames: &[OwnedFrame]) -> Option<u64> {
     let method = frames.first()?.method()?;
     if !method.id().carries_content() || matches!(method, Method::BasicPublish(_)) {
         return None;
