@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 
 use amqp_codec::{
-    Limits, LongStr, MethodFields, OwnedMethod, ProtocolHeader, ShortStr, Table, channel, confirm,
+    Limits, LongStr, MethodFields, OwnedMethod, ProtocolHeader, ShortStr, channel, confirm,
     connection, short, table,
 };
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -17,55 +17,6 @@ use crate::wire::{DEADLINE, Wire};
 #[derive(Debug)]
 pub struct RawClient<S = TcpStream> {
     wire: Wire<S>,
-}
-
-/// What a client sends in the handshake. By default it is guest on the default vhost, with all of RabbitMQ's
-/// capabilities for clients. It accepts the server's limits, and turns heartbeats off.
-#[derive(Debug, Clone)]
-pub struct Login {
-    /// The client's properties.
-    pub client_properties: Table<'static>,
-    /// The login mechanism.
-    pub mechanism: ShortStr<'static>,
-    /// The mechanism's response.
-    pub response: LongStr<'static>,
-    /// The virtual host.
-    pub vhost: ShortStr<'static>,
-    /// The answer to connection.tune. `None` accepts the server's channel_max and frame_max, and turns heartbeats off.
-    pub tune_ok: Option<connection::TuneOk>,
-}
-
-impl Default for Login {
-    fn default() -> Self {
-        Self {
-            client_properties: table! {
-                "product" => "raw client",
-                "capabilities" => table! {
-                    "publisher_confirms" => true,
-                    "exchange_exchange_bindings" => true,
-                    "basic.nack" => true,
-                    "consumer_cancel_notify" => true,
-                    "connection.blocked" => true,
-                    "authentication_failure_close" => true,
-                },
-            },
-            mechanism: short!("PLAIN"),
-            response: LongStr::from("\0guest\0guest"),
-            vhost: short!("/"),
-            tune_ok: None,
-        }
-    }
-}
-
-/// What the server sent in the handshake.
-#[derive(Debug, Clone)]
-pub struct Greeted {
-    /// Its properties and login mechanisms.
-    pub start: connection::Start<'static>,
-    /// Its proposal in connection.tune.
-    pub tune: connection::Tune,
-    /// The limits that apply.
-    pub tune_ok: connection::TuneOk,
 }
 
 impl RawClient {
@@ -88,21 +39,8 @@ impl RawClient {
     /// Nobody listens on this address, or the server refuses.
     pub async fn open(address: SocketAddr, vhost: &str) -> Self {
         let mut client = Self::connect(address).await;
-        let vhost = ShortStr::try_from(vhost)
-            .expect("a vhost of at most 255 bytes")
-            .into_owned();
+        client.handshake(vhost).await;
         client
-            .handshake(Login {
-                vhost,
-                ..Login::default()
-            })
-            .await;
-        client
-    }
-
-    /// Ends the connection with a TCP reset.
-    pub fn reset(self) {
-        self.wire.reset();
     }
 }
 
@@ -115,43 +53,44 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RawClient<S> {
         Self { wire }
     }
 
-    /// Returns the stream. Dropping it ends the connection without connection.close.
-    pub fn into_wire(self) -> Wire<S> {
-        self.wire
-    }
-
-    /// Does the whole handshake, up to connection.open-ok.
+    /// Logs in as guest, with all of RabbitMQ's capabilities for clients. Accepts the server's limits, which it
+    /// returns, and turns heartbeats off.
     ///
     /// # Panics
     /// The server refuses, or sends something else.
-    pub async fn handshake(&mut self, login: Login) -> Greeted {
+    pub async fn handshake(&mut self, vhost: &str) -> connection::Tune {
         self.send_protocol(ProtocolHeader::AMQP_0_9_1).await;
-        let start: connection::Start = self.expect(0).await;
+        self.expect::<connection::Start>(0).await;
         let start_ok = connection::StartOk {
-            client_properties: login.client_properties,
-            mechanism: login.mechanism,
-            response: login.response,
+            client_properties: table! {
+                "product" => "raw client",
+                "capabilities" => table! {
+                    "publisher_confirms" => true,
+                    "exchange_exchange_bindings" => true,
+                    "basic.nack" => true,
+                    "consumer_cancel_notify" => true,
+                    "connection.blocked" => true,
+                    "authentication_failure_close" => true,
+                },
+            },
+            mechanism: short!("PLAIN"),
+            response: LongStr::from("\0guest\0guest"),
             locale: short!("en_US"),
         };
-        self.send(0, start_ok).await;
-        let tune: connection::Tune = self.expect(0).await;
-        let tune_ok = login.tune_ok.unwrap_or(connection::TuneOk {
+        let tune: connection::Tune = self.call(0, start_ok).await;
+        let tune_ok = connection::TuneOk {
             channel_max: tune.channel_max,
             frame_max: tune.frame_max,
             heartbeat: 0,
-        });
+        };
         self.send(0, tune_ok).await;
-        self.set_frame_max(tune_ok.frame_max);
+        self.set_frame_max(tune.frame_max);
         let open = connection::Open {
-            virtual_host: login.vhost,
+            virtual_host: ShortStr::try_from(vhost).expect("a vhost of at most 255 bytes"),
             ..Default::default()
         };
         self.call::<connection::OpenOk>(0, open).await;
-        Greeted {
-            start,
-            tune,
-            tune_ok,
-        }
+        tune
     }
 
     /// Sends a method and expects its answer: `call::<queue::DeclareOk>(1, queue::Declare { .. })`.

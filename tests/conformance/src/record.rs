@@ -5,8 +5,9 @@ use std::fmt::Write as _;
 use std::rc::Rc;
 use std::time::Instant;
 
-use amqp_codec::{Limits, Method, OwnedFrame, ProtocolHeader, ShortStr};
-use bytes::{Bytes, BytesMut};
+use amqp_codec::{Method, ProtocolHeader, ShortStr};
+use amqp_wire::frames;
+use bytes::Bytes;
 
 use crate::basics::Usage;
 use crate::ending::{Ended, Ending};
@@ -212,13 +213,6 @@ impl Record {
     pub(crate) fn observed(&self) -> Option<String> {
         self.observed.borrow().clone()
     }
-}
-
-/// The frames that `bytes` begin with, and the rest.
-fn frames(bytes: &Bytes) -> (Vec<OwnedFrame>, BytesMut) {
-    let mut rest = BytesMut::from(&bytes[..]);
-    let next = || OwnedFrame::split_from(&mut rest, &Limits::UNLIMITED).ok()?;
-    (std::iter::from_fn(next).collect(), rest)
 }
 
 #[cfg(test)]

@@ -1,15 +1,15 @@
 //! The transport: bytes out, whole or in pieces, and events in. It knows no dialogue.
 
-use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use amqp_codec::{Limits, OwnedFrame, ProtocolHeader, frame};
-use bytes::{Bytes, BytesMut};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use amqp_codec::{Limits, OwnedFrame};
+use amqp_wire::Framed;
+use bytes::Bytes;
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::event::Event;
 use crate::failure::{Failure, NO_CONNECTION, NOT_READ, REFUSED};
@@ -18,18 +18,11 @@ use crate::record::Record;
 /// A framed connection of which every byte is in the check's hands.
 #[derive(Debug)]
 pub(crate) struct Wire {
-    stream: TcpStream,
-    input: BytesMut,
-    /// Frames of other channels than the one that was asked for, in their order.
-    aside: VecDeque<OwnedFrame>,
-    /// The end of the connection; it is told again to whoever asks again.
-    end: Option<Event>,
-    limits: Limits,
+    framed: Framed<TcpStream>,
     pub(crate) patience: Duration,
     chop: Chop,
     /// How many times something was sent.
     sent: usize,
-    garbled: bool,
     record: Rc<Record>,
     pub(crate) number: usize,
 }
@@ -74,16 +67,13 @@ impl Wire {
             return failed(NO_CONNECTION, error.to_string());
         }
         record.accepted();
+        let mut framed = Framed::new(stream, Limits::UNLIMITED);
+        framed.aside_max = ASIDE;
         Ok(Self {
-            stream,
-            input: BytesMut::new(),
-            aside: VecDeque::new(),
-            end: None,
-            limits: Limits::UNLIMITED,
+            framed,
             patience,
             chop,
             sent: 0,
-            garbled: false,
             record,
             number,
         })
@@ -91,7 +81,7 @@ impl Wire {
 
     /// What holds from now on for body frames that come, in bytes: a larger one is [`Event::Malformed`].
     pub(crate) fn set_frame_max(&mut self, frame_max: u32) {
-        self.limits.frame_max = if frame_max == 0 { u32::MAX } else { frame_max };
+        self.framed.limits.frame_max = if frame_max == 0 { u32::MAX } else { frame_max };
     }
 
     /// Sends any bytes. That the other side is gone is no failure here; it is the next event.
@@ -110,15 +100,15 @@ impl Wire {
             false => (&bytes[..], None),
         };
         let write = async {
-            self.stream.write_all(first).await?;
+            self.framed.stream.write_all(first).await?;
             for piece in rest.into_iter().flatten() {
                 match self.sent <= PAUSED {
                     true => tokio::time::sleep(PAUSE).await,
                     false => tokio::task::yield_now().await,
                 }
-                self.stream.write_all(piece).await?;
+                self.framed.stream.write_all(piece).await?;
             }
-            self.stream.flush().await
+            self.framed.stream.flush().await
         };
         match timeout(self.patience, write).await {
             Ok(Ok(())) => Ok(()),
@@ -141,106 +131,49 @@ impl Wire {
     pub(crate) async fn half_close(&mut self) {
         self.record.note(self.number, "end of the stream sent");
         // It is no failure that the other side is gone already.
-        let _ = self.stream.shutdown().await;
+        let _ = self.framed.stream.shutdown().await;
     }
 
     /// Ends the connection with a TCP reset.
     pub(crate) fn reset(self) {
         self.record.note(self.number, "reset");
         // Where the system refuses, it is an ordinary end.
-        let _ = self.stream.set_zero_linger();
+        let _ = self.framed.stream.set_zero_linger();
     }
 
     /// The next thing that comes, whatever it is, or [`Event::Silence`] when nothing does for this long.
     pub(crate) async fn next_within(&mut self, patience: Duration) -> Event {
-        match self.aside.pop_front() {
-            Some(frame) => Event::Frame(frame),
-            None => self.read_within(patience).await,
-        }
+        let heard =
+            |event: &_, unparsed: &_| self.record.received(self.number, &told(event, unparsed));
+        let event = self.framed.next_within(patience, heard).await;
+        told(&event, self.framed.unparsed())
     }
 
     /// The next thing that `wanted` likes; heartbeats are left out, other frames wait for their turn.
     pub(crate) async fn next_where(&mut self, wanted: impl Fn(&OwnedFrame) -> bool) -> Event {
-        if let Some(at) = self.aside.iter().position(&wanted)
-            && let Some(frame) = self.aside.remove(at)
-        {
-            return Event::Frame(frame);
-        }
-        let deadline = Instant::now() + self.patience;
-        let before = self.aside.len();
-        loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let event = match self.read_within(left).await {
-                // What has arrived is read after the deadline too, but not a broker that sends heartbeats for ever.
-                Event::Frame(frame) if frame.kind == frame::HEARTBEAT && left.is_zero() => {
-                    Event::Silence(self.patience)
-                }
-                event => event,
-            };
-            match event {
-                Event::Frame(frame) if frame.kind == frame::HEARTBEAT => {}
-                // Where too many wait already, the next one is told whether it is wanted or not.
-                Event::Frame(frame) if !wanted(&frame) && self.aside.len() < ASIDE => {
-                    self.aside.push_back(frame);
-                }
-                Event::Silence(_) => {
-                    return match self.aside.get(before) {
-                        Some(frame) => Event::Elsewhere(frame.clone()),
-                        None => Event::Silence(self.patience),
-                    };
-                }
-                event => return event,
-            }
+        let before = self.framed.aside().len();
+        let heard =
+            |event: &_, unparsed: &_| self.record.received(self.number, &told(event, unparsed));
+        let event = self.framed.next_where(self.patience, wanted, heard).await;
+        match (&event, self.framed.aside().get(before)) {
+            (amqp_wire::Event::Silence(_), Some(frame)) => Event::Elsewhere(frame.clone()),
+            _ => told(&event, self.framed.unparsed()),
         }
     }
+}
 
-    async fn read_within(&mut self, patience: Duration) -> Event {
-        if let Some(end) = &self.end {
-            return end.clone();
+/// The event as a check sees it.
+fn told(event: &amqp_wire::Event, unparsed: &[u8]) -> Event {
+    match event.clone() {
+        amqp_wire::Event::Frame(frame) => Event::Frame(frame),
+        amqp_wire::Event::Protocol(header) => Event::Protocol(header),
+        amqp_wire::Event::Malformed(error) => {
+            let start = &unparsed[..unparsed.len().min(64)];
+            Event::Malformed(error, Bytes::copy_from_slice(start))
         }
-        let event = match timeout(patience, self.read()).await {
-            Ok(event) => event,
-            Err(_) => Event::Silence(patience),
-        };
-        self.record.received(self.number, &event);
-        if event.is_end() {
-            self.end = Some(event.clone());
-        }
-        event
-    }
-
-    /// Cancel-safe: what was read stays in `input`.
-    async fn read(&mut self) -> Event {
-        loop {
-            if let Some(event) = self.parse() {
-                return event;
-            }
-            match self.stream.read_buf(&mut self.input).await {
-                Ok(0) => return Event::End,
-                Ok(_) => {}
-                Err(error) => return Event::Reset(error.kind()),
-            }
-        }
-    }
-
-    fn parse(&mut self) -> Option<Event> {
-        if self.garbled {
-            self.input.clear();
-            return None;
-        }
-        if !self.input.is_empty() && ProtocolHeader::is_prefix(&self.input) {
-            let header = ProtocolHeader::parse(&self.input)?;
-            let _ = self.input.split_to(8);
-            return Some(Event::Protocol(header));
-        }
-        match OwnedFrame::split_from(&mut self.input, &self.limits) {
-            Ok(frame) => frame.map(Event::Frame),
-            Err(error) => {
-                self.garbled = true;
-                let start = &self.input[..self.input.len().min(64)];
-                Some(Event::Malformed(error, Bytes::copy_from_slice(start)))
-            }
-        }
+        amqp_wire::Event::Eof => Event::End,
+        amqp_wire::Event::Reset(kind) => Event::Reset(kind),
+        amqp_wire::Event::Silence(patience) => Event::Silence(patience),
     }
 }
 

@@ -4,41 +4,47 @@
 //! what is received as an [`Event`]. Its methods `expect_*` have a deadline. If they fail, the message has the
 //! transcript, and the line of the test.
 
-mod event;
 mod expect;
 mod transcript;
 
-use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
 use amqp_codec::basic::Properties;
-use amqp_codec::{Limits, MethodFields, OwnedFrame, ProtocolHeader, RawFrame, content, frame};
-use bytes::{Bytes, BytesMut};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use amqp_codec::{Limits, MethodFields, ProtocolHeader, RawFrame, content, frame};
+use amqp_wire::Framed;
+use bytes::Bytes;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-pub use event::{Content, Event};
+pub use amqp_wire::Event;
 pub use transcript::{Direction, Transcript};
 
 /// The default deadline of a wait. It only ends tests that hang: a busy machine can take seconds for what an idle one
 /// does at once.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
+/// A method with its content.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Content<M> {
+    /// The channel.
+    pub channel: u16,
+    /// The method before the content.
+    pub method: M,
+    /// The properties.
+    pub properties: Properties<'static>,
+    /// The complete body.
+    pub body: Bytes,
+}
+
 /// A framed connection.
 #[derive(Debug)]
 pub struct Wire<S> {
-    stream: S,
-    input: BytesMut,
-    /// Frames of other channels, which are returned later, in their order.
-    aside: VecDeque<OwnedFrame>,
-    limits: Limits,
+    framed: Framed<S>,
     /// Whether the other side must keep to frame_max in methods and headers too. Clients must; brokers do not.
     strict: bool,
     deadline: Duration,
-    /// The other side sent bytes that are not a frame. What follows cannot be split into frames.
-    garbled: bool,
     transcript: Transcript,
 }
 
@@ -47,13 +53,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     /// `strict` wire applies it to methods and content headers too, not only to bodies.
     pub fn new(stream: S, strict: bool) -> Self {
         let mut wire = Self {
-            stream,
-            input: BytesMut::new(),
-            aside: VecDeque::new(),
-            limits: Limits::default(),
+            framed: Framed::new(stream, Limits::default()),
             strict,
             deadline: DEADLINE,
-            garbled: false,
             transcript: Transcript::new(),
         };
         wire.set_frame_max(frame::FRAME_MIN_SIZE);
@@ -62,15 +64,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
 
     /// Sets the largest frame for both directions, in bytes. If a larger one is received, that is [`Event::Malformed`].
     pub fn set_frame_max(&mut self, frame_max: u32) {
-        self.limits.frame_max = frame_max;
+        self.framed.limits.frame_max = frame_max;
         if self.strict {
-            self.limits.method_frame_max = frame_max;
+            self.framed.limits.method_frame_max = frame_max;
         }
     }
 
     /// The largest frame for both directions, in bytes.
     pub fn frame_max(&self) -> u32 {
-        self.limits.frame_max
+        self.framed.limits.frame_max
     }
 
     /// Sets the deadline of later waits. Default: [`DEADLINE`].
@@ -96,8 +98,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         let bytes = bytes.into();
         self.transcript.sent(bytes.clone());
         let write = async {
-            self.stream.write_all(&bytes).await?;
-            self.stream.flush().await
+            self.framed.stream.write_all(&bytes).await?;
+            self.framed.stream.flush().await
         };
         match timeout(self.deadline, write).await {
             Ok(Ok(())) => {}
@@ -177,69 +179,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
 
     /// The next event, or [`Event::Silence`] if nothing is received for this long.
     pub async fn next_within(&mut self, patience: Duration) -> Event {
-        if let Some(frame) = self.aside.pop_front() {
-            return Event::Frame(frame);
-        }
-        self.read_within(patience).await
+        let heard = |event: &Event, _: &[u8]| self.transcript.received(event.clone());
+        self.framed.next_within(patience, heard).await
     }
 
     /// The next event on this channel, without heartbeats. Frames of other channels are returned later. The end of the
     /// connection and other events without a channel are returned for every channel.
     pub async fn next_on(&mut self, channel: u16) -> Event {
-        if let Some(at) = self.aside.iter().position(|frame| frame.channel == channel) {
-            return Event::Frame(self.aside.remove(at).expect("the position was just found"));
-        }
-        let deadline = tokio::time::Instant::now() + self.deadline;
-        loop {
-            let left = deadline.saturating_duration_since(tokio::time::Instant::now());
-            match self.read_within(left).await {
-                Event::Frame(frame) if frame.kind == frame::HEARTBEAT => {}
-                Event::Frame(frame) if frame.channel != channel => self.aside.push_back(frame),
-                event => return event,
-            }
-        }
-    }
-
-    async fn read_within(&mut self, patience: Duration) -> Event {
-        let event = match timeout(patience, self.read()).await {
-            Ok(event) => event,
-            Err(_) => Event::Silence(patience),
-        };
-        self.transcript.received(event.clone());
-        event
-    }
-
-    /// Cancel-safe: bytes that were read stay in `input`.
-    async fn read(&mut self) -> Event {
-        loop {
-            if let Some(event) = self.parse() {
-                return event;
-            }
-            match self.stream.read_buf(&mut self.input).await {
-                Ok(0) => return Event::Eof,
-                Ok(_) => {}
-                Err(error) => return Event::Reset(error.kind()),
-            }
-        }
-    }
-
-    fn parse(&mut self) -> Option<Event> {
-        if self.garbled {
-            self.input.clear();
-            return None;
-        }
-        if !self.input.is_empty() && ProtocolHeader::is_prefix(&self.input) {
-            let header = ProtocolHeader::parse(&self.input)?;
-            let _ = self.input.split_to(8);
-            return Some(Event::Protocol(header));
-        }
-        match OwnedFrame::split_from(&mut self.input, &self.limits) {
-            Ok(frame) => frame.map(Event::Frame),
-            Err(error) => {
-                self.garbled = true;
-                Some(Event::Malformed(error))
-            }
-        }
+        let heard = |event: &Event, _: &[u8]| self.transcript.received(event.clone());
+        self.framed
+            .next_where(self.deadline, |frame| frame.channel == channel, heard)
+            .await
     }
 
     /// Ends the stream to the other side, and continues to read.
@@ -248,7 +198,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     /// The connection has already ended.
     pub async fn half_close(&mut self) -> io::Result<()> {
         self.transcript.note("end of the stream sent".to_owned());
-        self.stream.shutdown().await
+        self.framed.stream.shutdown().await
     }
 }
 
@@ -258,13 +208,14 @@ impl Wire<TcpStream> {
     /// # Panics
     /// The system refuses the socket option.
     pub fn reset(self) {
-        self.stream
+        self.framed
+            .stream
             .set_zero_linger()
             .expect("a socket takes the option");
     }
 
     /// The stream itself.
     pub fn stream(&self) -> &TcpStream {
-        &self.stream
+        &self.framed.stream
     }
 }

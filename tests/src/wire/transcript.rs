@@ -2,10 +2,9 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use amqp_codec::{Limits, OwnedFrame, ProtocolHeader};
-use bytes::{Bytes, BytesMut};
-
-use super::event::Event;
+use amqp_codec::{OwnedFrame, ProtocolHeader};
+use amqp_wire::{Event, frames};
+use bytes::Bytes;
 
 /// What a connection has sent and received: the last thousand entries.
 #[derive(Debug)]
@@ -132,11 +131,4 @@ impl fmt::Display for Transcript {
             .iter()
             .try_for_each(|line| writeln!(f, "{line}"))
     }
-}
-
-/// Splits `bytes` into complete frames and the rest.
-fn frames(bytes: &Bytes) -> (Vec<OwnedFrame>, BytesMut) {
-    let mut rest = BytesMut::from(&bytes[..]);
-    let next = || OwnedFrame::split_from(&mut rest, &Limits::UNLIMITED).ok()?;
-    (std::iter::from_fn(next).collect(), rest)
 }

@@ -137,10 +137,7 @@ async fn configuration_and_plugins_reach_the_node() {
         .start()
         .await;
     let mut client = RawClient::connect(broker.address()).await;
-    assert_eq!(
-        client.handshake(Default::default()).await.tune.channel_max,
-        7
-    );
+    assert_eq!(client.handshake("/").await.channel_max, 7);
     assert_eq!(
         broker
             .eval("lists:member(rabbitmq_event_exchange, rabbit_plugins:active())")

@@ -5,8 +5,8 @@ use std::time::Duration;
 use amqp_codec::{
     DecodeErrorKind, RawFrame, ReplyCode, basic, channel, connection, frame, queue, short, table,
 };
+use amqp_tests::RawClient;
 use amqp_tests::peer::{Greeting, Peer};
-use amqp_tests::raw::{Login, RawClient};
 use amqp_tests::wire::{Direction, Event};
 
 /// Runs both sides at the same time.
@@ -75,11 +75,7 @@ async fn waits_take_virtual_time_in_memory() {
     let began = std::time::Instant::now();
     let (mut peer, stream) = Peer::in_memory(64 * 1024);
     let mut client = RawClient::new(stream);
-    both(
-        peer.handshake(Greeting::default()),
-        client.handshake(Login::default()),
-    )
-    .await;
+    both(peer.handshake(Greeting::default()), client.handshake("/")).await;
     let virtually = tokio::time::Instant::now();
     peer.expect_silence(Duration::from_secs(3600)).await;
     assert_eq!(virtually.elapsed().as_secs(), 3600);
@@ -159,7 +155,7 @@ async fn client_that_breaks_frame_max_is_found_out() {
             tune,
             ..Default::default()
         }),
-        client.handshake(Login::default()),
+        client.handshake("/"),
     )
     .await;
     let payload = vec![0; 4993];

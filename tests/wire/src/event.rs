@@ -2,9 +2,7 @@ use std::fmt;
 use std::io;
 use std::time::Duration;
 
-use amqp_codec::basic::Properties;
 use amqp_codec::{DecodeError, Frame, Limits, Method, OwnedFrame, ProtocolHeader};
-use bytes::Bytes;
 
 /// What was received.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,17 +79,4 @@ fn write_frame(frame: &OwnedFrame, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             frame.payload.len()
         ),
     }
-}
-
-/// A method with its content.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Content<M> {
-    /// The channel.
-    pub channel: u16,
-    /// The method before the content.
-    pub method: M,
-    /// The properties.
-    pub properties: Properties<'static>,
-    /// The complete body.
-    pub body: Bytes,
 }
