@@ -17,10 +17,11 @@ use crate::api::{self, ConfirmChannel, Consume, Consumer, DIRECT_REPLY_TO, owned
 use crate::client::observe::trace::PublishRecord;
 use crate::client::publish::failure::{FailureReason, NotSentReason, needs_new_channel};
 use crate::client::publish::prepare::Defaults;
+use crate::client::session::backoff::{Backoff, pause};
 use crate::client::session::lazy::{Opened, Slot};
 use crate::client::session::pool::{Pool, Seat};
 use crate::client::session::shared::{Handle, Route, Shared};
-use crate::error::{Chain, Closed, Error, OneLine, Operation, short_text};
+use crate::error::{Chain, Closed, Error, OneLine, Operation, UsageError, short_text};
 use crate::message::{MAX_TTL, Message, Publication};
 use crate::outcome::{Outcome, UnknownReason};
 
@@ -144,6 +145,7 @@ impl Requester {
         record: &mut PublishRecord<'_>,
     ) -> Result<api::Delivery, RequestFailure> {
         let until = record.began() + self.deadline;
+        let mut backoff = Backoff::quick();
         loop {
             let channel = timeout_at(until, self.channel_for(request)).await;
             let operation = Operation::Reply(MethodId::CHANNEL_OPEN);
@@ -161,6 +163,12 @@ impl Requester {
                 Ok(reply) => return Ok(reply),
                 Err(AskError::Failed(failure)) => return Err(failure),
                 Err(AskError::NotSent) => self.request_channel.discard(&channel),
+            }
+            let error = channel.why_unusable();
+            drop(channel);
+            // The broker may end each new channel as soon as it is open.
+            if !pause(backoff.next(), until).await {
+                return Err(not_sent(self.client.why_no_channel(error)));
             }
         }
     }
@@ -220,6 +228,13 @@ impl RequestChannel {
             waiting,
             _reader: reader,
         })
+    }
+
+    fn why_unusable(&self) -> Error {
+        match self.channel.close_reason() {
+            Some(closed) => UsageError::ChannelClosed(closed).into(),
+            None => Error::other("the consumer of the replies has ended"),
+        }
     }
 
     /// Sends a request, and waits for the reply.
