@@ -8,7 +8,8 @@ use slab::Slab;
 use crate::driver::event::Event;
 use crate::driver::later::{Later, Wakeup};
 
-/// The most recent events of a connection, and the subscribers that read them.
+/// The most recent events of a connection, and the subscribers that read them. A new event drops those that all
+/// subscribers have read.
 pub(in crate::driver) struct Events {
     events: VecDeque<Event>,
     /// The sequence number of the first event in `events`.
@@ -54,7 +55,8 @@ impl Events {
         if self.watchers.is_empty() {
             return;
         }
-        if self.events.len() == self.capacity {
+        let needed = self.watchers.iter().map(|(_, it)| it.next).min();
+        while Some(self.first) < needed || self.events.len() == self.capacity {
             self.events.pop_front();
             self.first += 1;
         }
