@@ -68,6 +68,38 @@ impl Backoff {
     }
 }
 
+/// Limits the connections that all users of the spare connection lose together. Their own delays do not, because there
+/// may be any number of users.
+pub(in crate::client) struct Losses {
+    /// When all losses so far are forgotten.
+    forgotten_at: Instant,
+}
+
+impl Losses {
+    /// The time in which one loss is forgotten.
+    const EACH: Duration = Duration::from_secs(2);
+    /// This many losses cause no delay, so that the culprits among many suspects are found quickly.
+    const FREE: u32 = 32;
+
+    pub(in crate::client) fn new() -> Self {
+        Losses {
+            forgotten_at: Instant::now(),
+        }
+    }
+
+    pub(in crate::client) fn count(&mut self) {
+        self.forgotten_at = self.forgotten_at.max(Instant::now()) + Self::EACH;
+    }
+
+    /// Waits until another connection may be lost.
+    pub(in crate::client) async fn wait(&self) {
+        let left = self.forgotten_at.saturating_duration_since(Instant::now());
+        if let Some(delay) = left.checked_sub(Self::EACH * Self::FREE) {
+            tokio::time::sleep(delay).await;
+        }
+    }
+}
+
 /// Sleeps for `delay`, but not beyond `until`. Returns whether `until` is still in the future.
 pub(in crate::client) async fn pause(delay: Duration, until: Instant) -> bool {
     tokio::time::sleep_until((Instant::now() + delay).min(until)).await;

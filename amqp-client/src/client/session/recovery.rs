@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::backoff::Backoff;
+use super::backoff::{Backoff, Losses};
 use super::links::Session;
 use super::mistakes::{Failure, is_mistake};
 use super::pool::Pool;
@@ -84,6 +84,7 @@ fn new_session(shared: &Shared, number: u64, link: &Link) -> Arc<Session> {
 async fn recover(shared: &Shared, mut first: Option<(Link, Arc<Session>)>) {
     let options = &shared.options;
     let mut backoff = options.connect_backoff();
+    let mut losses = Losses::new();
     for number in 1.. {
         let (link, session) = match first.take() {
             Some(first) => first,
@@ -105,7 +106,7 @@ async fn recover(shared: &Shared, mut first: Option<(Link, Arc<Session>)>) {
             _ = run => {}
             never = become_ready(shared, &session) => match never {},
             never = upkeep::keep_second(shared, &session, &link.connect) => match never {},
-            never = upkeep::keep_spare(shared, &session, &link.connect) => match never {},
+            never = upkeep::keep_spare(shared, &session, &link.connect, &mut losses) => match never {},
         }
         let closed = link.connection.closed().await;
         shared.suspects.accuse(&closed);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use super::backoff::Losses;
 use super::errors::{Verdict, missed_exchange};
 use super::links::{Phase, Session, Side};
 use super::mistakes::{Failure, is_mistake};
@@ -108,10 +109,12 @@ pub(super) async fn keep_spare(
     shared: &Shared,
     session: &Session,
     connect: &ConnectOptions,
+    losses: &mut Losses,
 ) -> Infallible {
     let mut backoff = shared.options.connect_backoff();
     loop {
         session.spare.wanted().await;
+        losses.wait().await;
         if let Some((pool, expires)) =
             open(shared, session, &session.spare, connect, backoff.next()).await
         {
@@ -124,7 +127,7 @@ pub(super) async fn keep_spare(
             };
             tokio::select! {
                 biased;
-                () = tend(shared, session, &pool, expires) => {}
+                () = tend(shared, session, &pool, expires) => losses.count(),
                 () = unused => {}
             }
             // This connection is there to be lost. Those who use it have their own backoff.

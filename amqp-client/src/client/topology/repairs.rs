@@ -1,16 +1,24 @@
 //! The recorded items that the broker may lack, and when each is tried again.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::key::Key;
 use crate::client::session::backoff::Backoff;
 
+/// The least time between two retries that cost a connection, however many items wait for one.
+const COSTLY_GAP: Duration = Duration::from_secs(2);
+
 #[derive(Default)]
 pub(super) struct Repairs {
     items: BTreeMap<Key, Repair>,
     due: BTreeSet<(Instant, Key)>,
+    /// The timers of the items that may cost a connection.
+    costly_due: BTreeSet<(Instant, Key)>,
+    /// None of those is due before this time.
+    next_costly: Option<Instant>,
 }
 
 /// Lives until the item is declared, across connections.
@@ -95,17 +103,30 @@ impl Repairs {
 
     pub(super) fn remove(&mut self, key: &Key) {
         self.set_timer(key, None);
-        self.items.remove(key);
+        if self.items.remove(key).is_some_and(|it| it.is_costly) {
+            // The broker may have recovered, so the next item need not wait.
+            self.next_costly = None;
+        }
     }
 
     pub(super) fn next_due(&self) -> Option<Instant> {
-        self.due.first().map(|(at, _)| *at)
+        self.first_due().map(|(at, _)| at)
     }
 
     pub(super) fn take_due(&mut self, now: Instant) -> Option<Key> {
-        let (_, key) = self.due.first().filter(|(at, _)| *at <= now)?.clone();
+        let key = self.first_due().filter(|(at, _)| *at <= now)?.1.clone();
+        if self.get(&key).is_some_and(|it| it.is_costly) {
+            self.next_costly = Some(now + COSTLY_GAP);
+        }
         self.set_timer(&key, None);
         Some(key)
+    }
+
+    fn first_due(&self) -> Option<(Instant, &Key)> {
+        let costly = self.costly_due.first();
+        let costly = costly.map(|(at, key)| (self.next_costly.map_or(*at, |it| it.max(*at)), key));
+        let other = self.due.first().map(|(at, key)| (*at, key));
+        costly.into_iter().chain(other).min()
     }
 
     fn entry(&mut self, key: &Key) -> &mut Repair {
@@ -126,8 +147,38 @@ impl Repairs {
             return;
         };
         if let Some(old) = std::mem::replace(&mut repair.retry_at, at) {
-            self.due.remove(&(old, key.clone()));
+            let timer = (old, key.clone());
+            self.due.remove(&timer);
+            self.costly_due.remove(&timer);
         }
-        self.due.extend(at.map(|at| (at, key.clone())));
+        let timers = match repair.is_costly {
+            true => &mut self.costly_due,
+            false => &mut self.due,
+        };
+        timers.extend(at.map(|at| (at, key.clone())));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn costly_items_take_turns_until_one_succeeds() {
+        let (mut repairs, began) = (Repairs::default(), Instant::now());
+        for name in ["a", "b", "c", "cheap"] {
+            let key = Key::Queue(name.try_into().unwrap());
+            repairs.entry(&key).is_costly = name != "cheap";
+            repairs.failed(&key, Retry::Slowly, began);
+        }
+        let now = began + Duration::from_secs(60);
+        let taken = std::iter::from_fn(|| repairs.take_due(now));
+        assert_eq!(taken.count(), 2, "the cheap item and one other");
+        let now = now + COSTLY_GAP;
+        assert_eq!(repairs.next_due(), Some(now));
+        let second = repairs.take_due(now).unwrap();
+        assert_eq!(repairs.take_due(now), None);
+        repairs.remove(&second);
+        assert!(repairs.take_due(now).is_some());
     }
 }
