@@ -8,6 +8,7 @@
 
 mod case;
 mod cases;
+mod client;
 mod handshake;
 mod limits;
 mod memory;
@@ -47,6 +48,9 @@ fn main() {
     }
     for play in limits::all() {
         trials.push(trial(play.name, true, || play::run(play)));
+    }
+    for row in client::rows::all() {
+        trials.push(trial(row.name, true, || client::run(row)));
     }
     for play in sockets::all() {
         trials.push(trial(play.name, false, || play::run(play)));

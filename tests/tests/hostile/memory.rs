@@ -5,6 +5,11 @@ use peak_alloc::PeakAlloc;
 #[global_allocator]
 static ALLOCATOR: PeakAlloc = PeakAlloc;
 
+/// The bytes on the heap.
+pub(crate) fn in_use() -> usize {
+    ALLOCATOR.current_usage()
+}
+
 /// The allocator's counts since the start of the case.
 pub(crate) struct Memory {
     before: usize,
