@@ -112,6 +112,10 @@ impl Owner {
             if let Some(Interruption::Cancelled) = interruption {
                 self.bookmark.cancelled();
             }
+            let may_be_replaced: bool = matches!(
+                interruption,
+                Some(Interruption::Cancelled | Interruption::Channel(_))
+            );
             if let Some(interruption) = interruption {
                 self.feed.interrupt(interruption);
             }
@@ -127,6 +131,12 @@ impl Owner {
                 Ok(source) => source,
                 Err(error) => return error,
             };
+            // If somebody else has declared the queue again, it lacks this client's bindings.
+            if may_be_replaced {
+                self.shared
+                    .topology
+                    .check(&Key::Queue(self.feed.queue().clone()));
+            }
         }
     }
 
