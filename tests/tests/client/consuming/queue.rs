@@ -96,7 +96,10 @@ impl Queue {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let name = format!("numbers-{}", NEXT.fetch_add(1, Ordering::Relaxed));
         let declare = arguments(QueueDeclare::new(&name).durable().queue_type(kind));
-        let connection = Connection::open(format!("amqp://{address}")).await.unwrap();
+        // A node that many tests share can be slow to greet.
+        let options = ConnectOptions::try_from(format!("amqp://{address}")).unwrap();
+        let options = options.handshake_deadline(std::time::Duration::from_secs(60));
+        let connection = Connection::open(options).await.unwrap();
         let operator = connection.open_channel().await.unwrap();
         let operator = operator.confirm_select().await.unwrap();
         operator.queue_declare(declare.clone()).await.unwrap();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use amqp_client::Message;
+use amqp_client::{Message, Topology};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
@@ -53,6 +53,13 @@ pub(super) async fn recovers(user: &mut User) {
             let (id, message) = stage.message(Some(number), "", 0);
             let _ = client.publisher().publish("", &queue.name, message).await;
             stage.tell(id, Told::Unknown);
+        }
+    }
+    for (number, queue) in stage.plan.queues.iter().enumerate() {
+        // Nor does it learn that another service has brought the queue back, and has ended before the bindings.
+        let was_deleted = stage.ledger().queue(number).deleted_at.is_some();
+        if was_deleted && lasting_readers(user, number) == 0 && stage.plan.services.len() > 1 {
+            let _ = client.declare(queue.add_to(Topology::new())).await;
         }
     }
     eventually(user, || {

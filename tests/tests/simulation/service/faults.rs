@@ -91,7 +91,8 @@ pub(super) async fn one(stage: Arc<Stage>, mut random: Random) {
         }
         (9, _) => {
             let publishes = broker.on_publish(None);
-            let fault = match random.index(4) {
+            let how = random.index(4);
+            let fault = match how {
                 0 => publishes.nack(),
                 // Nothing would tell a transaction of the loss.
                 1 if !stage
@@ -109,6 +110,13 @@ pub(super) async fn one(stage: Arc<Stage>, mut random: Random) {
             let fault = fault.fraction(random.pick(&[0.2, 1.0]));
             lasts("bad confirms", 0).await;
             fault.release();
+            if how == 1 {
+                // A worker or server waits for a lost confirm until the default deadline.
+                stage
+                    .ledger()
+                    .faults
+                    .push(stage.now()..=stage.now() + 30_000);
+            }
         }
         (10, _) => expire_token(&stage),
         (11, _) => {

@@ -150,19 +150,15 @@ async fn handle(desk: Arc<Desk>, delivery: Arc<Delivery>) -> Result<(), HandlerE
     };
     sleep(random.millis(longest)).await;
     let can_refuse = planned.kind != Kind::Stream;
-    let fail = || stage.ledger().messages[id].has_failed_in_worker = true;
-    let error = || HandlerError::from(std::io::Error::other("as planned"));
     match trouble {
         0 => return Err(HandlerError::permanent("as planned")),
-        1 => fail(),
-        2..5 if attempt == 1 => fail(),
+        1 => {}
+        2..5 if attempt == 1 => {}
         5 if attempt == 1 => {
-            fail();
             stage.saw("handler panics");
             std::panic::resume_unwind(Box::new("as planned"));
         }
         6 if attempt == 1 => {
-            fail();
             stage.saw("handler takes too long");
             std::future::pending::<()>().await;
         }
@@ -178,7 +174,7 @@ async fn handle(desk: Arc<Desk>, delivery: Arc<Delivery>) -> Result<(), HandlerE
             return Ok(());
         }
     }
-    Err(error())
+    Err(std::io::Error::other("as planned").into())
 }
 
 impl Desk {

@@ -43,7 +43,6 @@ pub(super) struct Entry {
     pub(super) told: Told,
     /// The reader of each delivery that was handled for good.
     pub(super) handled: Vec<u64>,
-    pub(super) has_failed_in_worker: bool,
     /// When a fault would make another copy: from a publish to its outcome, and around an ack.
     pub(super) exposed: Vec<Span>,
     /// The queues that have it at the end, once for each copy.
@@ -148,10 +147,6 @@ impl Ledger {
                     (
                         entry.told == Told::Committed && queue.kind == Kind::Quorum && can_refuse,
                         "dropped by a commit",
-                    ),
-                    (
-                        entry.has_failed_in_worker && can_refuse,
-                        "dropped as a dead letter",
                     ),
                 ];
                 match rule.iter().find(|(applies, _)| *applies) {

@@ -184,8 +184,17 @@ impl Running {
     pub(super) async fn close(&mut self) {
         let client = self.user.client.clone();
         self.user.service.closing.set();
+        let began = self.user.stage.now();
         // A close that is dropped can be called again.
         while self.user.risk("close", 2, client.close()).await.is_none() {}
+        if Duration::from_millis(self.user.stage.now() - began) >= self.user.stage.plan.deadline {
+            // Handlers that are still running have lost their deliveries.
+            self.user
+                .stage
+                .ledger()
+                .faults
+                .push(began..=self.user.stage.now());
+        }
     }
 }
 

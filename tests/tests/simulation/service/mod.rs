@@ -29,7 +29,6 @@ pub(crate) use self::faults::SECRETS;
 use self::faults::Secret;
 use self::plan::{DEAD, MESSAGE_MAX, Plan};
 use self::stage::{Flag, Stage, id_of};
-use self::user::User;
 use crate::journal::{Journal, Report};
 use crate::random::Random;
 use crate::runner;
@@ -127,35 +126,58 @@ async fn run(journal: Arc<Journal>, secret: Option<Secret>) {
     if let Some(Secret::Late(strike)) = secret {
         strike(&stage.broker);
     }
-    // The news of the last fault reaches the client.
-    sleep(Duration::from_secs(1)).await;
+    // The last fault runs out, and its news reach the client.
+    let ends: Vec<u64> = stage.ledger().faults.iter().map(|it| *it.end()).collect();
+    let last = ends
+        .into_iter()
+        .filter(|end| *end < u64::MAX)
+        .fold(stage.now(), u64::max);
+    sleep(Duration::from_millis(last - stage.now() + 1000)).await;
     aftermath::recovers(&mut first.user).await;
     aftermath::counts_truly(&first.user).await;
     first.stop().await;
     aftermath::goes_idle(&first.user).await;
-    look_into_queues(&first.user);
+    let names = (0..stage.plan.queues.len()).map(|number| first.user.name_of(number));
+    let names: Vec<String> = names.collect();
+    // An exclusive queue goes with its connection.
+    take_messages(&stage, &names);
     first.close().await;
+    drop(first);
+    // A retry that its queue has refused shows nowhere until there is room.
+    loop {
+        sleep(Duration::from_secs(2)).await;
+        if take_messages(&stage, &names) == 0 {
+            break;
+        }
+    }
     stage.ledger().judge(&stage.plan, &stage);
 }
 
-/// Enters the messages that the broker still has into the ledger.
-fn look_into_queues(user: &User) {
-    let stage = &user.stage;
-    let queues = (0..stage.plan.queues.len()).map(|number| user.name_of(number));
+/// Moves the messages that the broker still has into the ledger. Returns their number.
+fn take_messages(stage: &Stage, queues: &[String]) -> usize {
     let places = ["", ".retry", ".retry.1", ".retry.2", ".parked"];
-    let names = queues.flat_map(|queue| places.map(|place| format!("{queue}{place}")));
+    let names = queues
+        .iter()
+        .flat_map(|queue| places.map(|place| format!("{queue}{place}")));
+    let mut count = 0;
     for name in names.chain([DEAD.to_owned()]) {
-        for message in stage.broker.queue(&name).messages() {
-            stage.saw(if name == DEAD {
-                "dead letter"
-            } else if name.ends_with("parked") {
-                "parked"
-            } else {
-                "queued"
+        let queue = stage.broker.queue(&name);
+        for message in queue.messages() {
+            stage.saw(match name.as_str() {
+                DEAD => "dead letter",
+                name if name.ends_with(".parked") => "parked",
+                _ => "queued",
             });
             stage.ledger().messages[id_of(message.body())]
                 .found_in
                 .push(name.clone());
+            count += 1;
+        }
+        let is_stream = |it: &plan::Queue| it.name == name && it.kind == plan::Kind::Stream;
+        match stage.plan.queues.iter().any(is_stream) {
+            true => drop(queue.delete()),
+            false => drop(queue.purge()),
         }
     }
+    count
 }

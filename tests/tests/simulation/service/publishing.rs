@@ -241,7 +241,7 @@ pub(super) async fn request(user: &mut User, size: usize) -> bool {
         .await;
     let answered = match &reply {
         Some(Ok(reply)) => Some(id_of(reply.body())),
-        Some(Err(RequestFailure::Failed(text))) => Some(id_of(text.as_bytes())),
+        Some(Err(RequestFailure::Failed(text))) if text.len() == 6 => Some(id_of(text.as_bytes())),
         Some(Err(RequestFailure::NotPublished(
             FailureReason::Unroutable { .. } | FailureReason::NotSent(_),
         ))) => {

@@ -114,7 +114,6 @@ impl Stage {
             began: self.now(),
             told: Told::Unknown,
             handled: Vec::new(),
-            has_failed_in_worker: false,
             exposed: vec![self.now()..=u64::MAX],
             found_in: Vec::new(),
         });

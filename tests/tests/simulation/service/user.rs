@@ -163,7 +163,10 @@ impl User {
             self.stage
                 .fault(format_args!("{what} fails without a fault: {error:?}"));
         } else if self.stage.is_recorded() {
-            self.stage.note(format_args!("{what} fails: {error:?}"));
+            // Ids come from the operating system, and differ in a replay.
+            let error = format!("{error:?}");
+            let error = error.split("message_id").next().unwrap();
+            self.stage.note(format_args!("{what} fails: {error}"));
         }
     }
 
