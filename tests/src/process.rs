@@ -10,10 +10,12 @@ const GIVEN: &str = "AMQP_TESTS_GIVEN";
 
 /// Runs this test program again, with this test alone, and waits for it to pass. In the new process, [`given`] returns
 /// `given`.
+///
+/// A test that only runs this way has `#[ignore = "started by ..."]`. scripts/test does not count those.
 #[expect(clippy::print_stdout, reason = "shows what the test has measured")]
 pub async fn run_alone(test: &str, given: &str) {
     let output = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", test, "--nocapture"])
+        .args(["--exact", test, "--include-ignored", "--nocapture"])
         .env(GIVEN, given)
         .stdin(Stdio::null())
         .kill_on_drop(true)
@@ -24,7 +26,7 @@ pub async fn run_alone(test: &str, given: &str) {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(
         output.status.success() && text.contains("1 passed"),
-        "{text}\n{errors}"
+        "{errors}\n{text}"
     );
     println!("{text}");
 }

@@ -1,8 +1,8 @@
 //! Consumers that do not read. On a node, a hundred thousand messages of 1 KiB wait for one; at a scripted peer, a
 //! million of 16 bytes. `AMQP_FAULTS_MESSAGES=1000000` asks for a million on the node, which takes a minute to fill.
 //!
-//! The system counts memory by process, so that the client runs in its own: this program again, with a test that does
-//! nothing otherwise.
+//! The system counts memory by process, so that the client runs in its own: this program again, with a test that is
+//! ignored otherwise.
 
 use std::time::{Duration, Instant};
 
@@ -124,9 +124,9 @@ async fn time_of(consumer: &mut Consumer) -> Duration {
 }
 
 #[tokio::test]
+#[ignore = "started by on_a_node"]
 async fn child_on_a_node() {
-    // The test above starts this one. Otherwise it does nothing.
-    let Some(uri) = given() else { return };
+    let uri = given().expect("another test starts this one");
     let began = Instant::now();
     let connection = connect(&uri, 1).await;
     let other = open_channel(&connection).await;
@@ -332,9 +332,9 @@ async fn a_million_from_a_peer() {
 }
 
 #[tokio::test]
+#[ignore = "started by a_million_from_a_peer"]
 async fn child_at_a_peer() {
-    // The test above starts this one. Otherwise it does nothing.
-    let Some(uri) = given() else { return };
+    let uri = given().expect("another test starts this one");
     let connection = connect(&uri, 1).await;
     let (channel, other) = (
         open_channel(&connection).await,

@@ -124,11 +124,9 @@ async fn five_thousand_in_a_row_leak_nothing(broker: &'static Broker) {
 }
 
 #[tokio::test]
+#[ignore = "started by five_thousand_in_a_row_leak_nothing"]
 async fn child_with_the_errors() {
-    // The test above starts this one. Otherwise it does nothing.
-    if let Some(uri) = given() {
-        cause_errors(&uri).await;
-    }
+    cause_errors(&given().expect("another test starts this one")).await;
 }
 
 async fn cause_errors(uri: &str) {
