@@ -65,6 +65,7 @@ fn tables_are_valid_and_hold_every_type() {
 
 #[test]
 fn values_and_arrays_are_valid() {
+    let mut generated = 0;
     for_each_input(|u| {
         let (Ok(value), Ok(array)) = (Value::arbitrary(u), Array::arbitrary(u)) else {
             return;
@@ -77,7 +78,9 @@ fn values_and_arrays_are_valid() {
         // Compares the bytes, because NaN is not equal to itself.
         assert_eq!(read.as_bytes(), table.as_bytes());
         assert_eq!(read.get_array("b"), Some(array));
+        generated += 1;
     });
+    assert!(generated > 500, "{generated}");
 }
 
 /// `RawTable::arbitrary` often generates valid tables, and often invalid tables.
