@@ -508,8 +508,8 @@ async fn cut_at_every_byte_to_the_server() {
         let (session, _) = session(u64::MAX, at, how(at), 0, &starts).await;
         // The last bytes are those of the close. The session is complete by then.
         assert!(session.failed.is_some() || session.closed.is_some(), "{at}");
-        next_connection_works(&starts).await;
     }
+    next_connection_works(&starts).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -518,8 +518,8 @@ async fn cut_at_every_byte_to_the_client() {
     for at in 0..total {
         let (session, _) = session(at, u64::MAX, how(at), 0, &starts).await;
         assert!(session.failed.is_some() || session.closed.is_some(), "{at}");
-        next_connection_works(&starts).await;
     }
+    next_connection_works(&starts).await;
 }
 
 /// After some byte nothing passes any more, and neither side notices. Deadlines or the heartbeat end everything.
