@@ -1,7 +1,8 @@
 use std::fmt::Write as _;
 use std::fs;
 use std::io;
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+#[cfg(unix)]
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -103,13 +104,11 @@ impl Builder {
     /// Writes the files that a node reads at its start.
     pub(super) fn write_files(&self, ports: &Ports, directory: &Path) -> io::Result<()> {
         // The directory is the node's HOME. Erlang requires that only the owner can read the cookie.
-        fs::OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(directory.join(COOKIE))
-            .and_then(|mut file| io::Write::write_all(&mut file, self.cookie.as_bytes()))?;
+        #[cfg(unix)]
         fs::set_permissions(directory, fs::Permissions::from_mode(0o700))?;
+        fs::write(directory.join(COOKIE), &self.cookie)?;
+        #[cfg(unix)]
+        fs::set_permissions(directory.join(COOKIE), fs::Permissions::from_mode(0o600))?;
         fs::write(
             directory.join("enabled_plugins"),
             format!("[{}].", self.plugins.join(",")),

@@ -1,6 +1,5 @@
 use std::fs::{self, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, Write as _};
-use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
@@ -83,7 +82,11 @@ impl Node {
             .create(true)
             .append(true)
             .open(directory.join(LOG))?;
-        let mut supervisor = Command::new("/bin/sh")
+        let mut shell = Command::new("/bin/sh");
+        // In its own process group, so that signals from the terminal of the tests do not reach it.
+        #[cfg(unix)]
+        std::os::unix::process::CommandExt::process_group(&mut shell, 0);
+        let mut supervisor = shell
             .args(["-c", SUPERVISOR, "broker-supervisor"])
             .args([directory, &directory.join(LOG)])
             .arg(install.erl())
@@ -95,8 +98,6 @@ impl Node {
             .current_dir(directory)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            // In its own process group, so that signals from the terminal of the tests do not reach it.
-            .process_group(0)
             .spawn()?;
         let signals = supervisor.stdin.take();
         let output = supervisor.stdout.take().expect("the output is a pipe");
