@@ -355,8 +355,9 @@ async fn child_at_a_peer() {
     let budget = 64 << 20;
     assert_eq!(closed.cause, Some(CloseCause::ConsumerOverflow { budget }));
     assert!(grown < 2 * 64 * 1024, "{grown} KiB");
-    let got = soon("what had come", stalled.count()).await;
-    println!("{got} had come");
     assert!(other.close_reason().is_none() && connection.is_open());
+    // The peer is silent now, and counting can take longer than two heartbeats.
     connection.close().await.unwrap();
+    let got = soon("what had come", stalled.count()).await;
+    assert!((100_000..MILLION as usize).contains(&got), "{got} had come");
 }
