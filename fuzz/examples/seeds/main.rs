@@ -1,4 +1,4 @@
-//! Writes the seeds of the corpora, of what was recorded and of what is made by hand: `cargo run --example seeds`, in
+//! Writes the seeds of the corpora, of what was recorded and of what is made by hand: `cargo run -p amqp-fuzz --example seeds`, in
 //! this folder. The targets that make up values of the fuzzer's bytes begin with what was found for them.
 
 mod differences;

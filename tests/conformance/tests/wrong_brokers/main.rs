@@ -4,7 +4,7 @@
 //! group of checks says which, in the words of [`WrongBroker`]. For each of them a check that it names must pass
 //! through the same proxy when nothing is changed, and fail when it is. And each check can pass: what no RabbitMQ does
 //! as the specification says is [mended](mended). A broker that is [strange](strange) in one way costs no other check.
-//! `cargo test --test wrong_brokers NAME` runs one.
+//! `cargo test -p amqp-conformance --test wrong_brokers NAME` runs one.
 
 mod mended;
 mod strange;
