@@ -1,9 +1,10 @@
-//! What documents name exists: tests, functions, files, and the destinations of links.
+//! What documents and scripts name exists: tests, functions, packages, targets, files, and the destinations of links.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 fn root() -> &'static Path {
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -202,18 +203,25 @@ fn architecture_names_functions_that_exist() {
     }
 }
 
-fn markdown_files(directory: &Path) -> Vec<PathBuf> {
+/// All files below a directory, without hidden directories and what builds leave.
+fn files(directory: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap());
     let files = entries.flat_map(|entry| {
         let (path, name) = (entry.path(), entry.file_name());
         let is_ours = !name.to_string_lossy().starts_with('.') && name != "target";
         match entry.file_type().unwrap().is_dir() {
-            true if is_ours => markdown_files(&path),
-            false if path.extension().is_some_and(|it| it == "md") => vec![path],
-            _ => Vec::new(),
+            true if is_ours => files(&path),
+            true => Vec::new(),
+            false => vec![path],
         }
     });
     files.collect()
+}
+
+fn markdown_files(directory: &Path) -> Vec<PathBuf> {
+    let mut files = files(directory);
+    files.retain(|path| path.extension().is_some_and(|it| it == "md"));
+    files
 }
 
 /// The file and the heading that a link leads to. `None` for what rustdoc checks, and for other sites.
@@ -274,4 +282,183 @@ fn every_link_leads_to_a_file_and_a_heading() {
     }
     assert!(checked > 30, "only {checked} are found");
     assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+/// What a command or a sentence can name.
+struct Repository {
+    /// Package, kind and name of each target.
+    targets: Vec<[String; 3]>,
+    /// The path of each file and directory, and each end of it: `a/b`, `b`.
+    paths: HashSet<PathBuf>,
+}
+
+impl Repository {
+    fn read() -> Self {
+        let arguments = ["metadata", "--no-deps", "--offline", "--format-version=1"];
+        let mut cargo = Command::new(env!("CARGO"));
+        let output = cargo.args(arguments).current_dir(root()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let metadata: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        let mut targets = Vec::new();
+        for package in metadata["packages"].as_array().unwrap() {
+            for target in package["targets"].as_array().unwrap() {
+                let names = [&package["name"], &target["kind"][0], &target["name"]];
+                targets.push(names.map(|name| name.as_str().unwrap().to_owned()));
+            }
+        }
+        let mut paths = HashSet::<PathBuf>::new();
+        for file in files(root()) {
+            let parts: Vec<_> = file.strip_prefix(root()).unwrap().iter().collect();
+            for end in 1..=parts.len() {
+                paths.extend((0..end).map(|start| parts[start..end].iter().collect()));
+            }
+        }
+        Repository { targets, paths }
+    }
+
+    /// What a text names that does not exist. A command ends with its line, or at a backtick.
+    fn missing(&self, text: &str) -> Vec<String> {
+        let text = text.replace("\\\n", " ");
+        let commands = text.split(['\n', '`']);
+        let missing = commands.flat_map(|command| {
+            let words = command.split(|c: char| c.is_whitespace() || "=\"'()[]|;".contains(c));
+            let words = words.map(|word| word.trim_end_matches(['.', ',', ':']));
+            let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
+            [self.missing_targets(&words), self.missing_files(&words)].concat()
+        });
+        missing.collect()
+    }
+
+    /// If a command names packages, its targets must be in one of them.
+    fn missing_targets(&self, words: &[&str]) -> Vec<String> {
+        // `mkdir -p` and `cargo update -p` do not take a package of ours.
+        if words.contains(&"mkdir") || words.contains(&"update") {
+            return Vec::new();
+        }
+        let values = |options: &[&str]| -> Vec<&str> {
+            // With `-C`, cargo-mutants passes an option on to cargo.
+            let pairs = words.windows(2);
+            let pairs = pairs.filter(|pair| options.contains(&pair[0].trim_start_matches("-C")));
+            let values = pairs.map(|pair| pair[1]);
+            values
+                .filter(|value| value.chars().all(is_in_name))
+                .collect()
+        };
+        let packages = values(&["-p", "--package", "--test-package"]);
+        let mut missing = Vec::new();
+        for name in [&packages[..], &values(&["--exclude"])].concat() {
+            if !self.targets.iter().any(|[package, ..]| package == name) {
+                missing.push(format!("package {name}"));
+            }
+        }
+        let selected = self.targets.iter();
+        let selected = selected.filter(|[it, ..]| packages.is_empty() || packages.contains(&&**it));
+        for kind in ["test", "bench", "example", "bin"] {
+            for name in values(&[&format!("--{kind}")]) {
+                if !selected.clone().any(|it| it[1] == kind && it[2] == name) {
+                    missing.push(format!("{kind} {name}"));
+                }
+            }
+        }
+        missing
+    }
+
+    /// Checks names of Rust files, and paths that begin in the root. A name may leave out the directories above it.
+    fn missing_files(&self, words: &[&str]) -> Vec<String> {
+        // A feature is written like a path: `amqp-codec/arbitrary`.
+        let before = [""].iter().chain(words);
+        let words = before.zip(words).filter(|it| *it.0 != "--features");
+        let paths = words.flat_map(|(_, word)| expand(word));
+        let paths = paths.filter(|path| {
+            let top = path.split_once('/').map_or("", |(top, _)| top);
+            let is_ours = top.starts_with(char::is_alphabetic) && top != "target";
+            let is_source = path.ends_with(".rs") && ![".rs", "docs.rs"].contains(&&**path);
+            (is_source || is_ours && root().join(top).is_dir())
+                && path.chars().all(|c| is_in_name(c) || "./*".contains(c))
+        });
+        let missing = paths.filter(|path| {
+            // Of a pattern, the directory.
+            let fixed = path.split('/').take_while(|part| !part.contains('*'));
+            let fixed: PathBuf = fixed.filter(|part| *part != "..").collect();
+            fixed.file_name().is_some() && !self.paths.contains(&fixed)
+        });
+        missing.map(|path| format!("file {path}")).collect()
+    }
+}
+
+/// A word with other characters has a variable or a placeholder: `$name`, `NAME`.
+fn is_in_name(c: char) -> bool {
+    c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c)
+}
+
+/// Expands braces as the shell does: `a/{b,c}` gives `a/b` and `a/c`.
+fn expand(word: &str) -> BTreeSet<String> {
+    let innermost = word.split_once('}').and_then(|(start, after)| {
+        let (before, choices) = start.rsplit_once('{')?;
+        choices.contains(',').then_some((before, choices, after))
+    });
+    let Some((before, choices, after)) = innermost else {
+        return BTreeSet::from([word.to_owned()]);
+    };
+    let words = choices.split(',').map(|it| format!("{before}{it}{after}"));
+    words.flat_map(|word| expand(&word)).collect()
+}
+
+#[test]
+fn scripts_and_documents_name_packages_targets_and_files_that_exist() {
+    let repository = Repository::read();
+    let mut texts = [
+        files(&root().join("scripts")),
+        files(&root().join(".ci")),
+        markdown_files(root()),
+    ]
+    .concat();
+    // It tells of the past.
+    texts.retain(|path| !path.ends_with("CHANGELOG.md"));
+    assert!(texts.len() > 30, "only {} are found", texts.len());
+    let mut missing = Vec::new();
+    for path in texts {
+        let names = repository.missing(&fs::read_to_string(&path).unwrap());
+        missing.extend(
+            names
+                .iter()
+                .map(|name| format!("{}: no {name}", path.display())),
+        );
+    }
+    assert!(missing.is_empty(), "{}", missing.join("\n"));
+}
+
+#[test]
+fn what_a_command_names_in_vain_is_told() {
+    let repository = Repository::read();
+    let cases: [(&str, &[&str]); 7] = [
+        ("cargo test -p amqp-tests --test documents", &[]),
+        (
+            "cargo test -p amqp-codec \\\n --test documents",
+            &["test documents"],
+        ),
+        (
+            "`cargo test -p amqp-codec`, `cargo test --test documents`",
+            &[],
+        ),
+        (
+            "all=(--package gone -C--bench=cost)",
+            &["package gone", "bench cost"],
+        ),
+        (
+            "cargo run --example documents --bin $name",
+            &["example documents"],
+        ),
+        (
+            "See `gone.rs`, tests/documents.rs and scripts/gone.",
+            &["file gone.rs", "file scripts/gone"],
+        ),
+        (
+            "tests/{src/{lib,gone}.rs,tests/*.rs}",
+            &["file tests/src/gone.rs"],
+        ),
+    ];
+    for (text, missing) in cases {
+        assert_eq!(repository.missing(text), missing, "{text}");
+    }
 }
