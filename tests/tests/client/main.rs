@@ -44,13 +44,16 @@ mod consuming;
 mod deployment;
 mod events;
 mod flood;
+mod frugality;
 mod live;
 mod load;
+mod missing;
 mod publishing;
 mod recovery;
 mod restarts;
 mod rules;
 mod scripted;
+mod timing;
 mod worker;
 
 use amqp_test_support::client as support;

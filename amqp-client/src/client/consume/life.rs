@@ -82,6 +82,7 @@ mod tests {
         let mut life = Life::default();
         assert!(!life.hold());
         assert!(life.advance(Phase::Draining));
+        assert!(!life.advance(Phase::Draining));
         assert!(!life.advance(Phase::Active));
         assert!(!life.hold());
         assert!(life.is_drained());

@@ -94,3 +94,22 @@ impl Turn {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::Message;
+
+    #[test]
+    fn turns_that_are_over_are_forgotten_and_others_keep_their_place() {
+        let mut turns = Turns::new(KeyOf::new(|it| it.body().to_vec()), 1);
+        let mut take = |key: u32| {
+            let delivery = Delivery::builder(Message::new(key.to_string())).build();
+            turns.take(&delivery.unwrap())
+        };
+        let _running = take(0);
+        (1..1000).for_each(|key| drop(take(key)));
+        assert!(take(0).earlier.is_some());
+        assert!(turns.latest.len() < 100, "{}", turns.latest.len());
+    }
+}

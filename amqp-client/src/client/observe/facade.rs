@@ -216,3 +216,20 @@ impl Facade {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_age_of_the_oldest_publish_is_in_seconds() {
+        let metrics = Metrics {
+            oldest_in_flight: std::time::Duration::from_millis(1500),
+            ..Metrics::default()
+        };
+        let gauge = GAUGES
+            .iter()
+            .find(|it| it.0 == "amqp_client.in_flight.oldest");
+        assert_eq!(gauge.map(|(.., read)| read(&metrics)), Some(1.5));
+    }
+}

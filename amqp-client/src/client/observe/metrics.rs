@@ -201,3 +201,27 @@ impl Histogram {
         self.sum
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_counted_in_the_first_bucket_whose_limit_is_above_it() {
+        let (micros, day) = (Duration::from_micros, Duration::from_secs(86_400));
+        let cases = [
+            (0, 1),
+            (1, 2),
+            (1023, 1024),
+            (1024, 2048),
+            (1_500_000, 1 << 21),
+        ];
+        let cases = cases.map(|(time, limit)| (micros(time), micros(limit)));
+        for (time, limit) in cases.into_iter().chain([(day, Duration::MAX)]) {
+            let mut histogram = Histogram::default();
+            histogram.record(time);
+            let used: Vec<_> = histogram.buckets().filter(|it| it.1 > 0).collect();
+            assert_eq!(used, [(limit, 1)], "{time:?}");
+        }
+    }
+}

@@ -60,3 +60,19 @@ fn has_bad_routing_keys(request: &Message) -> bool {
         ["CC", "BCC"].iter().any(is_bad)
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exchanges_are_remembered_up_to_a_limit() {
+        let to = |number: usize| Publication::new(&format!("x{number}"), "", Message::new(""));
+        let to = |number| to(number).unwrap();
+        let accepted = Accepted::default();
+        (0..MAX_EXCHANGES).for_each(|number| accepted.add(&to(number)));
+        assert!(accepted.covers(&to(0)) && !accepted.covers(&to(MAX_EXCHANGES)));
+        accepted.add(&to(MAX_EXCHANGES));
+        assert!(!accepted.covers(&to(0)) && accepted.covers(&to(MAX_EXCHANGES)));
+    }
+}

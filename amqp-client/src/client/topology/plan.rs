@@ -353,3 +353,6 @@ impl Plan {
         };
     }
 }
+
+#[cfg(test)]
+mod tests;

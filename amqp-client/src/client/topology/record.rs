@@ -117,3 +117,31 @@ impl Record {
             && !self.bindings_of(exchange).any(is_from_it)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::{Binding, ExchangeDeclare, ExchangeKind};
+    use crate::client::topology::description::Topology;
+
+    #[test]
+    fn only_an_auto_delete_exchange_goes_with_its_last_binding() {
+        let lasting = ExchangeDeclare::new("x", ExchangeKind::Fanout);
+        let bindings = ["a", "b"].map(|queue| Binding::queue(queue).to("x"));
+        for (exchange, stays) in [(lasting.clone(), true), (lasting.auto_delete(), false)] {
+            let topology = Topology::new().exchange(exchange);
+            let topology = bindings.iter().cloned().fold(topology, Topology::binding);
+            let mut record = Record::default();
+            for (key, item) in topology.into_items() {
+                record.remember(&key, &item, None);
+            }
+            let kept = bindings.each_ref().map(|binding| {
+                record.forget(&Key::of_binding(binding));
+                record
+                    .get(&Key::Exchange(amqp_codec::short!("x")))
+                    .is_some()
+            });
+            assert_eq!(kept, [true, stays]);
+        }
+    }
+}

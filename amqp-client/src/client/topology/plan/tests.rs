@@ -1,0 +1,176 @@
+use amqp_codec::{MethodId, ReplyCode};
+
+use super::*;
+use crate::api::{Binding, ExchangeDeclare, ExchangeKind, QueueDeclare};
+use crate::client::topology::description::Topology;
+use crate::client::topology::job::{Ending, Job};
+use crate::error::{Closed, UsageError};
+
+const DEADLINE: Duration = Duration::from_secs(40);
+
+/// A plan with a connection, and its clock.
+struct Stage {
+    plan: Plan,
+    now: Instant,
+}
+
+impl Stage {
+    fn new() -> Self {
+        let (mut plan, now) = (Plan::new(DEADLINE), Instant::now());
+        plan.connected(now);
+        plan.admit_calls(now);
+        Stage { plan, now }
+    }
+
+    /// The broker has the one item of `topology`, and a new connection is restoring it.
+    fn restoring(topology: Topology) -> Self {
+        let mut stage = Stage::new();
+        stage.call(Action::Declare, topology);
+        stage.answer(Ending::Done(None));
+        stage.reconnect(&shutdown());
+        stage
+    }
+
+    fn call(&mut self, action: Action, topology: Topology) {
+        let (reply, _) = oneshot::channel();
+        (self.plan).submit(action, topology.into_items(), reply, self.now);
+    }
+
+    fn next_job(&mut self) -> Option<Job> {
+        self.plan.next_job(8, self.now)
+    }
+
+    /// Starts the next job, and ends it.
+    fn answer(&mut self, ending: Ending) {
+        let job = self.next_job().expect("a job");
+        self.plan.job_ended(job.id, ending, self.now);
+    }
+
+    fn reconnect(&mut self, closed: &Arc<Closed>) {
+        self.plan.disconnected(closed, self.now);
+        self.plan.connected(self.now);
+    }
+
+    /// For each call that has ended, the number of its items that have failed.
+    fn ended_calls(&mut self) -> Vec<usize> {
+        let effects = self.plan.effects.drain(..);
+        let calls = effects.filter_map(|effect| match effect {
+            Effect::Report(_, report) => Some(report.unwrap().len()),
+            Effect::Event(_) | Effect::StillMissing(_) => None,
+        });
+        calls.collect()
+    }
+}
+
+fn closed(code: u16, text: &str, method: MethodId) -> Arc<Closed> {
+    let text = text.try_into().unwrap();
+    Arc::new(Closed::by_server(ReplyCode(code), &text, method))
+}
+
+fn shutdown() -> Arc<Closed> {
+    closed(320, "CONNECTION_FORCED", MethodId::CONNECTION_CLOSE)
+}
+
+fn refusal(code: u16) -> Ending {
+    let closed = closed(code, "no", MethodId::QUEUE_DECLARE);
+    Ending::Failed(UsageError::ChannelClosed(closed).into())
+}
+
+fn queue() -> Topology {
+    Topology::new().queue(QueueDeclare::new("q").durable())
+}
+
+fn fanout() -> ExchangeDeclare {
+    ExchangeDeclare::new("x", ExchangeKind::Fanout)
+}
+
+#[test]
+fn a_close_of_the_connection_is_blamed_on_the_item_that_fits_it() {
+    let bind = closed(541, "INTERNAL_ERROR", MethodId::QUEUE_BIND);
+    let declare = |text| closed(541, text, MethodId::QUEUE_DECLARE);
+    let generated = declare("INTERNAL_ERROR - queue 'amq.gen-1' has timed out");
+    let transient = declare("INTERNAL_ERROR - Feature `transient_nonexcl_queues` is deprecated");
+    let (new, plain) = (Topology::new, || QueueDeclare::new("q"));
+    let unnamed = QueueDeclare::new("").durable();
+    let cases = [
+        (new().binding(Binding::queue("q").to("x")), &bind, true),
+        (new().binding(Binding::exchange("y").to("x")), &bind, false),
+        (new().server_named_queue("q", unnamed), &generated, true),
+        (queue(), &generated, false),
+        (new().queue(plain()), &transient, true),
+        (new().queue(plain().exclusive()), &transient, false),
+        (new().queue(plain().passive()), &transient, false),
+        (queue(), &transient, false),
+    ];
+    for (topology, closed, is_blamed) in cases {
+        let mut stage = Stage::new();
+        stage.call(Action::Declare, topology.clone());
+        stage.next_job().unwrap();
+        stage.reconnect(closed);
+        stage.plan.admit_calls(stage.now);
+        // The call has failed, or its next attempt does not risk the main connection.
+        let found = stage.next_job().is_none_or(|job| job.on_spare);
+        assert_eq!(found, is_blamed, "{topology:?}: {closed}");
+    }
+}
+
+#[test]
+fn a_repair_without_an_answer_moves_to_the_spare_connection_if_the_main_one_ends() {
+    let silence = Error::timeout(Operation::Reply(MethodId::QUEUE_DECLARE), DEADLINE);
+    for (ending, on_spare) in [(Ending::Failed(silence), true), (refusal(406), false)] {
+        let mut stage = Stage::restoring(queue());
+        stage.answer(ending);
+        stage.reconnect(&shutdown());
+        stage.now += DEADLINE;
+        stage.plan.admit_calls(stage.now);
+        assert_eq!(stage.next_job().unwrap().on_spare, on_spare);
+    }
+}
+
+#[test]
+fn a_silent_restoration_leaves_waiting_calls_a_quarter_of_their_deadline() {
+    let exchange = Topology::new().exchange(fanout());
+    for (topology, patience) in [(exchange, Duration::from_secs(30)), (queue(), SILENT_QUEUE)] {
+        let mut stage = Stage::restoring(topology);
+        stage.next_job().unwrap();
+        assert_eq!(stage.plan.restoring_until(), Some(stage.now + patience));
+    }
+}
+
+#[test]
+fn one_answer_serves_the_calls_that_were_made_before_its_method_was_sent() {
+    let mut stage = Stage::new();
+    stage.call(Action::Declare, queue());
+    stage.call(Action::Declare, queue());
+    let job = stage.next_job().unwrap();
+    stage.call(Action::Declare, queue());
+    stage.plan.job_ended(job.id, Ending::Done(None), stage.now);
+    assert_eq!(stage.ended_calls(), [0, 0]);
+    stage.answer(Ending::Done(None));
+    assert_eq!(stage.ended_calls(), [0]);
+}
+
+#[test]
+fn a_locked_queue_is_tried_again_after_a_delay() {
+    let mut stage = Stage::new();
+    stage.call(Action::Declare, queue());
+    // A random delay can be zero, but not each of them.
+    let has_waited = (0..5).any(|_| {
+        stage.answer(refusal(405));
+        let failed_at = stage.now;
+        stage.now = stage.plan.next_wake(failed_at).unwrap().max(failed_at);
+        stage.now > failed_at
+    });
+    assert!(has_waited);
+    stage.answer(Ending::Done(None));
+    assert_eq!(stage.ended_calls(), [0]);
+}
+
+#[test]
+fn a_deletion_stops_at_its_first_failure() {
+    let mut stage = Stage::new();
+    stage.call(Action::Delete, queue().exchange(fanout()));
+    stage.answer(refusal(406));
+    assert!(stage.next_job().is_none());
+    assert_eq!(stage.ended_calls(), [2]);
+}

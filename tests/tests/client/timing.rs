@@ -1,0 +1,112 @@
+//! What must happen before something else, in virtual time.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use amqp_client::client::{Client, Subscription};
+use amqp_client::codec::{basic, queue};
+use amqp_client::{QueueDeclare, Topology};
+use amqp_tests::Peer;
+use futures_util::{SinkExt, StreamExt};
+use tokio::io::DuplexStream;
+use tokio::time::{Instant, sleep};
+
+use crate::scripted::{connected, scripted};
+use crate::support::*;
+
+#[tokio::test(start_paused = true)]
+async fn a_renewal_that_fails_is_tried_again_before_the_secret_expires() {
+    const LIFETIME: Duration = Duration::from_secs(60);
+    let (options, mut servers) = scripted();
+    let asked = Arc::new(Mutex::new(Vec::new()));
+    let times = asked.clone();
+    let options = options.secret_provider(move || {
+        let mut times = times.lock().unwrap();
+        times.push(Instant::now());
+        let secret = (times.len() == 1).then_some(("token", LIFETIME));
+        std::future::ready(secret.ok_or("no token"))
+    });
+    let _connected = tokio::join!(connect(options), servers.accept());
+    sleep(2 * LIFETIME).await;
+    let asked = asked.lock().unwrap();
+    let expires = asked[0] + LIFETIME;
+    assert!(asked.last() > Some(&expires));
+    // Each delay is at most half of the time that is left, or a quarter of a second. Timers round up.
+    for pair in asked.windows(2).filter(|pair| pair[0] < expires) {
+        let longest = ((expires - pair[0]) / 2).max(Duration::from_millis(250));
+        assert!(
+            pair[1] - pair[0] <= longest + Duration::from_millis(2),
+            "{pair:?}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn closing_an_idle_sink_ends_the_task_that_waits_for_its_outcomes() {
+    let (client, _peer, _servers) = connected().await;
+    let (mut sink, outcomes) = client.publisher().sink(1).split();
+    let reader = tokio::spawn(outcomes.count());
+    sleep(Duration::from_secs(1)).await;
+    sink.close().await.unwrap();
+    assert_eq!(soon("the reader", reader).await.unwrap(), 0);
+}
+
+/// A subscription for which the peer has sent one message, and its channel.
+async fn with_one_message(client: &Client, peer: &mut Peer<DuplexStream>) -> (Subscription, u16) {
+    let server = async {
+        let channel = peer.open_channel().await;
+        peer.reply::<basic::Qos>(channel, basic::QosOk {}).await;
+        let consumer_tag = peer.expect::<basic::Consume>(channel).await.consumer_tag;
+        let tag = consumer_tag.to_string_lossy().into_owned();
+        peer.send(channel, basic::ConsumeOk { consumer_tag }).await;
+        peer.send_deliver(channel, &tag, 1, &basic::Properties::EMPTY, b"tea")
+            .await;
+        channel
+    };
+    tokio::join!(consume(client, "work"), server)
+}
+
+/// After a cancel, the next single active consumer would get later messages first.
+#[tokio::test(start_paused = true)]
+async fn a_message_that_has_not_failed_before_is_requeued_before_the_cancel() {
+    let (client, mut peer, _servers) = connected().await;
+    let (mut subscription, channel) = with_one_message(&client, &mut peer).await;
+    let held = next(&mut subscription).await;
+    tokio::spawn(async move { client.close().await });
+    sleep(Duration::from_millis(100)).await;
+    held.requeue();
+    peer.expect::<basic::Nack>(channel).await;
+    peer.expect::<basic::Cancel>(channel).await;
+}
+
+/// A quorum queue counts a close as a failed delivery.
+#[tokio::test(start_paused = true)]
+async fn an_unread_message_is_requeued_between_the_cancel_and_the_close() {
+    let (client, mut peer, _servers) = connected().await;
+    let (subscription, channel) = with_one_message(&client, &mut peer).await;
+    sleep(Duration::from_millis(100)).await;
+    drop(subscription);
+    let consumer_tag = peer.expect::<basic::Cancel>(channel).await.consumer_tag;
+    peer.send(channel, basic::CancelOk { consumer_tag }).await;
+    assert!(peer.expect::<basic::Nack>(channel).await.requeue);
+    peer.accept_channel_close(channel).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_get_waits_until_the_topology_is_restored() {
+    let (client, mut peer, mut servers) = connected().await;
+    let topology = Topology::new().queue(QueueDeclare::new("work").durable());
+    let server = async {
+        let channel = peer.open_channel().await;
+        peer.accept_queue(channel).await
+    };
+    tokio::join!(client.declare(topology), server).0.unwrap();
+    drop(peer);
+    let mut peer = servers.accept().await;
+    let restoring = peer.open_channel().await;
+    peer.expect::<queue::Declare>(restoring).await;
+    tokio::select! {
+        got = client.get("work") => panic!("{got:?}"),
+        () = peer.expect_silence(Duration::from_secs(1)) => {}
+    }
+}
