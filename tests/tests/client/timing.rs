@@ -4,8 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use amqp_client::client::{Client, Subscription};
-use amqp_client::codec::{basic, queue};
-use amqp_client::{QueueDeclare, Topology};
+use amqp_client::codec::basic;
 use amqp_tests::Peer;
 use futures_util::{SinkExt, StreamExt};
 use tokio::io::DuplexStream;
@@ -92,21 +91,19 @@ async fn an_unread_message_is_requeued_between_the_cancel_and_the_close() {
     peer.accept_channel_close(channel).await;
 }
 
+/// A reply to the message could come before its consumer.
 #[tokio::test(start_paused = true)]
-async fn a_get_waits_until_the_topology_is_restored() {
+async fn a_publish_waits_until_the_consumers_are_restored() {
     let (client, mut peer, mut servers) = connected().await;
-    let topology = Topology::new().queue(QueueDeclare::new("work").durable());
-    let server = async {
-        let channel = peer.open_channel().await;
-        peer.accept_queue(channel).await
-    };
-    tokio::join!(client.declare(topology), server).0.unwrap();
+    let _subscription = with_one_message(&client, &mut peer).await;
     drop(peer);
     let mut peer = servers.accept().await;
-    let restoring = peer.open_channel().await;
-    peer.expect::<queue::Declare>(restoring).await;
+    let channel = peer.open_channel().await;
+    peer.reply::<basic::Qos>(channel, basic::QosOk {}).await;
+    peer.expect::<basic::Consume>(channel).await;
+    let publisher = client.publisher();
     tokio::select! {
-        got = client.get("work") => panic!("{got:?}"),
+        ended = publisher.publish("", "requests", message("tea")) => panic!("{ended:?}"),
         () = peer.expect_silence(Duration::from_secs(1)) => {}
     }
 }
