@@ -105,7 +105,8 @@ async fn a_channel_that_was_refused_long_ago() {
     tokio::time::pause();
     tokio::time::advance(Duration::from_secs(11)).await;
     tokio::time::resume();
-    assert!(client.health().is_ready());
+    // The attempt to open the channel may end after the publish, and after the jump of the clock.
+    green(&client).await;
 }
 
 #[tokio::test]

@@ -108,6 +108,8 @@ async fn a_request_fails_at_once_if_no_server_runs() {
 async fn a_request_ends_at_its_deadline_and_its_late_reply_is_nobodys() {
     let (broker, client) = stage().await;
     let (_stop, _running) = serve(&client).await;
+    // This opens the channel, for which the short deadline may not be enough.
+    assert_eq!(ask(&client.requester(), "1").await.unwrap(), "1");
     // A reply without its requester is dropped.
     let late = broker
         .on_deliver("amq.rabbitmq.reply-to")
