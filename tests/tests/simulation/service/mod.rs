@@ -143,7 +143,7 @@ async fn run(journal: Arc<Journal>, secret: Option<Secret>) {
     take_messages(&stage, &names);
     first.close().await;
     drop(first);
-    // A retry that its queue has refused shows nowhere until there is room.
+    // Retries come back after their delay, as soon as their queue has room.
     loop {
         sleep(Duration::from_secs(2)).await;
         if take_messages(&stage, &names) == 0 {
@@ -155,7 +155,7 @@ async fn run(journal: Arc<Journal>, secret: Option<Secret>) {
 
 /// Moves the messages that the broker still has into the ledger. Returns their number.
 fn take_messages(stage: &Stage, queues: &[String]) -> usize {
-    let places = ["", ".retry", ".retry.1", ".retry.2", ".parked"];
+    let places = ["", ".parked"];
     let names = queues
         .iter()
         .flat_map(|queue| places.map(|place| format!("{queue}{place}")));
