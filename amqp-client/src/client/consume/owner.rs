@@ -225,7 +225,8 @@ impl Owner {
             let until = refused_since.map_or_else(|| Instant::now() + NEVER, |at| at + patience);
             let was_declared = tokio::select! {
                 biased;
-                () = shared.topology.declared(&key) => true,
+                // Not for the first attempt: the client declares the queue after each cancel.
+                () = shared.topology.declared(&key), if refused_since.is_some() => true,
                 _ = pause(self.backoff.next(), until) => false,
                 _ = self.pool.connection.closed() => false,
             };

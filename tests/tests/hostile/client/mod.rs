@@ -47,6 +47,8 @@ const MORE_TASKS: usize = 4;
 static PANICS: AtomicU64 = AtomicU64::new(0);
 
 pub(crate) async fn run(row: Row) {
+    // The client then has the same delays in each run.
+    fastrand::seed(1);
     let panics = count_panics();
     let world = Arc::new(World {
         row,
