@@ -219,6 +219,8 @@ impl Shared {
         let (mut quick, mut slow) = (Backoff::quick(), Backoff::slow());
         while let Ok(pool) = timeout_at(until, self.pool(route)).await {
             let pool = pool.ok_or_else(client_closed)?;
+            let is_suspect: bool =
+                matches!(route, Route::Reading(it) if self.suspects.contains(it));
             let error: Error = match act(pool.clone()).await {
                 Ok(done) => return Ok(done),
                 Err(error) => error,
@@ -229,6 +231,8 @@ impl Shared {
                 _ if is_lost && !has_cost => quick.next(),
                 Verdict::Unavailable if has_cost => slow.next(),
                 Verdict::Unavailable | Verdict::Expired => quick.next(),
+                // The spare connection cannot read the client's own exclusive queue. Its answer ends the suspicion.
+                Verdict::Locked if is_suspect => quick.next(),
                 Verdict::Gone | Verdict::Locked | Verdict::Refused => return Err(error),
             };
             if !*self.consuming.borrow() && matches!(route, Route::Reading(_))

@@ -13,6 +13,7 @@ mod channels;
 mod connections;
 mod errors;
 mod publishing;
+mod races;
 mod tokens;
 mod topology;
 
