@@ -105,6 +105,22 @@ impl Broker {
     /// Serves a client over this stream, without a socket and without TLS. With a pipe such as `tokio::io::duplex`, a test
     /// can run in tokio's paused time.
     ///
+    /// ```
+    /// use amqp_client::{ConnectOptions, Connection};
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let broker = amqp_broker::Broker::start().await?;
+    /// let (near, far) = tokio::io::duplex(1 << 16);
+    /// broker.serve(far);
+    /// let connection = Connection::open_over(near, ConnectOptions::new()).await?;
+    /// assert_eq!(broker.clients().len(), 1);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// For a `Client`, put the broker into an `Arc`, and do the same in `ClientOptions::open_with`.
+    ///
     /// # Panics
     /// Outside of a tokio runtime.
     pub fn serve(&self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {

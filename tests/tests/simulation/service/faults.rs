@@ -46,6 +46,10 @@ pub(super) async fn one(stage: Arc<Stage>, mut random: Random) {
     let number = random.index(stage.plan.queues.len());
     let name = stage.plan.queues[number].name.as_str();
     let is_named = stage.plan.queues[number].kind != Kind::ServerNamed;
+    let target = client.as_ref().map(Client::name);
+    stage.note(format_args!(
+        "the next fault may strike {name}, or connection {target:?}"
+    ));
     match (random.index(15), client) {
         (0, Some(client)) => {
             stage.strike("cut", 1);

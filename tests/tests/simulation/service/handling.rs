@@ -130,7 +130,7 @@ async fn replay(user: &mut User, queue: usize) {
 async fn handle(desk: Arc<Desk>, delivery: Arc<Delivery>) -> Result<(), HandlerError> {
     let (stage, id, attempt) = (&desk.stage, id_of(delivery.body()), delivery.attempt());
     stage.note(format_args!(
-        "message {id}: attempt {attempt} of {}",
+        "message {id}: attempt {attempt} by reader {}",
         desk.reader
     ));
     let running = desk.begin(&delivery, id);

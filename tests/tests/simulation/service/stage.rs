@@ -136,7 +136,7 @@ impl Stage {
     }
 
     pub(super) fn handled(&self, id: usize, reader: u64, since: u64) {
-        self.note(format_args!("message {id}: handled by {reader}"));
+        self.note(format_args!("message {id}: handled by reader {reader}"));
         self.expose(id, since);
         self.ledger().messages[id].handled.push(reader);
     }

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use amqp_client::codec::frame::OwnedFrame;
+use amqp_client::codec::frame::{BODY, OwnedFrame};
 use amqp_client::codec::{Limits, Method, MethodId, ReplyCode};
 use amqp_client::{ConnectOptions, Connection, Error};
 use bytes::{Buf, BytesMut};
@@ -65,6 +65,14 @@ impl Tap {
             if let Some(id) = frame.as_raw().method_id() {
                 self.see(way == 1, id, &frame);
                 self.spring(id);
+            } else if frame.kind == BODY && self.stage.is_recorded() {
+                let start = String::from_utf8_lossy(&frame.payload[..frame.payload.len().min(6)]);
+                let id = start
+                    .parse::<usize>()
+                    .map_or(String::new(), |id| format!(" of message {id}"));
+                let (number, channel, arrow) = (self.number, frame.channel, ["->", "<-"][way]);
+                self.stage
+                    .note(format_args!("{number}.{channel} {arrow} body{id}"));
             }
         }
     }
@@ -72,18 +80,8 @@ impl Tap {
     fn see(&self, is_from_broker: bool, id: MethodId, frame: &OwnedFrame) {
         let (stage, number, channel) = (&self.stage, self.number, frame.channel);
         let arrow = if is_from_broker { "<-" } else { "->" };
-        // Consumer tags and ids come from the operating system, so the trace leaves them out.
-        let details = match id {
-            MethodId::CHANNEL_CLOSE
-            | MethodId::CONNECTION_CLOSE
-            | MethodId::BASIC_ACK
-            | MethodId::BASIC_NACK
-                if stage.is_recorded() =>
-            {
-                format!("{:?}", frame.method().unwrap())
-            }
-            _ => String::new(),
-        };
+        let method = stage.is_recorded().then(|| frame.method()).flatten();
+        let details = method.map(details).unwrap_or_default();
         stage.note(format_args!("{number}.{channel} {arrow} {id} {details}"));
         let close = |code: ReplyCode, text: &[u8]| {
             let text = String::from_utf8_lossy(text);
@@ -131,6 +129,24 @@ impl Tap {
             }
             (Trap::InternalError, None) => {}
         }
+    }
+}
+
+/// Consumer tags come from the operating system, so the trace leaves them out.
+fn details(method: Method<'_>) -> String {
+    match method {
+        Method::QueueDeclare(it) => it.queue.to_string(),
+        Method::QueueDelete(it) => it.queue.to_string(),
+        Method::QueueBind(it) => format!("{} to {}", it.queue, it.exchange),
+        Method::BasicConsume(it) => it.queue.to_string(),
+        Method::BasicPublish(it) => format!("to {:?}", it.exchange),
+        Method::BasicDeliver(it) => format!("tag {}", it.delivery_tag),
+        Method::BasicAck(it) => format!("tag {}, multiple: {}", it.delivery_tag, it.multiple),
+        Method::BasicNack(it) => format!("tag {}, multiple: {}", it.delivery_tag, it.multiple),
+        Method::BasicReject(it) => format!("tag {}, requeue: {}", it.delivery_tag, it.requeue),
+        Method::ChannelClose(it) => format!("{} {}", it.reply_code.0, it.reply_text),
+        Method::ConnectionClose(it) => format!("{} {}", it.reply_code.0, it.reply_text),
+        _ => String::new(),
     }
 }
 
