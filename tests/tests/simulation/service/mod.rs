@@ -33,7 +33,7 @@ use crate::journal::{Journal, Report};
 use crate::random::Random;
 use crate::runner;
 
-/// What the usual seeds have [seen](Journal::saw).
+/// What some hundred seeds have [seen](Journal::saw).
 pub(crate) const REACHED: &[&str] = &[
     "alarm",
     "all handles dropped",
