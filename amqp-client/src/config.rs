@@ -52,6 +52,7 @@ pub struct ConnectOptions {
     pub(crate) limits: Limits,
     pub(crate) deadlines: Deadlines,
     pub(crate) tls: Option<Tls>,
+    pub(crate) joins_acks: bool,
 }
 
 /// How long each operation may take before it fails.
@@ -122,6 +123,7 @@ impl Default for ConnectOptions {
             limits: Limits::default(),
             deadlines: Deadlines::default(),
             tls: None,
+            joins_acks: true,
         }
     }
 }
@@ -256,6 +258,13 @@ impl ConnectOptions {
     /// reason.
     pub fn frame_max(mut self, bytes: u32) -> Self {
         self.limits.frame_bytes = bytes;
+        self
+    }
+
+    /// Sends a frame for each ack, for example to test a broker. By default, the acks of a channel that wait for the same
+    /// write become one frame with `multiple`, as far as that covers no other delivery.
+    pub fn without_joined_acks(mut self) -> Self {
+        self.joins_acks = false;
         self
     }
 

@@ -52,7 +52,8 @@ pub(super) enum OnDrop {
 /// Defines the methods that settle a delivery, for [`Delivery`] and [`Acker`].
 macro_rules! settle_methods {
     () => {
-        /// Acknowledges that the message was processed (basic.ack).
+        /// Acknowledges that the message was processed (basic.ack). Acks that wait for the same write become one frame
+        /// with `multiple`, as far as that covers no other delivery.
         ///
         /// # Errors
         /// The delivery was already settled or needs no ack, or the channel is not open. In these cases nothing is

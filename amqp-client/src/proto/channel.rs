@@ -14,6 +14,7 @@ use amqp_codec::content::Assembler;
 use amqp_codec::link::{Backlog, Outgoing};
 use amqp_codec::{MethodFields, MethodId, ReplyCode, ShortStr, channel, confirm, frame, tx};
 
+use super::acks::Acks;
 use super::consumers::Consumers;
 use super::delivery::DeliveryHead;
 use super::event::{Event, Events};
@@ -42,6 +43,9 @@ pub(super) struct Shared<P> {
     pub(super) now: Instant,
     /// The numbers of the channels that have publishes or a deferred close whose timeout has not started yet.
     pub(super) needs_deadlines: Vec<u16>,
+    /// The numbers of the channels that may have acks for the next write.
+    pub(super) has_acks: Vec<u16>,
+    pub(super) joins_acks: bool,
     /// Whether the server can discard settlements when a channel closes. See [`Settlements`].
     pub(super) holds_back_settlements: bool,
 }
@@ -85,8 +89,7 @@ pub(super) struct Channel<P> {
     assembling: usize,
     pub(super) consumers: Consumers,
     settlements: Settlements,
-    /// Whether a delivery from a stream was settled only locally. A nack with `multiple` would include it.
-    skipped_requeue: bool,
+    acks: Acks,
     /// The channel's outgoing frames that are queued behind a large message body, and the unsent part of that body.
     pub(super) backlog: Backlog,
     /// The code and text of a deferred channel.close, which is sent when every publish has its outcome.
@@ -167,7 +170,7 @@ impl<P: PublishData> Channel<P> {
             assembling: 0,
             consumers: Consumers::new(),
             settlements: Settlements::default(),
-            skipped_requeue: false,
+            acks: Acks::default(),
             backlog: Backlog::default(),
             close_when_settled: None,
             close_by: None,
@@ -251,6 +254,7 @@ impl<P: PublishData> Channel<P> {
 
     /// Sends a method without waiting for a reply. While a commit or rollback is pending, buffers the method instead.
     pub(super) fn send(&mut self, method: &impl MethodFields, shared: &mut Shared<P>) {
+        self.send_acks(shared);
         let number = self.id.number;
         let held = match &mut self.mode {
             Mode::Tx(transaction) => transaction.held(),
@@ -306,6 +310,7 @@ impl<P: PublishData> Channel<P> {
         else {
             return;
         };
+        self.send_acks(shared);
         self.settlements.method_sent(method);
         match prefetch {
             Some(count) if method == MethodId::BASIC_QOS => self.shared_prefetch = count,
@@ -354,6 +359,7 @@ impl<P: PublishData> Channel<P> {
         data: P,
         shared: &mut Shared<P>,
     ) -> Option<PublishSeq> {
+        self.send_acks(shared);
         let publication = unsent.publication();
         let (mut seq, mut return_number) = (None, None);
         if let Mode::Confirm(publishes) = &self.mode {

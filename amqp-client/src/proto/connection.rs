@@ -122,6 +122,8 @@ impl<P: PublishData> Connection<P> {
                 },
                 now,
                 needs_deadlines: Vec::new(),
+                has_acks: Vec::new(),
+                joins_acks: options.joins_acks,
                 holds_back_settlements: false,
             },
             channels: Vec::new(),

@@ -19,6 +19,8 @@ pub(super) struct Consumers {
     /// Whether the client is waiting for basic.recover-ok. The server also requeues the deliveries that arrive during
     /// that wait.
     recovering: bool,
+    /// Whether the server may hold a delivery as unsettled that is not in `unsettled`. `multiple` would include it.
+    has_lost_track: bool,
 }
 
 #[derive(Debug)]
@@ -34,6 +36,7 @@ impl Consumers {
             by_tag: BTreeMap::new(),
             unsettled: TagRing::new(),
             recovering: false,
+            has_lost_track: false,
         }
     }
 
@@ -88,11 +91,30 @@ impl Consumers {
 
     /// Records a delivery tag as unsettled, unless the delivery needs no ack or basic.recover is pending.
     pub(super) fn recv_delivery(&mut self, delivery: u64, no_ack: bool) -> Result<(), Violation> {
-        let unsettled = !no_ack && !self.recovering;
-        if unsettled && !self.unsettled.insert(delivery, ()) {
+        if no_ack {
+            return Ok(());
+        }
+        if self.recovering {
+            // A server may also send the recovered messages before recover-ok.
+            self.lose_track();
+        } else if !self.unsettled.insert(delivery, ()) {
             return Err(Violation::DeliveryTag(delivery));
         }
         Ok(())
+    }
+
+    /// Records that a delivery which the client has forgotten may still be unsettled at the server.
+    pub(super) fn lose_track(&mut self) {
+        self.has_lost_track = true;
+    }
+
+    /// A tag below which the client has settled every delivery.
+    #[inline]
+    pub(super) fn settled_below(&self) -> u64 {
+        match self.has_lost_track {
+            true => 0,
+            false => self.unsettled.first().unwrap_or(u64::MAX),
+        }
     }
 
     /// The tags of the unsettled deliveries, lowest first.

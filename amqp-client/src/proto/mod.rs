@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::config::NEVER;
 
+mod acks;
 mod channel;
 mod connection;
 mod consumers;

@@ -15,10 +15,11 @@ const NEVER_HELD_BACK: u64 = 15;
 /// The time that a queue gets to write one command to its log, after which the channel sends all the others.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Counts the frames with which a channel has settled deliveries.
+/// Counts the calls with which a channel has settled deliveries. Acks count one by one even if they are joined, because
+/// the broker makes a command for each consumer.
 #[derive(Debug, Default)]
 pub(super) struct Settlements {
-    /// The frames since the last basic.get.
+    /// The calls since the last basic.get.
     sent: u64,
     /// How many of `sent` came before the last basic.cancel.
     before_cancel: u64,

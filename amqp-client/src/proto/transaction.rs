@@ -84,11 +84,14 @@ impl Transaction {
         }
     }
 
-    /// Records that the client has requeued a delivery because the program dropped it.
-    pub(super) fn requeued(&mut self, delivery: u64) {
-        if self.requeued.len() < MAX_REQUEUED {
+    /// Records that the client has requeued a delivery because the program dropped it. Returns `false` if there is no
+    /// room for the record.
+    pub(super) fn requeued(&mut self, delivery: u64) -> bool {
+        let has_room: bool = self.requeued.len() < MAX_REQUEUED;
+        if has_room {
             self.requeued.push(delivery);
         }
+        has_room
     }
 
     /// Returns the buffer that holds back outgoing frames, or `None` if no commit or rollback is pending.

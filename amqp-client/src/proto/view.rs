@@ -409,6 +409,9 @@ impl<P: PublishData> ChannelView<'_, P> {
 
     /// Acks, nacks or rejects a delivery. A delivery can be settled only once.
     ///
+    /// Acks that wait for the same [write](super::Connection::poll_transmit) become one frame with `multiple`, as far as
+    /// that covers no other delivery.
+    ///
     /// # Errors
     /// Fails without sending anything if the tag belongs to another channel, the delivery is already settled, or the
     /// channel is not open.

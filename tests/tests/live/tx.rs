@@ -19,6 +19,7 @@ on_each_broker!(
     a_refused_publish_fails_the_commit,
     a_missing_exchange_fails_the_transaction,
     acks_belong_to_the_transaction,
+    joined_acks_cover_only_what_was_acked,
     acks_during_a_commit,
     cut_before_commit_ok,
     cut_before_the_commit_arrived,
@@ -193,6 +194,33 @@ async fn acks_belong_to_the_transaction(broker: &'static Broker) {
     tx.close().await.unwrap();
     until("it is back", async || raw.message_count(1, "q").await == 1).await;
     assert_eq!(drain(&mut raw, "q").await, ["two"]);
+    connection.close().await.unwrap();
+}
+
+async fn joined_acks_cover_only_what_was_acked(broker: &'static Broker) {
+    let vhost = broker.vhost("tx").await;
+    let connection = connect(&vhost.uri).await;
+    declare(&connection, "q").await;
+    let mut tx = tx_channel(&connection).await;
+    publish(&mut tx, "q", 0..7).await;
+    drop(soon("commit-ok", tx.commit()).await.unwrap());
+    let mut consumer = tx.consume(Consume::new("q")).await.unwrap();
+    let mut held = Vec::new();
+    for _ in 0..7 {
+        held.push(soon("a delivery", consumer.next()).await.unwrap().unwrap());
+    }
+    let ack = |places: &[usize]| places.iter().for_each(|at| held[*at].ack().unwrap());
+    ack(&[0, 1, 2, 3]);
+    soon("rollback-ok", tx.rollback()).await.unwrap();
+    ack(&[1, 0, 4, 3, 6]);
+    drop(soon("commit-ok", tx.commit()).await.unwrap());
+    tx.close().await.unwrap();
+    let mut raw = raw(broker.address(), &vhost).await;
+    until("two are back", async || {
+        raw.message_count(1, "q").await == 2
+    })
+    .await;
+    assert_eq!(drain(&mut raw, "q").await, [held[2].body(), held[5].body()]);
     connection.close().await.unwrap();
 }
 

@@ -62,9 +62,7 @@ async fn the_first_on_a_channel_is_logged() {
     );
     acker.ack().unwrap();
     other.ack().unwrap();
-    for _ in 1..=3 {
-        peer.expect::<basic::Ack>(on).await;
-    }
+    while peer.expect::<basic::Ack>(on).await.delivery_tag < 3 {}
 
     let no_ack = Consume::new("q").no_ack();
     let (mut consumer, on) = consuming(&mut peer, &connection, no_ack).await;

@@ -484,9 +484,7 @@ async fn frames_may_come_in_any_pieces() {
             }
         };
         tokio::join!(send, receive);
-        for _ in 1..=21 {
-            peer.expect::<basic::Ack>(on).await;
-        }
+        while peer.expect::<basic::Ack>(on).await.delivery_tag < 21 {}
     }
 }
 

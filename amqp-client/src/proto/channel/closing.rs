@@ -141,6 +141,7 @@ impl<P: PublishData> Channel<P> {
     }
 
     fn close_with(&mut self, closed: Arc<Closed>, shared: &mut Shared<P>) {
+        self.send_acks(shared);
         let number = self.id.number;
         let close = channel::Close {
             reply_code: closed.code,

@@ -2,7 +2,7 @@
 
 use amqp_codec::{MethodId, ShortStr, basic};
 
-use super::{Channel, Mode, Shared};
+use super::{Channel, Mode, Shared, encode};
 #[cfg(feature = "tokio")]
 use crate::proto::delivery::Delivery;
 use crate::proto::delivery::Settle;
@@ -157,7 +157,48 @@ impl<P: PublishData> Channel<P> {
                 transaction.settled(delivery, multiple);
             }
         });
-        self.send_settle(delivery_tag, multiple, how, shared);
+        // While a transaction ends, its rollback may yet make earlier deliveries unsettled again.
+        let is_ending: bool =
+            matches!(&self.mode, Mode::Tx(transaction) if transaction.is_ending());
+        match (how, multiple, is_ending) {
+            (Settle::Ack, false, false) if shared.joins_acks => {
+                self.ack_at_next_write(delivery_tag, shared)
+            }
+            _ => self.send_settle(delivery_tag, multiple, how, shared),
+        }
+    }
+
+    #[inline]
+    fn ack_at_next_write(&mut self, delivery_tag: u64, shared: &mut Shared<P>) {
+        self.settlements.count();
+        self.acks.push(delivery_tag, self.consumers.settled_below());
+        if self.acks.is_full() {
+            self.send_acks(shared);
+        } else if !std::mem::replace(&mut self.acks.is_listed, true) {
+            shared.has_acks.push(self.id.number);
+        }
+    }
+
+    pub(in crate::proto) fn send_listed_acks(&mut self, shared: &mut Shared<P>) {
+        self.acks.is_listed = false;
+        self.send_acks(shared);
+    }
+
+    /// Makes frames of the waiting acks. Call this before the channel adds any other frame.
+    #[inline]
+    pub(super) fn send_acks(&mut self, shared: &mut Shared<P>) {
+        if !self.acks.is_empty() {
+            self.encode_acks(shared);
+        }
+    }
+
+    #[inline(never)]
+    fn encode_acks(&mut self, shared: &mut Shared<P>) {
+        // Outside of the closure, which does not run once the output is sealed.
+        let acks = self.acks.drain();
+        shared.outgoing.frames(&mut self.backlog, |buf| {
+            acks.for_each(|ack| encode(self.id.number, &ack, buf));
+        });
     }
 
     /// Requeues deliveries that the program has not read, which are ordered by tag. Sends one frame if that covers
@@ -167,7 +208,7 @@ impl<P: PublishData> Channel<P> {
         let tags = unread.iter().map(|delivery| delivery.tag().number());
         // A transaction needs each tag, to requeue it again after a rollback.
         let can_join = !matches!(self.mode, Mode::Tx(_))
-            && !self.skipped_requeue
+            && self.consumers.settled_below() > 0
             && self.consumers.unsettled().take(unread.len()).eq(tags)
             && !unread.iter().any(Delivery::has_stream_offset);
         match unread {

@@ -222,9 +222,9 @@ impl<P: PublishData> Channel<P> {
         self.consumers.settle(tag, false, |_| {});
         // RabbitMQ before 4.0 closes the connection (540) if the client nacks a message from a stream.
         let should_requeue = !delivery.has_stream_offset();
-        self.skipped_requeue |= !should_requeue;
-        if should_requeue {
-            self.requeue(tag, shared);
+        match should_requeue {
+            true => self.requeue(tag, shared),
+            false => self.consumers.lose_track(),
         }
         should_requeue
     }
@@ -232,8 +232,10 @@ impl<P: PublishData> Channel<P> {
     /// Sends a nack to requeue a delivery that the program has dropped. In a transaction, also records the tag, because
     /// a rollback undoes the nack and the client must send it again.
     pub(super) fn requeue(&mut self, tag: u64, shared: &mut Shared<P>) {
-        if let Mode::Tx(transaction) = &mut self.mode {
-            transaction.requeued(tag);
+        if let Mode::Tx(transaction) = &mut self.mode
+            && !transaction.requeued(tag)
+        {
+            self.consumers.lose_track();
         }
         self.send_settle(tag, false, Settle::Nack { requeue: true }, shared);
     }

@@ -429,6 +429,7 @@ impl<P: PublishData> Channel<P> {
     }
 
     fn recv_close(&mut self, close: &channel::Close<'_>, shared: &mut Shared<P>) {
+        self.send_acks(shared);
         let number = self.id.number;
         shared.outgoing.drop_backlog(number, &mut self.backlog);
         shared

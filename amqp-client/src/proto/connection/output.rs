@@ -17,6 +17,7 @@ impl<P: PublishData> Connection<P> {
     /// Swaps the bytes to send into `batch`, which must be empty. Returns `false` if there is nothing to send.
     pub fn poll_transmit(&mut self, now: Instant, batch: &mut Batch) -> bool {
         self.start_confirm_timeouts(now);
+        self.send_acks();
         self.pump();
         if let State::Closing {
             closed,
@@ -53,6 +54,19 @@ impl<P: PublishData> Connection<P> {
     /// close, or a connection.close for which the client awaits no reply.
     pub fn has_final_frames(&self) -> bool {
         self.closed().is_some() && !self.shared.outgoing.is_empty()
+    }
+
+    fn send_acks(&mut self) {
+        if self.shared.has_acks.is_empty() {
+            return;
+        }
+        let mut numbers: Vec<u16> = std::mem::take(&mut self.shared.has_acks);
+        for number in numbers.drain(..) {
+            if let Some(Some(channel)) = self.channels.get_mut(index(number)) {
+                channel.send_listed_acks(&mut self.shared);
+            }
+        }
+        self.shared.has_acks = numbers;
     }
 
     /// Moves frames from each channel's backlog to the outgoing buffer. A backlog holds the unsent part of a large

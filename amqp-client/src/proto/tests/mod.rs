@@ -19,6 +19,7 @@ use crate::error::{CloseCause, Closed, NotSent, UsageError};
 use crate::message::{Message, Publication, Unsent};
 use crate::outcome::{Outcome, Returned, UnknownReason};
 
+mod acks;
 mod channels;
 mod closing;
 mod confirms;

@@ -1,18 +1,22 @@
 use super::*;
 use amqp_codec::tx;
 
-fn tx_channel() -> (Session, ChannelId) {
+pub(super) fn tx_channel() -> (Session, ChannelId) {
     let mut session = Session::open();
     let id = session.channel();
-    let request = session.conn.next_request();
-    session.view(id).select_tx(request).expect("plain");
-    assert_eq!(session.sent(), ["1 tx.select"]);
-    session.feed(wire().method(1, tx::SelectOk {}));
-    assert_eq!(session.events().len(), 1);
+    session.select_tx(id);
     (session, id)
 }
 
 impl Session {
+    pub(super) fn select_tx(&mut self, id: ChannelId) {
+        let request = self.conn.next_request();
+        self.view(id).select_tx(request).expect("plain");
+        assert_eq!(self.sent(), ["1 tx.select"]);
+        self.feed(wire().method(1, tx::SelectOk {}));
+        assert_eq!(self.events().len(), 1);
+    }
+
     fn commit(&mut self, id: ChannelId) -> RequestId {
         let request = self.conn.next_request();
         self.view(id).commit(request).expect("in tx mode");
@@ -20,7 +24,7 @@ impl Session {
     }
 
     /// Starts a consumer, and delivers messages with these tags to it.
-    fn deliver_to_consumer(
+    pub(super) fn deliver_to_consumer(
         &mut self,
         id: ChannelId,
         tags: std::ops::RangeInclusive<u64>,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use amqp_client::QueueType::{Classic, Quorum};
 use amqp_client::client::Settled;
-use amqp_client::{Connection, Topology};
+use amqp_client::{ConnectOptions, Connection, Topology};
 use amqp_tests::{Broker, Version};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
@@ -25,11 +25,21 @@ on_each_stage!(
     rolling_deployment,
 );
 
+/// A channel holds back acks only if they come in many frames.
+fn separate_acks(queue: &Queue) -> ConnectOptions {
+    ConnectOptions::try_from(queue.uri())
+        .unwrap()
+        .without_joined_acks()
+}
+
 async fn acks_before_a_close_are_in_effect(stage: Stage) {
     let queue = Queue::new(stage, Quorum).await;
-    for count in [100, 1000] {
+    for (count, are_joined) in [(100, false), (1000, false), (1000, true)] {
         queue.fill(0..count + 1).await;
-        let client = queue.client().await;
+        let client = match are_joined {
+            true => queue.client().await,
+            false => connect(quick(separate_acks(&queue))).await,
+        };
         let mut subscription = client
             .consume(queue.consume().prefetch(count as u16))
             .await
@@ -49,7 +59,7 @@ async fn acks_on_a_bare_channel_are_in_effect(stage: Stage) {
     let queue = Queue::new(stage, Quorum).await;
     for ending in ["channel", "connection", "drop"] {
         queue.fill(0..101).await;
-        let connection = Connection::open(queue.uri()).await.unwrap();
+        let connection = Connection::open(separate_acks(&queue)).await.unwrap();
         let channel = connection.open_channel().await.unwrap();
         let mut consumer = channel.consume(queue.consume()).await.unwrap();
         let mut held = Vec::new();

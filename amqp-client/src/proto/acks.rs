@@ -1,0 +1,54 @@
+//! Joins the acks of a channel that wait for the same write. One frame with `multiple` costs a broker much less than a
+//! frame for each delivery.
+
+use amqp_codec::basic;
+
+/// So many acks become frames at once. The frames count towards the limit for a peer that does not read.
+const MAX_WAITING: usize = 1024;
+
+/// The acks that are not frames yet. They become frames before the channel's next other frame, so that the order stays.
+#[derive(Debug, Default)]
+pub(super) struct Acks {
+    tags: Vec<u64>,
+    /// Below this tag, each delivery that the broker holds as unsettled is in `tags`.
+    joinable_below: u64,
+    /// Whether the connection will ask for the frames at its next write.
+    pub(super) is_listed: bool,
+}
+
+impl Acks {
+    /// Adds an ack. `first_unsettled` is the lowest tag that no ack may cover.
+    #[inline]
+    pub(super) fn push(&mut self, tag: u64, first_unsettled: u64) {
+        self.tags.push(tag);
+        self.joinable_below = first_unsettled;
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.tags.is_empty()
+    }
+
+    #[inline]
+    pub(super) fn is_full(&self) -> bool {
+        self.tags.len() >= MAX_WAITING
+    }
+
+    /// Removes the acks, and returns methods that settle the same deliveries.
+    pub(super) fn drain(&mut self) -> impl Iterator<Item = basic::Ack> {
+        let limit: u64 = self.joinable_below;
+        let joinable = self.tags.iter().copied().filter(|tag| *tag < limit);
+        let multiple: bool = joinable.clone().nth(1).is_some();
+        let joined: Option<basic::Ack> = joinable.max().map(|tag| ack(tag, multiple));
+        let others = self.tags.drain(..).filter(move |tag| *tag >= limit);
+        joined.into_iter().chain(others.map(|tag| ack(tag, false)))
+    }
+}
+
+fn ack(delivery_tag: u64, multiple: bool) -> basic::Ack {
+    basic::Ack {
+        delivery_tag,
+        multiple,
+        ..Default::default()
+    }
+}

@@ -1,0 +1,268 @@
+//! Acks that wait for the same write are joined.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use amqp_codec::{Method, tx};
+use proptest::prelude::*;
+use proptest::sample::Index;
+
+use super::transactions::tx_channel;
+use super::*;
+
+fn ack(session: &mut Session, tags: &[DeliveryTag]) {
+    for tag in tags {
+        let mut view = session.view(tag.channel());
+        view.settle(*tag, Settle::Ack).expect("outstanding");
+    }
+}
+
+fn delivered(count: u64) -> (Session, ChannelId, Vec<DeliveryTag>) {
+    let mut session = Session::open();
+    let id = session.channel();
+    let tags = session.deliver_to_consumer(id, 1..=count);
+    (session, id, tags)
+}
+
+#[test]
+fn acks_are_joined_up_to_the_first_unsettled_delivery() {
+    let (mut session, _, tags) = delivered(7);
+    ack(&mut session, &[tags[2], tags[0], tags[5], tags[1], tags[4]]);
+    assert_eq!(
+        session.sent(),
+        ["1 basic.ack 3 multiple", "1 basic.ack 6", "1 basic.ack 5"]
+    );
+    ack(&mut session, &[tags[6], tags[3]]);
+    assert_eq!(session.sent(), ["1 basic.ack 7 multiple"]);
+}
+
+#[test]
+fn joining_can_be_turned_off() {
+    let mut session = Session::open_with(options().without_joined_acks(), tune());
+    let id = session.channel();
+    let tags = session.deliver_to_consumer(id, 1..=2);
+    ack(&mut session, &tags);
+    assert_eq!(session.sent(), ["1 basic.ack 1", "1 basic.ack 2"]);
+}
+
+#[test]
+fn acks_keep_their_place_among_the_frames_of_their_channel() {
+    let (mut session, id, tags) = delivered(5);
+    ack(&mut session, &tags[..2]);
+    session.publish(id, plain(""));
+    ack(&mut session, &tags[2..3]);
+    let request = session.conn.next_request();
+    let qos = basic::Qos::default();
+    session.view(id).call(request, &qos).expect("open");
+    ack(&mut session, &tags[3..]);
+    session.feed(wire().channel_close(1, ReplyCode::NOT_FOUND, "gone"));
+    assert_eq!(
+        session.sent(),
+        [
+            "1 basic.ack 2 multiple",
+            "1 basic.publish",
+            "1 header 0",
+            "1 basic.ack 3",
+            "1 basic.qos",
+            "1 basic.ack 5 multiple",
+            "1 channel.close-ok"
+        ]
+    );
+}
+
+#[test]
+fn acks_for_a_peer_that_does_not_read_do_not_pile_up() {
+    let (mut session, _, tags) = delivered(1024);
+    ack(&mut session, &tags);
+    assert_eq!(session.conn.footprint().waiting, 21);
+}
+
+#[test]
+fn no_ack_covers_a_requeue_that_a_rollback_has_undone_for_good() {
+    let (mut session, id) = tx_channel();
+    let dropped = (1 << 16) + 1;
+    session.feed((1..=dropped).fold(wire(), |wire, tag| wire.deliver(1, "nobody", tag)));
+    let request = session.conn.next_request();
+    session.view(id).rollback(request).expect("in tx mode");
+    session.feed(wire().method(1, tx::RollbackOk {}));
+    let tags = session.deliver_to_consumer(id, dropped + 1..=dropped + 2);
+    ack(&mut session, &tags);
+    assert_eq!(session.sent(), ["1 basic.ack 65538", "1 basic.ack 65539"]);
+}
+
+#[derive(Debug, Clone)]
+enum Step {
+    Deliver { to: &'static str, from_stream: bool },
+    Settle(Index, Settle),
+    SettleMultiple(Index, Settle),
+    AckOldest,
+    RequeueDropped(Index),
+    Commit,
+    Rollback,
+    Recover,
+    Write,
+    Answer,
+}
+
+fn steps() -> impl Strategy<Value = Vec<Step>> {
+    let how = || {
+        prop_oneof![
+            6 => Just(Settle::Ack),
+            1 => any::<bool>().prop_map(|requeue| Settle::Nack { requeue }),
+            1 => any::<bool>().prop_map(|requeue| Settle::Reject { requeue }),
+        ]
+    };
+    let to = prop_oneof![9 => Just("c"), 1 => Just("nobody")];
+    let step = prop_oneof![
+        30 => (to, prop::bool::weighted(0.1)).prop_map(|(to, from_stream)| Step::Deliver { to, from_stream }),
+        15 => (any::<Index>(), how()).prop_map(|(index, how)| Step::Settle(index, how)),
+        2 => (any::<Index>(), how()).prop_map(|(index, how)| Step::SettleMultiple(index, how)),
+        15 => Just(Step::AckOldest),
+        2 => any::<Index>().prop_map(Step::RequeueDropped),
+        2 => Just(Step::Commit),
+        3 => Just(Step::Rollback),
+        1 => Just(Step::Recover),
+        2 => Just(Step::Write),
+        8 => Just(Step::Answer),
+    ];
+    prop::collection::vec(step, 0..100)
+}
+
+/// One channel of a broker.
+#[derive(Debug, Default, PartialEq)]
+struct Books {
+    unsettled: BTreeSet<u64>,
+    /// Without a transaction, all settlements stay here.
+    uncommitted: BTreeMap<u64, Settle>,
+    committed: BTreeMap<u64, Settle>,
+    answer: Option<Vec<u8>>,
+}
+
+impl Books {
+    fn read(&mut self, session: &mut Session) {
+        session.transmit();
+        let (bytes, limits) = (std::mem::take(&mut session.client_bytes), Limits::default());
+        let mut rest = &bytes[..];
+        while let Some((raw, len)) = RawFrame::parse(rest, &limits).expect("a frame") {
+            rest = &rest[len..];
+            if let Frame::Method { method, .. } = raw.decode(&limits).expect("decodable") {
+                self.handle(method);
+            }
+        }
+    }
+
+    fn handle(&mut self, method: Method<'_>) {
+        let answer = match method {
+            Method::BasicAck(it) => return self.settle(it.delivery_tag, it.multiple, Settle::Ack),
+            Method::BasicNack(it) => {
+                let how = Settle::Nack {
+                    requeue: it.requeue,
+                };
+                return self.settle(it.delivery_tag, it.multiple, how);
+            }
+            Method::BasicReject(it) => {
+                let how = Settle::Reject {
+                    requeue: it.requeue,
+                };
+                return self.settle(it.delivery_tag, false, how);
+            }
+            Method::TxCommit(_) => {
+                self.committed.append(&mut self.uncommitted);
+                wire().method(1, tx::CommitOk {})
+            }
+            Method::TxRollback(_) => {
+                self.unsettled
+                    .extend(std::mem::take(&mut self.uncommitted).keys());
+                wire().method(1, tx::RollbackOk {})
+            }
+            Method::BasicRecover(_) => {
+                self.unsettled.clear();
+                wire().method(1, basic::RecoverOk {})
+            }
+            other => panic!("{other:?}"),
+        };
+        self.answer = Some(answer.0);
+    }
+
+    fn settle(&mut self, tag: u64, multiple: bool, how: Settle) {
+        assert!(self.unsettled.contains(&tag), "unknown delivery tag {tag}");
+        let first = if multiple { 0 } else { tag };
+        for tag in self.unsettled.clone().range(first..=tag) {
+            self.unsettled.remove(tag);
+            self.uncommitted.insert(*tag, how);
+        }
+    }
+}
+
+fn play(steps: &[Step], in_transaction: bool, options: ConnectOptions) -> Books {
+    let mut session = Session::open_with(options, tune());
+    let id = session.channel();
+    if in_transaction {
+        session.select_tx(id);
+    }
+    session.deliver_to_consumer(id, RangeInclusive::new(1, 0));
+    let (mut books, mut held) = (Books::default(), Vec::<Delivery>::new());
+    for (step, delivery_tag) in steps.iter().zip(1..) {
+        let request = session.conn.next_request();
+        let mut view = session.view(id);
+        let mut writes = false;
+        // A call may be refused: the delivery is settled already, or the channel has no transaction.
+        match *step {
+            Step::Deliver { to, from_stream } => {
+                let headers = table! { "x-stream-offset" => 1_i64 };
+                let properties = Properties {
+                    headers: from_stream.then(|| RawTable::from_bytes(headers.as_bytes())),
+                    ..Properties::EMPTY
+                };
+                let deliver = basic::Deliver {
+                    consumer_tag: text(to),
+                    delivery_tag,
+                    ..Default::default()
+                };
+                session.feed(wire().content(1, deliver, &properties, b""));
+                books.unsettled.insert(delivery_tag);
+            }
+            Step::Settle(..) | Step::SettleMultiple(..) | Step::RequeueDropped(_)
+                if held.is_empty() => {}
+            Step::Settle(index, how) => _ = view.settle(index.get(&held).tag(), how),
+            Step::SettleMultiple(index, how) => {
+                _ = view.settle_multiple(index.get(&held).tag(), how)
+            }
+            Step::AckOldest => {
+                _ = held
+                    .iter()
+                    .any(|it| view.settle(it.tag(), Settle::Ack).is_ok())
+            }
+            Step::RequeueDropped(index) => view.requeue_dropped(index.get(&held)),
+            Step::Commit | Step::Rollback | Step::Recover if books.answer.is_some() => {}
+            Step::Commit => writes |= view.commit(request).is_ok(),
+            Step::Rollback => writes |= view.rollback(request).is_ok(),
+            Step::Recover => writes |= view.call(request, &basic::Recover::default()).is_ok(),
+            Step::Write => writes = true,
+            Step::Answer => session.feed(Wire(books.answer.take().unwrap_or_default())),
+        }
+        held.extend(
+            session
+                .events()
+                .into_iter()
+                .filter_map(|event| match event {
+                    Event::Delivered(_, delivery) => Some(delivery),
+                    _ => None,
+                }),
+        );
+        if writes {
+            books.read(&mut session);
+        }
+    }
+    session.feed(Wire(books.answer.take().unwrap_or_default()));
+    books.read(&mut session);
+    books
+}
+
+proptest! {
+    #[test]
+    fn the_broker_settles_what_it_would_without_joining(steps in steps(), in_transaction: bool) {
+        let one_by_one = play(&steps, in_transaction, options().without_joined_acks());
+        prop_assert_eq!(play(&steps, in_transaction, options()), one_by_one);
+    }
+}
