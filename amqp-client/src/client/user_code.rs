@@ -1,6 +1,11 @@
 //! Runs application code that may panic.
 
+use std::any::Any;
 use std::fmt::Display;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::task::Poll;
 
 use tokio::task::JoinSet;
 use tracing::Instrument;
@@ -21,5 +26,25 @@ where
         Some(Ok(result)) => result,
         Some(Err(error)) => Err(error.to_string()),
         None => Err("the task was not started".to_owned()),
+    }
+}
+
+/// Runs an application future in this task. Returns a panic as text. Pass an `async` block: it drops what it holds
+/// while it is polled, so a panic in a drop is caught too.
+pub(super) async fn catch<F: Future>(mut future: Pin<&mut F>) -> Result<F::Output, String> {
+    poll_fn(
+        |cx| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
+            Ok(polled) => polled.map(Ok),
+            Err(panic) => Poll::Ready(Err(describe(&*panic))),
+        },
+    )
+    .await
+}
+
+fn describe(panic: &(dyn Any + Send)) -> String {
+    let message: Option<&str> = panic.downcast_ref::<String>().map(String::as_str);
+    match message.or_else(|| panic.downcast_ref::<&str>().copied()) {
+        Some(message) => format!("task panicked with message {message:?}"),
+        None => "task panicked".to_owned(),
     }
 }

@@ -1,6 +1,5 @@
 //! Runs the application's handler concurrently for the deliveries from a queue.
 
-use std::convert::Infallible;
 use std::fmt::Display;
 use std::pin::pin;
 use std::sync::Arc;
@@ -99,28 +98,24 @@ where
 
 /// Runs the handler for a delivery. A panic is a failure, even before the handler returns a future.
 pub(in crate::client) async fn run<H, F, T, E>(
-    handle: &Arc<H>,
+    handle: &H,
     delivery: &Arc<Delivery>,
     time_limit: Option<Duration>,
 ) -> Result<T, Failed>
 where
-    H: Fn(Arc<Delivery>) -> F + Send + Sync + 'static,
-    F: Future<Output = Result<T, E>> + Send + 'static,
-    T: Send + 'static,
-    E: Display + Send + 'static,
+    H: Fn(Arc<Delivery>) -> F,
+    F: Future<Output = Result<T, E>>,
+    E: Display + 'static,
 {
-    let (handle, handed) = (handle.clone(), delivery.clone());
-    // The timer is in the handler's task, so that a late handler has ended before its message is tried again.
-    let call = async move {
+    let call = async {
+        let handling = handle(delivery.clone());
         let result = match time_limit {
-            Some(limit) => {
-                (timeout(limit, handle(handed)).await).map_err(|_| Failed::timeout(limit))?
-            }
-            None => handle(handed).await,
+            Some(limit) => (timeout(limit, handling).await).map_err(|_| Failed::timeout(limit))?,
+            None => handling.await,
         };
         result.map_err(|error| Failed::error(&error))
     };
-    let result = user_code::run(async { Ok::<_, Infallible>(call.await) }).await;
+    let result = user_code::catch(pin!(call)).await;
     let result = result.unwrap_or_else(|text| Err(Failed::panic(text)));
     result.inspect_err(|failed| delivery.record_failure(failed.kind))
 }

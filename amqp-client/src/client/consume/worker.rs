@@ -215,7 +215,7 @@ impl Worker {
             let (handle, failures) = (handle.clone(), failures.clone());
             async move {
                 let work =
-                    process(&delivery, &handle, &failures, handling.time_limit).instrument(span);
+                    process(&delivery, &*handle, &failures, handling.time_limit).instrument(span);
                 match turn {
                     Some(turn) => turn.run(&delivery, work, || failures.is_stopping()).await,
                     None => work.await,
@@ -256,7 +256,7 @@ async fn places(
 
 async fn process<H, F, E>(
     delivery: &Arc<Delivery>,
-    handle: &Arc<H>,
+    handle: &H,
     failures: &Failures,
     time_limit: Option<Duration>,
 ) where
@@ -270,7 +270,8 @@ async fn process<H, F, E>(
         let Err(failed) = handling::run(handle, delivery, time_limit).await else {
             break;
         };
-        if !failures.retries_in_worker(delivery, &failed, retried).await {
+        // Boxed, so that the task of a message that succeeds is small.
+        if !Box::pin(failures.retries_in_worker(delivery, &failed, retried)).await {
             break;
         }
         retried += 1;

@@ -164,7 +164,7 @@ async fn reply<H, F, E>(
     F: Future<Output = Result<Message, E>> + Send + 'static,
     E: Display + Send + 'static,
 {
-    let reply = handling::run(&answer, &request, time_limit)
+    let reply = handling::run(&*answer, &request, time_limit)
         .await
         .unwrap_or_else(|failed| error_reply(failed.text, &failed.with_causes));
     let properties = request.properties();
