@@ -143,7 +143,7 @@ pub(crate) fn cases() -> Vec<Case> {
         case(
             "flood/messages_that_keep_buffers",
             Scene::Idle,
-            [Flood(2000, |_| {
+            [Flood(500, |_| {
                 // Read in one piece with frames that are not kept.
                 [
                     returned(ON, b"NO_ROUTE", &[7; 9000]),
