@@ -199,7 +199,7 @@ fn describe(
     for (seed, faults) in failures {
         let _ = writeln!(
             text,
-            "\nseed {seed}: AMQP_SIM_SEED={seed} cargo test -p amqp-tests --test simulation {filter} -- --nocapture"
+            "\nseed {seed}: AMQP_SIM_SEED={seed} cargo test -p amqp-simulation {filter} -- --nocapture"
         );
         for fault in faults.iter().take(5) {
             let _ = writeln!(text, "    {fault}");

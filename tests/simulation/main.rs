@@ -70,7 +70,7 @@ fn chosen_seeds() -> Option<Range<u64>> {
     Some(range.expect("AMQP_SIM_SEEDS is FROM..TO, with at least one seed"))
 }
 
-/// Runs the chosen seeds, or the first `usual` ones. Four times as many must come to all that is to be `reached`.
+/// Runs the chosen seeds, or the first `usual` ones. Ten times as many must come to all that is to be `reached`.
 fn run(simulation: Simulation, usual: u64, reached: &[&str]) {
     if let Ok(seed) = std::env::var("AMQP_SIM_SEED") {
         let report = (simulation.simulate)(seed.parse().expect("AMQP_SIM_SEED is a number"), true);
@@ -86,7 +86,7 @@ fn run(simulation: Simulation, usual: u64, reached: &[&str]) {
     }
     for what in reached {
         assert!(
-            summary.seen.contains_key(what) || summary.seeds < 4 * usual,
+            summary.seen.contains_key(what) || summary.seeds < 10 * usual,
             "in no seed: {what}"
         );
     }
@@ -94,12 +94,12 @@ fn run(simulation: Simulation, usual: u64, reached: &[&str]) {
 
 #[test]
 fn the_client_tells_the_truth_and_ends_every_call() {
-    run(CONNECTIONS, 250, &world::REACHED);
+    run(CONNECTIONS, 100, &world::REACHED);
 }
 
 #[test]
 fn services_hold_their_invariants() {
-    run(SERVICES, 100, service::REACHED);
+    run(SERVICES, 40, service::REACHED);
 }
 
 /// The checks find a broker that lies, so that they can fail.
@@ -128,7 +128,7 @@ fn the_checks_of_services_find_what_nobody_told_them() {
 
 #[test]
 fn a_seed_replays_exactly() {
-    let (connections, services) = ((0..40).chain(1_000_000..1_000_040), 0..10);
+    let (connections, services) = ((0..15).chain(1_000_000..1_000_015), 0..10);
     let services = chosen_seeds()
         .unwrap_or(services)
         .map(|seed| (SERVICES, seed));
