@@ -284,6 +284,19 @@ fn every_link_leads_to_a_file_and_a_heading() {
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
+#[test]
+fn the_readme_links_to_every_page_of_the_manual() {
+    let readme = fs::read_to_string(root().join("README.md")).unwrap();
+    let pages = ["docs", "amqp-client/guide"].map(|it| markdown_files(&root().join(it)));
+    let mut pages = pages.concat();
+    assert!(pages.len() > 15, "only {} are found", pages.len());
+    pages.retain(|page| {
+        let page = page.strip_prefix(root()).unwrap();
+        !readme.contains(&format!("]({})", page.display()))
+    });
+    assert!(pages.is_empty(), "{pages:?}");
+}
+
 /// What a command or a sentence can name.
 struct Repository {
     /// Package, kind and name of each target.

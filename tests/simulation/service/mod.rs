@@ -1,4 +1,4 @@
-//! Whole services with real `Client`s, against the broker in memory. docs/simulation.md lists the invariants.
+//! Whole services with real `Client`s, against the broker in memory. docs/testing.md lists the invariants.
 //!
 //! [`plan`] draws the setup and [`faults`] what goes wrong. [`life`] runs a service, whose tasks write into the
 //! [`ledger`]. When the faults have stopped, [`aftermath`] checks the service that is left. Last, the ledger is held
