@@ -18,7 +18,7 @@ use tracing::Level;
 
 use crate::support::*;
 
-/// `AMQP_PUBLISHES` is the number of publishes. The long part of the tests raises it.
+/// `AMQP_PUBLISHES` is the number of publishes. `scripts/test full` raises it.
 #[tokio::test]
 async fn the_outcomes_of_many_publishes_add_up() {
     let count: u64 = std::env::var("AMQP_PUBLISHES").map_or(30_000, |count| count.parse().unwrap());
