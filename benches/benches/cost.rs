@@ -2,8 +2,8 @@
 //! targets.
 //!
 //! `cargo bench -p amqp-benches --bench cost -- --check` fails when a target is missed. While the target for
-//! instructions is not reached, a regression limit applies instead. It measures only amqp-client, in the shortest
-//! possible time. Without `--bench`, which `cargo bench` adds, everything runs once and briefly, to test the program
+//! instructions is not reached, a regression limit applies instead. It measures in the shortest possible
+//! time. Without `--bench`, which `cargo bench` adds, everything runs once and briefly, to test the program
 //! itself.
 
 #![expect(clippy::print_stdout, reason = "its output is its answer")]
@@ -25,12 +25,9 @@ const BROKER_MIN_RATE: f64 = 5e6;
 /// Measures the cost of a confirmed publish and of a delivery.
 #[derive(Parser)]
 struct Options {
-    /// Fail when a target or a regression limit is missed. Measures only amqp-client, with fewer and shorter runs.
+    /// Fail when a target or a regression limit is missed. With fewer and shorter runs.
     #[arg(long)]
     check: bool,
-    /// Measure only this client.
-    #[arg(long, value_enum)]
-    client: Option<Client>,
     /// The size of a body in bytes. The targets are for 16.
     #[arg(long, default_value_t = 16)]
     size: usize,
@@ -46,31 +43,6 @@ struct Options {
     /// Added by `cargo bench`.
     #[arg(long, hide = true)]
     bench: bool,
-}
-
-/// The client that does the work.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Client {
-    /// A minimal publisher, written by hand.
-    Floor,
-    /// The client of this project.
-    AmqpClient,
-}
-
-impl Client {
-    fn name(self) -> &'static str {
-        match self {
-            Client::Floor => "floor",
-            Client::AmqpClient => "amqp-client",
-        }
-    }
-
-    fn program(self) -> &'static str {
-        match self {
-            Client::Floor => env!("CARGO_BIN_EXE_load-floor"),
-            Client::AmqpClient => env!("CARGO_BIN_EXE_load-amqp-client"),
-        }
-    }
 }
 
 /// The highest cost of a message.
@@ -170,7 +142,6 @@ fn main() -> Result<ExitCode, Failure> {
         options.counted = 5_000;
         options.rounds = 1;
     } else if options.check {
-        options.client = Some(Client::AmqpClient);
         options.timed = 500_000;
         options.counted = 20_000;
         options.rounds = 1;
@@ -183,10 +154,8 @@ fn main() -> Result<ExitCode, Failure> {
         options.size
     );
     println!();
-    println!(
-        "| client | work | acks | kmsg/s | CPU ns | instructions | allocations | system calls |"
-    );
-    println!("|---|---|---|---|---|---|---|---|");
+    println!("| work | acks | kmsg/s | CPU ns | instructions | allocations | system calls |");
+    println!("|---|---|---|---|---|---|---|");
     let within_limits = messages(&options, counter)?;
     let fast_enough = broker_rate(&options)?;
     let fine = within_limits && fast_enough;
@@ -200,43 +169,23 @@ fn main() -> Result<ExitCode, Failure> {
 /// Prints all rows. Returns whether all are within their limits.
 fn messages(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
     let mut within_limits = true;
-    let measured = |client| options.client.is_none_or(|only| only == client);
     for (kind, ack_every, limits) in &CONFIRMS {
         let broker = start_broker(*ack_every)?;
-        for client in [Client::Floor, Client::AmqpClient]
-            .into_iter()
-            .filter(|client| measured(*client))
-            // The minimal publisher only sends messages without properties.
-            .filter(|client| *client != Client::Floor || *kind == Kind::Empty)
-        {
-            let mut load = load(client, Work::Confirmed, &broker, options);
-            load.args.extend(["--message".into(), kind.name()]);
-            let cost = measure(&load, options, counter)?;
-            // The minimal publisher has no limits.
-            let limits = (client != Client::Floor).then_some(limits);
-            let work = format!("confirmed publish, {} message", kind.name());
-            within_limits &= print(client, &work, *ack_every, &cost, limits);
-        }
+        let mut load = load(Work::Confirmed, &broker, options);
+        load.args.extend(["--message".into(), kind.name()]);
+        let cost = measure(&load, options, counter)?;
+        let work = format!("confirmed publish, {} message", kind.name());
+        within_limits &= print(&work, *ack_every, &cost, Some(limits));
     }
-    if measured(Client::AmqpClient) {
-        let broker = start_broker(1)?;
-        for (ack_every, limits) in &ACKS {
-            let mut load = load(Client::AmqpClient, Work::Consume, &broker, options);
-            load.args
-                .extend(["--ack-every".into(), ack_every.to_string()]);
-            let cost = measure(&load, options, counter)?;
-            within_limits &= print(
-                Client::AmqpClient,
-                "consume",
-                *ack_every,
-                &cost,
-                Some(limits),
-            );
-        }
+    let broker = start_broker(1)?;
+    for (ack_every, limits) in &ACKS {
+        let mut load = load(Work::Consume, &broker, options);
+        load.args
+            .extend(["--ack-every".into(), ack_every.to_string()]);
+        let cost = measure(&load, options, counter)?;
+        within_limits &= print("consume", *ack_every, &cost, Some(limits));
     }
-    if measured(Client::AmqpClient) {
-        within_limits &= publisher(options, counter)?;
-    }
+    within_limits &= publisher(options, counter)?;
     println!();
     if !within_limits {
         println!("over target or regression limit: marked with `!`");
@@ -250,7 +199,7 @@ fn publisher(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
     let mut within_limits = true;
     for ack_every in [1, 100] {
         let broker = start_broker(ack_every)?;
-        let mut bare = load(Client::AmqpClient, Work::Confirmed, &broker, options);
+        let mut bare = load(Work::Confirmed, &broker, options);
         bare.args.extend([
             "--message".into(),
             Kind::Standard.name(),
@@ -262,14 +211,14 @@ fn publisher(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
         };
         let bare = measure(&bare, options, counter)?;
         let work = "confirmed publish, standard message, a future each";
-        print(Client::AmqpClient, work, ack_every, &bare, None);
+        print(work, ack_every, &bare, None);
         for (work, argument, target, limit) in PUBLISHERS {
             let mut publisher = publisher.clone();
             publisher.args.extend(argument.map(String::from));
             let [target, limit] = [target, limit].map(|times| times * bare.instructions);
             let limits = Limits::new(bare.allocations + 0.05, Some(target), limit);
             let cost = measure(&publisher, options, counter)?;
-            within_limits &= print(Client::AmqpClient, work, ack_every, &cost, Some(&limits));
+            within_limits &= print(work, ack_every, &cost, Some(&limits));
         }
     }
     Ok(within_limits)
@@ -304,7 +253,7 @@ fn start_broker(ack_every: u64) -> Result<BrokerProcess, Failure> {
     BrokerProcess::start(Path::new(env!("CARGO_BIN_EXE_null-broker")), ack_every)
 }
 
-fn load(client: Client, work: Work, broker: &BrokerProcess, options: &Options) -> Load {
+fn load(work: Work, broker: &BrokerProcess, options: &Options) -> Load {
     let work = work.name();
     let address = broker.address().to_string();
     let [size, window] = [options.size.to_string(), WINDOW.to_string()];
@@ -318,7 +267,7 @@ fn load(client: Client, work: Work, broker: &BrokerProcess, options: &Options) -
         &window,
     ];
     Load {
-        program: client.program().into(),
+        program: env!("CARGO_BIN_EXE_load-amqp-client").into(),
         args: args.map(String::from).to_vec(),
     }
 }
@@ -343,7 +292,7 @@ fn measure(load: &Load, options: &Options, counter: CallCounter) -> Result<Cost,
 }
 
 /// Prints a row. Returns whether all values are within their limits.
-fn print(client: Client, work: &str, ack_every: u64, cost: &Cost, limits: Option<&Limits>) -> bool {
+fn print(work: &str, ack_every: u64, cost: &Cost, limits: Option<&Limits>) -> bool {
     let over = |value: f64, limit: fn(&Limits) -> f64| limits.is_some_and(|all| value > limit(all));
     let instructions = over(cost.instructions, |limits| {
         limits.instructions.regression_limit
@@ -355,8 +304,7 @@ fn print(client: Client, work: &str, ack_every: u64, cost: &Cost, limits: Option
         format!(" ({})", limits.instructions.held_to(cost.instructions))
     });
     println!(
-        "| {} | {work} | 1 per {ack_every} | {:.0} | {:.0} | {:.0}{}{held_to} | {:.4}{} | {:.4}{} |",
-        client.name(),
+        "| {work} | 1 per {ack_every} | {:.0} | {:.0} | {:.0}{}{held_to} | {:.4}{} | {:.4}{} |",
         cost.rate / 1e3,
         cost.cpu,
         cost.instructions,

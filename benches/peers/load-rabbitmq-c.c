@@ -1,5 +1,5 @@
 /* The loads by rabbitmq-c. Options and report are those of the other load programs (src/load/options.rs); allocations
- * are not counted, and there is neither --ca nor --futures.
+ * are not counted, and `main` lists the options and kinds of work that there are.
  *
  * cc -O2 -o load-rabbitmq-c load-rabbitmq-c.c -lrabbitmq */
 
@@ -20,7 +20,7 @@
 #define CONFIRM_TIMEOUT 30
 
 static amqp_connection_state_t connection;
-static uint64_t count = 1000000, warm_up = 10000, window_len = 1000, ack_every = 100;
+static uint64_t count = 1000000, warm_up = 10000, window_len = 1000, ack_every = 1;
 static size_t size = 16;
 static const char *queue, *kind = "standard";
 static char keys[VARIETY][16];

@@ -58,6 +58,11 @@ impl BrokerProcess {
     pub fn address(&self) -> SocketAddr {
         self.address
     }
+
+    /// The process id.
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
 }
 
 impl Drop for BrokerProcess {

@@ -1,4 +1,4 @@
-//! The part of the protocol that the null broker and the minimal client need, written by hand, because neither may
+//! The part of the protocol that the null broker and the blocking socket need, written by hand, because neither may
 //! depend on the codec that is measured.
 
 /// What a client sends first.
@@ -197,24 +197,16 @@ pub fn body_fronts(
 /// is cut off.
 pub fn put_publish(out: &mut Vec<u8>, channel: u16, exchange: &[u8], key: &[u8], body: &[u8]) {
     out.reserve(exchange.len() + key.len() + 64 + body.len());
-    put_publish_method(out, channel, exchange, key);
+    put_publish_method(out, channel, exchange, key, 0);
     put_content(out, channel, NO_PROPERTIES, body);
 }
 
-/// The same without the frames of the body.
-pub fn put_publish_front(
-    out: &mut Vec<u8>,
-    channel: u16,
-    exchange: &[u8],
-    key: &[u8],
-    body_len: usize,
-) {
-    put_publish_method(out, channel, exchange, key);
-    put_content_header(out, channel, NO_PROPERTIES, body_len);
-}
+/// The bit of basic.publish that asks for the return of an unroutable message.
+pub const MANDATORY: u8 = 1;
 
+/// Appends a basic.publish without its content.
 #[inline]
-fn put_publish_method(out: &mut Vec<u8>, channel: u16, exchange: &[u8], key: &[u8]) {
+pub fn put_publish_method(out: &mut Vec<u8>, channel: u16, exchange: &[u8], key: &[u8], bits: u8) {
     let exchange = &exchange[..exchange.len().min(255)];
     let key = &key[..key.len().min(255)];
     let mut front = *b"\x01\0\0\0\0\0\0\0\x3c\0\x28\0\0";
@@ -225,11 +217,12 @@ fn put_publish_method(out: &mut Vec<u8>, channel: u16, exchange: &[u8], key: &[u
     out.extend_from_slice(exchange);
     out.push(key.len() as u8);
     out.extend_from_slice(key);
-    out.extend_from_slice(&[0, FRAME_END]);
+    out.extend_from_slice(&[bits, FRAME_END]);
 }
 
+/// Appends a content header with these encoded properties.
 #[inline]
-fn put_content_header(out: &mut Vec<u8>, channel: u16, properties: &[u8], body_len: usize) {
+pub fn put_content_header(out: &mut Vec<u8>, channel: u16, properties: &[u8], body_len: usize) {
     let mut front = *b"\x02\0\0\0\0\0\0\0\x3c\0\0\0\0\0\0\0\0\0\0";
     front[1..3].copy_from_slice(&channel.to_be_bytes());
     front[3..7].copy_from_slice(&((12 + properties.len()) as u32).to_be_bytes());

@@ -9,6 +9,8 @@ use bytes::Bytes;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
+use crate::wire;
+
 /// The number of keys, and the largest number of bodies.
 pub const VARIETY: usize = 1_000;
 /// The most bytes of all bodies together, because they are part of the measured memory.
@@ -50,6 +52,29 @@ pub const ATTEMPT_HEADER: &str = "attempt";
 /// Its value.
 pub const ATTEMPT: i64 = 3;
 
+/// The encoded properties of every delivery: three headers, and five properties besides.
+pub fn delivered_properties() -> Vec<u8> {
+    let mut headers = Vec::new();
+    for (name, value) in [(TRACE_HEADER, TRACE), ("tenant", "acme")] {
+        wire::put_short(&mut headers, name.as_bytes());
+        headers.push(b'S');
+        wire::put_long(&mut headers, value.as_bytes());
+    }
+    wire::put_short(&mut headers, ATTEMPT_HEADER.as_bytes());
+    headers.push(b'l');
+    headers.extend(ATTEMPT.to_be_bytes());
+
+    // Content type, headers, delivery mode, message id, timestamp, app id.
+    let mut out = 0b1011_0000_1100_1000_u16.to_be_bytes().to_vec();
+    wire::put_short(&mut out, CONTENT_TYPE.as_bytes());
+    wire::put_long(&mut out, &headers);
+    out.push(2);
+    wire::put_short(&mut out, DELIVERED_ID.as_bytes());
+    out.extend(1_700_000_000_u64.to_be_bytes());
+    wire::put_short(&mut out, b"billing");
+    out
+}
+
 /// Makes the ids of messages: 16 hexadecimal digits, on the stack.
 #[derive(Debug, Clone, Default)]
 pub struct Ids(u64);
@@ -60,7 +85,12 @@ impl Ids {
     #[expect(clippy::should_implement_trait, reason = "there is always a next id")]
     pub fn next(&mut self) -> [u8; 16] {
         self.0 += 1;
-        let number = self.0;
+        Ids::of(self.0)
+    }
+
+    /// The id of the message with this number.
+    #[inline]
+    pub fn of(number: u64) -> [u8; 16] {
         std::array::from_fn(|at| b"0123456789abcdef"[(number >> (60 - 4 * at)) as usize & 15])
     }
 }
@@ -92,28 +122,12 @@ pub struct Turns<T> {
 
 impl<T> Turns<T> {
     /// Of what each of `items` is made into.
-    pub fn of<S>(items: Vec<S>, make: impl Fn(S) -> T) -> Turns<T> {
-        Turns {
-            items: items.into_iter().map(make).collect(),
-            next: 0,
-        }
-    }
-
-    /// The same, where it can fail.
     ///
     /// # Errors
     /// That of `make`.
     pub fn try_of<S, E>(items: Vec<S>, make: impl Fn(S) -> Result<T, E>) -> Result<Turns<T>, E> {
         let items = items.into_iter().map(make).collect::<Result<_, E>>()?;
         Ok(Turns { items, next: 0 })
-    }
-
-    /// The next ones, so many; after the last one the first.
-    #[inline]
-    pub fn take(&mut self, count: u64) -> impl Iterator<Item = &T> {
-        let rest = self.items[self.next..].iter();
-        self.next = (self.next + count as usize) % self.items.len();
-        rest.chain(self.items.iter().cycle()).take(count as usize)
     }
 
     /// The next one; after the last one the first.
@@ -150,6 +164,8 @@ pub struct Report {
     pub peak_memory: u64,
     /// How long single messages took, if that was measured.
     pub latency: Option<Latency>,
+    /// The broker's processor time in nanoseconds, if that was measured.
+    pub broker_cpu_ns: Option<u64>,
 }
 
 /// How long single messages took.
@@ -217,6 +233,7 @@ mod tests {
                 p50_ns: 6,
                 p99_ns: 7,
             }),
+            broker_cpu_ns: Some(8),
         };
         assert_eq!(Report::parse(&report.to_line()), Some(report));
         assert_eq!(Report::parse("{\"acked\":1}"), None);
@@ -244,11 +261,8 @@ mod tests {
 
     #[test]
     fn turns_begin_again_after_the_last() {
-        let mut turns = Turns::of(vec![1, 2, 3], |number| 10 * number);
+        let mut turns = Turns::try_of(vec![1, 2, 3], |number| Ok::<_, ()>(10 * number)).unwrap();
         let taken: Vec<_> = (0..5).map(|_| *turns.next()).collect();
         assert_eq!(taken, [10, 20, 30, 10, 20]);
-        assert!(turns.take(5).eq(&[30, 10, 20, 30, 10]));
-        assert!(turns.take(1).eq(&[20]));
-        assert!(turns.take(2).eq(&[30, 10]));
     }
 }

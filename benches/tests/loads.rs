@@ -1,136 +1,157 @@
 //! Tests of the loads against the null broker: they notice missing acks.
 
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, TcpListener};
-use std::pin::Pin;
-use std::thread;
+use std::net::SocketAddr;
 
 use amqp_benches::blast;
-use amqp_benches::floor::Floor;
-use amqp_benches::load::amqp_client::AmqpClient;
-use amqp_benches::load::floor::FloorClient;
+use amqp_benches::load::Failure;
 use amqp_benches::load::scale::{self, Amount, Idle, Traffic};
-use amqp_benches::load::socket::Socket;
-use amqp_benches::load::{self, Failure, Options, Work};
-use amqp_benches::null_broker::{Config, NullBroker, tls};
-use amqp_benches::wire::{self, method};
-use amqp_benches::workload::{Kind, Report};
+use amqp_benches::measure::Load;
+use amqp_benches::null_broker::{Config, NullBroker, Plan, tls};
+use amqp_benches::workload::{CONTENT_TYPE, Report};
+use amqp_client::codec::ReplyCode;
+use amqp_tests::Peer;
 use amqp_tests::rabbitmq::Certificates;
 
-#[tokio::test]
-async fn every_client_has_every_message_acked() {
-    for ack_every in [1, 100] {
-        let config = Config {
-            ack_every,
-            ..Config::default()
-        };
-        for (client, run) in clients() {
-            for work in [Work::Confirmed, Work::InTurn] {
-                let broker = NullBroker::start(config).unwrap();
-                let options = options(&broker, work);
-                // With one publish at a time, the broker sends each ack when the client is silent.
-                let count = if work == Work::InTurn { 20 } else { 5_000 };
-                let options = Options { count, ..options };
-                let report = run(options).await.unwrap();
-                let published = (report.acked, broker.published());
-                assert_eq!(
-                    published,
-                    (count, count + 30),
-                    "{client} {work:?} {ack_every}"
-                );
-                assert_eq!(report.latency.is_some(), work == Work::InTurn);
-            }
-        }
+const BARE: &str = env!("CARGO_BIN_EXE_load-amqp-client");
+const SOCKET: &str = env!("CARGO_BIN_EXE_load-socket");
+const CLIENTS: &[&str] = &[
+    BARE,
+    SOCKET,
+    #[cfg(feature = "peers")]
+    env!("CARGO_BIN_EXE_load-client"),
+    #[cfg(feature = "peers")]
+    env!("CARGO_BIN_EXE_load-lapin"),
+    #[cfg(feature = "peers")]
+    env!("CARGO_BIN_EXE_load-amqprs"),
+];
+
+/// Fails unless the program reports `count` messages.
+fn run(program: &str, address: SocketAddr, args: &str, count: u64) -> Result<Report, Failure> {
+    let service = cfg!(feature = "peers") && program != BARE;
+    let service = if service { "--service" } else { "" };
+    let args = format!("{args} --address {address} {service}");
+    let load = Load {
+        program: program.into(),
+        args: args.split_whitespace().map(String::from).collect(),
+    };
+    load.run(count)
+}
+
+fn does(program: &str, work: &str) -> bool {
+    let has = |words: [&str; 2]| words.iter().any(|word| work.contains(word));
+    match program {
+        BARE => !has(["tasks", "worker"]),
+        _ => !(program.ends_with("load-client") && has(["unconfirmed", "--ack-every"])),
     }
 }
 
-#[tokio::test]
-async fn what_is_not_confirmed_arrives_as_well() {
-    for (client, run) in clients()
-        .into_iter()
-        .filter(|(client, _)| *client != "floor")
-    {
-        let broker = NullBroker::start(Config::default()).unwrap();
-        for size in [16, 200_000] {
-            let before = broker.published();
-            let options = Options {
-                size,
-                count: 200,
-                ..options(&broker, Work::Unconfirmed)
-            };
-            assert_eq!(run(options).await.unwrap().acked, 200, "{client} {size}");
-            assert_eq!(broker.published() - before, 230, "{client} {size}");
-        }
-    }
-}
-
-#[tokio::test]
-async fn what_is_delivered_is_consumed() {
-    let broker = NullBroker::start(Config::default()).unwrap();
-    for (client, run) in clients()
-        .into_iter()
-        .filter(|(client, _)| !["floor", "socket"].contains(client))
-    {
-        for (size, ack_every) in [(0, 1), (16, 100), (200_000, 7), (16, 0)] {
-            let options = Options {
-                size,
+#[test]
+fn every_client_has_every_message_taken() {
+    for (work, ack_every, count) in [
+        ("confirmed", 1, 2_000),
+        ("confirmed", 100, 2_000),
+        ("tasks --window 7", 1, 200),
+        ("in-turn", 1, 20),
+        ("unconfirmed", 1, 200),
+        ("unconfirmed --size 200000", 1, 20),
+    ] {
+        for client in CLIENTS.iter().filter(|client| does(client, work)) {
+            let config = Config {
                 ack_every,
-                window: 100,
-                count: 2_000,
-                ..options(&broker, Work::Consume)
+                ..Config::default()
             };
-            assert_eq!(run(options).await.unwrap().acked, 2_000, "{client} {size}");
+            let broker = NullBroker::start(config).unwrap();
+            let args = format!("{work} --warm-up 30 --broker-pid {}", std::process::id());
+            let report = run(client, broker.address(), &args, count).unwrap();
+            assert_eq!(broker.published(), count + 30, "{client} {work}");
+            assert!(report.broker_cpu_ns.is_some());
+            // A bare channel reads no clock where its instructions are counted.
+            let is_timed = work == "in-turn" || (*client != BARE && !work.starts_with("un"));
+            assert_eq!(report.latency.is_some(), is_timed, "{client} {work}");
         }
     }
 }
 
-type Run = fn(Options) -> Pin<Box<dyn Future<Output = Result<Report, Failure>>>>;
-
-/// Those of other clients too, if they are built.
-fn clients() -> Vec<(&'static str, Run)> {
-    vec![
-        ("amqp-client", |options| {
-            Box::pin(async move { load::run::<AmqpClient>(options).await })
-        }),
-        ("floor", |options| {
-            Box::pin(async move { load::run::<FloorClient>(options).await })
-        }),
-        ("socket", |options| {
-            Box::pin(async move { load::run::<Socket>(options).await })
-        }),
-        #[cfg(feature = "peers")]
-        ("lapin", |options| {
-            Box::pin(async move { load::run::<load::lapin::Lapin>(options).await })
-        }),
-        #[cfg(feature = "peers")]
-        ("lapin, a future each", |options| {
-            let options = Options {
-                futures: true,
-                ..options
-            };
-            Box::pin(async move { load::run::<load::lapin::Lapin>(options).await })
-        }),
-        #[cfg(feature = "peers")]
-        ("amqprs", |options| {
-            Box::pin(async move { load::run::<load::amqprs::Amqprs>(options).await })
-        }),
-    ]
+#[test]
+fn what_is_delivered_is_consumed() {
+    let broker = NullBroker::start(Config::default()).unwrap();
+    for (work, count) in [
+        ("consume --size 0", 500),
+        ("consume --ack-every 100", 500),
+        ("consume --ack-every 0", 500),
+        ("consume --size 200000", 20),
+        ("worker", 500),
+    ] {
+        for client in CLIENTS.iter().filter(|client| does(client, work)) {
+            // Without its acks, a client would get only the first hundred.
+            let args = format!("{work} --warm-up 30 --window 100");
+            run(client, broker.address(), &args, count).unwrap();
+        }
+    }
 }
 
-fn options(broker: &NullBroker, work: Work) -> Options {
-    Options {
-        work,
-        address: broker.address(),
-        ca: None,
-        queue: None,
-        count: 5_000,
-        warm_up: 30,
-        size: 16,
-        message: Kind::Standard,
-        window: 1_000,
-        ack_every: 100,
-        futures: false,
-        metrics: false,
+#[test]
+fn a_wrong_delivery_fails_the_load() {
+    let plan = Plan {
+        count: 10,
+        size: 17,
+    };
+    let broker = NullBroker::start(Config {
+        plan,
+        ..Config::default()
+    })
+    .unwrap();
+    for work in ["consume", "worker"] {
+        for client in CLIENTS.iter().filter(|client| does(client, work)) {
+            let args = format!("{work} --warm-up 0 --queue q --size 16");
+            let failure = run(client, broker.address(), &args, 10)
+                .unwrap_err()
+                .to_string();
+            assert!(failure.contains(" body "), "{failure}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn every_client_sends_the_same_message_and_fails_if_it_returns() {
+    for client in CLIENTS {
+        let listener = Peer::listen().await;
+        let address = listener.address();
+        let load = tokio::task::spawn_blocking(move || {
+            run(client, address, "confirmed --warm-up 0 --queue q", 1)
+        });
+        let mut peer = listener.accept().await;
+        peer.handshake(Default::default()).await;
+        let channel = peer.open_confirm_channel().await;
+        let publish = peer.expect_publish().await;
+        let properties = &publish.properties;
+        assert!(
+            publish.method.mandatory && properties.message_id.is_some(),
+            "{client}"
+        );
+        assert_eq!(properties.delivery_mode, Some(2), "{client}");
+        assert_eq!(
+            properties.content_type.as_ref().unwrap(),
+            CONTENT_TYPE,
+            "{client}"
+        );
+        assert_eq!(publish.body.len(), 16, "{client}");
+
+        peer.send_return(&publish, ReplyCode::NO_ROUTE, "NO_ROUTE")
+            .await;
+        if *client != SOCKET {
+            peer.send_ack(channel, 1, false).await;
+        }
+        if client.ends_with("amqprs") {
+            peer.accept_close().await;
+        }
+        let failure = load.await.unwrap().unwrap_err().to_string();
+        let why = if *client == SOCKET {
+            "not an ack"
+        } else {
+            "NO_ROUTE"
+        };
+        assert!(failure.contains(why), "{failure}");
     }
 }
 
@@ -173,19 +194,17 @@ async fn consumers_tasks_and_a_stuck_tag_are_all_served() {
     assert_eq!(broker.published(), 1 + 3_031);
 }
 
-#[tokio::test]
-async fn tls_in_front_of_the_broker_hides_nothing() {
-    let broker = NullBroker::start(Config::default()).unwrap();
+#[test]
+fn tls_in_front_of_the_broker_hides_nothing() {
     let certificates = Certificates::generate();
     let node = certificates.node(false);
-    let front = tls::in_front_of(broker.address(), &node.certificate, &node.key).unwrap();
-    let options = Options {
-        address: front,
-        ca: Some(node.ca),
-        ..options(&broker, Work::Confirmed)
-    };
-    let report = load::run::<AmqpClient>(options).await.unwrap();
-    assert_eq!((report.acked, broker.published()), (5_000, 5_030));
+    for client in CLIENTS {
+        let broker = NullBroker::start(Config::default()).unwrap();
+        let front = tls::in_front_of(broker.address(), &node.certificate, &node.key).unwrap();
+        let args = format!("confirmed --warm-up 30 --ca {}", node.ca.display());
+        run(client, front, &args, 1_000).unwrap();
+        assert_eq!(broker.published(), 1_030, "{client}");
+    }
 }
 
 #[test]
@@ -210,57 +229,17 @@ fn a_blast_is_acked_to_the_last() {
     assert_eq!(broker.published(), 20_000);
 }
 
-#[tokio::test]
-async fn the_floor_does_not_take_the_end_of_a_connection_for_an_ack() {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    let address = listener.local_addr().unwrap();
-    let broker = thread::spawn(move || {
-        let (mut stream, _) = listener.accept().unwrap();
-        let mut answers = Vec::new();
-        for (channel, id) in [
-            (0, method::CONNECTION_START),
-            (0, method::CONNECTION_TUNE),
-            (0, method::CONNECTION_OPEN_OK),
-            (1, method::CHANNEL_OPEN_OK),
-            (1, method::CONFIRM_SELECT_OK),
-        ] {
-            wire::put_method(&mut answers, channel, id, |_| ());
-        }
-        stream.write_all(&answers).unwrap();
-        let mut received: Vec<u8> = Vec::new();
-        while received.windows(3).filter(|at| at == b"hi\xce").count() < 2 {
-            let mut buffer = [0; 4096];
-            let read = stream.read(&mut buffer).unwrap();
-            received.extend(&buffer[..read]);
-        }
-        stream.write_all(&wire::ack(1, 1, false)).unwrap();
-    });
-    let floor = Floor::connect(address, 10).await.unwrap();
-    let first = floor.publish("", "k", b"hi").await.unwrap();
-    let second = floor.publish("", "k", b"hi").await.unwrap();
-    assert!(first.await.is_ok());
-    assert!(second.await.is_err());
-    assert!(floor.publish("", "k", b"hi").await.is_err());
-    broker.join().unwrap();
-}
-
 #[test]
 fn every_program_tells_its_version() {
-    for program in [
+    let others = [
         env!("CARGO_BIN_EXE_codec-load"),
-        env!("CARGO_BIN_EXE_load-amqp-client"),
-        env!("CARGO_BIN_EXE_load-floor"),
         env!("CARGO_BIN_EXE_load-publisher"),
-        env!("CARGO_BIN_EXE_load-socket"),
         env!("CARGO_BIN_EXE_null-broker"),
         env!("CARGO_BIN_EXE_scale-load"),
         #[cfg(feature = "peers")]
-        env!("CARGO_BIN_EXE_load-amqprs"),
-        #[cfg(feature = "peers")]
-        env!("CARGO_BIN_EXE_load-lapin"),
-        #[cfg(feature = "peers")]
         env!("CARGO_BIN_EXE_side-by-side"),
-    ] {
+    ];
+    for program in CLIENTS.iter().chain(&others) {
         let output = std::process::Command::new(program)
             .arg("--version")
             .output()

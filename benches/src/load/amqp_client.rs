@@ -1,4 +1,4 @@
-//! The loads with amqp-client, written like a program that uses it.
+//! The loads with a bare channel of amqp-client, written like a program that uses it.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -6,141 +6,117 @@ use std::net::SocketAddr;
 use amqp_client::codec::ShortStr;
 use amqp_client::config::Tls;
 use amqp_client::{
-    Channel, Confirm, ConfirmChannel, ConfirmOptions, ConnectOptions, Connection, Consume,
-    Consumer, Outcome, Overflow,
+    Channel, Confirm, ConfirmChannel, ConfirmOptions, ConnectOptions, Connection, Consume, Outcome,
+    Overflow,
 };
 
 use super::messages::Messages;
 use super::publisher::in_flight;
-use super::{Client, Failure, Options, Work, not_done};
+use super::{Failure, Meter, Options, Work};
 use crate::workload::{ATTEMPT_HEADER, CONFIRM_TIMEOUT};
 
 /// The most bytes that wait for a consumer without acks.
 const BUDGET: usize = 1 << 20;
 
-/// A connection, and the channel that works.
-pub struct AmqpClient {
-    connection: Connection,
-    role: Role,
-}
-
-enum Role {
-    Confirms(Confirms),
-    Unconfirmed(Channel, Messages),
-    Consumer(Consumption),
-}
-
-struct Confirms {
-    channel: ConfirmChannel,
-    messages: Messages,
-    window: usize,
-    futures: bool,
-    pending: VecDeque<Confirm>,
-}
-
-struct Consumption {
-    consumer: Consumer,
-    /// Kept open.
-    _channel: Channel,
-    options: Options,
-}
-
-impl Client for AmqpClient {
-    async fn connect(options: &Options) -> Result<Self, Failure> {
-        let mut connect = ConnectOptions::try_from(options.uri().as_str())?;
-        if let Some(ca) = &options.ca {
-            connect = connect.tls(Tls::new().ca_file(ca));
-        }
-        let connection = Connection::open(connect).await?;
-        let channel = connection.open_channel().await?;
-        let role = match options.work {
-            Work::Confirmed | Work::InTurn => {
-                let confirms = ConfirmOptions::default()
-                    .max_in_flight(options.window)
-                    .timeout(CONFIRM_TIMEOUT);
-                Role::Confirms(Confirms {
-                    channel: channel.confirm_select_with(confirms).await?,
-                    messages: Messages::new(options.message, options.messages())?,
-                    window: options.window,
-                    futures: options.futures,
-                    pending: VecDeque::with_capacity(options.window),
-                })
-            }
-            Work::Unconfirmed => {
-                Role::Unconfirmed(channel, Messages::new(options.message, options.messages())?)
-            }
-            Work::Consume => {
-                let mut consume = Consume::new(options.delivering_queue());
-                consume = consume.prefetch(options.prefetch()?);
-                if options.ack_every == 0 {
-                    // Without acks, only the reading limits how many deliveries arrive.
-                    consume = consume.no_ack().budget(BUDGET, Overflow::StallConnection);
-                }
-                Role::Consumer(Consumption {
-                    consumer: channel.consume(consume).await?,
-                    _channel: channel,
-                    options: options.clone(),
-                })
-            }
-        };
-        Ok(AmqpClient { connection, role })
+/// Does the work of the options.
+///
+/// # Errors
+/// When anything fails.
+pub async fn run(options: &Options, meter: &Meter) -> Result<(), Failure> {
+    let connection = Connection::open(connect_options(options)?).await?;
+    let channel = connection.open_channel().await?;
+    match options.work {
+        Work::Confirmed | Work::InTurn => confirmed(channel, options, meter).await?,
+        Work::Unconfirmed => unconfirmed(channel, options, meter).await?,
+        Work::Consume => consume(channel, options, meter).await?,
+        Work::Tasks | Work::Worker | Work::Fill => return options.not_done(),
     }
+    Ok(connection.close().await?)
+}
 
-    async fn confirmed(&mut self, count: u64) -> Result<(), Failure> {
-        let Role::Confirms(confirms) = &mut self.role else {
-            return not_done("without confirm mode");
-        };
-        let Confirms {
-            channel,
-            messages,
-            window,
-            futures,
-            pending,
-        } = confirms;
-        if *futures {
+pub(super) fn connect_options(options: &Options) -> Result<ConnectOptions, Failure> {
+    let connect = ConnectOptions::try_from(options.uri().as_str())?;
+    Ok(match &options.ca {
+        Some(ca) => connect.tls(Tls::new().ca_file(ca)),
+        None => connect,
+    })
+}
+
+async fn confirmed(channel: Channel, options: &Options, meter: &Meter) -> Result<(), Failure> {
+    let confirms = ConfirmOptions::default()
+        .max_in_flight(options.window)
+        .timeout(CONFIRM_TIMEOUT);
+    let channel = channel.confirm_select_with(confirms).await?;
+    let mut messages = Messages::new(options.message, options.messages())?;
+    for numbers in meter.phases() {
+        let count = numbers.end - numbers.start;
+        if options.work == Work::InTurn {
+            for number in numbers {
+                meter.begin(number);
+                let (key, message) = messages.next();
+                check(channel.publish("", key, message).await?.await)?;
+                meter.end(number);
+            }
+        } else if options.futures {
             let publish = || {
                 let (key, message) = messages.next();
                 let publish = channel.publish("", key, message);
                 async { check(publish.await?.await) }
             };
-            return in_flight(*window, count, publish).await;
+            in_flight(options.window, count, publish).await?;
+        } else {
+            windowed(&channel, &mut messages, options.window, count).await?;
         }
-        for _ in 0..count {
-            if pending.len() == *window
-                && let Some(confirm) = pending.pop_front()
-            {
-                check(confirm.await)?;
-            }
-            let (key, message) = messages.next();
-            let confirm = channel.publish("", key, message).await?;
-            pending.push_back(confirm);
-        }
-        for confirm in pending.drain(..) {
+    }
+    Ok(())
+}
+
+/// Publishes first, and awaits a confirm when its place in the window is needed.
+async fn windowed(
+    channel: &ConfirmChannel,
+    messages: &mut Messages,
+    window: usize,
+    count: u64,
+) -> Result<(), Failure> {
+    let mut pending = VecDeque::<Confirm>::with_capacity(window);
+    for _ in 0..count {
+        if pending.len() == window
+            && let Some(confirm) = pending.pop_front()
+        {
             check(confirm.await)?;
         }
-        Ok(())
+        let (key, message) = messages.next();
+        let confirm = channel.publish("", key, message).await?;
+        pending.push_back(confirm);
     }
+    for confirm in pending {
+        check(confirm.await)?;
+    }
+    Ok(())
+}
 
-    async fn unconfirmed(&mut self, count: u64) -> Result<(), Failure> {
-        let Role::Unconfirmed(channel, messages) = &mut self.role else {
-            return not_done("in another mode");
-        };
-        for _ in 0..count {
+async fn unconfirmed(channel: Channel, options: &Options, meter: &Meter) -> Result<(), Failure> {
+    let mut messages = Messages::new(options.message, options.messages())?;
+    for numbers in meter.phases() {
+        for _ in numbers {
             let (key, message) = messages.next();
             channel.publish("", key, message).await?;
         }
         // The answer comes after all earlier publishes were read.
         channel.shared_prefetch(0).await?;
-        Ok(())
     }
+    Ok(())
+}
 
-    async fn consume(&mut self, count: u64) -> Result<(), Failure> {
-        let Role::Consumer(Consumption {
-            consumer, options, ..
-        }) = &mut self.role
-        else {
-            return not_done("without a consumer");
-        };
+async fn consume(channel: Channel, options: &Options, meter: &Meter) -> Result<(), Failure> {
+    let mut consume = Consume::new(options.source()).prefetch(options.prefetch()?);
+    if options.ack_every == 0 {
+        // Without acks, only the reading limits how many deliveries arrive.
+        consume = consume.no_ack().budget(BUDGET, Overflow::StallConnection);
+    }
+    let mut consumer = channel.consume(consume).await?;
+    for numbers in meter.phases() {
+        let count = numbers.end - numbers.start;
         for number in 1..=count {
             let delivery = consumer.next().await.ok_or("the consumer has ended")??;
             let id = delivery.message_id();
@@ -152,12 +128,8 @@ impl Client for AmqpClient {
                 delivery.acker().ack_multiple()?;
             }
         }
-        Ok(())
     }
-
-    async fn close(self) -> Result<(), Failure> {
-        Ok(self.connection.close().await?)
-    }
+    Ok(())
 }
 
 #[inline]

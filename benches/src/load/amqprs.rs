@@ -1,236 +1,248 @@
-//! The loads with amqprs. It reports confirms to a callback, so that this file counts the publishes in flight.
+//! The loads with amqprs. It reports confirms to a callback, so this file matches them to the publishes.
 
 use std::collections::VecDeque;
 
 use amqprs::callbacks::ChannelCallback;
 use amqprs::channel::{
-    BasicAckArguments, BasicConsumeArguments, BasicPublishArguments, BasicQosArguments, Channel,
-    ConfirmSelectArguments, ConsumerMessage,
+    BasicAckArguments, BasicCancelArguments, BasicConsumeArguments, BasicPublishArguments,
+    BasicQosArguments, Channel, ConsumerMessage,
 };
 use amqprs::connection::{Connection, OpenConnectionArguments};
-use amqprs::{Ack, BasicProperties, Cancel, CloseChannel, FieldTable, FieldValue, Nack, Return};
+use amqprs::error::Error;
+use amqprs::tls::TlsAdaptor;
+use amqprs::{Ack, BasicProperties, Cancel, CloseChannel, FieldValue, Nack, Return};
 use bytes::Bytes;
-use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
-use tokio::time::timeout;
+use tokio::sync::{Mutex, mpsc, oneshot};
 
-use super::{Client, Failure, Options, Work, not_done};
-use crate::workload::{
-    ATTEMPT_HEADER, CONFIRM_TIMEOUT, CONTENT_TYPE, Ids, Kind, TRACE, TRACE_HEADER, Turns,
-};
+use super::publishing::{self, Publish};
+use super::{Failure, Meter, Options, Work};
+use crate::workload::{ATTEMPT_HEADER, CONTENT_TYPE, Ids, Kind, VARIETY};
 
-/// amqprs under load.
-pub struct Amqprs {
-    connection: Connection,
-    channel: Channel,
-    consumer: Option<UnboundedReceiver<ConsumerMessage>>,
-    options: Options,
-    messages: Turns<(String, Bytes)>,
-    ids: Ids,
-    in_flight: InFlight,
-}
-
-impl Client for Amqprs {
-    async fn connect(options: &Options) -> Result<Self, Failure> {
-        if options.futures || options.ca.is_some() {
-            return not_done("--futures, --ca");
-        }
-        let (host, port) = (options.address.ip().to_string(), options.address.port());
-        let arguments = OpenConnectionArguments::new(&host, port, "guest", "guest");
-        let connection = Connection::open(&arguments).await?;
-        let channel = connection.open_channel(None).await?;
-        let (settled, settlements) = mpsc::unbounded_channel();
-        channel.register_callback(Callback { settled }).await?;
-        let mut consumer = None;
-        match options.work {
-            Work::Confirmed | Work::InTurn => {
+/// Does the work of the options.
+///
+/// # Errors
+/// When anything fails.
+pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(), Failure> {
+    if options.message != Kind::Standard {
+        return options.not_done();
+    }
+    let (host, port) = (options.address.ip().to_string(), options.address.port());
+    let mut arguments = OpenConnectionArguments::new(&host, port, "guest", "guest");
+    if let Some(ca) = &options.ca {
+        arguments.tls_adaptor(TlsAdaptor::without_client_auth(
+            Some(ca),
+            "localhost".into(),
+        )?);
+    }
+    let connection = Connection::open(&arguments).await?;
+    // The channel closes when its last handle is dropped.
+    let channel = &*Box::leak(Box::new(connection.open_channel(None).await?));
+    match options.work {
+        Work::Confirmed | Work::Tasks | Work::InTurn => confirmed(channel, options, meter).await?,
+        Work::Unconfirmed => {
+            let messages = options.messages();
+            for numbers in meter.phases() {
+                for number in numbers {
+                    send(channel, &messages, number).await?;
+                }
+                // The answer comes after all earlier publishes were read.
                 channel
-                    .confirm_select(ConfirmSelectArguments::default())
+                    .basic_qos(BasicQosArguments::new(0, 0, false))
                     .await?;
             }
-            Work::Unconfirmed => {}
-            Work::Consume => {
-                let qos = BasicQosArguments::new(0, options.prefetch()?, false);
-                channel.basic_qos(qos).await?;
-                let consume = BasicConsumeArguments::new(&options.delivering_queue(), "")
-                    .manual_ack(options.ack_every != 0)
-                    .finish();
-                let (_, messages) = channel.basic_consume_rx(consume).await?;
-                consumer = Some(messages);
-            }
         }
-        Ok(Amqprs {
-            connection,
-            channel,
-            consumer,
-            options: options.clone(),
-            messages: Turns::of(options.messages(), |message| message),
-            ids: Ids::default(),
-            in_flight: InFlight {
-                settlements,
-                first: 1,
-                settled: VecDeque::with_capacity(options.window),
-            },
-        })
+        Work::Consume | Work::Worker => consume(channel, options, meter).await?,
+        Work::Fill => return options.not_done(),
     }
-
-    async fn confirmed(&mut self, count: u64) -> Result<(), Failure> {
-        for _ in 0..count {
-            self.in_flight
-                .wait_for_less_than(self.options.window)
-                .await?;
-            self.publish().await?;
-            self.in_flight.settled.push_back(false);
-        }
-        self.in_flight.wait_for_less_than(1).await
-    }
-
-    async fn unconfirmed(&mut self, count: u64) -> Result<(), Failure> {
-        for _ in 0..count {
-            self.publish().await?;
-        }
-        // The answer comes after all earlier publishes were read.
-        let qos = BasicQosArguments::new(0, 0, false);
-        Ok(self.channel.basic_qos(qos).await?)
-    }
-
-    async fn consume(&mut self, count: u64) -> Result<(), Failure> {
-        let Some(consumer) = &mut self.consumer else {
-            return not_done("without a consumer");
-        };
-        for number in 1..=count {
-            let message = consumer.recv().await.ok_or("the consumer has ended")?;
-            let body = message.content.ok_or("a delivery without a body")?;
-            let properties = message
-                .basic_properties
-                .ok_or("a delivery without properties")?;
-            let id = properties.message_id().map(String::as_bytes);
-            let attempt = properties.headers().and_then(|headers| {
-                match headers.get(&ATTEMPT_HEADER.try_into().ok()?) {
-                    Some(FieldValue::l(attempt)) => Some(*attempt),
-                    _ => None,
-                }
-            });
-            self.options.check_delivery(&body, id, attempt)?;
-            if self.options.acks(number, count) {
-                let deliver = message.deliver.ok_or("a delivery without its method")?;
-                let ack = BasicAckArguments::new(deliver.delivery_tag(), true);
-                self.channel.basic_ack(ack).await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn close(self) -> Result<(), Failure> {
-        Ok(self.connection.close().await?)
-    }
+    Ok(connection.close().await?)
 }
 
-impl Amqprs {
-    async fn publish(&mut self) -> Result<(), Failure> {
-        let (key, body) = self.messages.next();
-        let mut arguments = BasicPublishArguments::new("", key);
-        arguments.mandatory(self.options.message != Kind::Empty);
-        let properties = properties(self.options.message, &mut self.ids);
-        let publish = self
-            .channel
-            .basic_publish(properties, body.to_vec(), arguments);
-        Ok(publish.await?)
-    }
-}
-
-fn properties(kind: Kind, ids: &mut Ids) -> BasicProperties {
+async fn send(channel: &Channel, messages: &[(String, Bytes)], number: u64) -> Result<(), Failure> {
+    let (key, body) = &messages[number as usize % VARIETY];
+    let mut arguments = BasicPublishArguments::new("", key);
+    arguments.mandatory(true);
     let mut properties = BasicProperties::default();
-    if kind == Kind::Empty {
-        return properties;
-    }
     properties
         .with_persistence(true)
         .with_content_type(CONTENT_TYPE)
-        .with_message_id(&String::from_utf8_lossy(&ids.next()));
-    if kind == Kind::Traced {
-        let mut headers = FieldTable::new();
-        if let (Ok(name), Ok(value)) = (TRACE_HEADER.try_into(), TRACE.try_into()) {
-            headers.insert(name, FieldValue::S(value));
-        }
-        properties.with_headers(headers);
-    }
-    properties
+        .with_message_id(str::from_utf8(&Ids::of(number))?);
+    Ok(channel
+        .basic_publish(properties, body.to_vec(), arguments)
+        .await?)
 }
 
-/// Publishes that have been sent, from the first one without an ack.
-struct InFlight {
-    settlements: UnboundedReceiver<Settled>,
+async fn confirmed(
+    channel: &'static Channel,
+    options: &Options,
+    meter: &'static Meter,
+) -> Result<(), Failure> {
+    let (waiters, arrivals) = mpsc::unbounded_channel();
+    let confirms = Confirms {
+        arrivals,
+        first: 1,
+        waiting: VecDeque::new(),
+        meter,
+    };
+    channel.register_callback(confirms).await?;
+    channel.confirm_select(Default::default()).await?;
+    let orders = Orders {
+        channel,
+        messages: options.messages(),
+        waiters: Mutex::new(waiters),
+    };
+    if options.work != Work::Confirmed {
+        return publishing::run(Box::leak(Box::new(orders)), options, meter).await;
+    }
+    // One task needs neither the lock nor a future for each publish.
+    let waiters = orders.waiters.into_inner();
+    let mut pending = VecDeque::with_capacity(options.window);
+    for mut numbers in meter.phases() {
+        loop {
+            for number in numbers.by_ref().take(options.window - pending.len()) {
+                let (waiter, confirm) = oneshot::channel();
+                meter.begin(number);
+                waiters.send(waiter).map_err(|_| NOT_ACKED)?;
+                send(channel, &orders.messages, number).await?;
+                pending.push_back((number, confirm));
+            }
+            let Some((number, confirm)) = pending.pop_front() else {
+                break;
+            };
+            confirm.await.map_err(|_| NOT_ACKED)?;
+            meter.end(number);
+        }
+    }
+    Ok(())
+}
+
+const NOT_ACKED: &str = "not acked";
+
+/// Is told of an ack, and dropped otherwise.
+type Waiter = oneshot::Sender<()>;
+
+struct Orders {
+    channel: &'static Channel,
+    messages: Vec<(String, Bytes)>,
+    /// The lock keeps the waiters in the order of the publishes.
+    waiters: Mutex<mpsc::UnboundedSender<Waiter>>,
+}
+
+impl Publish for Orders {
+    async fn publish(&self, number: u64) -> Result<(), Failure> {
+        let (waiter, confirm) = oneshot::channel();
+        let waiters = self.waiters.lock().await;
+        waiters.send(waiter).map_err(|_| NOT_ACKED)?;
+        send(self.channel, &self.messages, number).await?;
+        drop(waiters);
+        Ok(confirm.await.map_err(|_| NOT_ACKED)?)
+    }
+}
+
+struct Confirms {
+    arrivals: mpsc::UnboundedReceiver<Waiter>,
+    /// The tag of the first that waits.
     first: u64,
-    settled: VecDeque<bool>,
+    waiting: VecDeque<Option<Waiter>>,
+    meter: &'static Meter,
 }
 
-struct Settled {
-    tag: u64,
-    multiple: bool,
-    acked: bool,
-}
-
-impl InFlight {
-    async fn wait_for_less_than(&mut self, count: usize) -> Result<(), Failure> {
-        // Received confirms are removed in any case, so that they do not pile up.
-        while let Ok(settled) = self.settlements.try_recv() {
-            self.settle(&settled)?;
+impl Confirms {
+    fn settle(&mut self, tag: u64, multiple: bool, mut tell: impl FnMut(Waiter)) {
+        while let Ok(waiter) = self.arrivals.try_recv() {
+            self.waiting.push_back(Some(waiter));
         }
-        while self.settled.len() >= count {
-            let settled = timeout(CONFIRM_TIMEOUT, self.settlements.recv()).await?;
-            self.settle(&settled.ok_or("the channel is gone")?)?;
-        }
-        Ok(())
-    }
-
-    fn settle(&mut self, settled: &Settled) -> Result<(), Failure> {
-        let at = settled.tag.checked_sub(self.first);
-        let (Some(at), true) = (at, settled.acked) else {
-            return Err(format!("not acked, or twice: {}", settled.tag).into());
+        let Some(at) = tag.checked_sub(self.first).map(|at| at as usize) else {
+            return self.meter.fail(format!("a second confirm for {tag}"));
         };
-        let from = if settled.multiple { 0 } else { at as usize };
-        for open in self.settled.range_mut(from..=at as usize) {
-            *open = true;
-        }
-        while self.settled.front() == Some(&true) {
-            self.settled.pop_front();
+        let settled = self.waiting.iter_mut().take(at + 1);
+        let settled = settled.skip(if multiple { 0 } else { at });
+        settled.filter_map(Option::take).for_each(&mut tell);
+        while self.waiting.front().is_some_and(Option::is_none) {
+            self.waiting.pop_front();
             self.first += 1;
         }
-        Ok(())
-    }
-}
-
-struct Callback {
-    settled: UnboundedSender<Settled>,
-}
-
-impl Callback {
-    fn settle(&self, tag: u64, multiple: bool, acked: bool) {
-        // The load has ended where nobody receives.
-        let _ = self.settled.send(Settled {
-            tag,
-            multiple,
-            acked,
-        });
     }
 }
 
 #[async_trait::async_trait]
-impl ChannelCallback for Callback {
-    async fn close(&mut self, _: &Channel, _: CloseChannel) -> Result<(), amqprs::error::Error> {
+impl ChannelCallback for Confirms {
+    async fn close(&mut self, _: &Channel, _: CloseChannel) -> Result<(), Error> {
         Ok(())
     }
-    async fn cancel(&mut self, _: &Channel, _: Cancel) -> Result<(), amqprs::error::Error> {
+    async fn cancel(&mut self, _: &Channel, _: Cancel) -> Result<(), Error> {
         Ok(())
     }
-    async fn flow(&mut self, _: &Channel, _: bool) -> Result<bool, amqprs::error::Error> {
+    async fn flow(&mut self, _: &Channel, _: bool) -> Result<bool, Error> {
         Ok(true)
     }
     async fn publish_ack(&mut self, _: &Channel, ack: Ack) {
-        self.settle(ack.delivery_tag(), ack.mutiple(), true);
+        self.settle(ack.delivery_tag(), ack.mutiple(), |waiter| {
+            _ = waiter.send(())
+        });
     }
     async fn publish_nack(&mut self, _: &Channel, nack: Nack) {
-        self.settle(nack.delivery_tag(), nack.multiple(), false);
+        self.settle(nack.delivery_tag(), nack.multiple(), drop);
     }
-    async fn publish_return(&mut self, _: &Channel, _: Return, _: BasicProperties, _: Vec<u8>) {}
+    async fn publish_return(&mut self, _: &Channel, why: Return, _: BasicProperties, _: Vec<u8>) {
+        self.meter.fail(why);
+    }
+}
+
+async fn consume(
+    channel: &'static Channel,
+    options: &'static Options,
+    meter: &'static Meter,
+) -> Result<(), Failure> {
+    channel
+        .basic_qos(BasicQosArguments::new(0, options.prefetch()?, false))
+        .await?;
+    let consume = BasicConsumeArguments::new(&options.source(), "")
+        .manual_ack(options.ack_every != 0)
+        .finish();
+    let (tag, mut messages) = channel.basic_consume_rx(consume).await?;
+    for _ in 0..options.total() {
+        let message = messages.recv().await.ok_or("the consumer has ended")?;
+        let handle = handle(message, channel, options, meter);
+        match options.work {
+            Work::Worker => {
+                _ = tokio::spawn(async { handle.await.unwrap_or_else(|error| meter.fail(error)) })
+            }
+            _ => handle.await?,
+        }
+    }
+    meter.ended().await;
+    // A quorum queue may lose the last acks of a consumer that closes without a cancel.
+    channel
+        .basic_cancel(BasicCancelArguments::new(&tag))
+        .await?;
+    Ok(())
+}
+
+async fn handle(
+    message: ConsumerMessage,
+    channel: &Channel,
+    options: &Options,
+    meter: &Meter,
+) -> Result<(), Failure> {
+    let (Some(deliver), Some(properties), Some(body)) =
+        (message.deliver, message.basic_properties, message.content)
+    else {
+        return Err("a part of a delivery is missing".into());
+    };
+    let id = properties.message_id().map(String::as_bytes);
+    let attempt = properties.headers().and_then(|headers| {
+        match headers.get(&ATTEMPT_HEADER.try_into().ok()?) {
+            Some(FieldValue::l(attempt)) => Some(*attempt),
+            _ => None,
+        }
+    });
+    options.check_delivery(&body, id, attempt)?;
+    let tag = deliver.delivery_tag();
+    if options.acks(tag, options.total()) {
+        channel
+            .basic_ack(BasicAckArguments::new(tag, options.ack_every > 1))
+            .await?;
+    }
+    meter.handled();
+    Ok(())
 }

@@ -3,151 +3,71 @@
 pub mod amqp_client;
 #[cfg(feature = "peers")]
 pub mod amqprs;
+#[cfg(feature = "peers")]
+pub mod client;
 mod failure;
-pub mod floor;
 #[cfg(feature = "peers")]
 pub mod lapin;
 mod messages;
+mod meter;
 mod options;
 pub mod publisher;
+#[cfg(feature = "peers")]
+mod publishing;
 pub mod scale;
 pub mod socket;
 
-use std::fs;
-use std::time::Instant;
+use std::time::Duration;
 
 use clap::Parser;
-use cpu_time::ProcessTime;
-use hdrhistogram::Histogram;
-use stats_alloc::INSTRUMENTED_SYSTEM;
+use tokio::runtime::{Builder, Runtime};
+use tokio::time::timeout;
 
 pub use failure::Failure;
+pub use meter::{Meter, Snapshot};
 pub use options::{Options, Work};
 
-use crate::workload::{Latency, Report};
+/// A load that takes longer has hung.
+const TIME_LIMIT: Duration = Duration::from_secs(600);
 
-/// A client for a load: one connection and one channel, prepared for the work in the options.
-pub trait Client: Sized + Send + 'static {
-    /// Connects, and opens what the work takes.
-    fn connect(options: &Options) -> impl Future<Output = Result<Self, Failure>> + Send;
-
-    /// Publishes this many messages, with at most a window in flight, and awaits and checks every outcome.
-    fn confirmed(&mut self, count: u64) -> impl Future<Output = Result<(), Failure>> + Send;
-
-    /// Publishes this many messages, and waits until the broker has read them.
-    fn unconfirmed(&mut self, count: u64) -> impl Future<Output = Result<(), Failure>> + Send;
-
-    /// Takes this many deliveries, checks and acks them.
-    fn consume(&mut self, count: u64) -> impl Future<Output = Result<(), Failure>> + Send;
-
-    /// Closes the connection.
-    fn close(self) -> impl Future<Output = Result<(), Failure>> + Send;
-}
-
-/// The program of one client: reads the command line, does the work, prints the report.
-///
-/// # Errors
-/// Those of [`run`].
-#[expect(clippy::print_stdout, reason = "a program's output is its answer")]
-pub fn program<C: Client>() -> Result<(), Failure> {
-    let options = Options::parse();
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    // In a task, as in a service. In `block_on`, tokio would ask the kernel for events before each poll.
-    let report = runtime.block_on(async { tokio::spawn(run::<C>(options)).await })??;
-    println!("{}", report.to_line());
-    Ok(())
-}
-
-/// Does the work. What is reported excludes connecting and the warm-up.
+/// The program of one client: reads the command line, runs `load`, and prints what the meter has measured.
 ///
 /// # Errors
 /// When anything fails, or any publish has another outcome than acked.
-pub async fn run<C: Client>(options: Options) -> Result<Report, Failure> {
-    let mut client = C::connect(&options).await?;
-    work(&mut client, &options, options.warm_up).await?;
-    let start = Snapshot::take();
-    let latency = work(&mut client, &options, options.count).await?;
-    let mut report = start.report(options.count);
-    report.latency = latency;
-    client.close().await?;
-    Ok(report)
-}
-
-async fn work<C: Client>(
-    client: &mut C,
-    options: &Options,
-    count: u64,
-) -> Result<Option<Latency>, Failure> {
-    match options.work {
-        Work::Confirmed => client.confirmed(count).await?,
-        Work::Unconfirmed => client.unconfirmed(count).await?,
-        Work::Consume => client.consume(count).await?,
-        Work::InTurn => return in_turn(client, count).await.map(Some),
+#[expect(clippy::print_stdout, reason = "a program's output is its answer")]
+pub fn program<F>(load: impl FnOnce(&'static Options, &'static Meter) -> F) -> Result<(), Failure>
+where
+    F: Future<Output = Result<(), Failure>> + Send + 'static,
+{
+    let options = Box::leak(Box::new(Options::parse()));
+    if options.work == Work::InTurn {
+        options.window = 1;
     }
-    Ok(None)
-}
-
-async fn in_turn<C: Client>(client: &mut C, count: u64) -> Result<Latency, Failure> {
-    let mut nanoseconds = Histogram::<u64>::new(3)?;
-    for _ in 0..count {
-        let start = Instant::now();
-        client.confirmed(1).await?;
-        nanoseconds.record(start.elapsed().as_nanos() as u64)?;
-    }
-    Ok(Latency {
-        p50_ns: nanoseconds.value_at_quantile(0.5),
-        p99_ns: nanoseconds.value_at_quantile(0.99),
-    })
-}
-
-/// The error of a client that does not support this work.
-fn not_done<T>(what: &str) -> Result<T, Failure> {
-    Err(format!("this client does not do that: {what}").into())
-}
-
-/// The resources that the process had used at one moment.
-#[derive(Debug)]
-pub struct Snapshot {
-    allocations: u64,
-    cpu: ProcessTime,
-    wall: Instant,
-}
-
-impl Snapshot {
-    /// This moment.
-    pub fn take() -> Snapshot {
-        Snapshot {
-            allocations: allocations(),
-            cpu: ProcessTime::now(),
-            wall: Instant::now(),
+    let options = &*options;
+    let meter = &*Box::leak(Box::new(Meter::new(options)));
+    let load = load(options, meter);
+    let (runtime, in_main) = runtime(options)?;
+    let load = async {
+        match in_main {
+            true => load.await,
+            // With one thread, tokio would ask the kernel for events before each poll in `block_on`.
+            false => tokio::spawn(load).await?,
         }
-    }
-
-    /// The resources used since then.
-    pub fn report(&self, done: u64) -> Report {
-        Report {
-            acked: done,
-            allocations: allocations() - self.allocations,
-            cpu: self.cpu.elapsed(),
-            wall: self.wall.elapsed(),
-            peak_memory: peak_memory().unwrap_or_default(),
-            latency: None,
-        }
-    }
+    };
+    runtime.block_on(async { timeout(TIME_LIMIT, load).await })??;
+    println!("{}", meter.report()?.to_line());
+    Ok(())
 }
 
-/// Zero, unless the program has stats_alloc for its allocator.
-fn allocations() -> u64 {
-    let stats = INSTRUMENTED_SYSTEM.stats();
-    (stats.allocations + stats.reallocations) as u64
-}
-
-/// The most bytes that were resident so far, as Linux says.
-fn peak_memory() -> Option<u64> {
-    let text = fs::read_to_string("/proc/self/status").ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
-    let kib: u64 = line.split_whitespace().next()?.parse().ok()?;
-    Some(kib * 1024)
+/// The runtime, and whether the load runs where the body of `#[tokio::main]` does.
+#[cfg_attr(not(feature = "peers"), expect(unused_variables))]
+fn runtime(options: &Options) -> Result<(Runtime, bool), Failure> {
+    #[cfg(feature = "peers")]
+    if options.service {
+        let subscriber = tracing_subscriber::fmt().with_writer(std::io::stderr);
+        let level = tracing_subscriber::filter::LevelFilter::INFO;
+        subscriber.with_max_level(level).try_init()?;
+        return Ok((Runtime::new()?, true));
+    }
+    Ok((Builder::new_current_thread().enable_all().build()?, false))
 }

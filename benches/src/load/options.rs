@@ -1,4 +1,4 @@
-//! The command line that all load programs have in common; `peers/load-rabbitmq-c.c` follows it.
+//! The command line that all load programs have in common; `peers/load-rabbitmq-c.c` follows a part of it.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ pub struct Options {
     /// Use TLS; the certificate is for localhost and signed by the authority in this PEM file.
     #[arg(long)]
     pub ca: Option<PathBuf>,
-    /// Publish to this queue instead of with a thousand keys that lead nowhere, by the default exchange either way.
+    /// The queue to publish to, or to consume from. The null broker needs none.
     #[arg(long)]
     pub queue: Option<String>,
     /// Messages.
@@ -33,35 +33,48 @@ pub struct Options {
     /// Octets of a body.
     #[arg(long, default_value_t = 16)]
     pub size: usize,
-    /// What a published message has besides its body. The floor and the blocking socket send empty messages in any case.
+    /// What a published message has besides its body.
     #[arg(long, value_enum, default_value_t)]
     pub message: Kind,
-    /// Most publishes in flight, or the prefetch count.
+    /// Most publishes in flight, the number of tasks, or the prefetch count.
     #[arg(long, default_value_t = 1_000)]
     pub window: usize,
     /// Deliveries per ack; 0 to consume without acks.
-    #[arg(long, default_value_t = 100)]
+    #[arg(long, default_value_t = 1)]
     pub ack_every: u64,
-    /// Publish from as many futures as may be in flight, each of which awaits its own confirm. For lapin, which is
-    /// faster that way, and for amqp-client.
+    /// Publish from as many futures as may be in flight, each of which awaits its own confirm. Only for a bare
+    /// channel of amqp-client.
     #[arg(long)]
     pub futures: bool,
     /// Install a recorder for metrics, as a service does. Only for the `Publisher` of amqp-client.
     #[arg(long)]
     pub metrics: bool,
+    /// Run as the body of `#[tokio::main]` does, with a `tracing` subscriber at INFO, instead of on one thread.
+    #[cfg(feature = "peers")]
+    #[arg(long)]
+    pub service: bool,
+    /// Report the processor time of this process too.
+    #[arg(long)]
+    pub broker_pid: Option<u32>,
 }
 
-/// A kind of work. All of it is done by one task on one channel.
+/// A kind of work. All of it is done on one channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Work {
-    /// Publish with confirms, and see that each message is acked.
+    /// Publish with confirms from one task, and see that each message is acked.
     Confirmed,
+    /// The same from many tasks, each of which awaits its confirm before its next publish.
+    Tasks,
     /// Publish without confirms; done when the broker has read all of it.
     Unconfirmed,
     /// Publish one message and await its confirm before the next, and say how long that takes.
     InTurn,
-    /// Consume what the null broker delivers.
+    /// Consume in one task.
     Consume,
+    /// Consume with handlers that run in parallel, and an ack for each delivery.
+    Worker,
+    /// Publish the messages that consumers expect. Only for the blocking socket.
+    Fill,
 }
 
 impl Work {
@@ -92,9 +105,20 @@ impl Options {
         messages
     }
 
-    /// A queue from which the null broker delivers all that is to be consumed.
-    pub fn delivering_queue(&self) -> String {
-        format!("deliver:{}:{}", self.warm_up + self.count, self.size)
+    /// All messages, with the warm-up.
+    pub fn total(&self) -> u64 {
+        self.warm_up + self.count
+    }
+
+    /// The queue to consume from. By default, one from which the null broker delivers all that is to be consumed.
+    pub fn source(&self) -> String {
+        let delivering = || format!("deliver:{}:{}", self.total(), self.size);
+        self.queue.clone().unwrap_or_else(delivering)
+    }
+
+    /// The error of a client that does not support these options.
+    pub(super) fn not_done(&self) -> Result<(), super::Failure> {
+        Err(format!("this client does not do that: {self:?}").into())
     }
 
     /// Whether to ack the delivery of this number, counted from 1, or the last one.

@@ -1,73 +1,43 @@
-//! The loads with the `Publisher` of a recovering client.
+//! Counts what `Publisher` adds to a publish on a bare channel: the same messages, awaited in the same way.
 
 use std::fmt::Display;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use amqp_client::Message;
-use amqp_client::client::{self, Publisher};
+use amqp_client::{Client, Message};
 use futures_util::future::{MaybeDone, maybe_done};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
 use super::messages::Messages;
-use super::{Client, Failure, Options, Work, not_done};
+use super::{Failure, Meter, Options, Work};
 use crate::workload::{CONFIRM_TIMEOUT, Kind};
 
-/// A client, and its publisher.
-pub struct Publishing {
-    client: client::Client,
-    publisher: Publisher,
-    messages: Messages,
-    window: usize,
-}
-
-impl Client for Publishing {
-    async fn connect(options: &Options) -> Result<Self, Failure> {
-        if options.work != Work::Confirmed || options.message != Kind::Standard {
-            return not_done("anything but publishing standard messages");
-        }
-        if options.metrics {
-            PrometheusBuilder::new().install_recorder()?;
-        }
-        let client = client::Client::connect(options.uri().as_str()).await?;
-        let publisher = client.publisher().deadline(CONFIRM_TIMEOUT);
-        let publisher = publisher.in_flight(options.window, usize::MAX);
-        // Opens the channel, so that what follows is published in order.
-        publisher.publish("", "first", Message::new("")).await?;
-        Ok(Publishing {
-            publisher,
-            client,
-            messages: Messages::new(options.message, options.messages())?,
-            window: options.window,
-        })
+/// Publishes standard messages.
+///
+/// # Errors
+/// When anything fails.
+pub async fn run(options: &Options, meter: &Meter) -> Result<(), Failure> {
+    if options.work != Work::Confirmed || options.message != Kind::Standard {
+        return options.not_done();
     }
-
-    async fn confirmed(&mut self, count: u64) -> Result<(), Failure> {
-        let Publishing {
-            publisher,
-            messages,
-            window,
-            ..
-        } = self;
+    if options.metrics {
+        PrometheusBuilder::new().install_recorder()?;
+    }
+    let client = Client::connect(options.uri().as_str()).await?;
+    let publisher = client.publisher().deadline(CONFIRM_TIMEOUT);
+    let publisher = publisher.in_flight(options.window, usize::MAX);
+    // Opens the channel, so that what follows is published in order.
+    publisher.publish("", "first", Message::new("")).await?;
+    let mut messages = Messages::new(options.message, options.messages())?;
+    for numbers in meter.phases() {
         let publish = || {
             let (key, message) = messages.next_for_publisher();
             publisher.publish("", key, message)
         };
-        in_flight(*window, count, publish).await
+        in_flight(options.window, numbers.end - numbers.start, publish).await?;
     }
-
-    async fn unconfirmed(&mut self, _: u64) -> Result<(), Failure> {
-        not_done("without confirms")
-    }
-
-    async fn consume(&mut self, _: u64) -> Result<(), Failure> {
-        not_done("consuming")
-    }
-
-    async fn close(self) -> Result<(), Failure> {
-        Ok(self.client.close().await?)
-    }
+    Ok(client.close().await?)
 }
 
 /// Awaits this many futures. Starts each when the one before it by a window has ended. Allocates nothing for each.

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::flow::Flow;
 use crate::wire::{self, FRAME_OVERHEAD, method};
-use crate::workload::{ATTEMPT, ATTEMPT_HEADER, CONTENT_TYPE, DELIVERED_ID, TRACE, TRACE_HEADER};
+use crate::workload::delivered_properties;
 
 /// The deliveries of a consumer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,32 +82,9 @@ impl Delivery {
             wire::put_short(out, b"null");
         });
         let body = vec![b'x'; self.plan.size];
-        wire::put_content(&mut out, self.channel, &properties(), &body);
+        wire::put_content(&mut out, self.channel, &delivered_properties(), &body);
         out
     }
-}
-
-/// The encoded properties of every delivery: three headers, and five properties besides.
-fn properties() -> Vec<u8> {
-    let mut headers = Vec::new();
-    for (name, value) in [(TRACE_HEADER, TRACE), ("tenant", "acme")] {
-        wire::put_short(&mut headers, name.as_bytes());
-        headers.push(b'S');
-        wire::put_long(&mut headers, value.as_bytes());
-    }
-    wire::put_short(&mut headers, ATTEMPT_HEADER.as_bytes());
-    headers.push(b'l');
-    headers.extend(ATTEMPT.to_be_bytes());
-
-    // Content type, headers, delivery mode, message id, timestamp, app id.
-    let mut out = 0b1011_0000_1100_1000_u16.to_be_bytes().to_vec();
-    wire::put_short(&mut out, CONTENT_TYPE.as_bytes());
-    wire::put_long(&mut out, &headers);
-    out.push(2);
-    wire::put_short(&mut out, DELIVERED_ID.as_bytes());
-    out.extend(1_700_000_000_u64.to_be_bytes());
-    wire::put_short(&mut out, b"billing");
-    out
 }
 
 #[cfg(test)]

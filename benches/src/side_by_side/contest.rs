@@ -8,7 +8,7 @@ use super::Context;
 use super::results::Row;
 use super::spread::Spread;
 use crate::load::Failure;
-use crate::measure::{self, BrokerProcess, Load};
+use crate::measure::{self, BrokerProcess, CallCounter, Load};
 use crate::workload::Report;
 
 /// The one that all others are compared with.
@@ -77,8 +77,24 @@ pub(super) struct Entry {
 impl Contest {
     /// All rounds, then what is counted.
     pub(super) fn hold(&self, context: &Context) -> Result<Vec<Row>, Failure> {
+        self.hold_with(context, |entry| entry.load.run(entry.count))
+    }
+
+    /// The same, where `run` makes each timed run.
+    pub(super) fn hold_with(
+        &self,
+        context: &Context,
+        run: impl Fn(&Entry) -> Result<Report, Failure>,
+    ) -> Result<Vec<Row>, Failure> {
         eprintln!("  {}", self.work);
-        let reports = self.rounds(context.rounds)?;
+        let mut reports = vec![Vec::new(); self.entries.len()];
+        for round in 0..context.rounds {
+            for number in 0..self.entries.len() {
+                // Who comes first has a different cache and clock; it is another one each time.
+                let number = (number + round) % self.entries.len();
+                reports[number].push(run(&self.entries[number])?);
+            }
+        }
         let ours = self.entries.iter().position(|entry| is_ours(&entry.name));
         let mut rows = Vec::new();
         for (number, entry) in self.entries.iter().enumerate() {
@@ -88,6 +104,7 @@ impl Contest {
                 client: entry.name.clone(),
                 rate: Spread::of(times.rate.iter().copied()),
                 cpu_ns: Spread::of(times.cpu.iter().copied()),
+                broker_cpu_ns: Spread::of(times.broker_cpu.iter().copied()),
                 peak_memory: Spread::of(times.peak_memory.iter().copied()),
                 p50_ns: Spread::of(times.p50.iter().copied()),
                 p99_ns: Spread::of(times.p99.iter().copied()),
@@ -96,29 +113,16 @@ impl Contest {
             if let Some(ours) = ours.filter(|ours| *ours != number) {
                 let ours = Times::new(&reports[ours], self.entries[ours].count);
                 row.cpu_ratio = Spread::of_pairs(&times.cpu, &ours.cpu);
+                row.broker_cpu_ratio = Spread::of_pairs(&times.broker_cpu, &ours.broker_cpu);
                 row.rate_ratio = Spread::of_pairs(&ours.rate, &times.rate);
                 row.p50_ratio = Spread::of_pairs(&ours.p50, &times.p50);
             }
             if let Some(count) = self.counted {
-                entry.count_events(&mut row, count, context)?;
+                entry.count_events(&mut row, count)?;
             }
             rows.push(row);
         }
         Ok(rows)
-    }
-
-    /// The reports of each entry, round by round.
-    fn rounds(&self, rounds: usize) -> Result<Vec<Vec<Report>>, Failure> {
-        let mut reports = vec![Vec::new(); self.entries.len()];
-        for round in 0..rounds {
-            for number in 0..self.entries.len() {
-                // Who comes first has a different cache and clock; it is another one each time.
-                let number = (number + round) % self.entries.len();
-                let entry = &self.entries[number];
-                reports[number].push(entry.load.run(entry.count)?);
-            }
-        }
-        Ok(reports)
     }
 }
 
@@ -127,20 +131,18 @@ fn is_ours(name: &str) -> bool {
 }
 
 impl Entry {
-    fn count_events(&self, row: &mut Row, count: u64, context: &Context) -> Result<(), Failure> {
+    fn count_events(&self, row: &mut Row, count: u64) -> Result<(), Failure> {
+        let counter = CallCounter::find()?;
         let load = &self.load;
         row.instructions = Some(measure::per_message(count, |count| {
             load.instructions(count)
         })?);
-        let system_calls = |count| load.system_calls(count, context.counter);
+        let system_calls = |count| load.system_calls(count, counter);
         // How much is read or written at once is up to the machine, and not the same twice.
         let calls = measure::per_message_between(count / 10, 8 * count, system_calls)?;
         row.system_calls = Some(calls);
-        // Nothing counts those of a program in C.
-        if self.name != "rabbitmq-c" {
-            let allocations = |count| Ok(load.run(count)?.allocations);
-            row.allocations = Some(measure::per_message(count, allocations)?);
-        }
+        let allocations = |count| Ok(load.run(count)?.allocations);
+        row.allocations = Some(measure::per_message(count, allocations)?);
         Ok(())
     }
 }
@@ -149,6 +151,7 @@ impl Entry {
 struct Times {
     rate: Vec<f64>,
     cpu: Vec<f64>,
+    broker_cpu: Vec<f64>,
     peak_memory: Vec<f64>,
     p50: Vec<f64>,
     p99: Vec<f64>,
@@ -162,6 +165,9 @@ impl Times {
         Times {
             rate: each(&|report| count / report.wall.as_secs_f64()),
             cpu: each(&|report| report.cpu.as_nanos() as f64 / count),
+            broker_cpu: (reports.iter().filter_map(|report| report.broker_cpu_ns))
+                .map(|cpu| cpu as f64 / count)
+                .collect(),
             peak_memory: each(&|report| report.peak_memory as f64),
             p50: latencies().map(|latency| latency.p50_ns as f64).collect(),
             p99: latencies().map(|latency| latency.p99_ns as f64).collect(),

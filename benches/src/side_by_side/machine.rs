@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::load::Failure;
 
 /// A machine, as far as it matters.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Machine {
     /// The processor's model.
     pub processor: String,

@@ -4,6 +4,7 @@
 //! Times are noise on a shared machine. What can be told is the ratio of the processor time of two programs that ran
 //! one after the other, as the median of many such pairs, with their spread.
 
+mod brokers;
 mod contest;
 mod machine;
 mod parts;
@@ -15,23 +16,24 @@ mod target;
 
 use std::path::PathBuf;
 
+use amqp_client::QueueType;
 use clap::{Parser, ValueEnum};
 
 pub use contest::Programs;
 pub use results::Results;
 
 use crate::load::Failure;
-use crate::measure::{self, CallCounter};
+use crate::measure;
 
 /// Compares amqp-client and amqp-codec with their peers. Fails where a target is not reached.
 #[derive(Debug, Clone, Parser)]
 #[command(version)]
 pub struct Options {
-    /// What to measure; all of it unless said.
+    /// What to measure. By default the main benchmark: targets, publish, consume, live and tls.
     #[arg(value_enum)]
     pub parts: Vec<Part>,
     /// Rounds in which every program runs once.
-    #[arg(long, default_value_t = 7)]
+    #[arg(long, default_value_t = 11)]
     pub rounds: usize,
     /// How many messages, in hundredths of what is usual; for a quick look, or where the clock is coarse.
     #[arg(long, default_value_t = 100)]
@@ -39,11 +41,17 @@ pub struct Options {
     /// Where tables and plots are written; `benches/results` unless said, or `target/bench` for a quick look.
     #[arg(long)]
     pub results: Option<PathBuf>,
+    /// Of the main benchmark, measure only the works whose names contain this text, for a quick look.
+    #[arg(long)]
+    pub only: Option<String>,
+    /// Measure nothing: start the brokers, print how a load reaches them, and wait for a line of input or its end.
+    #[arg(long)]
+    pub serve: bool,
 }
 
 impl Options {
     fn directory(&self) -> PathBuf {
-        let usual = if self.percent < 100 || self.rounds < 7 {
+        let usual = if self.percent < 100 || self.rounds < 7 || self.only.is_some() {
             "target/bench"
         } else {
             "benches/results"
@@ -55,25 +63,35 @@ impl Options {
 /// A part of the comparison.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Part {
+    /// The targets of `Client`: 256 B, against the null broker and a classic queue.
+    Targets,
+    /// Publishing 64 KiB to the null broker.
+    Publish,
+    /// Consuming 64 KiB from the null broker.
+    Consume,
+    /// Quorum queues, 64 KiB and the other programs against RabbitMQ.
+    Live,
+    /// Both brokers over TLS.
+    Tls,
     /// Decoding and encoding.
     Codec,
-    /// Publishing, with and without confirms.
-    Publish,
-    /// Consuming.
-    Consume,
-    /// One publish, one confirm, in turn.
+    /// A bare channel: one publish, one confirm, in turn.
     Latency,
-    /// Resident memory.
+    /// A bare channel: resident memory without confirms or acks.
     Memory,
-    /// Confirmed publishing to a live RabbitMQ.
-    Live,
-    /// Confirmed publishing over TLS.
-    Tls,
-    /// How cost grows with what there is more of.
+    /// A bare channel: the cost by window, body, channels, consumers and tasks.
     Growth,
 }
 
 impl Part {
+    const MAIN: [Part; 5] = [
+        Part::Targets,
+        Part::Publish,
+        Part::Consume,
+        Part::Live,
+        Part::Tls,
+    ];
+
     fn name(self) -> String {
         self.to_possible_value()
             .map_or_else(String::new, |value| value.get_name().into())
@@ -84,9 +102,9 @@ impl Part {
 #[derive(Debug)]
 struct Context {
     programs: Programs,
-    counter: CallCounter,
     rounds: usize,
     percent: u64,
+    only: String,
 }
 
 impl Context {
@@ -101,29 +119,59 @@ impl Context {
 /// # Errors
 /// When a program is missing or fails.
 pub fn run(options: &Options) -> Result<bool, Failure> {
-    measure::find_valgrind()?;
     let context = Context {
         programs: Programs::find()?,
-        counter: CallCounter::find()?,
         rounds: options.rounds,
         percent: options.percent,
+        only: options.only.clone().unwrap_or_default(),
     };
+    if options.serve {
+        return serve(&context.programs).map(|()| true);
+    }
     let parts = match &options.parts[..] {
-        [] => Part::value_variants(),
+        [] => &Part::MAIN,
         some => some,
     };
+    if parts.iter().any(|part| !Part::MAIN.contains(part)) {
+        measure::find_valgrind()?;
+    }
     let directory = options.directory();
     std::fs::create_dir_all(&directory)?;
-    let mut reached = true;
+    let (mut reached, mut is_empty) = (true, true);
     for part in parts {
         eprintln!("{}", part.name());
         let measured = parts::run(*part, &context)?;
+        if measured.rows.is_empty() {
+            continue;
+        }
+        is_empty = false;
         let results = Results::new(*part, &context, measured)?;
         reached &= results.measured.targets.iter().all(|target| target.reached);
         plot::draw(&directory, &results.measured.plots)?;
         report::write(&directory, &results)?;
     }
+    if is_empty {
+        return Err(format!("no work has {:?} in its name", context.only).into());
+    }
     report::index(&directory)?;
     eprintln!("see {}", directory.join("README.md").display());
     Ok(reached)
+}
+
+/// Keeps the brokers running, for loads that are started by hand.
+#[expect(clippy::print_stdout, reason = "a program's output is its answer")]
+fn serve(programs: &Programs) -> Result<(), Failure> {
+    let mut brokers = brokers::Brokers::start(programs)?;
+    for queue in [None, Some(QueueType::Classic), Some(QueueType::Quorum)] {
+        for (tls, suffix) in [(false, ""), (true, "_tls")] {
+            let (address, args) = brokers.reach(queue, tls)?;
+            let name = queue.map_or("null", QueueType::as_str);
+            println!(
+                "{name}{suffix}='--service --address {address} {}'",
+                args.join(" ")
+            );
+        }
+    }
+    std::io::stdin().read_line(&mut String::new())?;
+    Ok(())
 }

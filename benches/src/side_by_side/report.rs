@@ -13,42 +13,37 @@ use super::target::Target;
 use crate::load::Failure;
 
 /// Writes a part's own files, and prints whether its targets are reached.
+#[expect(clippy::print_stdout, reason = "a program's output is its answer")]
 pub(super) fn write(directory: &Path, results: &Results) -> Result<(), Failure> {
     let part = &results.part;
     let mut json = serde_json::to_string_pretty(results)?;
     json.push('\n');
     fs::write(directory.join(format!("{part}.json")), json)?;
     fs::write(directory.join(format!("{part}.md")), page(results)?)?;
-    eprintln!("{}", targets(&results.measured.targets)?);
+    print!("{}", table(&TARGETS, &results.measured.targets)?);
     Ok(())
 }
 
-/// Writes the page that sums up the parts whose results are there.
+/// Writes the list of the parts, with a link to each page that is there.
 pub(super) fn index(directory: &Path) -> Result<(), Failure> {
     let mut page = String::from(
-        "# Results\n\nWritten by `scripts/bench`; each part has its own page, and its data beside it in JSON.\n\n\
-         | part | measured | targets reached |\n|---|---|---|\n",
+        "# Results\n\n`scripts/bench` writes these pages, and their data in JSON. Each page names its command, its day and its \
+         hardware.\n`docs/benchmarks.md` has the method.\n\n| part | what it measures |\n|---|---|\n",
     );
-    let mut all = Vec::new();
-    for part in Part::value_variants() {
-        let name = part.name();
-        let Ok(json) = fs::read_to_string(directory.join(format!("{name}.json"))) else {
-            continue;
-        };
-        let results: Results = serde_json::from_str(&json)?;
-        let targets = results.measured.targets;
-        let reached = targets.iter().filter(|target| target.reached).count();
-        let of = targets.len();
-        writeln!(
-            page,
-            "| [{name}]({name}.md) | {} | {reached} of {of} |",
-            results.date
-        )?;
-        all.extend(targets);
+    for part in Part::value_variants()
+        .iter()
+        .filter_map(Part::to_possible_value)
+    {
+        let (name, what) = (
+            part.get_name(),
+            part.get_help().ok_or("a part without help")?,
+        );
+        match directory.join(format!("{name}.md")).exists() {
+            true => writeln!(page, "| [{name}]({name}.md) | {what} |")?,
+            false => writeln!(page, "| {name} (no results) | {what} |")?,
+        }
     }
-    write!(page, "\n{}", targets(&all)?)?;
-    fs::write(directory.join("README.md"), page)?;
-    Ok(())
+    Ok(fs::write(directory.join("README.md"), page)?)
 }
 
 fn page(results: &Results) -> Result<String, Failure> {
@@ -62,7 +57,8 @@ fn page(results: &Results) -> Result<String, Failure> {
     writeln!(page, "# {}\n", results.part)?;
     writeln!(
         page,
-        "{}, on {} x {}, {}. {} interleaved rounds: median (least..greatest).\n{}.\n",
+        "`{}`, {}, on {} x {}, {}. {} interleaved rounds: median (least..greatest).\n{}.\n",
+        results.command,
         results.date,
         machine.cores,
         machine.processor,
@@ -73,69 +69,52 @@ fn page(results: &Results) -> Result<String, Failure> {
     for note in &results.measured.notes {
         writeln!(page, "{note}\n")?;
     }
-    page.push_str(&targets(&results.measured.targets)?);
-    page.push_str(&rows(&results.measured.rows)?);
+    page.push_str(&table(&TARGETS, &results.measured.targets)?);
+    page.push_str(&table(&ROWS, &results.measured.rows)?);
     for plot in &results.measured.plots {
-        writeln!(page, "\n![{}]({})", plot.title, plot.file)?;
+        writeln!(page, "![{}]({})\n", plot.title, plot.file)?;
     }
-    Ok(page)
-}
-
-fn targets(targets: &[Target]) -> Result<String, Failure> {
-    let mut table = String::new();
-    if targets.is_empty() {
-        return Ok(table);
-    }
-    writeln!(table, "| work | what | target | measured | reached |")?;
-    writeln!(table, "|---|---|---|---|---|")?;
-    for target in targets {
-        let reached = if target.reached { "yes" } else { "**no**" };
-        let measured = short(target.measured);
-        let Target {
-            work, what, bound, ..
-        } = target;
-        writeln!(
-            table,
-            "| {work} | {what} | {bound} | {measured} | {reached} |"
-        )?;
-    }
-    table.push('\n');
-    Ok(table)
+    Ok(format!("{}\n", page.trim_end()))
 }
 
 /// A column: its title, and what stands in it.
-type Column = (&'static str, fn(&Row) -> Option<String>);
+type Column<T> = (&'static str, fn(&T) -> Option<String>);
 
-const COLUMNS: [Column; 12] = [
+const TARGETS: [Column<Target>; 7] = [
+    ("work", |target| Some(target.work.clone())),
+    ("what", |target| Some(target.what.clone())),
+    ("ours, µs a message", |target| target.ours.clone()),
+    ("peer, µs a message", |target| target.peer.clone()),
+    ("measured", |target| Some(target.measured.clone())),
+    ("target", |target| Some(target.bound.clone())),
+    ("result", |target| {
+        Some(if target.reached { "met" } else { "**missed**" }.into())
+    }),
+];
+
+const ROWS: [Column<Row>; 12] = [
     ("work", |row| Some(row.work.clone())),
     ("by", |row| Some(row.client.clone())),
     ("1,000/s", |row| spread(row.rate, 1e-3)),
     ("CPU ns", |row| spread(row.cpu_ns, 1.0)),
     ("CPU, in ours", |row| spread(row.cpu_ratio, 1.0)),
+    ("broker's CPU µs", |row| spread(row.broker_cpu_ns, 1e-3)),
     ("instructions", |row| row.instructions.map(short)),
     ("allocations", |row| row.allocations.map(short)),
     ("system calls", |row| row.system_calls.map(short)),
     ("p50 µs", |row| spread(row.p50_ns, 1e-3)),
     ("p99 µs", |row| spread(row.p99_ns, 1e-3)),
-    ("our p50 in its", |row| spread(row.p50_ratio, 1.0)),
     ("peak MB", |row| spread(row.peak_memory, 1e-6)),
 ];
 
 fn spread(spread: Option<Spread>, unit: f64) -> Option<String> {
-    spread.map(|Spread { median, min, max }| {
-        Spread {
-            median: median * unit,
-            min: min * unit,
-            max: max * unit,
-        }
-        .to_string()
-    })
+    spread.map(|spread| spread.times(unit).to_string())
 }
 
 /// With the columns alone in which something stands.
-fn rows(rows: &[Row]) -> Result<String, Failure> {
+fn table<T>(columns: &[Column<T>], rows: &[T]) -> Result<String, Failure> {
     let mut table = String::new();
-    let columns: Vec<_> = COLUMNS
+    let columns: Vec<_> = columns
         .iter()
         .filter(|(_, cell)| rows.iter().any(|row| cell(row).is_some()))
         .collect();
@@ -152,5 +131,6 @@ fn rows(rows: &[Row]) -> Result<String, Failure> {
         }
         table.push_str("|\n");
     }
+    table.push('\n');
     Ok(table)
 }

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::machine::{self, Machine};
 use super::spread::Spread;
@@ -11,10 +11,12 @@ use super::{Context, Part};
 use crate::load::Failure;
 
 /// What a part says, and of when and where it says so.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize)]
 pub struct Results {
     /// The part.
     pub part: String,
+    /// The command that measures it again.
+    pub command: String,
     /// The day.
     pub date: String,
     /// The machine.
@@ -29,7 +31,7 @@ pub struct Results {
 }
 
 /// What came out.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub struct Measured {
     /// What each message cost.
     pub rows: Vec<Row>,
@@ -42,7 +44,7 @@ pub struct Measured {
 }
 
 /// What one client's message, or one codec's frame, cost in one work.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub struct Row {
     /// The work.
     pub work: String,
@@ -54,6 +56,10 @@ pub struct Row {
     pub cpu_ns: Option<Spread>,
     /// Its processor time in units of ours, round by round.
     pub cpu_ratio: Option<Spread>,
+    /// Nanoseconds of the broker's processor time for each.
+    pub broker_cpu_ns: Option<Spread>,
+    /// That in units of the broker's time for ours, round by round.
+    pub broker_cpu_ratio: Option<Spread>,
     /// Our messages a second in units of its, round by round.
     pub rate_ratio: Option<Spread>,
     /// Instructions in user space for each.
@@ -73,7 +79,7 @@ pub struct Row {
 }
 
 /// Cost against something.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize)]
 pub struct Plot {
     /// The name of its file.
     pub file: String,
@@ -88,7 +94,7 @@ pub struct Plot {
 }
 
 /// One line of a plot.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize)]
 pub struct Line {
     /// What it shows.
     pub name: String,
@@ -113,11 +119,18 @@ impl Results {
         measured: Measured,
     ) -> Result<Results, Failure> {
         let date = Command::new("date").args(["-u", "+%F"]).output()?.stdout;
+        let mut command = format!("scripts/bench {}", part.name());
+        if context.percent != 100 {
+            command += &format!(" --percent {}", context.percent);
+        }
         Ok(Results {
+            command,
             part: part.name(),
             date: String::from_utf8_lossy(&date).trim().into(),
             machine: Machine::this()?,
-            versions: machine::versions(context.programs.rabbitmq_c)?,
+            versions: machine::versions(
+                measured.rows.iter().any(|row| row.client == "rabbitmq-c"),
+            )?,
             rounds: context.rounds,
             measured,
         })

@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 /// The median of some values, the least and the greatest.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Spread {
     /// The one in the middle.
     pub median: f64,
@@ -30,6 +30,18 @@ impl Spread {
     /// Of the ratios of values that were measured in the same round.
     pub(super) fn of_pairs(above: &[f64], below: &[f64]) -> Option<Spread> {
         Spread::of(above.iter().zip(below).map(|(above, below)| above / below))
+    }
+
+    /// In another unit.
+    pub(super) fn times(self, factor: f64) -> Spread {
+        let [median, min, max] = [self.median, self.min, self.max].map(|it| it * factor);
+        Spread { median, min, max }
+    }
+
+    /// Of the reciprocals.
+    pub(super) fn inverse(self) -> Spread {
+        let [median, max, min] = [self.median, self.min, self.max].map(f64::recip);
+        Spread { median, min, max }
     }
 }
 
@@ -61,6 +73,10 @@ mod tests {
         let spread = Spread::of([5.0, 1.0, 3.0]).unwrap();
         assert_eq!((spread.median, spread.min, spread.max), (3.0, 1.0, 5.0));
         assert_eq!(spread.to_string(), "3.00 (1.00..5.00)");
+        assert_eq!(
+            spread.inverse().times(15.0).to_string(),
+            "5.00 (3.00..15.0)"
+        );
         assert_eq!(Spread::of([]), None);
     }
 

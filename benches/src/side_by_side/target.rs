@@ -1,20 +1,24 @@
 //! What is to be reached, and whether it is.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::spread::short;
 
 /// A target, and what was measured.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Target {
     /// The work.
     pub work: String,
     /// What of it is measured.
     pub what: String,
+    /// Our microseconds a message, if the target is a ratio of such times.
+    pub ours: Option<String>,
+    /// The peer, and its microseconds.
+    pub peer: Option<String>,
     /// The bound, in words.
     pub bound: String,
     /// What came out.
-    pub measured: f64,
+    pub measured: String,
     /// Whether that is within the bound.
     pub reached: bool,
 }
@@ -25,8 +29,10 @@ impl Target {
         Target {
             work: work.into(),
             what: what.into(),
+            ours: None,
+            peer: None,
             bound: format!("at most {}", short(limit)),
-            measured,
+            measured: short(measured),
             reached: measured <= limit,
         }
     }
@@ -34,11 +40,9 @@ impl Target {
     /// Nothing below `limit` will do.
     pub(super) fn at_least(work: &str, what: &str, limit: f64, measured: f64) -> Target {
         Target {
-            work: work.into(),
-            what: what.into(),
             bound: format!("at least {}", short(limit)),
-            measured,
             reached: measured >= limit,
+            ..Target::at_most(work, what, limit, measured)
         }
     }
 }

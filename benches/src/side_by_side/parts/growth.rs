@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use super::{AMQP_CLIENT, AMQPRS, Client, Job, LAPIN_FUTURES};
+use super::{AMQP_CLIENT, AMQPRS, Client, Job, LAPIN};
 use crate::load::{Failure, Work};
 use crate::measure::{self, BrokerProcess, Load};
 use crate::side_by_side::Context;
@@ -38,7 +38,7 @@ const NOTES: [&str; 6] = [
 ];
 
 fn windows(context: &Context, address: SocketAddr, measured: &mut Measured) -> Result<(), Failure> {
-    let clients = [AMQP_CLIENT, AMQPRS, LAPIN_FUTURES];
+    let clients = [AMQP_CLIENT, AMQPRS, LAPIN];
     let mut jobs = Vec::new();
     for window in [1, 10, 100, 1_000, 10_000, 100_000] {
         let count = context.count((200 * window as u64).clamp(20_000, 400_000));
@@ -53,7 +53,7 @@ fn windows(context: &Context, address: SocketAddr, measured: &mut Measured) -> R
 }
 
 fn bodies(context: &Context, address: SocketAddr, measured: &mut Measured) -> Result<(), Failure> {
-    let clients = [AMQP_CLIENT, AMQPRS, LAPIN_FUTURES];
+    let clients = [AMQP_CLIENT, AMQPRS, LAPIN];
     let mut jobs = Vec::new();
     for size in [0, 16, 256, 4 << 10, 64 << 10, 1 << 20, 16 << 20] {
         // At most a gibibyte.

@@ -17,7 +17,7 @@ pub(super) fn run(context: &Context) -> Result<Measured, Failure> {
     };
     let clients = [AMQP_CLIENT, SOCKET, RABBITMQ_C, AMQPRS, LAPIN];
     let clients = clients.map(|client| Client {
-        percent: 100.min(client.percent * 10),
+        percent: 100,
         ..client
     });
     let contest = Contest {
@@ -29,6 +29,14 @@ pub(super) fn run(context: &Context) -> Result<Measured, Failure> {
         rows: contest.hold(context)?,
         ..Measured::default()
     };
+    for row in measured
+        .rows
+        .iter_mut()
+        .filter(|row| row.client != AMQP_CLIENT.name)
+    {
+        // The programs of the others have an allocator that does not count.
+        row.allocations = None;
+    }
     let ratio = measured.row(WORK, SOCKET.name)?.p50_ratio;
     let calls = measured.row(WORK, AMQP_CLIENT.name)?.system_calls;
     // To the hundredth: in thousands of messages a wait ends for nothing once or twice.

@@ -1,0 +1,79 @@
+//! The loads with `Client`, written as the README shows.
+
+use std::sync::Arc;
+
+use amqp_client::client::Delivery;
+use amqp_client::codec::ShortStr;
+use amqp_client::{Client, Consume, Message, Publisher};
+use bytes::Bytes;
+
+use super::amqp_client::connect_options;
+use super::publishing::{self, Publish};
+use super::{Failure, Meter, Options, Work};
+use crate::workload::{ATTEMPT_HEADER, CONTENT_TYPE, Kind, VARIETY};
+
+/// Does the work of the options.
+///
+/// # Errors
+/// When anything fails.
+pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(), Failure> {
+    if options.message != Kind::Standard || options.ack_every != 1 {
+        return options.not_done();
+    }
+    let client = Client::connect(connect_options(options)?).await?;
+    match options.work {
+        Work::Confirmed | Work::Tasks | Work::InTurn => {
+            let orders = Orders {
+                publisher: client.publisher(),
+                messages: options.messages(),
+            };
+            publishing::run(Box::leak(Box::new(orders)), options, meter).await?;
+        }
+        Work::Consume => {
+            let consume = Consume::new(options.source()).prefetch(options.prefetch()?);
+            let mut orders = client.consume(consume).await?;
+            for _ in 0..options.total() {
+                let order = orders.next().await.ok_or("the subscription has ended")?;
+                check(options, &order)?;
+                order.ack();
+                meter.handled();
+            }
+        }
+        Work::Worker => {
+            let handle = move |order: Arc<Delivery>| async move {
+                match check(options, &order) {
+                    Ok(()) => _ = meter.handled(),
+                    Err(failure) => meter.fail(failure),
+                }
+                Ok::<_, Failure>(())
+            };
+            let worker = client.worker(options.source());
+            let worker = worker.concurrency(options.prefetch()?);
+            worker.run(handle, meter.ended()).await?;
+        }
+        Work::Unconfirmed | Work::Fill => return options.not_done(),
+    }
+    Ok(client.close().await?)
+}
+
+struct Orders {
+    publisher: Publisher,
+    messages: Vec<(String, Bytes)>,
+}
+
+impl Publish for Orders {
+    async fn publish(&self, number: u64) -> Result<(), Failure> {
+        let (key, body) = &self.messages[number as usize % VARIETY];
+        // The publisher adds an id, and makes the message persistent and mandatory.
+        let message = Message::new(body.clone()).content_type(CONTENT_TYPE);
+        self.publisher.publish("", key.as_str(), message).await?;
+        Ok(())
+    }
+}
+
+fn check(options: &Options, delivery: &Delivery) -> Result<(), Failure> {
+    let id = delivery.message_id();
+    let attempt = delivery.header(ATTEMPT_HEADER).and_then(|it| it.as_i64());
+    let id = id.as_ref().map(ShortStr::as_bytes);
+    options.check_delivery(delivery.body(), id, attempt)
+}

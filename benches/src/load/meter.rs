@@ -1,0 +1,225 @@
+//! Measures a load: resources between the warm-up and the last message, and the latency of a sample of the messages.
+
+use std::fmt::Display;
+use std::ops::Range;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Instant;
+use std::{fs, iter};
+
+use cpu_time::ProcessTime;
+use stats_alloc::INSTRUMENTED_SYSTEM;
+use tokio::sync::Notify;
+
+use super::{Failure, Options};
+use crate::workload::{Latency, Report};
+
+/// The most messages whose latency is taken. Reading the clock for all would cost a fast client several percent.
+const SAMPLES: u64 = 4_096;
+/// The unit of the times in `/proc/PID/stat`.
+const TICK_NS: u64 = 10_000_000;
+
+/// What a load tells of its progress. Messages are numbered from 0, the warm-up included.
+#[derive(Debug)]
+pub struct Meter {
+    options: &'static Options,
+    /// With the broker's processor time.
+    start: OnceLock<(Snapshot, Option<u64>)>,
+    report: OnceLock<Report>,
+    failure: OnceLock<String>,
+    ended: Notify,
+    handled: AtomicU64,
+    origin: Instant,
+    /// Odd, so that the samples do not keep to one place in a batch.
+    stride: u64,
+    /// When a message began and when it ended, in nanoseconds since `origin`. 0 is never.
+    samples: Vec<[AtomicU64; 2]>,
+}
+
+impl Meter {
+    pub(super) fn new(options: &'static Options) -> Meter {
+        Meter {
+            options,
+            start: OnceLock::new(),
+            report: OnceLock::new(),
+            failure: OnceLock::new(),
+            ended: Notify::new(),
+            handled: AtomicU64::new(0),
+            origin: Instant::now(),
+            stride: options.count.div_ceil(SAMPLES) | 1,
+            samples: (0..SAMPLES).map(|_| Default::default()).collect(),
+        }
+    }
+
+    /// The numbers of the warm-up, then those that are measured. A load finishes the first before it asks for more.
+    pub(super) fn phases(&self) -> impl Iterator<Item = Range<u64>> {
+        let (warm_up, total) = (self.options.warm_up, self.options.total());
+        let measured = iter::once_with(move || {
+            self.start();
+            warm_up..total
+        });
+        let end = iter::from_fn(|| {
+            self.stop();
+            None
+        });
+        iter::once(0..warm_up).chain(measured).chain(end)
+    }
+
+    /// The message of this number is about to be published.
+    pub(super) fn begin(&self, number: u64) {
+        self.stamp(number, 0);
+    }
+
+    /// The message of this number has its outcome.
+    pub(super) fn end(&self, number: u64) {
+        self.stamp(number, 1);
+    }
+
+    /// Counts a delivery, in place of [`phases`](Self::phases). Returns whether it was the last one.
+    ///
+    /// The latency of a delivery begins with the one whose ack makes room for it within the prefetch limit.
+    pub(super) fn handled(&self) -> bool {
+        let number = self.handled.fetch_add(1, Relaxed);
+        self.end(number);
+        if self.options.ack_every == 1 {
+            self.begin(number + self.options.window as u64);
+        }
+        if number == self.options.warm_up {
+            self.start();
+        }
+        let is_last = number + 1 == self.options.total();
+        if is_last {
+            self.stop();
+        }
+        is_last
+    }
+
+    /// Fails the load, from where no error can be returned.
+    pub(super) fn fail(&self, failure: impl Display) {
+        self.failure.get_or_init(|| failure.to_string());
+        self.ended.notify_one();
+    }
+
+    /// Waits for the last delivery, or for a failure.
+    #[cfg(feature = "peers")]
+    pub(super) async fn ended(&self) {
+        self.ended.notified().await;
+    }
+
+    pub(super) fn report(&self) -> Result<Report, Failure> {
+        if let Some(failure) = self.failure.get() {
+            return Err(failure.as_str().into());
+        }
+        let mut report = *self.report.get().ok_or("the load ended early")?;
+        let times =
+            (self.samples.iter()).map(|[begin, end]| (begin.load(Relaxed), end.load(Relaxed)));
+        let times = times.filter(|(begin, end)| *begin != 0 && *end != 0);
+        let mut times: Vec<_> = times
+            .map(|(begin, end)| end.saturating_sub(begin))
+            .collect();
+        times.sort_unstable();
+        report.latency = (!times.is_empty()).then(|| Latency {
+            p50_ns: times[times.len() / 2],
+            p99_ns: times[times.len() * 99 / 100],
+        });
+        Ok(report)
+    }
+
+    fn stamp(&self, number: u64, which: usize) {
+        if let Some(number) = number.checked_sub(self.options.warm_up)
+            && number.is_multiple_of(self.stride)
+            && let Some(sample) = self.samples.get((number / self.stride) as usize)
+        {
+            sample[which].store(self.origin.elapsed().as_nanos() as u64, Relaxed);
+        }
+    }
+
+    fn start(&self) -> &(Snapshot, Option<u64>) {
+        self.start.get_or_init(|| {
+            let broker = self.broker_cpu_ns();
+            (Snapshot::take(), broker)
+        })
+    }
+
+    fn stop(&self) {
+        let (start, broker) = self.start();
+        self.report.get_or_init(|| {
+            let mut report = start.report(self.options.count);
+            report.broker_cpu_ns =
+                (self.broker_cpu_ns().zip(*broker)).map(|(now, then)| now - then);
+            report
+        });
+        self.ended.notify_one();
+    }
+
+    fn broker_cpu_ns(&self) -> Option<u64> {
+        let file = format!("/proc/{}/stat", self.options.broker_pid?);
+        let ticks = fs::read_to_string(&file).ok().and_then(|stat| ticks(&stat));
+        if ticks.is_none() {
+            self.fail(format!("no processor time in {file}"));
+        }
+        Some(ticks? * TICK_NS)
+    }
+}
+
+/// The time of a process in user mode and in the kernel: fields 14 and 15. The name before them may have spaces.
+fn ticks(stat: &str) -> Option<u64> {
+    let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(11);
+    let mut next = || fields.next()?.parse::<u64>().ok();
+    Some(next()? + next()?)
+}
+
+/// The resources that the process had used at one moment.
+#[derive(Debug)]
+pub struct Snapshot {
+    allocations: u64,
+    cpu: ProcessTime,
+    wall: Instant,
+}
+
+impl Snapshot {
+    /// This moment.
+    pub fn take() -> Snapshot {
+        Snapshot {
+            allocations: allocations(),
+            cpu: ProcessTime::now(),
+            wall: Instant::now(),
+        }
+    }
+
+    /// The resources used since then.
+    pub fn report(&self, done: u64) -> Report {
+        Report {
+            acked: done,
+            allocations: allocations() - self.allocations,
+            cpu: self.cpu.elapsed(),
+            wall: self.wall.elapsed(),
+            peak_memory: peak_memory().unwrap_or_default(),
+            ..Report::default()
+        }
+    }
+}
+
+/// Zero, unless the program has stats_alloc for its allocator.
+fn allocations() -> u64 {
+    let stats = INSTRUMENTED_SYSTEM.stats();
+    (stats.allocations + stats.reallocations) as u64
+}
+
+/// The most bytes that were resident so far, as Linux says.
+fn peak_memory() -> Option<u64> {
+    let text = fs::read_to_string("/proc/self/status").ok()?;
+    let line = text.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
+    let kib: u64 = line.split_whitespace().next()?.parse().ok()?;
+    Some(kib * 1024)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_time_of_a_process_is_that_of_both_modes() {
+        let stat = "7 (a) b) S 1 7 7 0 -1 4194304 90 1 2 3 400 20 5 6 20 0 1";
+        assert_eq!(super::ticks(stat), Some(420));
+        assert_eq!(super::ticks("7 (a) S 1"), None);
+    }
+}
