@@ -26,6 +26,7 @@ mod array;
 mod check;
 mod compare;
 mod finite;
+mod grammar;
 #[cfg(feature = "serde")]
 mod serde;
 mod table;

@@ -59,6 +59,7 @@ impl<'a> RawFrame<'a> {
         input: &'a [u8],
         limits: &Limits,
     ) -> Result<Option<(RawFrame<'a>, usize)>, DecodeError> {
+        // Every frame passes here. A tuple of nom parsers would add 12 instructions, and 1,700 in a debug build.
         let Some((prefix, rest)) = input.split_first_chunk::<PREFIX>() else {
             return Ok(None);
         };

@@ -1,6 +1,7 @@
 //! A codec for AMQP 0-9-1, for clients, brokers and proxies. It decodes bytes to frames, methods, properties, field
 //! tables and messages, and encodes them to the same bytes again. The crate performs no I/O, reads no clock, and
-//! supports `no_std` with `alloc`. Decoding a frame allocates only for deeply nested tables.
+//! supports `no_std` with `alloc`. The decoder is written with nom. Decoding a frame allocates only for deeply nested
+//! tables.
 //!
 //! ```
 //! use amqp_codec::{Frame, Limits, RawFrame, basic, frame, short};

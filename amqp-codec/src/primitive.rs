@@ -1,5 +1,8 @@
+//! The error type and the leaves of the nom grammar. The rules are in `field::grammar` and `generated::grammar`.
+
 use bytes::BufMut;
 use nom::IResult;
+use nom::error::{ErrorKind, FromExternalError};
 
 use crate::{DecodeError, DecodeErrorKind, EncodeError};
 
@@ -12,6 +15,28 @@ pub(crate) struct ParseError<'a> {
     /// The rest of the input, starting at the byte that caused the error.
     pub(crate) rest: &'a [u8],
     pub(crate) kind: DecodeErrorKind,
+}
+
+impl<'a> nom::error::ParseError<&'a [u8]> for ParseError<'a> {
+    /// The grammar uses only those parsers of nom that fail for lack of input. Other errors come from `map_res` and
+    /// [`fail`].
+    #[inline]
+    fn from_error_kind(rest: &'a [u8], _: ErrorKind) -> Self {
+        let kind = DecodeErrorKind::Truncated;
+        Self { rest, kind }
+    }
+
+    fn append(_: &'a [u8], _: ErrorKind, innermost: Self) -> Self {
+        innermost
+    }
+}
+
+/// Lets `map_res` refuse a value. The error points at the first byte of the value.
+impl<'a> FromExternalError<&'a [u8], DecodeErrorKind> for ParseError<'a> {
+    #[inline]
+    fn from_external_error(rest: &'a [u8], _: ErrorKind, kind: DecodeErrorKind) -> Self {
+        Self { rest, kind }
+    }
 }
 
 /// Returns a parse error that points at the first byte of `rest`.
@@ -38,8 +63,9 @@ pub(crate) fn finish<'a, T>(input: &'a [u8], parsed: Parsed<'a, T>) -> Result<T,
     Err(DecodeError { kind, offset })
 }
 
-// The parsers below replace nom's number parsers, which the compiler does not inline. With nom's parsers, function
-// calls would take most of the time needed to decode a frame.
+// The parsers below are the leaves on the path of a message. They do what nom's `take`, `be_u*` and `length_data` do,
+// but they are inlined. Each of nom's calls `Input::take_from`, which is not: with nom's `take`, a frame needs half as
+// many instructions again.
 
 #[inline]
 fn chunk<const N: usize>(input: &[u8]) -> Parsed<'_, [u8; N]> {
@@ -50,8 +76,8 @@ fn chunk<const N: usize>(input: &[u8]) -> Parsed<'_, [u8; N]> {
 }
 
 #[inline]
-pub(crate) fn take(input: &[u8], len: usize) -> Parsed<'_, &[u8]> {
-    match input.split_at_checked(len) {
+pub(crate) fn take<'a>(len: usize) -> impl Fn(&'a [u8]) -> Parsed<'a, &'a [u8]> {
+    move |input| match input.split_at_checked(len) {
         Some((taken, rest)) => Ok((rest, taken)),
         None => fail(input, DecodeErrorKind::Truncated),
     }
@@ -81,12 +107,19 @@ pub(crate) fn be_u64(input: &[u8]) -> Parsed<'_, u64> {
     Ok((rest, u64::from_be_bytes(bytes)))
 }
 
+/// Parses an 8-bit length followed by that many bytes, and returns the bytes.
+#[inline]
+pub(crate) fn short_bytes(input: &[u8]) -> Parsed<'_, &[u8]> {
+    let (rest, len) = be_u8(input)?;
+    take(len.into())(rest)
+}
+
 /// Parses a 32-bit length followed by that many bytes, and returns the bytes.
 #[inline]
 pub(crate) fn long_bytes(input: &[u8]) -> Parsed<'_, &[u8]> {
     let (rest, len) = be_u32(input)?;
     // A length that does not fit `usize` is longer than any input.
-    take(rest, usize::try_from(len).unwrap_or(usize::MAX))
+    take(usize::try_from(len).unwrap_or(usize::MAX))(rest)
 }
 
 /// Writes the length of `bytes` as a 32-bit number, followed by the bytes.

@@ -10,10 +10,11 @@ use core::hash::{Hash, Hasher};
 use core::str::Utf8Error;
 
 use bytes::BufMut;
+use nom::Parser;
 use thiserror::Error;
 
 use crate::EncodeError;
-use crate::primitive::{Parsed, be_u8, long_bytes, put_long, put_short, take};
+use crate::primitive::{Parsed, long_bytes, put_long, put_short, short_bytes};
 
 /// A string of up to 255 bytes, usually UTF-8. Names, routing keys, table keys and most properties have this type.
 ///
@@ -78,9 +79,7 @@ impl<'a> ShortStr<'a> {
 
     #[inline]
     pub(crate) fn parse(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (rest, len) = be_u8(input)?;
-        let (rest, bytes) = take(rest, len.into())?;
-        Ok((rest, Self::from_wire(bytes)))
+        short_bytes.map(Self::from_wire).parse(input)
     }
 
     /// Borrows `bytes` without checking their length. The caller must pass at most 255 bytes.
@@ -142,8 +141,7 @@ impl LongStr<'static> {
 impl<'a> LongStr<'a> {
     #[inline]
     pub(crate) fn parse(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (rest, bytes) = long_bytes(input)?;
-        Ok((rest, Self::from(bytes)))
+        long_bytes.map(Self::from).parse(input)
     }
 
     pub(crate) fn into_borrowed(self) -> Option<&'a [u8]> {

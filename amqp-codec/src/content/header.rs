@@ -1,8 +1,10 @@
 use bytes::BufMut;
+use nom::Parser;
+use nom::combinator::map_res;
 
 use super::RawProperties;
 use crate::basic::Properties;
-use crate::primitive::{Parsed, be_u16, be_u64, fail, finish};
+use crate::primitive::{Parsed, be_u16, be_u64, finish};
 use crate::{DecodeError, DecodeErrorKind, EncodeError};
 
 /// The payload of a header frame: the class, the length of the body, and the properties.
@@ -112,17 +114,16 @@ fn validate_header(input: &[u8]) -> Parsed<'_, Announced> {
 
 #[inline]
 fn parse_fixed_fields(input: &[u8]) -> Parsed<'_, Announced> {
-    let (at_weight, class_id) = be_u16(input)?;
-    let (rest, weight) = be_u16(at_weight)?;
-    if weight != 0 {
-        return fail(at_weight, DecodeErrorKind::Weight(weight));
-    }
-    let (rest, body_size) = be_u64(rest)?;
-    let announced = Announced {
-        class_id,
-        body_size,
-    };
-    Ok((rest, announced))
+    let weight = map_res(be_u16, |weight| match weight {
+        0 => Ok(()),
+        _ => Err(DecodeErrorKind::Weight(weight)),
+    });
+    (be_u16, weight, be_u64)
+        .map(|(class_id, (), body_size)| Announced {
+            class_id,
+            body_size,
+        })
+        .parse(input)
 }
 
 pub(super) fn fixed_bytes(class_id: u16, body_size: u64) -> [u8; FIXED_FIELDS_LEN] {

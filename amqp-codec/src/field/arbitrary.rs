@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 
 use arbitrary::{Arbitrary, Error, Result, Unstructured};
 
-use super::value::{Shape, shape};
+use super::grammar::raw_value;
 use super::{Array, RawTable, Table, Value};
 use crate::{Limits, ShortStr};
 
@@ -109,21 +109,24 @@ fn put_any_value(u: &mut Unstructured<'_>, out: &mut Vec<u8>, depth: usize) -> R
 fn put_value(u: &mut Unstructured<'_>, out: &mut Vec<u8>, tags: &[u8], depth: usize) -> Result<()> {
     let tag = *u.choose(tags)?;
     out.push(tag);
-    match shape(tag).ok_or(Error::IncorrectFormat)? {
-        Shape::Fixed(len) => {
-            let at = out.len();
-            out.resize(at + len, 0);
-            u.fill_buffer(&mut out[at..])
-        }
-        Shape::Bytes => put_long(out, |out| {
+    match tag {
+        b'S' | b'x' => put_long(out, |out| {
             let bytes = u.arbitrary::<ShortStr<'_>>()?;
             out.extend_from_slice(bytes.as_bytes());
             Ok(())
         }),
-        Shape::Table => put_long(out, |out| put_entries(u, out, depth)),
-        Shape::Array => put_long(out, |out| {
+        b'F' => put_long(out, |out| put_entries(u, out, depth)),
+        b'A' => put_long(out, |out| {
             put_repeatedly(u, out, |u, out| put_any_value(u, out, depth))
         }),
+        _ => {
+            // The other types have a fixed length of at most eight bytes, which the grammar knows.
+            let zero = [tag, 0, 0, 0, 0, 0, 0, 0, 0];
+            let (_, (_, bytes)) = raw_value(&zero).map_err(|_| Error::IncorrectFormat)?;
+            let at = out.len();
+            out.extend_from_slice(bytes);
+            u.fill_buffer(&mut out[at..])
+        }
     }
 }
 

@@ -2,8 +2,8 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::iter::FusedIterator;
 
-use super::Value;
-use super::value::{self, DEBUG_DEPTH, ToDepth};
+use super::value::{DEBUG_DEPTH, ToDepth};
+use super::{Value, grammar};
 use crate::string::ByteStr;
 
 /// A field array, stored in its encoded form. The values can have different types.
@@ -94,7 +94,7 @@ impl<'a> Iterator for ArrayIter<'a> {
 
     fn next(&mut self) -> Option<Value<'a>> {
         // The array has been validated, so parsing fails only when no values are left.
-        let (rest, value) = value::value(self.rest).ok()?;
+        let (rest, value) = grammar::value(self.rest).ok()?;
         self.rest = rest;
         Some(value)
     }

@@ -1,8 +1,11 @@
 use alloc::vec::Vec;
 
-use super::value::{self, Shape};
-use crate::primitive::{Parsed, be_u8, fail, long_bytes, take};
-use crate::{DecodeError, DecodeErrorKind, Limits, ShortStr};
+use nom::Parser;
+use nom::combinator::cond;
+
+use super::grammar::raw_value;
+use crate::primitive::{Parsed, fail, short_bytes};
+use crate::{DecodeError, DecodeErrorKind, Limits};
 
 /// Checks the bytes of a table, including nested tables and arrays, without recursion.
 #[expect(
@@ -88,23 +91,10 @@ impl Walk {
             return fail(rest, DecodeErrorKind::TableTooLong(limits.table_entries));
         }
         self.entries = self.entries.saturating_add(1);
-        let rest = match self.level.is_array {
-            true => rest,
-            false => ShortStr::parse(rest)?.0,
-        };
-        let (after_tag, tag) = be_u8(rest)?;
-        match value::shape(tag) {
-            Some(Shape::Fixed(len)) => {
-                let (rest, _) = take(after_tag, len)?;
-                Ok((rest, None))
-            }
-            Some(Shape::Bytes) => Ok((long_bytes(after_tag)?.0, None)),
-            Some(Shape::Table | Shape::Array) => {
-                let (rest, content) = long_bytes(after_tag)?;
-                Ok((rest, Some((content.len(), tag == b'A'))))
-            }
-            None => fail(rest, DecodeErrorKind::UnknownFieldType(tag)),
-        }
+        let (rest, _key) = cond(!self.level.is_array, short_bytes).parse(rest)?;
+        let (rest, (tag, bytes)) = raw_value(rest)?;
+        let container = matches!(tag, b'F' | b'A').then_some((bytes.len(), tag == b'A'));
+        Ok((rest, container))
     }
 
     #[expect(

@@ -4,11 +4,13 @@ use core::iter::FusedIterator;
 use core::ops::Range;
 
 use bytes::BufMut;
+use nom::Parser;
 
 use super::check::check_table;
-use super::value::{self, DEBUG_DEPTH, ToDepth};
+use super::grammar::{self, raw_value};
+use super::value::{DEBUG_DEPTH, ToDepth};
 use super::{Array, Value};
-use crate::primitive::{Parsed, fail, long_bytes, put_long};
+use crate::primitive::{Parsed, fail, long_bytes, put_long, short_bytes};
 use crate::string::ByteStr;
 use crate::{DecodeError, EncodeError, Limits, ShortStr, TooLong};
 
@@ -50,9 +52,9 @@ impl<'a> RawTable<'a> {
         self.check(limits)
     }
 
+    #[inline]
     pub(crate) fn parse(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (rest, bytes) = long_bytes(input)?;
-        Ok((rest, Self::from_bytes(bytes)))
+        long_bytes.map(Self::from_bytes).parse(input)
     }
 
     pub(crate) fn check(self, limits: &Limits) -> Result<Table<'a>, DecodeError> {
@@ -75,7 +77,7 @@ impl Table<'_> {
     /// The value of the first entry with this key.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Option<Value<'_>> {
         let (_, at_value) = self.locate_entry(key.as_ref())?;
-        value::value(at_value).ok().map(|(_, value)| value)
+        grammar::value(at_value).ok().map(|(_, value)| value)
     }
 
     /// Whether there is an entry with this key.
@@ -222,14 +224,17 @@ impl<'a> Table<'a> {
         RawTable::from_bytes(content).check(limits)
     }
 
-    pub(crate) fn parse(input: &'a [u8], limits: &Limits) -> Parsed<'a, Self> {
-        let (rest, raw) = RawTable::parse(input)?;
-        match raw.check(limits) {
-            Ok(table) => Ok((rest, table)),
-            Err(DecodeError { kind, offset }) => {
-                let content = input.get(4..).unwrap_or_default();
-                let offset = usize::try_from(offset).unwrap_or(usize::MAX);
-                fail(content.get(offset..).unwrap_or_default(), kind)
+    /// Returns a parser of a table with its length, which validates the entries.
+    pub(crate) fn parser(limits: &Limits) -> impl Fn(&'a [u8]) -> Parsed<'a, Self> {
+        move |input| {
+            let (rest, raw) = RawTable::parse(input)?;
+            match raw.check(limits) {
+                Ok(table) => Ok((rest, table)),
+                Err(DecodeError { kind, offset }) => {
+                    let content = input.get(4..).unwrap_or_default();
+                    let offset = usize::try_from(offset).unwrap_or(usize::MAX);
+                    fail(content.get(offset..).unwrap_or_default(), kind)
+                }
             }
         }
     }
@@ -305,9 +310,9 @@ encoded_table!(Table);
 )]
 pub(crate) fn locate_entry<'t>(content: &'t [u8], key: &[u8]) -> Option<(Range<usize>, &'t [u8])> {
     let (entry, at_value) = find(content, key)?;
-    let value = at_value.get(..value::len(at_value)?)?;
+    let (after, _) = raw_value(at_value).ok()?;
     let start = content.len() - entry.len();
-    let end = content.len() - at_value.len() + value.len();
+    let end = content.len() - after.len();
     Some((start..end, at_value))
 }
 
@@ -319,12 +324,11 @@ pub(crate) fn locate_entry<'t>(content: &'t [u8], key: &[u8]) -> Option<(Range<u
 fn find<'t>(content: &'t [u8], key: &[u8]) -> Option<(&'t [u8], &'t [u8])> {
     let mut rest = content;
     loop {
-        let (len, name_and_value) = rest.split_first()?;
-        let (name, at_value) = name_and_value.split_at_checked(usize::from(*len))?;
+        let (at_value, name) = short_bytes(rest).ok()?;
         if name == key {
             return Some((rest, at_value));
         }
-        rest = at_value.get(value::len(at_value)?..)?;
+        (rest, _) = raw_value(at_value).ok()?;
     }
 }
 
@@ -333,11 +337,11 @@ fn find<'t>(content: &'t [u8], key: &[u8]) -> Option<(&'t [u8], &'t [u8])> {
 pub(crate) fn get<'t>(content: &'t [u8], key: &[u8], limits: &Limits) -> Option<Value<'t>> {
     let (entry, at_value) = find(content, key)?;
     if let [b'F' | b'A', ..] = at_value {
-        let after = at_value.get(value::len(at_value)?..)?;
+        let (after, _) = raw_value(at_value).ok()?;
         // Checks only this entry, by treating its bytes as a whole table.
         check_table(entry.strip_suffix(after)?, limits).ok()?;
     }
-    value::value(at_value).ok().map(|(_, value)| value)
+    grammar::value(at_value).ok().map(|(_, value)| value)
 }
 
 pub(crate) fn write_entry(out: &mut Vec<u8>, key: &ShortStr<'_>, value: &Value<'_>) {
@@ -364,19 +368,13 @@ impl<'a> Iterator for TableIter<'a> {
     #[inline]
     fn next(&mut self) -> Option<(ShortStr<'a>, Value<'a>)> {
         // The table has been validated, so parsing fails only when no entries are left.
-        let (rest, entry) = entry(self.rest).ok()?;
+        let (rest, entry) = grammar::entry(self.rest).ok()?;
         self.rest = rest;
         Some(entry)
     }
 }
 
 impl FusedIterator for TableIter<'_> {}
-
-fn entry(input: &[u8]) -> Parsed<'_, (ShortStr<'_>, Value<'_>)> {
-    let (rest, key) = ShortStr::parse(input)?;
-    let (rest, value) = value::value(rest)?;
-    Ok((rest, (key, value)))
-}
 
 impl<'t> IntoIterator for &'t Table<'_> {
     type Item = (ShortStr<'t>, Value<'t>);

@@ -5,8 +5,7 @@ use core::fmt;
 use core::num::TryFromIntError;
 
 use super::{Array, Table};
-use crate::primitive::{Parsed, be_u8, be_u16, be_u32, be_u64, fail, long_bytes};
-use crate::{DecodeErrorKind, LongStr, ShortStr};
+use crate::{LongStr, ShortStr};
 
 /// A value in a table or array. The documentation of each variant starts with the type tag that is used on the wire.
 /// RabbitMQ supports all of these types.
@@ -202,85 +201,6 @@ fn put_long(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
         u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes(),
     );
     out.extend_from_slice(bytes);
-}
-
-/// The layout of the bytes that follow a type tag.
-pub(super) enum Shape {
-    Fixed(usize),
-    Bytes,
-    Table,
-    Array,
-}
-
-#[inline]
-pub(super) fn shape(tag: u8) -> Option<Shape> {
-    Some(match tag {
-        b'V' => Shape::Fixed(0),
-        b't' | b'b' | b'B' => Shape::Fixed(1),
-        b's' | b'u' => Shape::Fixed(2),
-        b'I' | b'i' | b'f' => Shape::Fixed(4),
-        b'D' => Shape::Fixed(5),
-        b'l' | b'L' | b'd' | b'T' => Shape::Fixed(8),
-        b'S' | b'x' => Shape::Bytes,
-        b'F' => Shape::Table,
-        b'A' => Shape::Array,
-        _ => return None,
-    })
-}
-
-/// Parses a tag and its value. Nested tables and arrays must already have been validated.
-pub(super) fn value(input: &[u8]) -> Parsed<'_, Value<'_>> {
-    let (rest, tag) = be_u8(input)?;
-    match tag {
-        b't' => be_u8(rest).map(map_value(|value| Value::Bool(value != 0))),
-        b'b' => be_u8(rest).map(map_value(|value: u8| Value::I8(value.cast_signed()))),
-        b'B' => be_u8(rest).map(map_value(Value::U8)),
-        b's' => be_u16(rest).map(map_value(|value: u16| Value::I16(value.cast_signed()))),
-        b'u' => be_u16(rest).map(map_value(Value::U16)),
-        b'I' => be_u32(rest).map(map_value(|value: u32| Value::I32(value.cast_signed()))),
-        b'i' => be_u32(rest).map(map_value(Value::U32)),
-        b'l' | b'L' => be_u64(rest).map(map_value(|value: u64| Value::I64(value.cast_signed()))),
-        b'f' => be_u32(rest).map(map_value(|value| Value::F32(f32::from_bits(value)))),
-        b'd' => be_u64(rest).map(map_value(|value| Value::F64(f64::from_bits(value)))),
-        b'D' => {
-            let (rest, scale) = be_u8(rest)?;
-            let (rest, value) = be_u32(rest)?;
-            Ok((
-                rest,
-                Value::Decimal(Decimal {
-                    scale,
-                    value: value.cast_signed(),
-                }),
-            ))
-        }
-        b'S' => LongStr::parse(rest).map(map_value(Value::LongStr)),
-        b'A' => long_bytes(rest).map(map_value(|bytes| Value::Array(Array::trusted(bytes)))),
-        b'T' => be_u64(rest).map(map_value(Value::Timestamp)),
-        b'F' => long_bytes(rest).map(map_value(|bytes| Value::Table(Table::trusted(bytes)))),
-        b'V' => Ok((rest, Value::Void)),
-        b'x' => LongStr::parse(rest).map(map_value(Value::Bytes)),
-        _ => fail(input, DecodeErrorKind::UnknownFieldType(tag)),
-    }
-}
-
-/// Returns the length in bytes of the tag and value at the start of `input`. The result can exceed `input.len()` if the
-/// value is truncated. Returns `None` if the tag is unknown or the length cannot be read.
-#[inline]
-pub(super) fn len(input: &[u8]) -> Option<usize> {
-    let (tag, value) = input.split_first()?;
-    let len = match shape(*tag)? {
-        Shape::Fixed(len) => len,
-        Shape::Bytes | Shape::Table | Shape::Array => {
-            let len = u32::from_be_bytes(*value.first_chunk()?);
-            usize::try_from(len).ok()?.checked_add(size_of::<u32>())?
-        }
-    };
-    len.checked_add(1)
-}
-
-/// Returns a function that applies `make` to the value in a parser's `(rest, value)` result.
-fn map_value<R, T, U>(make: impl FnOnce(T) -> U) -> impl FnOnce((R, T)) -> (R, U) {
-    |(rest, value)| (rest, make(value))
 }
 
 macro_rules! value_from {

@@ -4,7 +4,6 @@
 #![cfg_attr(rustfmt, rustfmt::skip)]
 
 use bytes::BufMut;
-use crate::primitive::{Parsed, be_u16, be_u8};
 use crate::{EncodeError, MethodFields, MethodId, ShortStr};
 
 /// Requests a ticket. Only old clients send it.
@@ -30,25 +29,7 @@ pub struct Request<'a> {
     pub undefined_bits: u8,
 }
 
-impl<'a> Request<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, realm) = ShortStr::parse(input)?;
-        let (input, bits) = be_u8(input)?;
-        Ok((
-            input,
-            Self {
-                realm,
-                exclusive: bits & 0x01 != 0,
-                passive: bits & 0x02 != 0,
-                active: bits & 0x04 != 0,
-                write: bits & 0x08 != 0,
-                read: bits & 0x10 != 0,
-                undefined_bits: bits & 0xe0,
-            },
-        ))
-    }
-
+impl Request<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Request<'static> {
@@ -98,14 +79,6 @@ impl MethodFields for Request<'_> {
 pub struct RequestOk {
     /// Number for the reserved fields of other methods, where it is ignored.
     pub ticket: u16,
-}
-
-impl RequestOk {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        let (input, ticket) = be_u16(input)?;
-        Ok((input, Self { ticket }))
-    }
 }
 
 impl MethodFields for RequestOk {

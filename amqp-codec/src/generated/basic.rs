@@ -4,10 +4,9 @@
 #![cfg_attr(rustfmt, rustfmt::skip)]
 
 use bytes::BufMut;
-use crate::primitive::{Parsed, be_u16, be_u32, be_u64, be_u8, fail, finish};
 use crate::{
-    DecodeError, DecodeErrorKind, EncodeError, Limits, MethodFields, MethodId, RawTable,
-    ReplyCode, ShortStr, Table,
+    DecodeError, EncodeError, Limits, MethodFields, MethodId, RawTable, ReplyCode,
+    ShortStr, Table,
 };
 
 /// Limits the unacknowledged deliveries. Consumers with `no-ack` are not limited.
@@ -28,24 +27,6 @@ pub struct Qos {
     /// The unused bits of the octet of flags, as received. Normally 0.
     #[cfg_attr(feature = "arbitrary", arbitrary(with = crate::arbitrary::bits::<0xfe>))]
     pub undefined_bits: u8,
-}
-
-impl Qos {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        let (input, prefetch_size) = be_u32(input)?;
-        let (input, prefetch_count) = be_u16(input)?;
-        let (input, bits) = be_u8(input)?;
-        Ok((
-            input,
-            Self {
-                prefetch_size,
-                prefetch_count,
-                global: bits & 0x01 != 0,
-                undefined_bits: bits & 0xfe,
-            },
-        ))
-    }
 }
 
 impl MethodFields for Qos {
@@ -76,13 +57,6 @@ impl MethodFields for Qos {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct QosOk {}
-
-impl QosOk {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        Ok((input, Self {}))
-    }
-}
 
 impl MethodFields for QosOk {
     const ID: MethodId = MethodId::BASIC_QOS_OK;
@@ -144,30 +118,7 @@ pub struct Consume<'a> {
     pub undefined_bits: u8,
 }
 
-impl<'a> Consume<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8], limits: &Limits) -> Parsed<'a, Self> {
-        let (input, reserved_1) = be_u16(input)?;
-        let (input, queue) = ShortStr::parse(input)?;
-        let (input, consumer_tag) = ShortStr::parse(input)?;
-        let (input, bits) = be_u8(input)?;
-        let (input, arguments) = Table::parse(input, limits)?;
-        Ok((
-            input,
-            Self {
-                reserved_1,
-                queue,
-                consumer_tag,
-                no_local: bits & 0x01 != 0,
-                no_ack: bits & 0x02 != 0,
-                exclusive: bits & 0x04 != 0,
-                no_wait: bits & 0x08 != 0,
-                arguments,
-                undefined_bits: bits & 0xf0,
-            },
-        ))
-    }
-
+impl Consume<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Consume<'static> {
@@ -229,13 +180,7 @@ pub struct ConsumeOk<'a> {
     pub consumer_tag: ShortStr<'a>,
 }
 
-impl<'a> ConsumeOk<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, consumer_tag) = ShortStr::parse(input)?;
-        Ok((input, Self { consumer_tag }))
-    }
-
+impl ConsumeOk<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> ConsumeOk<'static> {
@@ -282,21 +227,7 @@ pub struct Cancel<'a> {
     pub undefined_bits: u8,
 }
 
-impl<'a> Cancel<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, consumer_tag) = ShortStr::parse(input)?;
-        let (input, bits) = be_u8(input)?;
-        Ok((
-            input,
-            Self {
-                consumer_tag,
-                no_wait: bits & 0x01 != 0,
-                undefined_bits: bits & 0xfe,
-            },
-        ))
-    }
-
+impl Cancel<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Cancel<'static> {
@@ -340,13 +271,7 @@ pub struct CancelOk<'a> {
     pub consumer_tag: ShortStr<'a>,
 }
 
-impl<'a> CancelOk<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, consumer_tag) = ShortStr::parse(input)?;
-        Ok((input, Self { consumer_tag }))
-    }
-
+impl CancelOk<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> CancelOk<'static> {
@@ -399,26 +324,7 @@ pub struct Publish<'a> {
     pub undefined_bits: u8,
 }
 
-impl<'a> Publish<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, reserved_1) = be_u16(input)?;
-        let (input, exchange) = ShortStr::parse(input)?;
-        let (input, routing_key) = ShortStr::parse(input)?;
-        let (input, bits) = be_u8(input)?;
-        Ok((
-            input,
-            Self {
-                reserved_1,
-                exchange,
-                routing_key,
-                mandatory: bits & 0x01 != 0,
-                immediate: bits & 0x02 != 0,
-                undefined_bits: bits & 0xfc,
-            },
-        ))
-    }
-
+impl Publish<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Publish<'static> {
@@ -478,24 +384,7 @@ pub struct Return<'a> {
     pub routing_key: ShortStr<'a>,
 }
 
-impl<'a> Return<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, reply_code) = be_u16(input)?;
-        let (input, reply_text) = ShortStr::parse(input)?;
-        let (input, exchange) = ShortStr::parse(input)?;
-        let (input, routing_key) = ShortStr::parse(input)?;
-        Ok((
-            input,
-            Self {
-                reply_code: ReplyCode(reply_code),
-                reply_text,
-                exchange,
-                routing_key,
-            },
-        ))
-    }
-
+impl Return<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Return<'static> {
@@ -560,27 +449,7 @@ pub struct Deliver<'a> {
     pub undefined_bits: u8,
 }
 
-impl<'a> Deliver<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, consumer_tag) = ShortStr::parse(input)?;
-        let (input, delivery_tag) = be_u64(input)?;
-        let (input, bits) = be_u8(input)?;
-        let (input, exchange) = ShortStr::parse(input)?;
-        let (input, routing_key) = ShortStr::parse(input)?;
-        Ok((
-            input,
-            Self {
-                consumer_tag,
-                delivery_tag,
-                redelivered: bits & 0x01 != 0,
-                exchange,
-                routing_key,
-                undefined_bits: bits & 0xfe,
-            },
-        ))
-    }
-
+impl Deliver<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Deliver<'static> {
@@ -644,23 +513,7 @@ pub struct Get<'a> {
     pub undefined_bits: u8,
 }
 
-impl<'a> Get<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, reserved_1) = be_u16(input)?;
-        let (input, queue) = ShortStr::parse(input)?;
-        let (input, bits) = be_u8(input)?;
-        Ok((
-            input,
-            Self {
-                reserved_1,
-                queue,
-                no_ack: bits & 0x01 != 0,
-                undefined_bits: bits & 0xfe,
-            },
-        ))
-    }
-
+impl Get<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Get<'static> {
@@ -718,27 +571,7 @@ pub struct GetOk<'a> {
     pub undefined_bits: u8,
 }
 
-impl<'a> GetOk<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, delivery_tag) = be_u64(input)?;
-        let (input, bits) = be_u8(input)?;
-        let (input, exchange) = ShortStr::parse(input)?;
-        let (input, routing_key) = ShortStr::parse(input)?;
-        let (input, message_count) = be_u32(input)?;
-        Ok((
-            input,
-            Self {
-                delivery_tag,
-                redelivered: bits & 0x01 != 0,
-                exchange,
-                routing_key,
-                message_count,
-                undefined_bits: bits & 0xfe,
-            },
-        ))
-    }
-
+impl GetOk<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> GetOk<'static> {
@@ -789,13 +622,7 @@ pub struct GetEmpty<'a> {
     pub reserved_1: ShortStr<'a>,
 }
 
-impl<'a> GetEmpty<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, reserved_1) = ShortStr::parse(input)?;
-        Ok((input, Self { reserved_1 }))
-    }
-
+impl GetEmpty<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> GetEmpty<'static> {
@@ -841,22 +668,6 @@ pub struct Ack {
     pub undefined_bits: u8,
 }
 
-impl Ack {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        let (input, delivery_tag) = be_u64(input)?;
-        let (input, bits) = be_u8(input)?;
-        Ok((
-            input,
-            Self {
-                delivery_tag,
-                multiple: bits & 0x01 != 0,
-                undefined_bits: bits & 0xfe,
-            },
-        ))
-    }
-}
-
 impl MethodFields for Ack {
     const ID: MethodId = MethodId::BASIC_ACK;
 
@@ -891,22 +702,6 @@ pub struct Reject {
     /// The unused bits of the octet of flags, as received. Normally 0.
     #[cfg_attr(feature = "arbitrary", arbitrary(with = crate::arbitrary::bits::<0xfe>))]
     pub undefined_bits: u8,
-}
-
-impl Reject {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        let (input, delivery_tag) = be_u64(input)?;
-        let (input, bits) = be_u8(input)?;
-        Ok((
-            input,
-            Self {
-                delivery_tag,
-                requeue: bits & 0x01 != 0,
-                undefined_bits: bits & 0xfe,
-            },
-        ))
-    }
 }
 
 impl MethodFields for Reject {
@@ -945,20 +740,6 @@ pub struct RecoverAsync {
     pub undefined_bits: u8,
 }
 
-impl RecoverAsync {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        let (input, bits) = be_u8(input)?;
-        Ok((
-            input,
-            Self {
-                requeue: bits & 0x01 != 0,
-                undefined_bits: bits & 0xfe,
-            },
-        ))
-    }
-}
-
 impl MethodFields for RecoverAsync {
     const ID: MethodId = MethodId::BASIC_RECOVER_ASYNC;
 
@@ -993,20 +774,6 @@ pub struct Recover {
     pub undefined_bits: u8,
 }
 
-impl Recover {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        let (input, bits) = be_u8(input)?;
-        Ok((
-            input,
-            Self {
-                requeue: bits & 0x01 != 0,
-                undefined_bits: bits & 0xfe,
-            },
-        ))
-    }
-}
-
 impl MethodFields for Recover {
     const ID: MethodId = MethodId::BASIC_RECOVER;
 
@@ -1033,13 +800,6 @@ impl MethodFields for Recover {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct RecoverOk {}
-
-impl RecoverOk {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        Ok((input, Self {}))
-    }
-}
 
 impl MethodFields for RecoverOk {
     const ID: MethodId = MethodId::BASIC_RECOVER_OK;
@@ -1076,23 +836,6 @@ pub struct Nack {
     /// The unused bits of the octet of flags, as received. Normally 0.
     #[cfg_attr(feature = "arbitrary", arbitrary(with = crate::arbitrary::bits::<0xfc>))]
     pub undefined_bits: u8,
-}
-
-impl Nack {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        let (input, delivery_tag) = be_u64(input)?;
-        let (input, bits) = be_u8(input)?;
-        Ok((
-            input,
-            Self {
-                delivery_tag,
-                multiple: bits & 0x01 != 0,
-                requeue: bits & 0x02 != 0,
-                undefined_bits: bits & 0xfc,
-            },
-        ))
-    }
 }
 
 impl MethodFields for Nack {
@@ -1171,7 +914,7 @@ pub struct Properties<'a> {
     pub cluster_id: Option<ShortStr<'a>>,
 }
 
-impl<'a> Properties<'a> {
+impl Properties<'_> {
     /// No properties.
     pub const EMPTY: Properties<'static> = Properties {
         content_type: None,
@@ -1189,92 +932,6 @@ impl<'a> Properties<'a> {
         app_id: None,
         cluster_id: None,
     };
-    /// Decodes the properties of a content header, which start with the flags. Tables are not checked, except
-    /// for their length.
-    ///
-    /// # Errors
-    /// A flag belongs to no property, a field is incomplete, or bytes follow the last field.
-    pub fn decode(input: &'a [u8]) -> Result<Self, DecodeError> {
-        let mut properties = Self::EMPTY;
-        finish(input, properties.parse(input)).map(|()| properties)
-    }
-
-    /// Parses into empty properties. They are large, and returning them would copy them in every caller.
-    #[inline]
-    pub(crate) fn parse(&mut self, input: &'a [u8]) -> Parsed<'a, ()> {
-        let (rest, flags) = be_u16(input)?;
-        if flags & 0x0003 != 0 {
-            return fail(input, DecodeErrorKind::PropertyFlags(flags & 0x0003));
-        }
-        self.parse_values(flags, rest)
-    }
-
-    /// Sets the properties that these flags announce.
-    #[inline]
-    pub(crate) fn parse_values(
-        &mut self,
-        flags: u16,
-        mut input: &'a [u8],
-    ) -> Parsed<'a, ()> {
-        if flags & 0x8000 != 0 {
-            let (rest, value) = ShortStr::parse(input)?;
-            (input, self.content_type) = (rest, Some(value));
-        }
-        if flags & 0x4000 != 0 {
-            let (rest, value) = ShortStr::parse(input)?;
-            (input, self.content_encoding) = (rest, Some(value));
-        }
-        if flags & 0x2000 != 0 {
-            let (rest, value) = RawTable::parse(input)?;
-            (input, self.headers) = (rest, Some(value));
-        }
-        if flags & 0x1000 != 0 {
-            let (rest, value) = be_u8(input)?;
-            (input, self.delivery_mode) = (rest, Some(value));
-        }
-        if flags & 0x0800 != 0 {
-            let (rest, value) = be_u8(input)?;
-            (input, self.priority) = (rest, Some(value));
-        }
-        if flags & 0x0400 != 0 {
-            let (rest, value) = ShortStr::parse(input)?;
-            (input, self.correlation_id) = (rest, Some(value));
-        }
-        if flags & 0x0200 != 0 {
-            let (rest, value) = ShortStr::parse(input)?;
-            (input, self.reply_to) = (rest, Some(value));
-        }
-        if flags & 0x0100 != 0 {
-            let (rest, value) = ShortStr::parse(input)?;
-            (input, self.expiration) = (rest, Some(value));
-        }
-        if flags & 0x0080 != 0 {
-            let (rest, value) = ShortStr::parse(input)?;
-            (input, self.message_id) = (rest, Some(value));
-        }
-        if flags & 0x0040 != 0 {
-            let (rest, value) = be_u64(input)?;
-            (input, self.timestamp) = (rest, Some(value));
-        }
-        if flags & 0x0020 != 0 {
-            let (rest, value) = ShortStr::parse(input)?;
-            (input, self.kind) = (rest, Some(value));
-        }
-        if flags & 0x0010 != 0 {
-            let (rest, value) = ShortStr::parse(input)?;
-            (input, self.user_id) = (rest, Some(value));
-        }
-        if flags & 0x0008 != 0 {
-            let (rest, value) = ShortStr::parse(input)?;
-            (input, self.app_id) = (rest, Some(value));
-        }
-        if flags & 0x0004 != 0 {
-            let (rest, value) = ShortStr::parse(input)?;
-            (input, self.cluster_id) = (rest, Some(value));
-        }
-        Ok((input, ()))
-    }
-
     /// Whether there are no properties.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -4,7 +4,6 @@
 #![cfg_attr(rustfmt, rustfmt::skip)]
 
 use bytes::BufMut;
-use crate::primitive::{Parsed, be_u16, be_u8};
 use crate::{EncodeError, LongStr, MethodFields, MethodId, ReplyCode, ShortStr};
 
 /// Opens the channel whose number the frame carries.
@@ -17,13 +16,7 @@ pub struct Open<'a> {
     pub reserved_1: ShortStr<'a>,
 }
 
-impl<'a> Open<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, reserved_1) = ShortStr::parse(input)?;
-        Ok((input, Self { reserved_1 }))
-    }
-
+impl Open<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Open<'static> {
@@ -64,13 +57,7 @@ pub struct OpenOk<'a> {
     pub reserved_1: LongStr<'a>,
 }
 
-impl<'a> OpenOk<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, reserved_1) = LongStr::parse(input)?;
-        Ok((input, Self { reserved_1 }))
-    }
-
+impl OpenOk<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> OpenOk<'static> {
@@ -113,20 +100,6 @@ pub struct Flow {
     pub undefined_bits: u8,
 }
 
-impl Flow {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        let (input, bits) = be_u8(input)?;
-        Ok((
-            input,
-            Self {
-                active: bits & 0x01 != 0,
-                undefined_bits: bits & 0xfe,
-            },
-        ))
-    }
-}
-
 impl MethodFields for Flow {
     const ID: MethodId = MethodId::CHANNEL_FLOW;
 
@@ -158,20 +131,6 @@ pub struct FlowOk {
     /// The unused bits of the octet of flags, as received. Normally 0.
     #[cfg_attr(feature = "arbitrary", arbitrary(with = crate::arbitrary::bits::<0xfe>))]
     pub undefined_bits: u8,
-}
-
-impl FlowOk {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        let (input, bits) = be_u8(input)?;
-        Ok((
-            input,
-            Self {
-                active: bits & 0x01 != 0,
-                undefined_bits: bits & 0xfe,
-            },
-        ))
-    }
 }
 
 impl MethodFields for FlowOk {
@@ -211,24 +170,7 @@ pub struct Close<'a> {
     pub method_id: u16,
 }
 
-impl<'a> Close<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, reply_code) = be_u16(input)?;
-        let (input, reply_text) = ShortStr::parse(input)?;
-        let (input, class_id) = be_u16(input)?;
-        let (input, method_id) = be_u16(input)?;
-        Ok((
-            input,
-            Self {
-                reply_code: ReplyCode(reply_code),
-                reply_text,
-                class_id,
-                method_id,
-            },
-        ))
-    }
-
+impl Close<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Close<'static> {
@@ -271,13 +213,6 @@ impl MethodFields for Close<'_> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct CloseOk {}
-
-impl CloseOk {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        Ok((input, Self {}))
-    }
-}
 
 impl MethodFields for CloseOk {
     const ID: MethodId = MethodId::CHANNEL_CLOSE_OK;

@@ -4,7 +4,6 @@
 #![cfg_attr(rustfmt, rustfmt::skip)]
 
 use bytes::BufMut;
-use crate::primitive::{Parsed, be_u8};
 use crate::{EncodeError, MethodFields, MethodId};
 
 /// Turns on confirms for the channel. This cannot be undone. The next publish has the number 1. A
@@ -19,20 +18,6 @@ pub struct Select {
     /// The unused bits of the octet of flags, as received. Normally 0.
     #[cfg_attr(feature = "arbitrary", arbitrary(with = crate::arbitrary::bits::<0xfe>))]
     pub undefined_bits: u8,
-}
-
-impl Select {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        let (input, bits) = be_u8(input)?;
-        Ok((
-            input,
-            Self {
-                no_wait: bits & 0x01 != 0,
-                undefined_bits: bits & 0xfe,
-            },
-        ))
-    }
 }
 
 impl MethodFields for Select {
@@ -61,13 +46,6 @@ impl MethodFields for Select {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct SelectOk {}
-
-impl SelectOk {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        Ok((input, Self {}))
-    }
-}
 
 impl MethodFields for SelectOk {
     const ID: MethodId = MethodId::CONFIRM_SELECT_OK;

@@ -5,10 +5,7 @@
 
 use core::fmt;
 use bytes::BufMut;
-use crate::primitive::{Parsed, be_u16, be_u32, be_u8};
-use crate::{
-    EncodeError, Limits, LongStr, MethodFields, MethodId, ReplyCode, ShortStr, Table,
-};
+use crate::{EncodeError, LongStr, MethodFields, MethodId, ReplyCode, ShortStr, Table};
 
 /// The server's first method. Contains the protocol version, the server's properties, and the
 /// mechanisms and locales on offer.
@@ -30,26 +27,7 @@ pub struct Start<'a> {
     pub locales: LongStr<'a>,
 }
 
-impl<'a> Start<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8], limits: &Limits) -> Parsed<'a, Self> {
-        let (input, version_major) = be_u8(input)?;
-        let (input, version_minor) = be_u8(input)?;
-        let (input, server_properties) = Table::parse(input, limits)?;
-        let (input, mechanisms) = LongStr::parse(input)?;
-        let (input, locales) = LongStr::parse(input)?;
-        Ok((
-            input,
-            Self {
-                version_major,
-                version_minor,
-                server_properties,
-                mechanisms,
-                locales,
-            },
-        ))
-    }
-
+impl Start<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Start<'static> {
@@ -121,24 +99,7 @@ impl fmt::Debug for StartOk<'_> {
     }
 }
 
-impl<'a> StartOk<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8], limits: &Limits) -> Parsed<'a, Self> {
-        let (input, client_properties) = Table::parse(input, limits)?;
-        let (input, mechanism) = ShortStr::parse(input)?;
-        let (input, response) = LongStr::parse(input)?;
-        let (input, locale) = ShortStr::parse(input)?;
-        Ok((
-            input,
-            Self {
-                client_properties,
-                mechanism,
-                response,
-                locale,
-            },
-        ))
-    }
-
+impl StartOk<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> StartOk<'static> {
@@ -191,13 +152,7 @@ pub struct Secure<'a> {
     pub challenge: LongStr<'a>,
 }
 
-impl<'a> Secure<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, challenge) = LongStr::parse(input)?;
-        Ok((input, Self { challenge }))
-    }
-
+impl Secure<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Secure<'static> {
@@ -247,13 +202,7 @@ impl fmt::Debug for SecureOk<'_> {
     }
 }
 
-impl<'a> SecureOk<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, response) = LongStr::parse(input)?;
-        Ok((input, Self { response }))
-    }
-
+impl SecureOk<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> SecureOk<'static> {
@@ -299,23 +248,6 @@ pub struct Tune {
     pub heartbeat: u16,
 }
 
-impl Tune {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        let (input, channel_max) = be_u16(input)?;
-        let (input, frame_max) = be_u32(input)?;
-        let (input, heartbeat) = be_u16(input)?;
-        Ok((
-            input,
-            Self {
-                channel_max,
-                frame_max,
-                heartbeat,
-            },
-        ))
-    }
-}
-
 impl MethodFields for Tune {
     const ID: MethodId = MethodId::CONNECTION_TUNE;
 
@@ -354,23 +286,6 @@ pub struct TuneOk {
     pub frame_max: u32,
     /// Heartbeat interval in seconds; 0 turns heartbeats off.
     pub heartbeat: u16,
-}
-
-impl TuneOk {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        let (input, channel_max) = be_u16(input)?;
-        let (input, frame_max) = be_u32(input)?;
-        let (input, heartbeat) = be_u16(input)?;
-        Ok((
-            input,
-            Self {
-                channel_max,
-                frame_max,
-                heartbeat,
-            },
-        ))
-    }
 }
 
 impl MethodFields for TuneOk {
@@ -413,23 +328,7 @@ pub struct Open<'a> {
     pub undefined_bits: u8,
 }
 
-impl<'a> Open<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, virtual_host) = ShortStr::parse(input)?;
-        let (input, reserved_1) = ShortStr::parse(input)?;
-        let (input, bits) = be_u8(input)?;
-        Ok((
-            input,
-            Self {
-                virtual_host,
-                reserved_1,
-                reserved_2: bits & 0x01 != 0,
-                undefined_bits: bits & 0xfe,
-            },
-        ))
-    }
-
+impl Open<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Open<'static> {
@@ -476,13 +375,7 @@ pub struct OpenOk<'a> {
     pub reserved_1: ShortStr<'a>,
 }
 
-impl<'a> OpenOk<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, reserved_1) = ShortStr::parse(input)?;
-        Ok((input, Self { reserved_1 }))
-    }
-
+impl OpenOk<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> OpenOk<'static> {
@@ -530,24 +423,7 @@ pub struct Close<'a> {
     pub method_id: u16,
 }
 
-impl<'a> Close<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, reply_code) = be_u16(input)?;
-        let (input, reply_text) = ShortStr::parse(input)?;
-        let (input, class_id) = be_u16(input)?;
-        let (input, method_id) = be_u16(input)?;
-        Ok((
-            input,
-            Self {
-                reply_code: ReplyCode(reply_code),
-                reply_text,
-                class_id,
-                method_id,
-            },
-        ))
-    }
-
+impl Close<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Close<'static> {
@@ -591,13 +467,6 @@ impl MethodFields for Close<'_> {
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct CloseOk {}
 
-impl CloseOk {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        Ok((input, Self {}))
-    }
-}
-
 impl MethodFields for CloseOk {
     const ID: MethodId = MethodId::CONNECTION_CLOSE_OK;
 
@@ -627,13 +496,7 @@ pub struct Blocked<'a> {
     pub reason: ShortStr<'a>,
 }
 
-impl<'a> Blocked<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, reason) = ShortStr::parse(input)?;
-        Ok((input, Self { reason }))
-    }
-
+impl Blocked<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Blocked<'static> {
@@ -670,13 +533,6 @@ impl MethodFields for Blocked<'_> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Unblocked {}
-
-impl Unblocked {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        Ok((input, Self {}))
-    }
-}
 
 impl MethodFields for Unblocked {
     const ID: MethodId = MethodId::CONNECTION_UNBLOCKED;
@@ -720,14 +576,7 @@ impl fmt::Debug for UpdateSecret<'_> {
     }
 }
 
-impl<'a> UpdateSecret<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, new_secret) = LongStr::parse(input)?;
-        let (input, reason) = ShortStr::parse(input)?;
-        Ok((input, Self { new_secret, reason }))
-    }
-
+impl UpdateSecret<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> UpdateSecret<'static> {
@@ -767,13 +616,6 @@ impl MethodFields for UpdateSecret<'_> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct UpdateSecretOk {}
-
-impl UpdateSecretOk {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        Ok((input, Self {}))
-    }
-}
 
 impl MethodFields for UpdateSecretOk {
     const ID: MethodId = MethodId::CONNECTION_UPDATE_SECRET_OK;

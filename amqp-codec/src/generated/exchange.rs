@@ -4,8 +4,7 @@
 #![cfg_attr(rustfmt, rustfmt::skip)]
 
 use bytes::BufMut;
-use crate::primitive::{Parsed, be_u16, be_u8};
-use crate::{EncodeError, Limits, MethodFields, MethodId, ShortStr, Table};
+use crate::{EncodeError, MethodFields, MethodId, ShortStr, Table};
 
 /// Creates an exchange, or checks that it exists with the same settings.
 ///
@@ -50,31 +49,7 @@ pub struct Declare<'a> {
     pub undefined_bits: u8,
 }
 
-impl<'a> Declare<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8], limits: &Limits) -> Parsed<'a, Self> {
-        let (input, reserved_1) = be_u16(input)?;
-        let (input, exchange) = ShortStr::parse(input)?;
-        let (input, kind) = ShortStr::parse(input)?;
-        let (input, bits) = be_u8(input)?;
-        let (input, arguments) = Table::parse(input, limits)?;
-        Ok((
-            input,
-            Self {
-                reserved_1,
-                exchange,
-                kind,
-                passive: bits & 0x01 != 0,
-                durable: bits & 0x02 != 0,
-                auto_delete: bits & 0x04 != 0,
-                internal: bits & 0x08 != 0,
-                no_wait: bits & 0x10 != 0,
-                arguments,
-                undefined_bits: bits & 0xe0,
-            },
-        ))
-    }
-
+impl Declare<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Declare<'static> {
@@ -134,13 +109,6 @@ impl MethodFields for Declare<'_> {
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct DeclareOk {}
 
-impl DeclareOk {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        Ok((input, Self {}))
-    }
-}
-
 impl MethodFields for DeclareOk {
     const ID: MethodId = MethodId::EXCHANGE_DECLARE_OK;
 
@@ -180,24 +148,7 @@ pub struct Delete<'a> {
     pub undefined_bits: u8,
 }
 
-impl<'a> Delete<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, reserved_1) = be_u16(input)?;
-        let (input, exchange) = ShortStr::parse(input)?;
-        let (input, bits) = be_u8(input)?;
-        Ok((
-            input,
-            Self {
-                reserved_1,
-                exchange,
-                if_unused: bits & 0x01 != 0,
-                no_wait: bits & 0x02 != 0,
-                undefined_bits: bits & 0xfc,
-            },
-        ))
-    }
-
+impl Delete<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Delete<'static> {
@@ -243,13 +194,6 @@ impl MethodFields for Delete<'_> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct DeleteOk {}
-
-impl DeleteOk {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        Ok((input, Self {}))
-    }
-}
 
 impl MethodFields for DeleteOk {
     const ID: MethodId = MethodId::EXCHANGE_DELETE_OK;
@@ -300,29 +244,7 @@ pub struct Bind<'a> {
     pub undefined_bits: u8,
 }
 
-impl<'a> Bind<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8], limits: &Limits) -> Parsed<'a, Self> {
-        let (input, reserved_1) = be_u16(input)?;
-        let (input, destination) = ShortStr::parse(input)?;
-        let (input, source) = ShortStr::parse(input)?;
-        let (input, routing_key) = ShortStr::parse(input)?;
-        let (input, bits) = be_u8(input)?;
-        let (input, arguments) = Table::parse(input, limits)?;
-        Ok((
-            input,
-            Self {
-                reserved_1,
-                destination,
-                source,
-                routing_key,
-                no_wait: bits & 0x01 != 0,
-                arguments,
-                undefined_bits: bits & 0xfe,
-            },
-        ))
-    }
-
+impl Bind<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Bind<'static> {
@@ -378,13 +300,6 @@ impl MethodFields for Bind<'_> {
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct BindOk {}
 
-impl BindOk {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        Ok((input, Self {}))
-    }
-}
-
 impl MethodFields for BindOk {
     const ID: MethodId = MethodId::EXCHANGE_BIND_OK;
 
@@ -429,29 +344,7 @@ pub struct Unbind<'a> {
     pub undefined_bits: u8,
 }
 
-impl<'a> Unbind<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8], limits: &Limits) -> Parsed<'a, Self> {
-        let (input, reserved_1) = be_u16(input)?;
-        let (input, destination) = ShortStr::parse(input)?;
-        let (input, source) = ShortStr::parse(input)?;
-        let (input, routing_key) = ShortStr::parse(input)?;
-        let (input, bits) = be_u8(input)?;
-        let (input, arguments) = Table::parse(input, limits)?;
-        Ok((
-            input,
-            Self {
-                reserved_1,
-                destination,
-                source,
-                routing_key,
-                no_wait: bits & 0x01 != 0,
-                arguments,
-                undefined_bits: bits & 0xfe,
-            },
-        ))
-    }
-
+impl Unbind<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Unbind<'static> {
@@ -506,13 +399,6 @@ impl MethodFields for Unbind<'_> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct UnbindOk {}
-
-impl UnbindOk {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        Ok((input, Self {}))
-    }
-}
 
 impl MethodFields for UnbindOk {
     const ID: MethodId = MethodId::EXCHANGE_UNBIND_OK;

@@ -4,8 +4,7 @@
 #![cfg_attr(rustfmt, rustfmt::skip)]
 
 use bytes::BufMut;
-use crate::primitive::{Parsed, be_u16, be_u32, be_u8};
-use crate::{EncodeError, Limits, MethodFields, MethodId, ShortStr, Table};
+use crate::{EncodeError, MethodFields, MethodId, ShortStr, Table};
 
 /// Creates a queue, or checks that it exists with the same settings.
 ///
@@ -83,29 +82,7 @@ pub struct Declare<'a> {
     pub undefined_bits: u8,
 }
 
-impl<'a> Declare<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8], limits: &Limits) -> Parsed<'a, Self> {
-        let (input, reserved_1) = be_u16(input)?;
-        let (input, queue) = ShortStr::parse(input)?;
-        let (input, bits) = be_u8(input)?;
-        let (input, arguments) = Table::parse(input, limits)?;
-        Ok((
-            input,
-            Self {
-                reserved_1,
-                queue,
-                passive: bits & 0x01 != 0,
-                durable: bits & 0x02 != 0,
-                exclusive: bits & 0x04 != 0,
-                auto_delete: bits & 0x08 != 0,
-                no_wait: bits & 0x10 != 0,
-                arguments,
-                undefined_bits: bits & 0xe0,
-            },
-        ))
-    }
-
+impl Declare<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Declare<'static> {
@@ -166,22 +143,7 @@ pub struct DeclareOk<'a> {
     pub consumer_count: u32,
 }
 
-impl<'a> DeclareOk<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, queue) = ShortStr::parse(input)?;
-        let (input, message_count) = be_u32(input)?;
-        let (input, consumer_count) = be_u32(input)?;
-        Ok((
-            input,
-            Self {
-                queue,
-                message_count,
-                consumer_count,
-            },
-        ))
-    }
-
+impl DeclareOk<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> DeclareOk<'static> {
@@ -246,29 +208,7 @@ pub struct Bind<'a> {
     pub undefined_bits: u8,
 }
 
-impl<'a> Bind<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8], limits: &Limits) -> Parsed<'a, Self> {
-        let (input, reserved_1) = be_u16(input)?;
-        let (input, queue) = ShortStr::parse(input)?;
-        let (input, exchange) = ShortStr::parse(input)?;
-        let (input, routing_key) = ShortStr::parse(input)?;
-        let (input, bits) = be_u8(input)?;
-        let (input, arguments) = Table::parse(input, limits)?;
-        Ok((
-            input,
-            Self {
-                reserved_1,
-                queue,
-                exchange,
-                routing_key,
-                no_wait: bits & 0x01 != 0,
-                arguments,
-                undefined_bits: bits & 0xfe,
-            },
-        ))
-    }
-
+impl Bind<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Bind<'static> {
@@ -324,13 +264,6 @@ impl MethodFields for Bind<'_> {
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct BindOk {}
 
-impl BindOk {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        Ok((input, Self {}))
-    }
-}
-
 impl MethodFields for BindOk {
     const ID: MethodId = MethodId::QUEUE_BIND_OK;
 
@@ -371,26 +304,7 @@ pub struct Unbind<'a> {
     pub arguments: Table<'a>,
 }
 
-impl<'a> Unbind<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8], limits: &Limits) -> Parsed<'a, Self> {
-        let (input, reserved_1) = be_u16(input)?;
-        let (input, queue) = ShortStr::parse(input)?;
-        let (input, exchange) = ShortStr::parse(input)?;
-        let (input, routing_key) = ShortStr::parse(input)?;
-        let (input, arguments) = Table::parse(input, limits)?;
-        Ok((
-            input,
-            Self {
-                reserved_1,
-                queue,
-                exchange,
-                routing_key,
-                arguments,
-            },
-        ))
-    }
-
+impl Unbind<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Unbind<'static> {
@@ -443,13 +357,6 @@ impl MethodFields for Unbind<'_> {
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct UnbindOk {}
 
-impl UnbindOk {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        Ok((input, Self {}))
-    }
-}
-
 impl MethodFields for UnbindOk {
     const ID: MethodId = MethodId::QUEUE_UNBIND_OK;
 
@@ -488,23 +395,7 @@ pub struct Purge<'a> {
     pub undefined_bits: u8,
 }
 
-impl<'a> Purge<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, reserved_1) = be_u16(input)?;
-        let (input, queue) = ShortStr::parse(input)?;
-        let (input, bits) = be_u8(input)?;
-        Ok((
-            input,
-            Self {
-                reserved_1,
-                queue,
-                no_wait: bits & 0x01 != 0,
-                undefined_bits: bits & 0xfe,
-            },
-        ))
-    }
-
+impl Purge<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Purge<'static> {
@@ -550,14 +441,6 @@ pub struct PurgeOk {
     pub message_count: u32,
 }
 
-impl PurgeOk {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        let (input, message_count) = be_u32(input)?;
-        Ok((input, Self { message_count }))
-    }
-}
-
 impl MethodFields for PurgeOk {
     const ID: MethodId = MethodId::QUEUE_PURGE_OK;
 
@@ -601,25 +484,7 @@ pub struct Delete<'a> {
     pub undefined_bits: u8,
 }
 
-impl<'a> Delete<'a> {
-    #[inline]
-    pub(crate) fn decode(input: &'a [u8]) -> Parsed<'a, Self> {
-        let (input, reserved_1) = be_u16(input)?;
-        let (input, queue) = ShortStr::parse(input)?;
-        let (input, bits) = be_u8(input)?;
-        Ok((
-            input,
-            Self {
-                reserved_1,
-                queue,
-                if_unused: bits & 0x01 != 0,
-                if_empty: bits & 0x02 != 0,
-                no_wait: bits & 0x04 != 0,
-                undefined_bits: bits & 0xf8,
-            },
-        ))
-    }
-
+impl Delete<'_> {
     /// Copies the bytes that the method borrows.
     #[must_use]
     pub fn into_owned(self) -> Delete<'static> {
@@ -668,14 +533,6 @@ impl MethodFields for Delete<'_> {
 pub struct DeleteOk {
     /// Number of messages that were deleted with the queue.
     pub message_count: u32,
-}
-
-impl DeleteOk {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        let (input, message_count) = be_u32(input)?;
-        Ok((input, Self { message_count }))
-    }
 }
 
 impl MethodFields for DeleteOk {

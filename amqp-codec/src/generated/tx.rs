@@ -4,7 +4,6 @@
 #![cfg_attr(rustfmt, rustfmt::skip)]
 
 use bytes::BufMut;
-use crate::primitive::Parsed;
 use crate::{EncodeError, MethodFields, MethodId};
 
 /// Makes the channel transactional. This cannot be undone.
@@ -13,13 +12,6 @@ use crate::{EncodeError, MethodFields, MethodId};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Select {}
-
-impl Select {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        Ok((input, Self {}))
-    }
-}
 
 impl MethodFields for Select {
     const ID: MethodId = MethodId::TX_SELECT;
@@ -46,13 +38,6 @@ impl MethodFields for Select {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct SelectOk {}
-
-impl SelectOk {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        Ok((input, Self {}))
-    }
-}
 
 impl MethodFields for SelectOk {
     const ID: MethodId = MethodId::TX_SELECT_OK;
@@ -82,13 +67,6 @@ impl MethodFields for SelectOk {
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Commit {}
 
-impl Commit {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        Ok((input, Self {}))
-    }
-}
-
 impl MethodFields for Commit {
     const ID: MethodId = MethodId::TX_COMMIT;
 
@@ -114,13 +92,6 @@ impl MethodFields for Commit {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct CommitOk {}
-
-impl CommitOk {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        Ok((input, Self {}))
-    }
-}
 
 impl MethodFields for CommitOk {
     const ID: MethodId = MethodId::TX_COMMIT_OK;
@@ -148,13 +119,6 @@ impl MethodFields for CommitOk {
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Rollback {}
 
-impl Rollback {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        Ok((input, Self {}))
-    }
-}
-
 impl MethodFields for Rollback {
     const ID: MethodId = MethodId::TX_ROLLBACK;
 
@@ -180,13 +144,6 @@ impl MethodFields for Rollback {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct RollbackOk {}
-
-impl RollbackOk {
-    #[inline]
-    pub(crate) fn decode(input: &[u8]) -> Parsed<'_, Self> {
-        Ok((input, Self {}))
-    }
-}
 
 impl MethodFields for RollbackOk {
     const ID: MethodId = MethodId::TX_ROLLBACK_OK;

@@ -5,7 +5,8 @@ use core::fmt;
 use bytes::{Buf, Bytes, BytesMut};
 
 use crate::content::SmallContent;
-use crate::{DecodeError, Limits, Method, MethodId, ProtocolHeader, RawFrame, basic, frame};
+use crate::generated::grammar;
+use crate::{DecodeError, Limits, Method, MethodId, ProtocolHeader, RawFrame, frame};
 
 /// Payloads of up to this many bytes are always copied. A larger payload may share the memory of the read buffer.
 const MIN_SHARE_THRESHOLD: usize = 8 * 1024;
@@ -448,9 +449,9 @@ fn parse_small_content<'a>(
 fn decode_method<'a>(payload: &'a [u8], limits: &Limits) -> Result<Method<'a>, DecodeError> {
     const DELIVER: [u8; 4] = [0, 60, 0, 60];
     if let Some((&DELIVER, fields)) = payload.split_first_chunk()
-        && let Ok(([], deliver)) = basic::Deliver::decode(fields)
+        && let Ok(([], deliver)) = grammar::basic_deliver(fields)
     {
-        return Ok(Method::BasicDeliver(deliver));
+        return Ok(deliver);
     }
     Method::decode(payload, limits)
 }

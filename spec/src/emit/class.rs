@@ -23,29 +23,18 @@ pub(super) fn items(spec: &Specification, layer: &Layer, class: &Class) -> Vec<T
 }
 
 fn imports(spec: &Specification, class: &Class) -> Vec<TokenStream> {
-    let mut parsers = BTreeSet::from(["Parsed".to_owned()]);
     let mut types = BTreeSet::from(["EncodeError", "MethodFields", "MethodId"].map(str::to_owned));
-    let mut add = |(more_parsers, more_types): (Vec<String>, Vec<String>)| {
-        parsers.extend(more_parsers);
-        types.extend(more_types);
-    };
     let mut secret = false;
     for method in &class.methods {
-        add(wire::uses(&Typed::all(spec, &method.fields), false));
+        types.extend(wire::uses(&Typed::all(spec, &method.fields), false));
         secret |= method.fields.iter().any(|field| field.secret);
     }
     let properties = Typed::all(spec, &class.properties);
-    add(wire::uses(&properties, true));
-    if !properties.is_empty() {
-        parsers.extend(["be_u16", "fail", "finish"].map(str::to_owned));
-        types.extend(["DecodeError", "DecodeErrorKind"].map(str::to_owned));
-        if properties.iter().any(Typed::is_table) {
-            types.insert("Table".to_owned());
-        }
+    types.extend(wire::uses(&properties, true));
+    if properties.iter().any(Typed::is_table) {
+        types.extend(["DecodeError", "Limits", "Table"].map(str::to_owned));
     }
-    // In the order of rustfmt, which puts names in capitals first.
-    let idents = |names: BTreeSet<String>| names.into_iter().map(|name| format_ident!("{name}"));
-    let (parsers, types) = (idents(parsers), idents(types));
+    let types = types.into_iter().map(|name| format_ident!("{name}"));
     let mut items = Vec::new();
     if secret {
         items.push(quote!(
@@ -55,7 +44,6 @@ fn imports(spec: &Specification, class: &Class) -> Vec<TokenStream> {
     items.push(quote!(
         use bytes::BufMut;
     ));
-    items.push(quote!(use crate::primitive::{#(#parsers),*};));
     items.push(quote!(use crate::{#(#types),*};));
     items
 }
@@ -107,36 +95,18 @@ fn method_items(
         }
     };
 
-    let (parse, build) = wire::decode(fields);
-    let limits = fields
-        .iter()
-        .any(Typed::is_table)
-        .then(|| quote!(, limits: &Limits));
-    let (input, parsed) = match borrows {
-        true => (quote!(&'a [u8]), quote!(Parsed<'a, Self>)),
-        false => (quote!(&[u8]), quote!(Parsed<'_, Self>)),
-    };
     let into_owned = borrows.then(|| {
         let owned = wire::owned(&name, fields);
         quote! {
-            /// Copies the bytes that the method borrows.
-            #[must_use]
-            pub fn into_owned(self) -> #ident<'static> {
-                #owned
+            impl #ident<'_> {
+                /// Copies the bytes that the method borrows.
+                #[must_use]
+                pub fn into_owned(self) -> #ident<'static> {
+                    #owned
+                }
             }
         }
     });
-    let implementation = quote! {
-        impl #generics #ident #generics {
-            #[inline]
-            pub(crate) fn decode(input: #input #limits) -> #parsed {
-                #parse
-                Ok((input, Self { #build }))
-            }
-
-            #into_owned
-        }
-    };
 
     let len = wire::len(fields);
     let encode = wire::encode(fields);
@@ -165,7 +135,8 @@ fn method_items(
     if secret {
         items.push(guarded_debug(&name, fields));
     }
-    items.extend([implementation, method_fields]);
+    items.extend(into_owned);
+    items.push(method_fields);
     items
 }
 
@@ -193,16 +164,6 @@ fn guarded_debug(name: &str, fields: &[Typed<'_>]) -> TokenStream {
 
 fn properties(spec: &Specification, layer: &Layer, class: &Class) -> Vec<TokenStream> {
     let fields = Typed::all(spec, &class.properties);
-    let flag = |place: usize| -> Literal {
-        let flag = 0x8000_u16 >> place;
-        format!("{flag:#06x}")
-            .parse()
-            .unwrap_or_else(|_| Literal::u16_unsuffixed(flag))
-    };
-    let undefined = 0xffff_u16 >> fields.len();
-    let undefined: Literal = format!("{undefined:#06x}")
-        .parse()
-        .unwrap_or_else(|_| Literal::u16_unsuffixed(undefined));
     let idents: Vec<_> = fields.iter().map(|field| &field.ident).collect();
 
     let docs = doc::attributes(
@@ -226,17 +187,8 @@ fn properties(spec: &Specification, layer: &Layer, class: &Class) -> Vec<TokenSt
         }
     };
 
-    let parse = fields.iter().enumerate().map(|(place, field)| {
-        let (ident, flag, parsed) = (&field.ident, flag(place), field.parse(true));
-        quote! {
-            if flags & #flag != 0 {
-                let (rest, value) = #parsed?;
-                (input, self.#ident) = (rest, Some(value));
-            }
-        }
-    });
     let set_flags = fields.iter().enumerate().map(|(place, field)| {
-        let (ident, flag) = (&field.ident, flag(place));
+        let (ident, flag) = (&field.ident, wire::flag(place));
         quote!(if self.#ident.is_some() { flags |= #flag; })
     });
     let lens = fields.iter().map(|field| {
@@ -280,36 +232,9 @@ fn properties(spec: &Specification, layer: &Layer, class: &Class) -> Vec<TokenSt
         }
     });
     let implementation = quote! {
-        impl<'a> Properties<'a> {
+        impl Properties<'_> {
             /// No properties.
             pub const EMPTY: Properties<'static> = Properties { #(#idents: None,)* };
-
-            /// Decodes the properties of a content header, which start with the flags. Tables are not checked, except
-            /// for their length.
-            ///
-            /// # Errors
-            /// A flag belongs to no property, a field is incomplete, or bytes follow the last field.
-            pub fn decode(input: &'a [u8]) -> Result<Self, DecodeError> {
-                let mut properties = Self::EMPTY;
-                finish(input, properties.parse(input)).map(|()| properties)
-            }
-
-            /// Parses into empty properties. They are large, and returning them would copy them in every caller.
-            #[inline]
-            pub(crate) fn parse(&mut self, input: &'a [u8]) -> Parsed<'a, ()> {
-                let (rest, flags) = be_u16(input)?;
-                if flags & #undefined != 0 {
-                    return fail(input, DecodeErrorKind::PropertyFlags(flags & #undefined));
-                }
-                self.parse_values(flags, rest)
-            }
-
-            /// Sets the properties that these flags announce.
-            #[inline]
-            pub(crate) fn parse_values(&mut self, flags: u16, mut input: &'a [u8]) -> Parsed<'a, ()> {
-                #(#parse)*
-                Ok((input, ()))
-            }
 
             /// Whether there are no properties.
             #[must_use]

@@ -23,10 +23,14 @@ pub(super) fn items(spec: &Specification) -> Vec<TokenStream> {
         .iter()
         .map(|class| names::module(&class.name))
         .collect();
-    modules.push("constants".to_owned());
+    modules.extend(["constants", "grammar"].map(str::to_owned));
     modules.sort_unstable();
     for module in modules {
-        let visibility = (module != "constants").then(|| quote!(pub));
+        let visibility = match module.as_str() {
+            "constants" => quote!(),
+            "grammar" => quote!(pub(crate)),
+            _ => quote!(pub),
+        };
         let module = format_ident!("{module}");
         items.push(quote!(#visibility mod #module;));
     }
@@ -34,12 +38,7 @@ pub(super) fn items(spec: &Specification) -> Vec<TokenStream> {
         use bytes::BufMut;
     ));
     items.push(quote!(
-        use crate::primitive::{Parsed, be_u16, fail, finish};
-    ));
-    items.push(quote!(
-        use crate::{
-            DecodeError, DecodeErrorKind, Direction, EncodeError, Limits, MethodFields, MethodId,
-        };
+        use crate::{Direction, EncodeError, MethodFields, MethodId};
     ));
     let entries = entries(spec);
     items.extend(method_enum(&entries));
@@ -53,7 +52,6 @@ struct Entry<'a> {
     class: &'a Class,
     method: &'a Method,
     borrows: bool,
-    limited: bool,
     /// The variant of `Method`.
     variant: Ident,
     /// The payload, as `basic::Publish`.
@@ -71,7 +69,6 @@ fn entries(spec: &Specification) -> Vec<Entry<'_>> {
                 class,
                 method,
                 borrows: fields.iter().any(Typed::borrows),
-                limited: fields.iter().any(Typed::is_table),
                 variant: variant(class, &method.name),
                 path: path(class, &method.name),
                 id: id(class, &method.name),
@@ -81,11 +78,11 @@ fn entries(spec: &Specification) -> Vec<Entry<'_>> {
     entries
 }
 
-fn variant(class: &Class, method: &str) -> Ident {
+pub(super) fn variant(class: &Class, method: &str) -> Ident {
     format_ident!("{}{}", names::pascal(&class.name), names::pascal(method))
 }
 
-fn path(class: &Class, method: &str) -> TokenStream {
+pub(super) fn path(class: &Class, method: &str) -> TokenStream {
     let (module, name) = (
         format_ident!("{}", names::module(&class.name)),
         format_ident!("{}", names::pascal(method)),
@@ -93,7 +90,7 @@ fn path(class: &Class, method: &str) -> TokenStream {
     quote!(#module::#name)
 }
 
-fn id(class: &Class, method: &str) -> Ident {
+pub(super) fn id(class: &Class, method: &str) -> Ident {
     format_ident!(
         "{}_{}",
         names::constant(&class.name),
@@ -126,12 +123,6 @@ fn method_enum(entries: &[Entry<'_>]) -> Vec<TokenStream> {
         }
     };
 
-    let decoded = entries.iter().map(|Entry { variant, path, id, limited, .. }| {
-        let limits = limited.then(|| quote!(, limits));
-        quote! {
-            MethodId::#id => #path::decode(input #limits).map(|(rest, it)| (rest, Self::#variant(it))),
-        }
-    });
     let owned = entries.iter().map(
         |Entry {
              variant, borrows, ..
@@ -149,25 +140,7 @@ fn method_enum(entries: &[Entry<'_>]) -> Vec<TokenStream> {
         },
     );
     let implementation = quote! {
-        impl<'a> Method<'a> {
-            /// Decodes the payload of a method frame.
-            ///
-            /// # Errors
-            /// The method is unknown, a field is incomplete, bytes follow the last field, or a table is malformed or
-            /// exceeds a limit.
-            pub fn decode(payload: &'a [u8], limits: &Limits) -> Result<Self, DecodeError> {
-                finish(payload, Self::parse(payload, limits))
-            }
-
-            fn parse(payload: &'a [u8], limits: &Limits) -> Parsed<'a, Self> {
-                let (input, class) = be_u16(payload)?;
-                let (input, method) = be_u16(input)?;
-                match (MethodId { class, method }) {
-                    #(#decoded)*
-                    id => fail(payload, DecodeErrorKind::UnknownMethod(id)),
-                }
-            }
-
+        impl Method<'_> {
             /// The method's id.
             #[must_use]
             pub const fn id(&self) -> MethodId {

@@ -2,12 +2,14 @@
 //! [`Specification`].
 //!
 //! Each class has a file (`class`), and so have the [reply codes](`constants`). `mod.rs` has what concerns all methods
-//! (`method`). prettyplease formats the source, so that it does not depend on the version of rustfmt.
+//! (`method`), and `grammar` has their parsers. prettyplease formats the source, so that it does not depend on the
+//! version of rustfmt.
 
 mod class;
 mod constants;
 mod dictionary;
 mod doc;
+mod grammar;
 mod method;
 mod names;
 mod wire;
@@ -35,6 +37,7 @@ pub fn emit(spec: &Specification, layer: &Layer) -> Result<Vec<File>, syn::Error
     let mut files = vec![
         file("mod", &method::module_doc(spec, layer), method::items(spec))?,
         file("constants", "Reply codes.", constants::items(spec))?,
+        file("grammar", grammar::ABOUT, grammar::items(spec))?,
     ];
     for class in &spec.classes {
         files.push(file(

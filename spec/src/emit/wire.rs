@@ -1,4 +1,4 @@
-//! How fields are declared, decoded and encoded.
+//! How fields are declared and encoded.
 
 use proc_macro2::{Ident, Literal, TokenStream};
 use quote::{format_ident, quote};
@@ -11,7 +11,7 @@ use super::names;
 pub(super) struct Typed<'a> {
     pub(super) field: &'a Field,
     pub(super) ident: Ident,
-    kind: Type,
+    pub(super) kind: Type,
 }
 
 impl<'a> Typed<'a> {
@@ -41,11 +41,11 @@ impl<'a> Typed<'a> {
         self.kind == Type::Shortstr
     }
 
-    fn is_bit(&self) -> bool {
+    pub(super) fn is_bit(&self) -> bool {
         self.kind == Type::Bit
     }
 
-    fn is_reply_code(&self) -> bool {
+    pub(super) fn is_reply_code(&self) -> bool {
         self.field.domain == "reply-code"
     }
 
@@ -62,20 +62,6 @@ impl<'a> Typed<'a> {
             Type::Longstr => quote!(LongStr<'a>),
             Type::Table if property => quote!(RawTable<'a>),
             Type::Table => quote!(Table<'a>),
-        }
-    }
-
-    /// The expression that parses the field from `input`.
-    pub(super) fn parse(&self, property: bool) -> TokenStream {
-        match self.kind {
-            Type::Bit | Type::Octet => quote!(be_u8(input)),
-            Type::Short => quote!(be_u16(input)),
-            Type::Long => quote!(be_u32(input)),
-            Type::Longlong | Type::Timestamp => quote!(be_u64(input)),
-            Type::Shortstr => quote!(ShortStr::parse(input)),
-            Type::Longstr => quote!(LongStr::parse(input)),
-            Type::Table if property => quote!(RawTable::parse(input)),
-            Type::Table => quote!(Table::parse(input, limits)),
         }
     }
 
@@ -105,24 +91,28 @@ impl<'a> Typed<'a> {
     }
 }
 
-/// Names that the code for these fields imports: functions of `primitive`, and types of the crate's root.
-pub(super) fn uses(fields: &[Typed<'_>], property: bool) -> (Vec<String>, Vec<String>) {
-    let head = |tokens: TokenStream| tokens.into_iter().next().map(|token| token.to_string());
-    let is_type = |name: &String| name.starts_with(|c: char| c.is_ascii_uppercase());
-    let parsers = fields.iter().filter_map(|it| head(it.parse(property)));
-    let types = fields.iter().filter_map(|it| head(it.rust_type(property)));
-    let limits = fields
+/// The types of the crate's root that the declarations of these fields name.
+pub(super) fn uses(fields: &[Typed<'_>], property: bool) -> Vec<String> {
+    let heads = fields
         .iter()
-        .any(Typed::is_table)
-        .then(|| "Limits".to_owned());
-    (
-        parsers.filter(|name| !is_type(name)).collect(),
-        types.filter(is_type).chain(limits).collect(),
-    )
+        .filter_map(|it| it.rust_type(property).into_iter().next());
+    let is_type = |name: &String| name.starts_with(|c: char| c.is_ascii_uppercase());
+    heads.map(|head| head.to_string()).filter(is_type).collect()
+}
+
+/// The bit of the property flags for the property at this place.
+pub(super) fn flag(place: usize) -> Literal {
+    flags(0x8000 >> place)
+}
+
+pub(super) fn flags(bits: u16) -> Literal {
+    format!("{bits:#06x}")
+        .parse()
+        .unwrap_or_else(|_| Literal::u16_unsuffixed(bits))
 }
 
 /// The groups of fields that share octets: a run of bits is a group, any other field is one by itself.
-fn runs<'f, 'a>(fields: &'f [Typed<'a>]) -> impl Iterator<Item = &'f [Typed<'a>]> {
+pub(super) fn runs<'f, 'a>(fields: &'f [Typed<'a>]) -> impl Iterator<Item = &'f [Typed<'a>]> {
     fields.chunk_by(|a, b| a.is_bit() && b.is_bit())
 }
 
@@ -132,36 +122,10 @@ pub(super) fn undefined_mask(fields: &[Typed<'_>]) -> Option<Literal> {
     (1..8).contains(&bits).then(|| mask(u8::MAX << bits))
 }
 
-fn mask(bits: u8) -> Literal {
+pub(super) fn mask(bits: u8) -> Literal {
     format!("{bits:#04x}")
         .parse()
         .unwrap_or_else(|_| Literal::u8_unsuffixed(bits))
-}
-
-/// The statements that parse the fields from `input`, and the fields of the struct expression.
-pub(super) fn decode(fields: &[Typed<'_>]) -> (TokenStream, TokenStream) {
-    let (mut parse, mut build) = (TokenStream::new(), TokenStream::new());
-    for run in runs(fields) {
-        let parsed = run[0].parse(false);
-        if run[0].is_bit() {
-            parse.extend(quote!(let (input, bits) = #parsed?;));
-            for (place, field) in run.iter().enumerate() {
-                let (ident, mask) = (&field.ident, mask(1 << place));
-                build.extend(quote!(#ident: bits & #mask != 0,));
-            }
-            continue;
-        }
-        let ident = &run[0].ident;
-        parse.extend(quote!(let (input, #ident) = #parsed?;));
-        build.extend(match run[0].is_reply_code() {
-            true => quote!(#ident: ReplyCode(#ident),),
-            false => quote!(#ident,),
-        });
-    }
-    if let Some(mask) = undefined_mask(fields) {
-        build.extend(quote!(undefined_bits: bits & #mask,));
-    }
-    (parse, build)
 }
 
 /// The expression for the length of the fields of `self`.
