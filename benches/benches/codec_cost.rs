@@ -29,15 +29,15 @@ struct Options {
 /// The most instructions for a frame: about 5 % above the present cost.
 fn regression_limit(work: Work) -> f64 {
     match work {
-        Work::DecodeDeliver => 390.0,
-        Work::DecodePublish => 355.0,
+        Work::DecodeDeliver => 345.0,
+        Work::DecodePublish => 335.0,
         Work::DecodeAck => 285.0,
         Work::DecodePlainHeader => 480.0,
         Work::DecodeRichHeader => 520.0,
         Work::ReadRichHeader => 2_540.0,
-        Work::DecodeBody => 180.0,
-        Work::DecodePlainStream => 350.0,
-        Work::DecodeRichStream => 365.0,
+        Work::DecodeBody => 185.0,
+        Work::DecodePlainStream => 340.0,
+        Work::DecodeRichStream => 355.0,
         Work::ReadRichStream => 1_180.0,
         Work::EncodePublish => 135.0,
         Work::EncodeDeliver => 205.0,
