@@ -1,4 +1,4 @@
-//! The loads with lapin. Its calls return when its own thread has written them, so it is fastest with many calls at once.
+//! The loads with lapin. A call returns when its own thread has written it, so it is fastest with many calls at once.
 
 use std::fs;
 

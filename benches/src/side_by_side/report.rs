@@ -27,8 +27,9 @@ pub(super) fn write(directory: &Path, results: &Results) -> Result<(), Failure> 
 /// Writes the list of the parts, with a link to each page that is there.
 pub(super) fn index(directory: &Path) -> Result<(), Failure> {
     let mut page = String::from(
-        "# Results\n\n`scripts/bench` writes these pages, and their data in JSON. Each page names its command, its day and its \
-         hardware.\n`docs/benchmarks.md` has the method.\n\n| part | what it measures |\n|---|---|\n",
+        "# Results\n\n`scripts/bench` writes these pages, and their data in JSON. \
+         Each page names its command, its day and its hardware.\n\
+         `docs/benchmarks.md` has the method.\n\n| part | what it measures |\n|---|---|\n",
     );
     for part in Part::value_variants()
         .iter()

@@ -145,8 +145,8 @@ impl Cell {
             (None, SMALL, _) => 200_000,
             (None, _, _) => 4_000,
             (Some(_), _, Part::Targets) => 60_000,
-            (Some(_), SMALL, _) => 10_000,
-            (Some(_), _, _) => 1_500,
+            (Some(_), SMALL, _) => 6_000,
+            (Some(_), _, _) => 1_200,
         }
     }
 
