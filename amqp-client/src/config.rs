@@ -262,7 +262,7 @@ impl ConnectOptions {
     }
 
     /// Sends a frame for each ack, for example to test a broker. By default, the acks of a channel that wait for the same
-    /// write become one frame with `multiple`, as far as that covers no other delivery.
+    /// write become one frame with `multiple`, up to the first delivery that is still unsettled.
     pub fn without_joined_acks(mut self) -> Self {
         self.joins_acks = false;
         self

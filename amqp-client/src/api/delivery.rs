@@ -53,7 +53,7 @@ pub(super) enum OnDrop {
 macro_rules! settle_methods {
     () => {
         /// Acknowledges that the message was processed (basic.ack). Acks that wait for the same write become one frame
-        /// with `multiple`, as far as that covers no other delivery.
+        /// with `multiple`, up to the first delivery that is still unsettled.
         ///
         /// # Errors
         /// The delivery was already settled or needs no ack, or the channel is not open. In these cases nothing is

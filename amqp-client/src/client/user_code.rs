@@ -29,7 +29,7 @@ where
     }
 }
 
-/// Runs an application future in this task. Returns a panic as text. Pass an `async` block: it drops what it holds
+/// Runs a handler's future in this task. Returns a panic as text. Pass an `async` block: it drops what it holds
 /// while it is polled, so a panic in a drop is caught too.
 pub(super) async fn catch<F: Future>(mut future: Pin<&mut F>) -> Result<F::Output, String> {
     poll_fn(
@@ -44,7 +44,7 @@ pub(super) async fn catch<F: Future>(mut future: Pin<&mut F>) -> Result<F::Outpu
 fn describe(panic: &(dyn Any + Send)) -> String {
     let message: Option<&str> = panic.downcast_ref::<String>().map(String::as_str);
     match message.or_else(|| panic.downcast_ref::<&str>().copied()) {
-        Some(message) => format!("task panicked with message {message:?}"),
-        None => "task panicked".to_owned(),
+        Some(message) => format!("the handler panicked with message {message:?}"),
+        None => "the handler panicked".to_owned(),
     }
 }

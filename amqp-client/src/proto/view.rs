@@ -409,8 +409,8 @@ impl<P: PublishData> ChannelView<'_, P> {
 
     /// Acks, nacks or rejects a delivery. A delivery can be settled only once.
     ///
-    /// Acks that wait for the same [write](super::Connection::poll_transmit) become one frame with `multiple`, as far as
-    /// that covers no other delivery.
+    /// Acks that wait for the same [write](super::Connection::poll_transmit) become one frame with `multiple`, up to
+    /// the first delivery that is still unsettled.
     ///
     /// # Errors
     /// Fails without sending anything if the tag belongs to another channel, the delivery is already settled, or the

@@ -103,7 +103,7 @@ impl Worker {
     }
 
     /// Sets how long one attempt may take. A handler that takes longer is dropped at its next `await`, and has failed.
-    /// By default there is no limit.
+    /// One that blocks and returns without another `await` keeps its result. By default there is no limit.
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.handling.time_limit = Some(limit);
         self
