@@ -83,7 +83,7 @@ async fn flood() {
     // The tasks and their buffers have had their memory by now. All other messages together would need 40 MiB or more.
     let before = forget_peak();
     flood.publish_all(&publisher, TASKS..messages).await;
-    let grown = (peak_memory() - before) / 1024;
+    let grown = peak_memory().saturating_sub(before) / 1024;
     node.resume();
 
     let publisher = client.publisher().deadline(Duration::from_secs(60));
