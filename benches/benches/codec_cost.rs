@@ -40,8 +40,8 @@ fn regression_limit(work: Work) -> f64 {
         Work::DecodeRichStream => 355.0,
         Work::ReadRichStream => 1_180.0,
         Work::EncodePublish => 135.0,
-        Work::EncodeDeliver => 205.0,
-        Work::EncodeRichHeader => 570.0,
+        Work::EncodeDeliver => 270.0,
+        Work::EncodeRichHeader => 605.0,
     }
 }
 

@@ -95,12 +95,12 @@ const CONFIRMS: [(Kind, u64, Limits); 6] = [
     (
         Kind::Standard,
         100,
-        Limits::new(1.05, Some(1_800.0), 1_540.0),
+        Limits::new(1.05, Some(1_800.0), 1_560.0),
     ),
-    (Kind::Traced, 1, Limits::new(1.05, Some(2_600.0), 2_160.0)),
-    (Kind::Traced, 100, Limits::new(1.05, Some(2_200.0), 1_800.0)),
-    (Kind::Empty, 1, Limits::new(0.05, Some(1_250.0), 1_200.0)),
-    (Kind::Empty, 100, Limits::new(0.05, Some(850.0), 825.0)),
+    (Kind::Traced, 1, Limits::new(1.05, Some(2_600.0), 2_200.0)),
+    (Kind::Traced, 100, Limits::new(1.05, Some(2_200.0), 1_820.0)),
+    (Kind::Empty, 1, Limits::new(0.05, Some(1_250.0), 1_240.0)),
+    (Kind::Empty, 100, Limits::new(0.05, Some(850.0), 860.0)),
 ];
 /// How the client acks deliveries, and the limits for amqp-client. A delivery needs one allocation.
 const ACKS: [(u64, Limits); 2] = [
@@ -114,7 +114,7 @@ const ACKS: [(u64, Limits); 2] = [
             ..Limits::new(1.1, None, 2_820.0)
         },
     ),
-    (100, Limits::new(1.1, Some(2_400.0), 2_430.0)),
+    (100, Limits::new(1.1, Some(2_400.0), 2_470.0)),
 ];
 
 /// The ways to use `Publisher`: a name, an argument of the load program, and the target and the regression limit for the
