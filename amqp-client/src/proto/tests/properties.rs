@@ -175,7 +175,12 @@ proptest! {
                             model.publish(tag, Sent { publish_number, publication, at, returned: false, settled: false });
                         }
                         Err(error) => {
-                            prop_assert_eq!(error, NotSent::Full);
+                            let has_timed_out = |tag| model.sent[tag].settled;
+                            let expected = match in_flight >= 20 && model.unconfirmed.iter().all(has_timed_out) {
+                                true => NotSent::Unconfirmed { timed_out: 20 },
+                                false => NotSent::Full,
+                            };
+                            prop_assert_eq!(error, expected);
                             prop_assert!(in_flight >= 20 || model.open_bytes() > 100);
                         }
                     }
