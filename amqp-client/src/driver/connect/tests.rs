@@ -126,17 +126,16 @@ async fn an_address_is_shown_once() {
 }
 
 /// The resolver never answers for one name. Like a connection attempt, the lookup may use only a part of the time until
-/// the deadline.
+/// the deadline. The test has no socket, because a paused clock does not wait for the system.
 #[tokio::test(start_paused = true)]
 async fn a_slow_resolver_has_only_a_part_of_the_deadline() {
-    let refused = refusing_address().await;
     let options = ConnectOptions::new().address("slow", 1).address("quick", 2);
     let options = options.connect_deadline(Duration::from_secs(10));
     let resolve = |host: String, _| async move {
         if host == "slow" {
             std::future::pending::<()>().await;
         }
-        Ok(vec![refused])
+        Ok(Vec::new())
     };
     let began = Instant::now();
     let connect = tokio::time::timeout(
@@ -156,7 +155,7 @@ async fn a_slow_resolver_has_only_a_part_of_the_deadline() {
                 matches!(slow.error, AttemptError::Timeout { phase: Phase::Resolve, after } if after == share),
                 "{slow}"
             );
-            assert_eq!(quick.address, Some(refused));
+            assert!(matches!(quick.error, AttemptError::NoAddress), "{quick}");
         }
         attempts => panic!("{attempts:?}"),
     }
