@@ -368,7 +368,8 @@ impl Inline {
 }
 
 impl<'a> ByteStr<'a> {
-    pub(crate) const EMPTY: ByteStr<'static> = ByteStr::Static(&[]);
+    /// Points into memory. `&[]` does not, and comparing it is slow with AVX-512.
+    pub(crate) const EMPTY: ByteStr<'static> = ByteStr::Static([0].split_at(0).0);
 
     #[inline]
     pub(crate) fn as_bytes(&self) -> &[u8] {
