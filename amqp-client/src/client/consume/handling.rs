@@ -76,15 +76,18 @@ where
         let mut stop = pin!(stop);
         let mut closing = pin!(client.handle.stopped_consuming());
         loop {
+            while running.try_join_next().is_some() {}
+            let has_room: bool = running.len() < tasks.into();
             tokio::select! {
                 // `stop` is polled first, so that no delivery is taken after it has completed.
                 biased;
                 () = &mut stop => break,
                 () = &mut closing => break,
-                Some(_) = running.join_next() => {}
+                // While there is room, the end of a task need not wake this one, which may be on another thread.
+                Some(_) = running.join_next(), if !has_room => {}
                 // The prefetch alone does not limit the number of tasks, because old tasks may still be running when
                 // the broker delivers more messages after a reconnect.
-                delivery = subscription.next(), if running.len() < tasks.into() => match delivery {
+                delivery = subscription.next(), if has_room => match delivery {
                     Some(delivery) => _ = running.spawn(handle(delivery)),
                     None => break,
                 },

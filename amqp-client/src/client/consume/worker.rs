@@ -214,11 +214,15 @@ impl Worker {
             let turn = turns.as_mut().map(|turns| turns.take(&delivery));
             let (handle, failures) = (handle.clone(), failures.clone());
             async move {
-                let work =
-                    process(&delivery, &*handle, &failures, handling.time_limit).instrument(span);
+                // A closure, and a box for the rarer case: the task holds the future of `process` once, and stays small.
+                let work = || {
+                    process(&delivery, &*handle, &failures, handling.time_limit).instrument(span)
+                };
                 match turn {
-                    Some(turn) => turn.run(&delivery, work, || failures.is_stopping()).await,
-                    None => work.await,
+                    Some(turn) => {
+                        Box::pin(turn.run(&delivery, work(), || failures.is_stopping())).await
+                    }
+                    None => work().await,
                 }
             }
         };
