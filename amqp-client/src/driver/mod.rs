@@ -11,6 +11,7 @@ mod consume;
 #[cfg(feature = "opentelemetry")]
 mod context;
 mod event;
+mod gather;
 mod handle;
 mod ids;
 mod later;

@@ -266,6 +266,11 @@ impl State {
         self.asleep = false;
     }
 
+    /// Whether no handle has woken the task since [`set_asleep`](Self::set_asleep).
+    pub(super) fn is_asleep(&self) -> bool {
+        self.asleep
+    }
+
     /// Records that the task is going to sleep, and stores `waker` unless an equivalent waker is already stored.
     pub(super) fn set_asleep(&mut self, waker: &Waker) {
         self.asleep = true;

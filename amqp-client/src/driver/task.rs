@@ -14,6 +14,7 @@ use bytes::Buf;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::Sleep;
 
+use super::gather::Gather;
 use super::later::Later;
 use super::state::{Shared, State};
 use crate::error::{CloseCause, Closed, IoError};
@@ -49,6 +50,7 @@ pub(super) struct Task<T> {
     /// The number of bytes read in the current turn.
     read_in_turn: usize,
     batch: Batch,
+    gather: Gather,
     /// A scratch buffer for work that runs after the state is unlocked. It is kept to reuse its allocation.
     later: Later,
     /// The total number of bytes that the transport has accepted.
@@ -81,6 +83,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
             read_size: READ_SIZES.0,
             read_in_turn: 0,
             batch: Batch::new(),
+            gather: Gather::default(),
             later: Later::default(),
             written: 0,
             unflushed: false,
@@ -318,7 +321,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         }
         self.overdue_bytes_left = None;
         match next {
-            Next::Sleep(deadline) => self.timer.poll(cx, deadline, now),
+            Next::Sleep(deadline) => {
+                let fired: Poll<()> = self.timer.poll(cx, deadline, now);
+                if fired.is_pending() {
+                    self.gather.sleep();
+                }
+                fired
+            }
             Next::Round | Next::Overdue => Poll::Ready(()),
         }
     }
@@ -387,6 +396,16 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Future for Task<T> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = self.get_mut();
+        if this
+            .gather
+            .should_yield(!this.shared.read(State::is_asleep))
+        {
+            // The next turn sees from this whether a handle has added more.
+            let listen = |state: &mut State| state.set_asleep(cx.waker());
+            this.shared.with_task(&mut this.later, listen);
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         let now = tokio::time::Instant::now().into_std();
         this.read_in_turn = 0;
         for _ in 0..ROUNDS_PER_TURN {

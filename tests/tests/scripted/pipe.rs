@@ -1,9 +1,9 @@
-//! A pipe with two switches: writing can fail, and reading can become endless.
+//! A pipe with two switches: writing can fail, and reading can become endless. It counts the writes.
 
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
 use amqp_client::{ConnectOptions, Connection};
@@ -16,6 +16,7 @@ use super::support::{MemoryPeer, settle};
 pub(crate) struct Switches {
     write_fails: AtomicBool,
     read_is_endless: AtomicBool,
+    pub(crate) writes: AtomicUsize,
 }
 
 impl Switches {
@@ -61,6 +62,7 @@ impl AsyncWrite for Pipe {
         if self.switches.write_fails.load(Ordering::Relaxed) {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
+        self.switches.writes.fetch_add(1, Ordering::Relaxed);
         Pin::new(&mut self.inner).poll_write(cx, bytes)
     }
 

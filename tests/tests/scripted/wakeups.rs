@@ -1,5 +1,6 @@
 //! Every waiting future is woken, also if others gave up or consumers have stopped the reading.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::task::{Context, Wake, Waker};
 use std::time::Duration;
@@ -194,4 +195,24 @@ fn a_connection_that_stalls_goes_on() {
     is_done
         .recv_timeout(Duration::from_secs(60))
         .expect("the consumer is not forgotten");
+}
+
+/// Only this kind of runtime runs a woken task before the others that are ready.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn tasks_that_are_ready_together_share_their_writes() {
+    let (mut peer, connection, pipe) = switchable(PIPE, ConnectOptions::new()).await;
+    let (channel, _) = plain_channel(&mut peer, &connection).await;
+    let channel = Arc::new(channel);
+    pipe.writes.store(0, Ordering::Relaxed);
+    let shared = channel.clone();
+    tokio::spawn(async move {
+        for channel in std::iter::repeat_n(shared, 100) {
+            tokio::spawn(async move { channel.try_publish("", "q", Message::new("x")).unwrap() });
+        }
+    });
+    for _ in 0..100 {
+        peer.expect_publish().await;
+    }
+    let writes = pipe.writes.load(Ordering::Relaxed);
+    assert!(writes <= 20, "{writes}");
 }
