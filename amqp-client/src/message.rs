@@ -13,8 +13,12 @@ pub(crate) const MAX_TTL: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60
 
 /// The header that holds the publish sequence number of a mandatory message. The client uses the number to match a
 /// basic.return to its publish. The client adds the header when it sends the message, and removes the header from
-/// returned and forwarded messages. Consumers see the header.
+/// returned and forwarded messages. Consumers see the header. A `Publisher` usually omits it from a message whose id it
+/// has made, and recognises the return by that id.
 pub const RETURN_NUMBER: &str = "x-return-number";
+
+/// The ids that a client makes all begin with the same random bytes, this many.
+pub(crate) const ID_PREFIX_LEN: usize = 14;
 
 /// A message to publish: body, properties, and the mandatory flag.
 ///
@@ -406,7 +410,11 @@ impl Publication {
 /// A publication that is not sent yet. Functions pass this wrapper by `&mut`, so that the large [`Publication`] is
 /// moved only once, when it is sent or refused.
 #[derive(Debug)]
-pub struct Unsent(Option<Publication>);
+pub struct Unsent {
+    publication: Option<Publication>,
+    /// Whether the client has just made the message's id, so that no other publish has had it.
+    pub(crate) has_new_id: bool,
+}
 
 #[expect(
     clippy::expect_used,
@@ -416,7 +424,10 @@ impl Unsent {
     /// Wraps a publication that is about to be sent.
     #[inline]
     pub fn new(publication: Publication) -> Self {
-        Unsent(Some(publication))
+        Unsent {
+            publication: Some(publication),
+            has_new_id: false,
+        }
     }
 
     /// The publication.
@@ -425,9 +436,14 @@ impl Unsent {
     /// Panics if [`take`](Self::take) has already been called.
     #[inline]
     pub fn publication(&self) -> &Publication {
-        self.0
+        self.publication
             .as_ref()
             .expect("the publication must not be used after `take`")
+    }
+
+    #[cfg(feature = "opentelemetry")]
+    pub(crate) fn put_back(&mut self, publication: Publication) {
+        self.publication = Some(publication);
     }
 
     /// Moves the publication out of the wrapper. Call this method when the publication is sent or refused.
@@ -436,7 +452,7 @@ impl Unsent {
     /// Panics if the publication has already been taken.
     #[inline]
     pub fn take(&mut self) -> Publication {
-        self.0
+        self.publication
             .take()
             .expect("the publication must not be used after `take`")
     }

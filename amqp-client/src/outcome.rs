@@ -109,8 +109,9 @@ pub enum UnknownReason {
         /// Whether any byte of the publish was written to the socket. If not, the broker does not have the message.
         written: bool,
     },
-    /// The broker returned a message without the header [`RETURN_NUMBER`](crate::RETURN_NUMBER). The client therefore
-    /// cannot tell whether the return belongs to this publish or to another mandatory publish that was in flight.
+    /// The broker returned a message without the header [`RETURN_NUMBER`](crate::RETURN_NUMBER), or without the id
+    /// that stood for it. The client therefore cannot tell whether the return belongs to this publish or to another
+    /// mandatory publish that was in flight.
     UnknownReturn,
     /// This library has no record of the publish. That is a bug; please report it.
     Untracked,

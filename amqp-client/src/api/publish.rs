@@ -1,7 +1,7 @@
 //! Publishing on a channel in any mode: plain, confirm or transactional.
 
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use amqp_codec::{ShortStr, TooLong};
 
@@ -114,23 +114,20 @@ impl<M: Mode> Channel<M> {
         if let Some(SlowPath::Refused(reason)) = slow_path.map(|slow_path| *slow_path) {
             return Err(PublishError::new(reason, unsent.take()));
         }
-        self.send_or(&mut unsent, PublishSpan::refused)
+        self.send_or(&mut unsent, || None, PublishSpan::refused)
             .map_err(|reason| PublishError::new(reason, unsent.take()))
     }
 
-    /// Publishes a message if it can be sent without waiting. Otherwise the message stays in `unsent`, and the caller
-    /// tries again unless the reason is final.
-    #[cfg(feature = "client")]
+    /// `waker` gives the waker for the outcome. `no_room` ends the span if the message would have to wait.
     #[inline]
-    pub(crate) fn send(&self, unsent: &mut Unsent) -> Result<M::Sent, NotSent> {
-        self.send_or(unsent, PublishSpan::postponed)
-    }
-
-    /// `no_room` ends the span if the message would have to wait.
-    #[inline]
-    fn send_or(&self, unsent: &mut Unsent, no_room: fn(PublishSpan)) -> Result<M::Sent, NotSent> {
+    fn send_or(
+        &self,
+        unsent: &mut Unsent,
+        waker: impl FnOnce() -> Option<Waker>,
+        no_room: fn(PublishSpan),
+    ) -> Result<M::Sent, NotSent> {
         let span = PublishSpan::begin(self.core.id().number, unsent);
-        match self.core.publish(unsent) {
+        match self.core.publish(unsent, waker) {
             Ok(published) => Ok(M::sent(&self.core, published, span)),
             Err(reason) => {
                 match reason.is_temporary() {
@@ -140,6 +137,28 @@ impl<M: Mode> Channel<M> {
                 Err(reason)
             }
         }
+    }
+}
+
+#[cfg(feature = "client")]
+impl super::ConfirmChannel {
+    /// Publishes a message if it can be sent without waiting, and waits for the outcome. Otherwise the message stays in
+    /// `unsent`, and the caller tries again unless the reason is final.
+    #[inline]
+    pub(crate) fn send(
+        &self,
+        unsent: &mut Unsent,
+    ) -> impl Future<Output = Result<crate::outcome::Outcome, NotSent>> {
+        let mut confirm: Option<super::Confirm> = None;
+        std::future::poll_fn(move |cx| {
+            if let Some(confirm) = &mut confirm {
+                return Pin::new(confirm).poll(cx).map(Ok);
+            }
+            // The waker goes in with the message, so the lock is taken once and not four times.
+            let mut waker: Option<Waker> = Some(cx.waker().clone());
+            confirm = Some(self.send_or(unsent, || waker.take(), PublishSpan::postponed)?);
+            Poll::Pending
+        })
     }
 }
 
@@ -172,7 +191,7 @@ impl<M: Mode> Future for Publish<'_, M> {
         }
         let core = &this.channel.core;
         let span = PublishSpan::begin(core.id().number, &mut this.unsent);
-        match core.publish(&mut this.unsent) {
+        match core.publish(&mut this.unsent, || None) {
             Ok(published) => Poll::Ready(Ok(M::sent(core, published, span))),
             Err(reason) => {
                 this.enter_slow_path(reason, span);

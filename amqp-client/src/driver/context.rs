@@ -30,7 +30,7 @@ pub(super) fn inject(span: &Span, unsent: &mut Unsent) {
     for (name, value) in headers {
         publication.message = publication.message.header(name, value);
     }
-    *unsent = Unsent::new(publication);
+    unsent.put_back(publication);
 }
 
 /// Links the span of a publish to the trace context that its message already has, if any. The span is then not the

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use amqp_codec::connection::TuneOk;
 use amqp_codec::{MethodId, ReplyCode, Request, ShortStr};
@@ -266,10 +266,15 @@ impl ChannelCore {
 
     // ----- publishing -----
 
-    /// Publishes a message if that is possible without waiting.
+    /// Publishes a message if that is possible without waiting. Only then is `waker` called, under the lock. It gives
+    /// the waker for the outcome, and must give none outside confirm mode.
     #[inline]
-    pub(crate) fn publish(&self, unsent: &mut Unsent) -> Result<Option<PublishSeq>, NotSent> {
-        self.shared().publish(&self.id, self.slot, unsent)
+    pub(crate) fn publish(
+        &self,
+        unsent: &mut Unsent,
+        waker: impl FnOnce() -> Option<Waker>,
+    ) -> Result<Option<PublishSeq>, NotSent> {
+        self.shared().publish(&self.id, self.slot, unsent, waker)
     }
 
     /// Returns `true` if the publish is acked and its channel has not ended. In that case, removes the stored outcome.

@@ -86,9 +86,10 @@ impl Shared {
         id: &ChannelId,
         slot: usize,
         unsent: &mut Unsent,
+        waker: impl FnOnce() -> Option<Waker>,
     ) -> Result<Option<PublishSeq>, NotSent> {
         let mut state = self.state.lock();
-        let published = state.publish(id, slot, unsent)?;
+        let published = state.publish(id, slot, unsent, waker)?;
         if state.asleep {
             unlock(state, true);
         }

@@ -364,7 +364,7 @@ impl<P: PublishData> Channel<P> {
         let (mut seq, mut return_number) = (None, None);
         if let Mode::Confirm(publishes) = &self.mode {
             seq = Some(publishes.next_seq().0);
-            return_number = publishes.return_number(&publication.message);
+            return_number = publishes.return_number(unsent);
         }
         let number = self.id.number;
         let (outgoing, backlog) = (&mut shared.outgoing, &mut self.backlog);

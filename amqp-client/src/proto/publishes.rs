@@ -10,16 +10,17 @@
 )]
 
 mod outcomes;
+mod returns;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
-use amqp_codec::{ReplyCode, ShortStr};
-
 pub use self::outcomes::PublishData;
-use self::outcomes::{COMPACTION_THRESHOLD, Ending, Open, Outcomes, ReturnReason};
+use self::outcomes::{COMPACTION_THRESHOLD, Ending, Open, Outcomes};
 pub(crate) use self::outcomes::{Report, Verdict};
+use self::returns::ById;
+pub(crate) use self::returns::{IncomingReturn, ReturnOf};
 use super::after;
 use super::ids::PublishSeq;
 use super::numbers::Numbers;
@@ -62,28 +63,7 @@ pub(crate) struct Publishes<P> {
     last_with_deadline: u64,
     /// The sequence number of the last mandatory publish, or 0 if there has been none.
     last_mandatory: u64,
-}
-
-/// A message that the broker returned.
-pub(crate) struct IncomingReturn {
-    pub(crate) code: ReplyCode,
-    pub(crate) text: ShortStr<'static>,
-    /// The value of the message's `x-return-number` header.
-    pub(crate) number: Option<u64>,
-    /// The value of `Publishes::next_seq` when basic.return arrived. The return must belong to a publish with a lower
-    /// sequence number.
-    pub(crate) next_seq: u64,
-}
-
-/// The publish to which a return belongs.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum ReturnOf {
-    /// A publish without an outcome. The return becomes part of the outcome.
-    Open,
-    /// A publish that already has its outcome.
-    Settled(PublishSeq),
-    /// The client cannot tell which publish the return belongs to.
-    Unknown,
+    by_id: ById,
 }
 
 /// The state of a publish.
@@ -99,6 +79,7 @@ pub enum PublishState<'a, P> {
 impl<P: PublishData> Publishes<P> {
     pub(crate) fn new(options: ConfirmOptions) -> Self {
         Publishes {
+            by_id: ById::new(&options),
             options,
             open: TagRing::new(),
             outcomes: Outcomes {
@@ -209,17 +190,14 @@ impl<P: PublishData> Publishes<P> {
         PublishSeq(self.open.next_tag())
     }
 
-    /// Returns the value for the message's `x-return-number` header, or `None` if the message gets no such header.
-    #[inline]
-    pub(crate) fn return_number(&self, message: &Message) -> Option<u64> {
-        let numbered = self.options.adds_return_number && message.is_mandatory();
-        numbered.then(|| self.open.next_tag())
-    }
-
     /// Registers a publish whose first byte is at offset `start` in the outgoing stream.
     #[inline]
     pub(crate) fn publish(&mut self, unsent: &mut Unsent, start: u64, data: P) -> PublishSeq {
         let message = &unsent.publication().message;
+        let is_known_by_id: bool = self.by_id.suffices_for(unsent);
+        if is_known_by_id {
+            self.by_id.note(message);
+        }
         if message.is_mandatory() {
             self.last_mandatory = self.open.next_tag();
         }
@@ -229,6 +207,7 @@ impl<P: PublishData> Publishes<P> {
             data,
             start,
             returned: None,
+            is_known_by_id,
             forgotten: false,
         }))
     }
@@ -341,74 +320,6 @@ impl<P: PublishData> Publishes<P> {
         {
             self.deadlines.pop_front();
         }
-    }
-
-    /// Handles a basic.return. The result says which publish the returned message belongs to.
-    pub(crate) fn recv_return(
-        &mut self,
-        returned: IncomingReturn,
-        report: &mut Report<'_, P>,
-    ) -> ReturnOf {
-        let number = match self.options.adds_return_number {
-            true => returned.number,
-            // Without the header, only one mandatory publish is in flight at a time, so the return belongs to that
-            // publish.
-            false => Some(self.last_mandatory),
-        };
-        let Some(number) = number.filter(|number| (1..returned.next_seq).contains(number)) else {
-            self.recv_unknown_return(returned.next_seq, report);
-            return ReturnOf::Unknown;
-        };
-        let IncomingReturn { code, text, .. } = returned;
-        let return_reason = Some(Box::new(ReturnReason { code, text }));
-        if let Some(mut open) = self.outcomes.awaiting_return.remove(&number) {
-            open.returned = return_reason;
-            self.outcomes.settle(number, open, Ending::Ack, report);
-            return ReturnOf::Open;
-        }
-        match self.open.get_mut(number) {
-            Some(open) if open.returned.is_none() => {
-                open.returned = return_reason;
-                ReturnOf::Open
-            }
-            Some(_) | None => {
-                self.outcomes.counts.late_returns += 1;
-                ReturnOf::Settled(PublishSeq(number))
-            }
-        }
-    }
-
-    /// Handles a returned message without a valid `x-return-number`. The return could belong to any earlier mandatory
-    /// publish that is neither settled nor returned, so all those publishes get the outcome `Unknown`.
-    #[cold]
-    fn recv_unknown_return(&mut self, next_seq: u64, report: &mut Report<'_, P>) {
-        let may_match =
-            |open: &Open<P>| open.publication.message.is_mandatory() && open.returned.is_none();
-        let open = self
-            .open
-            .iter_after(0)
-            .take_while(|(seq, _)| *seq < next_seq);
-        let open = open.filter(|(_, open)| may_match(open)).map(|(seq, _)| seq);
-        for seq in open.collect::<Vec<_>>() {
-            if let Some(open) = self.open.remove(seq) {
-                self.late.insert(seq);
-                self.outcomes.settle(
-                    seq,
-                    open,
-                    Ending::GaveUp(UnknownReason::UnknownReturn),
-                    report,
-                );
-            }
-        }
-        for (seq, open) in std::mem::take(&mut self.outcomes.awaiting_return) {
-            self.outcomes.settle(
-                seq,
-                open,
-                Ending::GaveUp(UnknownReason::UnknownReturn),
-                report,
-            );
-        }
-        self.drop_settled_deadlines();
     }
 
     // ----- deadlines and closing -----

@@ -138,7 +138,7 @@ impl<P: PublishData> ChannelView<'_, P> {
         })
     }
 
-    /// Checks that the content header fits in a frame. Counts the `x-return-number` header if the channel adds it.
+    /// Checks that the content header fits in a frame. Counts the `x-return-number` header if the channel may add it.
     #[expect(
         clippy::arithmetic_side_effects,
         reason = "adds a few bytes to the length of a message that is in memory"
@@ -147,7 +147,7 @@ impl<P: PublishData> ChannelView<'_, P> {
         let properties = message.encoded_properties();
         let numbered = matches!(
             &self.channel.mode,
-            Mode::Confirm(publishes) if publishes.return_number(message).is_some()
+            Mode::Confirm(publishes) if publishes.may_number(message)
         );
         let return_header_len = match properties.has(Property::Headers) {
             _ if !numbered => 0,

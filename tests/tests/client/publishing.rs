@@ -5,12 +5,15 @@ use std::time::Duration;
 use amqp_client::client::{Client, FailureReason, NotSentReason, RequestFailure, Unroutable};
 use amqp_client::codec::{ReplyCode, channel, confirm, connection, short};
 use amqp_client::error::UsageError;
-use amqp_client::{Connection, Message, Publication, RETURN_NUMBER, UnknownReason};
+use amqp_client::{
+    Connection, Message, Publication, QueueType, RETURN_NUMBER, StreamOffset, UnknownReason,
+};
 use futures_util::future::join_all;
 use futures_util::{SinkExt, StreamExt, stream};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::consuming::queue::{Queue, Stage};
 use crate::scripted::{accept_requester, connected};
 use crate::support::*;
 
@@ -24,6 +27,49 @@ fn bodies(broker: &amqp_broker::Broker) -> Vec<String> {
 
 fn numbered(number: u32) -> Message {
     Message::new(number.to_string())
+}
+
+on_each_stage!(returns_are_told_apart_by_the_ids_that_the_publisher_made);
+
+async fn returns_are_told_apart_by_the_ids_that_the_publisher_made(stage: Stage) {
+    for kind in [QueueType::Classic, QueueType::Quorum, QueueType::Stream] {
+        let queue = Queue::new(stage, kind).await;
+        let client = queue.client().await;
+        let publisher = client.publisher();
+        let is_routable = |number: &u32| number % 3 != 2;
+        let publish = |number: u32| {
+            let key = if is_routable(&number) {
+                &queue.name
+            } else {
+                "nowhere"
+            };
+            publisher.publish("", key, numbered(number))
+        };
+        // This opens the channel. The others are all sent before the first return.
+        soon("the first outcome", publish(0)).await.unwrap();
+        let all = join_all((1..300).map(publish));
+        for (number, outcome) in (1..).zip(soon("the outcomes", all).await) {
+            match outcome {
+                Ok(_) => assert!(is_routable(&number), "{number}"),
+                Err(failure) => {
+                    let is_returned = matches!(failure.reason, FailureReason::Unroutable { .. });
+                    assert!(is_returned && !is_routable(&number), "{number}: {failure}");
+                }
+            }
+        }
+        let consume = match kind {
+            QueueType::Stream => queue.consume().stream_offset(StreamOffset::First),
+            _ => queue.consume(),
+        };
+        let mut subscription = client.consume(consume).await.unwrap();
+        for number in (0..300).filter(is_routable) {
+            let delivery = next(&mut subscription).await;
+            assert_eq!(delivery.body(), number.to_string().as_bytes());
+            assert_eq!(delivery.header(RETURN_NUMBER).is_some(), number == 0);
+            delivery.ack();
+        }
+        assert_eq!(client.metrics().retries, 0);
+    }
 }
 
 mod options {
@@ -164,7 +210,8 @@ mod options {
             client.publisher(),
             client.publisher().without_return_numbers(),
         ] {
-            publisher.publish("", "work", message("tea")).await.unwrap();
+            let own = message("tea").message_id("17");
+            publisher.publish("", "work", own).await.unwrap();
             let failure = publisher.publish("", "nowhere", message("tea")).await;
             let reason = failure.unwrap_err().reason;
             assert!(matches!(reason, FailureReason::Unroutable { .. }));

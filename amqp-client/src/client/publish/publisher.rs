@@ -7,6 +7,7 @@ mod sink;
 use std::sync::Arc;
 use std::time::Duration;
 
+use amqp_codec::content::Property;
 use amqp_codec::{ShortStr, TooLong, Value};
 use tokio::time::{Instant, timeout_at};
 
@@ -380,8 +381,10 @@ impl Publisher {
         invalid: Invalid,
     ) -> impl Future<Output = Result<Published, PublishFailure>> + Send {
         let invalid = invalid.or_else(|| placeholder_error(&publication).map(Box::new));
+        let had_id: bool = (publication.message.encoded_properties()).has(Property::MessageId);
         let id = (self.options.defaults).prepare(&self.client, &mut publication);
         let mut unsent = Unsent::new(publication);
+        unsent.has_new_id = !had_id;
         // `Message` is a large struct, so this code takes care to move it only twice: into the future, then into the
         // channel's list of publishes in flight.
         async move {
@@ -389,13 +392,10 @@ impl Publisher {
             let mut first = None;
             // This is the fast path. Nearly every publish is acked at the first attempt.
             if let Some(channel) = self.cached_channel(unsent.publication(), &invalid) {
-                let outcome = match channel.send(&mut unsent) {
-                    Ok(confirm) => match confirm.await {
-                        Outcome::Acked => return record.end(id, Ok(())),
-                        outcome => Ok(outcome),
-                    },
-                    Err(reason) => Err(reason),
-                };
+                let outcome = channel.send(&mut unsent).await;
+                if let Ok(Outcome::Acked) = outcome {
+                    return record.end(id, Ok(()));
+                }
                 first = Some((channel, outcome));
             }
             let call = Call::new(self, record.began());

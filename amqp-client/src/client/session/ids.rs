@@ -5,20 +5,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use amqp_codec::ShortStr;
 
+use crate::message::ID_PREFIX_LEN;
+
 /// A generator of unique ids, each made of 84 random bits and a counter. An id has 22 characters, so that it fits in a
 /// [`ShortStr`] without an allocation.
 pub(in crate::client) struct Ids {
-    prefix: [u8; PREFIX_LEN],
+    prefix: [u8; ID_PREFIX_LEN],
     next: AtomicU64,
 }
 
 const ID_LEN: usize = 22;
-const PREFIX_LEN: usize = 14;
 const DIGITS: &[u8; 64] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz-";
 
 impl Ids {
     pub(in crate::client) fn new() -> Self {
-        let mut prefix: [u8; PREFIX_LEN] = [0; PREFIX_LEN];
+        let mut prefix: [u8; ID_PREFIX_LEN] = [0; ID_PREFIX_LEN];
         if getrandom::getrandom(&mut prefix).is_err() {
             // The standard library has its own ways to get a key from the system.
             prefix = prefix.map(|_| RandomState::new().hash_one(()) as u8);
@@ -32,7 +33,7 @@ impl Ids {
     #[inline]
     pub(in crate::client) fn next(&self) -> ShortStr<'static> {
         let mut id = [0; ID_LEN];
-        let (prefix, counter) = id.split_at_mut(PREFIX_LEN);
+        let (prefix, counter) = id.split_at_mut(ID_PREFIX_LEN);
         prefix.copy_from_slice(&self.prefix);
         write_digits(self.next.fetch_add(1, Ordering::Relaxed), counter);
         ShortStr::try_from(&id).unwrap_or_default().into_owned()

@@ -30,10 +30,11 @@ impl State {
         id: &ChannelId,
         slot: usize,
         unsent: &mut Unsent,
+        waker: impl FnOnce() -> Option<Waker>,
     ) -> Result<Option<PublishSeq>, NotSent> {
         let reason = match self.conn.channel(*id) {
             Ok(mut view) => match view.permit(&unsent.publication().message) {
-                Ok(permit) => return Ok(permit.publish(unsent, OutcomeWaker::default())),
+                Ok(permit) => return Ok(permit.publish(unsent, OutcomeWaker(waker()))),
                 Err(reason) => reason,
             },
             Err(error) => error.into(),

@@ -2,7 +2,7 @@
 //!
 //! The bytes of a partly received message are charged to (counted against) the connection's `assembly_bytes` limit.
 
-use amqp_codec::content::{Announced, Content, SmallContent};
+use amqp_codec::content::{Announced, Content, Property, SmallContent};
 use amqp_codec::{Limits, MethodId, ReplyCode, ShortStr, basic};
 use bytes::Bytes;
 
@@ -276,6 +276,7 @@ impl<P: PublishData> Channel<P> {
                 code,
                 text: short(content.string(2)).into_owned(),
                 number: return_number(&content, &shared.bounds.decoding),
+                id: content.raw_properties().short_str(Property::MessageId),
                 next_seq,
             };
             number = match publishes.recv_return(incoming, &mut shared.report(self.id)) {

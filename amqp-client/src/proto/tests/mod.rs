@@ -303,8 +303,11 @@ impl Session {
     }
 
     fn try_publish(&mut self, id: ChannelId, publication: Publication) -> Result<u64, NotSent> {
+        self.send(id, Unsent::new(publication))
+    }
+
+    fn send(&mut self, id: ChannelId, mut unsent: Unsent) -> Result<u64, NotSent> {
         let publish_number = self.published + 1;
-        let mut unsent = Unsent::new(publication);
         let mut view = self.conn.channel(id)?;
         view.permit(&unsent.publication().message)?
             .publish(&mut unsent, publish_number);

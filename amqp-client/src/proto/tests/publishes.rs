@@ -88,6 +88,7 @@ impl Fixture {
 
     fn returned(&mut self, number: u64) {
         let returned = IncomingReturn {
+            id: None,
             code: ReplyCode::NO_ROUTE,
             text: ShortStr::EMPTY,
             number: Some(number),

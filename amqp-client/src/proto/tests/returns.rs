@@ -551,3 +551,93 @@ fn returns_are_matched_by_number_not_by_the_next_confirm() {
         "the two rules must differ on this transcript: {wrong}"
     );
 }
+
+/// Messages whose ids the client has made.
+mod by_id {
+    use super::*;
+
+    fn with_id(id: &str) -> Publication {
+        publication(Message::new("same").message_id(id).mandatory())
+    }
+
+    fn own(number: u32) -> Publication {
+        with_id(&format!("prefix-of-ours{number:08}"))
+    }
+
+    /// Returns whether the message went with a number.
+    fn publish_new(session: &mut Session, id: ChannelId, number: u32) -> bool {
+        let mut unsent = Unsent::new(own(number));
+        unsent.has_new_id = true;
+        session.client_bytes.clear();
+        session.send(id, unsent).unwrap();
+        session.transmit();
+        let name = crate::RETURN_NUMBER.as_bytes();
+        (session.client_bytes.windows(name.len())).any(|bytes| bytes == name)
+    }
+
+    fn returned_as_it_is(publication: &Publication) -> Wire {
+        wire().returned_with(1, publication, &publication.message.properties())
+    }
+
+    #[test]
+    fn a_channel_that_cannot_search_for_ids_uses_numbers() {
+        let default = ConfirmOptions::default;
+        for (options, is_numbered) in [
+            (default(), false),
+            (default().max_in_flight(4096), false),
+            (default().max_in_flight(4097), true),
+            (default().wait_for_returns(seconds(1)), true),
+        ] {
+            let (mut session, id) = session_with(options);
+            assert_eq!(publish_new(&mut session, id, 1), is_numbered);
+        }
+    }
+
+    /// Publishes 1 to 3 have new ids, 4 has an id of the program's, and 5 forwards message 3.
+    #[test]
+    fn a_return_without_a_number_is_never_guessed() {
+        let [a, r, u] = ["acked", "returned", "unknown"];
+        for (back, expected) in [
+            (own(2), [a, r, a, a, a]),
+            (own(3), [a, a, u, a, u]),
+            // An earlier publish of this client.
+            (own(9), [a; 5]),
+            (with_id("theirs"), [u; 5]),
+            (with_id("PREFIX-OF-OURS00000002"), [u; 5]),
+            (with_id("prefix-of-ours0000"), [u; 5]),
+            (mandatory("same"), [u; 5]),
+        ] {
+            let (mut session, id) = confirm_session();
+            assert!((1..=3).all(|number| !publish_new(&mut session, id, number)));
+            publish_all(&mut session, id, &[with_id("theirs"), own(3)]);
+            session.feed(returned_as_it_is(&back).ack(1, 5, true));
+            let (mut outcomes, _) = outcomes_and_late_returns(&mut session);
+            outcomes.sort_unstable();
+            assert_eq!(outcomes, Vec::from_iter((1..).zip(expected)), "{back:?}");
+            assert!(publish_new(&mut session, id, 6));
+        }
+    }
+
+    #[test]
+    fn a_number_counts_before_an_id() {
+        let (mut session, id) = confirm_session();
+        publish_new(&mut session, id, 1);
+        publish_all(&mut session, id, &[own(1)]);
+        session.feed(wire().returned(1, &own(1), 2).ack(1, 2, true));
+        assert_eq!(session.outcomes(), [(1, "acked"), (2, "returned")]);
+    }
+
+    #[test]
+    fn the_late_return_of_a_first_attempt_is_not_taken_for_that_of_the_second() {
+        let (mut session, id) = confirm_session();
+        publish_new(&mut session, id, 1);
+        session.advance(seconds(30));
+        assert_eq!(session.outcomes(), [(1, "unknown")]);
+        publish_new(&mut session, id, 2);
+        publish_all(&mut session, id, &[own(1)]);
+        session.feed(returned_as_it_is(&own(1)).ack(1, 3, true));
+        let (outcomes, late) = outcomes_and_late_returns(&mut session);
+        assert_eq!(outcomes, [(3, "unknown"), (2, "acked")]);
+        assert_eq!(late, [None]);
+    }
+}

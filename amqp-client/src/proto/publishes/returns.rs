@@ -1,0 +1,174 @@
+//! Finds the publish to which a returned message belongs.
+//!
+//! A basic.return has no delivery tag, so a mandatory message carries its sequence number in the header
+//! `x-return-number`. RabbitMQ spends a sixth more time on a message with that header. A message whose id the client
+//! has just made goes without it, and is known by that id.
+
+use amqp_codec::content::Property;
+use amqp_codec::{ReplyCode, ShortStr};
+
+use super::outcomes::{Ending, Open, ReturnReason};
+use super::{PublishData, Publishes, Report};
+use crate::config::ConfirmOptions;
+use crate::message::{ID_PREFIX_LEN, Message, Unsent};
+use crate::outcome::UnknownReason;
+use crate::proto::ids::PublishSeq;
+
+/// To find an id, the client reads all publishes in flight. A channel that allows more than this uses numbers only.
+const MAX_SEARCHED: usize = 4096;
+
+/// A message that the broker returned.
+pub(crate) struct IncomingReturn<'a> {
+    pub(crate) code: ReplyCode,
+    pub(crate) text: ShortStr<'static>,
+    /// The value of the message's `x-return-number` header.
+    pub(crate) number: Option<u64>,
+    pub(crate) id: Option<ShortStr<'a>>,
+    /// The value of `Publishes::next_seq` when basic.return arrived. The return must belong to a publish with a lower
+    /// sequence number.
+    pub(crate) next_seq: u64,
+}
+
+/// The publish to which a return belongs.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum ReturnOf {
+    /// A publish without an outcome. The return becomes part of the outcome.
+    Open,
+    /// A publish that already has its outcome.
+    Settled(PublishSeq),
+    /// The client cannot tell which publish the return belongs to.
+    Unknown,
+}
+
+/// Whether a channel knows messages by their ids.
+#[derive(Debug)]
+pub(super) struct ById {
+    /// Ends with the first return: more may follow, and a number is quicker to find. The broker may also change ids.
+    is_on: bool,
+    /// The id of the first message that went without a number.
+    first: Option<ShortStr<'static>>,
+}
+
+impl ById {
+    pub(super) fn new(options: &ConfirmOptions) -> Self {
+        let is_on: bool = options.adds_return_number
+            && options.return_wait.is_none()
+            && options.max_in_flight <= MAX_SEARCHED;
+        ById { is_on, first: None }
+    }
+
+    #[inline]
+    pub(super) fn suffices_for(&self, unsent: &Unsent) -> bool {
+        unsent.has_new_id && self.is_on
+    }
+
+    #[inline]
+    pub(super) fn note(&mut self, message: &Message) {
+        if self.first.is_none() {
+            self.first = id_of(message).map(ShortStr::into_owned);
+        }
+    }
+
+    /// Whether the client has made this id. If so, the broker has left it as it was.
+    fn is_own(&self, id: &ShortStr<'_>) -> bool {
+        self.first.as_ref().is_some_and(|first| {
+            first.len() == id.len()
+                && first.as_bytes().get(..ID_PREFIX_LEN) == id.as_bytes().get(..ID_PREFIX_LEN)
+        })
+    }
+}
+
+fn id_of(message: &Message) -> Option<ShortStr<'_>> {
+    message.encoded_properties().short_str(Property::MessageId)
+}
+
+impl<P: PublishData> Publishes<P> {
+    /// Whether the message may get an `x-return-number` header, now or at a later attempt.
+    #[inline]
+    pub(crate) fn may_number(&self, message: &Message) -> bool {
+        self.options.adds_return_number && message.is_mandatory()
+    }
+
+    /// Returns the value for the message's `x-return-number` header, or `None` if the message gets no such header.
+    #[inline]
+    pub(crate) fn return_number(&self, unsent: &Unsent) -> Option<u64> {
+        let is_numbered: bool =
+            self.may_number(&unsent.publication().message) && !self.by_id.suffices_for(unsent);
+        is_numbered.then(|| self.open.next_tag())
+    }
+
+    /// Handles a basic.return. The result says which publish the returned message belongs to.
+    pub(crate) fn recv_return(
+        &mut self,
+        returned: IncomingReturn<'_>,
+        report: &mut Report<'_, P>,
+    ) -> ReturnOf {
+        self.by_id.is_on = false;
+        let number: Option<u64> = match self.options.adds_return_number {
+            true => returned.number,
+            // Without the header, only one mandatory publish is in flight at a time, so the return belongs to that
+            // publish.
+            false => Some(self.last_mandatory),
+        };
+        let number: Option<u64> = number.filter(|number| (1..returned.next_seq).contains(number));
+        let Some(number) = number.or_else(|| self.find_without_number(&returned, report)) else {
+            return ReturnOf::Unknown;
+        };
+        let IncomingReturn { code, text, .. } = returned;
+        let return_reason = Some(Box::new(ReturnReason { code, text }));
+        if let Some(mut open) = self.outcomes.awaiting_return.remove(&number) {
+            open.returned = return_reason;
+            self.outcomes.settle(number, open, Ending::Ack, report);
+            return ReturnOf::Open;
+        }
+        match self.open.get_mut(number) {
+            Some(open) if open.returned.is_none() => {
+                open.returned = return_reason;
+                ReturnOf::Open
+            }
+            Some(_) | None => {
+                self.outcomes.counts.late_returns += 1;
+                ReturnOf::Settled(PublishSeq(number))
+            }
+        }
+    }
+
+    /// Returns the sequence number of a returned message without a valid `x-return-number`, if its id leaves no doubt.
+    /// Otherwise each publish to which the return could belong gets the outcome `Unknown`.
+    #[cold]
+    fn find_without_number(
+        &mut self,
+        returned: &IncomingReturn<'_>,
+        report: &mut Report<'_, P>,
+    ) -> Option<u64> {
+        let id: Option<&ShortStr<'_>> = returned.id.as_ref().filter(|id| self.by_id.is_own(id));
+        let may_match = |open: &Open<P>| {
+            let message: &Message = &open.publication.message;
+            message.is_mandatory()
+                && open.returned.is_none()
+                && (id.is_none() || id_of(message).as_ref() == id)
+        };
+        let candidates: Vec<(u64, bool)> = (self.open.iter_after(0))
+            .take_while(|(seq, _)| *seq < returned.next_seq)
+            .filter(|(_, open)| may_match(open))
+            .map(|(seq, open)| (seq, open.is_known_by_id))
+            .collect();
+        match (id, candidates.as_slice()) {
+            (Some(_), [(seq, true)]) => return Some(*seq),
+            (Some(_), []) => self.outcomes.counts.late_returns += 1,
+            _ => {}
+        }
+        let gave_up = || Ending::GaveUp(UnknownReason::UnknownReturn);
+        for (seq, _) in candidates {
+            if let Some(open) = self.open.remove(seq) {
+                self.late.insert(seq);
+                self.outcomes.settle(seq, open, gave_up(), report);
+            }
+        }
+        for (seq, open) in std::mem::take(&mut self.outcomes.awaiting_return) {
+            self.outcomes.settle(seq, open, gave_up(), report);
+        }
+        self.drop_settled_deadlines();
+        None
+    }
+}
