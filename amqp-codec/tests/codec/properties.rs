@@ -141,7 +141,9 @@ proptest! {
         let raw = RawProperties::from_bytes(&wire);
         let limits = Limits::default();
         for (name, _) in headers.iter() {
-            prop_assert_eq!(raw.header(name.as_bytes(), &limits), headers.get(name));
+            // As text, because NaN is not equal to itself.
+            let found = raw.header(name.as_bytes(), &limits);
+            prop_assert_eq!(format!("{found:?}"), format!("{:?}", headers.get(name)));
         }
         prop_assert_eq!(raw.header(b"none has this name", &limits), None);
     }
