@@ -26,14 +26,15 @@ struct Options {
     bench: bool,
 }
 
-/// The most instructions for a frame: about 5 % above the present cost.
+/// The most instructions for a frame: about 5 % above the present cost. That of a header moves by 12 with the address of
+/// the stack.
 fn regression_limit(work: Work) -> f64 {
     match work {
         Work::DecodeDeliver => 345.0,
         Work::DecodePublish => 335.0,
         Work::DecodeAck => 285.0,
-        Work::DecodePlainHeader => 480.0,
-        Work::DecodeRichHeader => 520.0,
+        Work::DecodePlainHeader => 495.0,
+        Work::DecodeRichHeader => 540.0,
         Work::ReadRichHeader => 2_540.0,
         Work::DecodeBody => 185.0,
         Work::DecodePlainStream => 340.0,

@@ -95,12 +95,12 @@ const CONFIRMS: [(Kind, u64, Limits); 6] = [
     (
         Kind::Standard,
         100,
-        Limits::new(1.05, Some(1_800.0), 1_560.0),
+        Limits::new(1.05, Some(1_800.0), 1_600.0),
     ),
-    (Kind::Traced, 1, Limits::new(1.05, Some(2_600.0), 2_200.0)),
-    (Kind::Traced, 100, Limits::new(1.05, Some(2_200.0), 1_820.0)),
-    (Kind::Empty, 1, Limits::new(0.05, Some(1_250.0), 1_240.0)),
-    (Kind::Empty, 100, Limits::new(0.05, Some(850.0), 860.0)),
+    (Kind::Traced, 1, Limits::new(1.05, Some(2_600.0), 2_240.0)),
+    (Kind::Traced, 100, Limits::new(1.05, Some(2_200.0), 1_860.0)),
+    (Kind::Empty, 1, Limits::new(0.05, Some(1_250.0), 1_270.0)),
+    (Kind::Empty, 100, Limits::new(0.05, Some(850.0), 895.0)),
 ];
 /// How the client acks deliveries, and the limits for amqp-client. A delivery needs one allocation.
 const ACKS: [(u64, Limits); 2] = [
@@ -111,7 +111,7 @@ const ACKS: [(u64, Limits); 2] = [
             // scheduler: from 0.00 to 0.17 calls in ten runs. If it sent each ack on its own, it would be 1.
             system_calls: 0.5,
             // The waits also change the instructions, by about 40.
-            ..Limits::new(1.1, None, 2_820.0)
+            ..Limits::new(1.1, None, 2_850.0)
         },
     ),
     (100, Limits::new(1.1, Some(2_400.0), 2_470.0)),
@@ -120,8 +120,8 @@ const ACKS: [(u64, Limits); 2] = [
 /// The ways to use `Publisher`: a name, an argument of the load program, and the target and the regression limit for the
 /// instructions, as multiples of those on a channel. The count on a channel varies by 5 % from run to run.
 const PUBLISHERS: [(&str, Option<&str>, f64, f64); 2] = [
-    ("the same through `Publisher`", None, 1.3, 1.37),
-    ("the same, with metrics", Some("--metrics"), 1.5, 1.5),
+    ("the same through `Publisher`", None, 1.3, 1.26),
+    ("the same, with metrics", Some("--metrics"), 1.5, 1.42),
 ];
 
 /// The cost of a message.

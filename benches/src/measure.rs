@@ -126,23 +126,19 @@ impl Load {
         calls.ok_or_else(|| format!("{counter:?} did not count: {text}").into())
     }
 
-    /// Instructions of all its threads, from start to end, as cachegrind counts them (in user mode).
+    /// Instructions of all its threads, from start to end, as callgrind counts them (in user mode).
     ///
     /// # Errors
     /// When it fails, or valgrind does.
     pub fn instructions(&self, count: u64) -> Result<u64, Failure> {
         let mut command = Command::new("valgrind");
         command
-            .args([
-                "--tool=cachegrind",
-                "--cache-sim=no",
-                "--cachegrind-out-file=/dev/null",
-            ])
+            .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
             .arg(&self.program)
             .args(self.args(count));
         let (_, output) = run(&mut command, count).map_err(|error| missing(error, "valgrind"))?;
         let text = String::from_utf8_lossy(&output.stderr);
-        collected(&text).ok_or_else(|| format!("cachegrind did not count: {text}").into())
+        collected(&text).ok_or_else(|| format!("callgrind did not count: {text}").into())
     }
 
     fn args(&self, count: u64) -> impl Iterator<Item = String> {
@@ -268,10 +264,10 @@ fn strace_total(text: &str) -> Option<u64> {
     line.split_whitespace().nth(3)?.parse().ok()
 }
 
-/// The number in the line "I refs: N". The spaces vary with the version.
+/// The number in the line "Collected : N".
 fn collected(text: &str) -> Option<u64> {
-    let line = text.lines().find(|line| line.contains(" refs:"))?;
-    line.rsplit(' ').next()?.replace(',', "").parse().ok()
+    let line = text.lines().find(|line| line.contains("Collected :"))?;
+    line.rsplit(' ').next()?.parse().ok()
 }
 
 #[cfg(test)]
@@ -292,8 +288,8 @@ mod tests {
             ------ ----------- ----------- --------- --------- ------------------\n\
             100.00    0.000730          25       129         1 total\n";
         assert_eq!(strace_total(strace), Some(129));
-        let cachegrind = "==7== \n==7== I   refs:      110,354,400\n";
-        assert_eq!(collected(cachegrind), Some(110_354_400));
+        let callgrind = "==7== Events    : Ir\n==7== Collected : 110354400\n==7== \n";
+        assert_eq!(collected(callgrind), Some(110_354_400));
     }
 
     #[test]

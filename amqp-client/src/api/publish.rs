@@ -114,16 +114,16 @@ impl<M: Mode> Channel<M> {
         if let Some(SlowPath::Refused(reason)) = slow_path.map(|slow_path| *slow_path) {
             return Err(PublishError::new(reason, unsent.take()));
         }
-        self.send_or(&mut unsent, || None, PublishSpan::refused)
+        self.send_or(&mut unsent, &mut None, PublishSpan::refused)
             .map_err(|reason| PublishError::new(reason, unsent.take()))
     }
 
-    /// `waker` gives the waker for the outcome. `no_room` ends the span if the message would have to wait.
+    /// `waker` is for the outcome. `no_room` ends the span if the message would have to wait.
     #[inline]
     fn send_or(
         &self,
         unsent: &mut Unsent,
-        waker: impl FnOnce() -> Option<Waker>,
+        waker: &mut Option<Waker>,
         no_room: fn(PublishSpan),
     ) -> Result<M::Sent, NotSent> {
         let span = PublishSpan::begin(self.core.id().number, unsent);
@@ -156,7 +156,7 @@ impl super::ConfirmChannel {
             }
             // The waker goes in with the message, so the lock is taken once and not four times.
             let mut waker: Option<Waker> = Some(cx.waker().clone());
-            confirm = Some(self.send_or(unsent, || waker.take(), PublishSpan::postponed)?);
+            confirm = Some(self.send_or(unsent, &mut waker, PublishSpan::postponed)?);
             Poll::Pending
         })
     }
@@ -191,7 +191,7 @@ impl<M: Mode> Future for Publish<'_, M> {
         }
         let core = &this.channel.core;
         let span = PublishSpan::begin(core.id().number, &mut this.unsent);
-        match core.publish(&mut this.unsent, || None) {
+        match core.publish(&mut this.unsent, &mut None) {
             Ok(published) => Poll::Ready(Ok(M::sent(core, published, span))),
             Err(reason) => {
                 this.enter_slow_path(reason, span);

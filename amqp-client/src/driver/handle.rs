@@ -266,13 +266,12 @@ impl ChannelCore {
 
     // ----- publishing -----
 
-    /// Publishes a message if that is possible without waiting. Only then is `waker` called, under the lock. It gives
-    /// the waker for the outcome, and must give none outside confirm mode.
+    /// Publishes a message if that is possible without waiting. In confirm mode, it then takes `waker` for the outcome.
     #[inline]
     pub(crate) fn publish(
         &self,
         unsent: &mut Unsent,
-        waker: impl FnOnce() -> Option<Waker>,
+        waker: &mut Option<Waker>,
     ) -> Result<Option<PublishSeq>, NotSent> {
         self.shared().publish(&self.id, self.slot, unsent, waker)
     }

@@ -86,10 +86,13 @@ impl Shared {
         id: &ChannelId,
         slot: usize,
         unsent: &mut Unsent,
-        waker: impl FnOnce() -> Option<Waker>,
+        waker: &mut Option<Waker>,
     ) -> Result<Option<PublishSeq>, NotSent> {
         let mut state = self.state.lock();
-        let published = state.publish(id, slot, unsent, waker)?;
+        let published = state.publish(id, slot, unsent)?;
+        if let (Some(seq), Some(_)) = (published, &waker) {
+            state.wait_for_outcome(id, seq, waker);
+        }
         if state.asleep {
             unlock(state, true);
         }

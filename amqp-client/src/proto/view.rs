@@ -164,7 +164,8 @@ impl<P: PublishData> ChannelView<'_, P> {
     /// # Errors
     /// If [`NotSent::is_temporary`] is true for the error, the caller can try again later. Any other error means that
     /// the connection is closing.
-    #[inline]
+    // Without `always`, each publish takes 30 more instructions.
+    #[inline(always)]
     pub fn room_for(&self, need: RoomNeeded) -> Result<(), NotSent> {
         match self.refusal {
             Refusal::None => {}

@@ -24,22 +24,35 @@ impl PublishData for OutcomeWaker {
 
 impl State {
     /// Publishes a message if that is possible without waiting. `slot` is the index of the channel in `channels`.
-    #[inline]
+    // Otherwise its parts may not be inlined, and each publish takes 50 more instructions.
+    #[inline(never)]
     pub(in crate::driver) fn publish(
         &mut self,
         id: &ChannelId,
         slot: usize,
         unsent: &mut Unsent,
-        waker: impl FnOnce() -> Option<Waker>,
     ) -> Result<Option<PublishSeq>, NotSent> {
         let reason = match self.conn.channel(*id) {
             Ok(mut view) => match view.permit(&unsent.publication().message) {
-                Ok(permit) => return Ok(permit.publish(unsent, OutcomeWaker(waker()))),
+                Ok(permit) => return Ok(permit.publish(unsent, OutcomeWaker::default())),
                 Err(reason) => reason,
             },
             Err(error) => error.into(),
         };
         Err(self.explain_not_sent(slot, reason))
+    }
+
+    /// Stores the waker for the outcome of a publish that has just been made.
+    #[inline]
+    pub(in crate::driver) fn wait_for_outcome(
+        &mut self,
+        channel: &ChannelId,
+        seq: PublishSeq,
+        waker: &mut Option<Waker>,
+    ) {
+        if let PublishState::Open(waiting) = self.conn.publish_state(channel, seq) {
+            waiting.0 = waker.take();
+        }
     }
 
     #[cold]
