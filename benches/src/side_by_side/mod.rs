@@ -172,6 +172,7 @@ fn serve(programs: &Programs) -> Result<(), Failure> {
             );
         }
     }
+    eprintln!("the brokers are ready; Enter stops them");
     std::io::stdin().read_line(&mut String::new())?;
     Ok(())
 }
