@@ -25,7 +25,7 @@ async fn main() -> Result<(), Failure> {
     let mut rates = vec![Vec::new(); urls.len()];
     for _ in 0..ROUNDS {
         for (url, rates) in urls.iter().zip(&mut rates) {
-            rates.push(round(url).await?);
+            rates.push(round(url, MESSAGES).await?);
         }
     }
     for (url, mut rates) in urls.iter().zip(rates) {
@@ -41,9 +41,11 @@ async fn main() -> Result<(), Failure> {
 }
 
 /// Messages a second of one connection that publishes and one that consumes.
-async fn round(url: &str) -> Result<usize, Failure> {
+async fn round(url: &str, messages: usize) -> Result<usize, Failure> {
     let consuming = Connection::open(url).await?.open_channel().await?;
-    let queue = QueueDeclare::new("amqp-broker.rate").auto_delete();
+    let queue = QueueDeclare::new("amqp-broker.rate")
+        .durable()
+        .auto_delete();
     consuming.queue_declare(queue).await?;
     let mut consumer = consuming
         .consume(Consume::new("amqp-broker.rate").prefetch(1_000))
@@ -54,7 +56,7 @@ async fn round(url: &str) -> Result<usize, Failure> {
     let begin = Instant::now();
     let publisher = tokio::spawn(async move {
         let mut confirms = std::collections::VecDeque::with_capacity(IN_FLIGHT);
-        for number in 0..MESSAGES {
+        for number in 0..messages {
             if confirms.len() == IN_FLIGHT {
                 acked(confirms.pop_front()).await?;
             }
@@ -71,14 +73,14 @@ async fn round(url: &str) -> Result<usize, Failure> {
         }
         Ok::<_, Failure>(())
     });
-    for number in 1..=MESSAGES {
+    for number in 1..=messages {
         let delivery = consumer.next().await.ok_or("the consumer has ended")??;
         if number % 100 == 0 {
             delivery.ack_multiple()?;
         }
     }
     publisher.await??;
-    Ok((MESSAGES as f64 / begin.elapsed().as_secs_f64()) as usize)
+    Ok((messages as f64 / begin.elapsed().as_secs_f64()) as usize)
 }
 
 async fn acked(confirm: Option<amqp_client::Confirm>) -> Result<(), Failure> {
@@ -89,4 +91,13 @@ async fn acked(confirm: Option<amqp_client::Confirm>) -> Result<(), Failure> {
             other => Err(format!("not acked: {other:?}").into()),
         },
     }
+}
+
+/// RabbitMQ 4.3 refuses a transient queue that is not exclusive.
+#[tokio::test]
+async fn a_round_works_on_the_newest_version() -> Result<(), Failure> {
+    let builder = amqp_broker::Broker::builder().version(amqp_broker::Version::V4_3);
+    let broker = builder.start().await?;
+    assert!(round(&broker.url(), 2 * IN_FLIGHT).await? > 0);
+    Ok(())
 }
