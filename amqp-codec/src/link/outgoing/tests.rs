@@ -161,6 +161,35 @@ fn a_sealed_output_does_not_pause_reading() {
 }
 
 #[test]
+fn replies_behind_a_large_message_count_until_they_are_handed_out_or_dropped() {
+    for is_dropped in [false, true] {
+        let mut outgoing = Outgoing::new(1 << 20, 7);
+        let mut backlog = Backlog::default();
+        publish(&mut outgoing, 1, &mut backlog, None, &vec![1; 9_000].into());
+        outgoing.frames(&mut backlog, |buf| buf.extend_from_slice(b"owed"));
+        outgoing.count_as_reply(&mut backlog, 3);
+        assert!(!outgoing.has_too_many_replies());
+        outgoing.count_as_reply(&mut backlog, 1);
+        drain(&mut outgoing, 777);
+        assert!(outgoing.has_too_many_replies());
+        if is_dropped {
+            outgoing.drop_backlog(1, &mut backlog);
+        } else {
+            while let Some(channel) = outgoing.first_turn() {
+                outgoing.pump(channel, &mut backlog, |_, _| {});
+            }
+            assert!(outgoing.has_too_many_replies());
+            drain(&mut outgoing, 777);
+        }
+        // Nothing is left of the count.
+        outgoing.count_as_reply(&mut backlog, 7);
+        assert!(!outgoing.has_too_many_replies());
+        outgoing.count_as_reply(&mut backlog, 1);
+        assert!(outgoing.has_too_many_replies());
+    }
+}
+
+#[test]
 fn a_sealed_output_drops_messages() {
     let mut outgoing = Outgoing::new(1 << 20, 1 << 20);
     let mut backlog = Backlog::default();
