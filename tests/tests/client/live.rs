@@ -13,7 +13,7 @@ use amqp_client::{
     StreamOffset, Topology,
 };
 use amqp_tests::proxy::Ending;
-use amqp_tests::{Broker, Proxy, Version};
+use amqp_tests::{Broker, Proxy, RawClient, Version};
 use tokio::sync::Semaphore;
 
 use crate::support::*;
@@ -169,6 +169,18 @@ async fn a_worker_retries_a_message_although_its_queue_is_full() {
         .max_length(1)
         .overflow(QueueOverflow::RejectPublish);
     client.declare(Topology::new().queue(queue)).await.unwrap();
+    // Requeued messages can exceed the limit. So the queue stays full while the worker takes the first two.
+    let publisher = client.publisher();
+    let mut held = Vec::new();
+    for body in ["bad", "good", "good"] {
+        publisher.publish("", "small", message(body)).await.unwrap();
+        held.push(client.get("small").await.unwrap().unwrap());
+    }
+    drop(held);
+    let mut raw = RawClient::open(node.address(), "/").await;
+    raw.open_channel(1).await;
+    let requeued = async { while raw.message_count(1, "small").await < 3 {} };
+    soon("the requeued messages", requeued).await;
     let retried = Arc::new(Semaphore::new(0));
     let go_on = Arc::new(Semaphore::new(0));
     let (retried_, go_on_) = (retried.clone(), go_on.clone());
@@ -186,10 +198,6 @@ async fn a_worker_retries_a_message_although_its_queue_is_full() {
     let worker = client.worker("small").concurrency(1);
     let worker = worker.retries(1, Duration::from_millis(100));
     let running = tokio::spawn(worker.run(handle, std::future::pending()));
-    let publisher = client.publisher();
-    for body in ["bad", "good", "good"] {
-        publisher.publish("", "small", message(body)).await.unwrap();
-    }
     // The queue rejects this one until the worker takes a message. That is after the retry queue has tried.
     let full = publisher.deadline(Duration::from_secs(2));
     let rejected = full.publish("", "small", message("good")).await;
