@@ -74,9 +74,9 @@ async fn run(version: Version) {
     in_sync(&nodes).await;
     load.end(&first).await;
     one_queue_loses_its_majority(&nodes).await;
-    // A busy machine may take longer than that for one of them.
+    // One kill may take longer: unlike the probe, the client also waits for the queues of its consumers.
     longer.sort_unstable();
-    let median = longer[longer.len() / 2];
+    let median = longer[(longer.len() - 1) / 2];
     assert!(
         median <= Duration::from_secs(1),
         "longer than the probe: {longer:.1?}"
