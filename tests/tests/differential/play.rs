@@ -344,8 +344,8 @@ impl<'s> Player<'s> {
         Some((queue.home, Action::Send(get.into()), String::new()))
     }
 
-    /// Whether the outcome is left open: a global prefetch for more than one new consumer or beside dead letters, or a
-    /// queue that is deleted before a commit.
+    /// Whether the outcome is left open: a global prefetch beside another consumer of the channel or of the queue, or
+    /// beside dead letters; or a queue that is deleted before a commit.
     fn would_race(&self, client: usize, method: &Method<'_>) -> bool {
         let channel = self.clients[client].channel.as_ref();
         match method {
@@ -355,7 +355,12 @@ impl<'s> Player<'s> {
                 let has_rivals = |it: &Channel| {
                     !it.consumers.is_empty() || self.sequence.queues.iter().any(is_target)
                 };
-                channel.is_some_and(|it| it.shares_limit && has_rivals(it))
+                let queue = seen::plain(&consume.queue.to_string_lossy(), &self.sequence.prefix);
+                let is_limited = channel.is_some_and(|it| it.shares_limit);
+                let mut readers = (self.clients.iter().flat_map(|it| &it.channel))
+                    .filter(|it| it.consumers.values().any(|it| it.queue == queue));
+                is_limited && channel.is_some_and(has_rivals)
+                    || readers.any(|it| is_limited || it.shares_limit)
             }
             Method::QueueDelete(_) => self
                 .in_transaction
