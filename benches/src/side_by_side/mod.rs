@@ -25,6 +25,9 @@ pub use results::Results;
 use crate::load::Failure;
 use crate::measure;
 
+/// The rounds of a run without `--rounds`.
+const ROUNDS: usize = 11;
+
 /// Compares amqp-client and amqp-codec with their peers. Fails where a target is not reached.
 #[derive(Debug, Clone, Parser)]
 #[command(version)]
@@ -33,7 +36,7 @@ pub struct Options {
     #[arg(value_enum)]
     pub parts: Vec<Part>,
     /// Rounds in which every program runs once.
-    #[arg(long, default_value_t = 11)]
+    #[arg(long, default_value_t = ROUNDS)]
     pub rounds: usize,
     /// How many messages, in hundredths of what is usual; for a quick look, or where the clock is coarse.
     #[arg(long, default_value_t = 100)]

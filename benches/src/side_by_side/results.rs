@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::machine::{self, Machine};
 use super::spread::Spread;
 use super::target::Target;
-use super::{Context, Part};
+use super::{Context, Part, ROUNDS};
 use crate::load::Failure;
 
 /// What a part says, and of when and where it says so.
@@ -120,6 +120,9 @@ impl Results {
     ) -> Result<Results, Failure> {
         let date = Command::new("date").args(["-u", "+%F"]).output()?.stdout;
         let mut command = format!("scripts/bench {}", part.name());
+        if context.rounds != ROUNDS {
+            command += &format!(" --rounds {}", context.rounds);
+        }
         if context.percent != 100 {
             command += &format!(" --percent {}", context.percent);
         }
