@@ -3,6 +3,7 @@
 #![deny(unused_must_use)]
 
 use amqp_client::Error;
+use amqp_client::client::Batch;
 use amqp_client::{Channel, ConfirmChannel, Message, Outcome};
 
 pub async fn confirms(channel: Channel) -> Result<(), Error> {
@@ -27,4 +28,8 @@ pub async fn transactions(channel: Channel) -> Result<(), Error> {
     tx.publish("", "q", Message::new("2")).await?;
     tx.rollback().await?;
     Ok(())
+}
+
+pub async fn batch(batch: Batch) {
+    let _outcomes = batch.commit().await;
 }
