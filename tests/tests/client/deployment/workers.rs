@@ -313,7 +313,8 @@ async fn a_server_uses_a_queue_with_other_arguments() {
         let requester = client.requester();
         let late = requester.request(&queue.name, message("slow")).await;
         assert!(
-            matches!(late, Err(RequestFailure::Failed(it)) if it == "the handler took longer than 10ms")
+            matches!(&late, Err(RequestFailure::Failed(it)) if it == "the handler took longer than 10ms"),
+            "{late:?}"
         );
         assert_eq!(
             requester
