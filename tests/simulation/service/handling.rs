@@ -122,6 +122,9 @@ async fn replay(user: &mut User, queue: usize) {
         .call("replay", 12, client.replay_parked(&planned.name))
         .await;
     stage.ledger().queue(queue).replays[place] = began..=stage.now();
+    if user.service.closing.is_set() && matches!(moved, Some(Err(_))) {
+        stage.ledger().queue(queue).replay_closed_at = Some(stage.now());
+    }
     if planned.max_length.is_none() && user.value("replay", moved) > Some(0) {
         stage.saw("replayed");
     }

@@ -33,6 +33,8 @@ pub(super) struct QueueHistory {
     pub(super) lasting_readers: Vec<u64>,
     /// When parked messages were being moved.
     pub(super) replays: Vec<Span>,
+    /// When a replay last failed because its client was closed.
+    pub(super) replay_closed_at: Option<u64>,
 }
 
 pub(super) struct Entry {
@@ -119,9 +121,11 @@ impl Ledger {
             // A classic queue that goes down forgets its deliveries, so their acks have no effect.
             let is_forgotten = queue.is_some_and(|it| it.kind == Kind::Classic)
                 && history.unavailable_at >= Some(entry.began);
+            // A closed client cannot ack a parked message whose copy is confirmed.
+            let is_excused = is_forgotten || history.replay_closed_at >= Some(entry.began);
             if entry.told == Told::InNoQueue && copies > 0 {
                 complain("reached a queue");
-            } else if copies > 1 && !is_forgotten && !exposed.any(|span| self.has_fault_in(span)) {
+            } else if copies > 1 && !is_excused && !exposed.any(|span| self.has_fault_in(span)) {
                 complain("has a duplicate that no fault explains");
             } else if copies > 1 {
                 journal.saw("explained duplicate");

@@ -236,6 +236,8 @@ pub(super) async fn request(user: &mut User, size: usize) -> bool {
     let stage = Arc::clone(&user.stage);
     let (id, message): (usize, Message) = stage.message(None, "", size);
     let requester = user.client.requester().deadline(stage.plan.deadline);
+    // After an earlier fault, the server's client may still wait for its next connection.
+    let has_server = user.service.number == 0 || stage.broker.queue(REQUESTS).consumers() > 0;
     let reply = user
         .risk("request", 1, requester.request(REQUESTS, message))
         .await;
@@ -251,7 +253,10 @@ pub(super) async fn request(user: &mut User, size: usize) -> bool {
         Some(Err(error))
             if size == 0 && stage.plan.services[0].contains(&Role::Server(Stay::Lasting)) =>
         {
-            user.failed("a request", error);
+            match has_server {
+                true => user.failed("a request", error),
+                false => user.suffers("a request", error),
+            }
             None
         }
         Some(Err(_)) | None => None,

@@ -34,7 +34,7 @@ impl Client {
     ///
     /// The call goes on after a reconnect within the [RPC deadline](crate::ConnectOptions::rpc_deadline) of its start.
     /// A lost connection can duplicate about a hundred messages, and leave as many parked although the call succeeds.
-    /// Calls that run at the same time share the messages.
+    /// Closing the client during the call can duplicate as many. Calls that run at the same time share the messages.
     ///
     /// # Errors
     /// Fails if one of the two queues is missing, if the user may not read `NAME.parked` or write to the default
