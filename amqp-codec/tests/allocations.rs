@@ -1,6 +1,6 @@
 //! Checks how much decoding and encoding allocate. Allocations are counted for the whole process, so this test must run
 //! without a test harness or other threads.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 use std::alloc::System;
 
@@ -31,6 +31,14 @@ fn allocations<T>(work: impl FnOnce() -> T) -> ((usize, usize), T) {
 }
 
 fn main() {
+    // cargo-nextest asks each program for its tests, and then for those that are ignored.
+    let has = |option: &str| std::env::args().any(|argument| argument == option);
+    if has("--ignored") {
+        return;
+    }
+    if has("--list") {
+        return println!("allocations: test");
+    }
     decoding_allocates_nothing();
     encoding_into_a_buffer_with_room_allocates_nothing();
     assembling_a_small_content_allocates_once();

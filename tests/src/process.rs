@@ -11,7 +11,7 @@ const GIVEN: &str = "AMQP_TESTS_GIVEN";
 /// Runs this test program again, with this test alone, and waits for it to pass. In the new process, [`given`] returns
 /// `given`.
 ///
-/// A test that only runs this way has `#[ignore = "started by ..."]`. scripts/test does not count those.
+/// A test that only runs this way has `#[ignore = "started by ..."]`.
 #[expect(clippy::print_stdout, reason = "shows what the test has measured")]
 pub async fn run_alone(test: &str, given: &str) {
     let output = Command::new(std::env::current_exe().unwrap())

@@ -86,11 +86,8 @@ impl Builder {
     /// # Errors
     /// The node is not installed, or does not start within two minutes.
     pub async fn try_start(self) -> Result<Broker, StartError> {
-        blocking(move || self.start_blocking()).await
-    }
-
-    pub(super) fn start_blocking(&self) -> Result<Broker, StartError> {
-        Inner::start(self).map(|inner| Broker(Arc::new(inner)))
+        let start = move || Inner::start(&self, tempfile::Builder::new().prefix("amqp-broker-"));
+        Ok(Broker(Arc::new(blocking(start).await?)))
     }
 
     /// Gives the node what it shares with the other nodes of its cluster.

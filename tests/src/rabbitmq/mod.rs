@@ -1,19 +1,21 @@
 //! Private RabbitMQ nodes.
 //!
 //! Each node has its own directory, ports and cookie. It listens on the loopback address only, and uses neither epmd
-//! nor a system service. It ends with the [`Broker`], or with the test's process, even if that is killed.
+//! nor a system service. It ends with the [`Broker`], or with the test's process, even if that is killed. A
+//! [shared](Broker::shared) node ends with the run of the tests.
 
 mod config;
 mod control;
 mod install;
 mod node;
+mod operator;
 mod ports;
 mod shared;
 mod tls;
 
 use std::fs;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -22,7 +24,7 @@ use tempfile::TempDir;
 pub use config::Builder;
 pub use control::ControlError;
 pub use install::{NotInstalled, Version};
-pub use shared::Vhost;
+pub use operator::Vhost;
 pub use tls::{Certificates, Tls};
 
 use install::Install;
@@ -47,9 +49,11 @@ struct Inner {
     install: Install,
     ports: Ports,
     plugins: bool,
-    // Declared before the directory, so that the node has ended when its files are removed.
+    directory: PathBuf,
+    /// `None` while the node is stopped, and for a shared node.
     node: Mutex<Option<Node>>,
-    directory: TempDir,
+    /// Removes the directory. Declared after the node, so that the node has ended by then.
+    cleanup: Option<TempDir>,
 }
 
 /// Why a node did not start.
@@ -87,13 +91,13 @@ impl Broker {
         Builder::new(version)
     }
 
-    /// The node of this version that all tests of this process share. The first call starts it. Use your own
-    /// [`vhost`](Self::vhost), do not touch the node's policies and alarms, and do not stop it.
+    /// The node of this version that all tests of this run share, also from different processes. The first call starts
+    /// it. Use your own [`vhost`](Self::vhost), and do not touch the node's policies and alarms. It cannot be stopped.
     ///
     /// # Panics
     /// Like [`start`](Self::start).
-    pub async fn shared(version: Version) -> &'static Self {
-        shared::shared(version).await
+    pub async fn shared(version: Version) -> Self {
+        Self::builder(version).shared("default").await
     }
 
     /// Starts another node of the same version, which joins the cluster of this one.
@@ -157,7 +161,7 @@ impl Broker {
 
     /// The directory of the node's files.
     pub fn directory(&self) -> &Path {
-        self.0.directory.path()
+        &self.0.directory
     }
 
     /// The node's log, of all its starts.
@@ -242,20 +246,22 @@ impl Broker {
 }
 
 impl Inner {
-    /// Starts a node with these settings. Blocks until it is ready.
-    fn start(builder: &Builder) -> Result<Self, StartError> {
+    /// Starts a node with these settings, in a new directory. Blocks until it is ready.
+    fn start(builder: &Builder, directories: &tempfile::Builder) -> Result<Self, StartError> {
         let install = Install::find(builder.version)?;
         let mut attempts = 3;
         loop {
+            let directory = directories.tempdir()?;
             let inner = Self {
                 version: builder.version,
                 install: install.clone(),
                 ports: Ports::choose(builder.tls.is_some(), builder.cluster.as_ref())?,
                 plugins: !builder.plugins.is_empty(),
+                directory: directory.path().to_owned(),
                 node: Mutex::new(None),
-                directory: tempfile::Builder::new().prefix("amqp-broker-").tempdir()?,
+                cleanup: Some(directory),
             };
-            builder.write_files(&inner.ports, inner.directory.path())?;
+            builder.write_files(&inner.ports, &inner.directory)?;
             attempts -= 1;
             match inner.launch() {
                 Ok(()) => return Ok(inner),
@@ -271,12 +277,7 @@ impl Inner {
     fn launch(&self) -> Result<(), StartError> {
         let deadline = Instant::now() + START_TIMEOUT;
         let before = self.log().len();
-        let mut node = Node::spawn(
-            &self.install,
-            &self.ports,
-            self.directory.path(),
-            self.plugins,
-        )?;
+        let mut node = Node::spawn(&self.install, &self.ports, &self.directory, self.plugins)?;
         loop {
             // Asks the node itself. A connection to its port would appear in its statistics.
             if self
@@ -307,7 +308,7 @@ impl Inner {
     }
 
     fn log(&self) -> String {
-        let bytes = fs::read(self.directory.path().join(node::LOG)).unwrap_or_default();
+        let bytes = fs::read(self.directory.join(node::LOG)).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
     }
 

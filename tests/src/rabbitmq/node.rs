@@ -82,11 +82,7 @@ impl Node {
             .create(true)
             .append(true)
             .open(directory.join(LOG))?;
-        let mut shell = Command::new("/bin/sh");
-        // In its own process group, so that signals from the terminal of the tests do not reach it.
-        #[cfg(unix)]
-        std::os::unix::process::CommandExt::process_group(&mut shell, 0);
-        let mut supervisor = shell
+        let mut supervisor = in_its_own_group("/bin/sh")
             .args(["-c", SUPERVISOR, "broker-supervisor"])
             .args([directory, &directory.join(LOG)])
             .arg(install.erl())
@@ -116,6 +112,19 @@ impl Node {
 
     pub(super) fn pid(&self) -> u32 {
         self.pid
+    }
+
+    /// Lets the node run until the process `owner` ends, however long this process lives.
+    pub(super) fn leave_to(mut self, owner: u32) -> io::Result<()> {
+        let pipe = self.signals.take().expect("the node is kept");
+        // It writes nothing. It keeps the supervisor's pipe open, and ends with the owner.
+        in_its_own_group("tail")
+            .args(["--follow", "/dev/null", "--pid", &owner.to_string()])
+            .stdin(Stdio::null())
+            .stdout(pipe)
+            .stderr(Stdio::null())
+            .spawn()?;
+        Ok(())
     }
 
     /// How the process ended; `None` while it runs.
@@ -187,7 +196,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        if self.exited().is_none() {
+        if self.signals.is_some() && self.exited().is_none() {
             self.signal(Signal::Kill);
             if self.wait(SIGNAL_TIMEOUT).is_none() {
                 // Nothing more can be done here: the pipe is closed, and the supervisor tries again.
@@ -195,6 +204,14 @@ impl Drop for Node {
             }
         }
     }
+}
+
+/// A program that signals for the tests do not reach, be they from the terminal or from the runner.
+fn in_its_own_group(program: &str) -> Command {
+    let mut command = Command::new(program);
+    #[cfg(unix)]
+    std::os::unix::process::CommandExt::process_group(&mut command, 0);
+    command
 }
 
 /// The environment of a node's process and of the programs that talk to it.

@@ -1,126 +1,111 @@
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU32, Ordering};
+//! Nodes that the tests of one run share. cargo-nextest gives each test a process of its own, so the tests find a node by
+//! the name of its directory. The test that creates the directory starts the node, and the others wait for it.
 
-use super::{Broker, StartError, Version, blocking};
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::sync::{Arc, LazyLock, Mutex};
+use std::time::{Duration, Instant};
 
-/// A virtual host on a shared node, for one test.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Vhost {
-    /// Its name. It needs no percent-encoding.
-    pub name: String,
-    /// The URI of the user guest, `amqp://guest:guest@127.0.0.1:port/name`.
-    pub uri: String,
+use super::install::Install;
+use super::ports::Ports;
+use super::{Broker, Builder, Inner, START_TIMEOUT, StartError, blocking};
+
+/// The file that appears in the node's directory when the node is ready. It has the ports.
+const READY: &str = "ready";
+
+/// The tests that one command runs.
+struct Run {
+    id: String,
+    /// The process that lives as long as the run.
+    owner: u32,
 }
 
-pub(super) async fn shared(version: Version) -> &'static Broker {
-    // These nodes are never dropped; their supervisors end them with this process. A failed start is kept too, so that
-    // a broken installation costs only one timeout.
-    static NODES: [OnceLock<Result<Broker, StartError>>; 3] = [const { OnceLock::new() }; 3];
-    let slot = &NODES[match version {
-        Version::V3_10 => 0,
-        Version::V4_0 => 1,
-        Version::V4_3 => 2,
-    }];
-    let node = match slot.get() {
-        Some(node) => node,
-        None => {
-            blocking(move || slot.get_or_init(|| Broker::builder(version).start_blocking())).await
-        }
-    };
-    match node {
-        Ok(broker) => broker,
-        Err(error) => panic!("{error}"),
-    }
-}
+static RUN: LazyLock<Run> = LazyLock::new(|| match std::env::var("NEXTEST_RUN_ID") {
+    #[cfg(unix)]
+    Ok(id) => Run {
+        id,
+        owner: std::os::unix::process::parent_id(),
+    },
+    _ => Run {
+        id: rand::random::<u64>().to_string(),
+        owner: std::process::id(),
+    },
+});
 
-impl Broker {
-    /// Adds a virtual host on which guest may do everything. Its new name begins with `purpose`.
+impl Builder {
+    /// The node that all tests of this run share under this name, as [`Broker::shared`] describes. The first call starts
+    /// it, so all calls with one name must have the same settings.
     ///
     /// # Panics
-    /// The node refuses, or `purpose` has other characters than letters, digits and hyphens.
-    pub async fn vhost(&self, purpose: &str) -> Vhost {
-        static NEXT: AtomicU32 = AtomicU32::new(1);
-        assert!(
-            purpose
-                .bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-'),
-            "{purpose} would need encoding"
+    /// The node is not installed, or does not start within two minutes. The message says why.
+    pub async fn shared(self, name: &str) -> Broker {
+        let name = format!(
+            "amqp-broker-{name}-{}-{}-{}",
+            self.version, RUN.owner, RUN.id
         );
-        let name = format!("{purpose}-{}", NEXT.fetch_add(1, Ordering::Relaxed));
-        self.eval(&format!(
-            "ok = rabbit_vhost:add(<<\"{name}\">>, <<\"harness\">>), \
-             ok = rabbit_auth_backend_internal:set_permissions(<<\"guest\">>, <<\"{name}\">>, <<\".*\">>, <<\".*\">>, \
-             <<\".*\">>, <<\"harness\">>)"
-        ))
-        .await;
-        Vhost {
-            uri: self.uri_of(&name),
-            name,
+        match blocking(move || self.find_or_start(&name)).await {
+            Ok(inner) => Broker(Arc::new(inner)),
+            Err(error) => panic!("{error}"),
         }
     }
 
-    /// Writes all declarations to the disk. Without this call, a node that is [killed](Broker::kill) within seconds
-    /// after a declaration loses it, with the messages in the queue.
-    ///
-    /// # Panics
-    /// The node does not answer.
-    pub async fn sync(&self) {
-        // A node that keeps its metadata in Khepri writes declarations before it answers them.
-        self.eval("case whereis(mnesia_sup) of undefined -> ok; _ -> mnesia:sync_log() end")
-            .await;
-    }
-
-    /// Does what a check of the conformance suite asks of an operator.
-    ///
-    /// # Errors
-    /// `what` is unknown.
-    pub async fn operate(self, what: String, vhost: String) -> Result<(), String> {
-        match what.as_str() {
-            "raise-alarm" => self.raise_alarm().await,
-            "clear-alarm" => self.clear_alarm().await,
-            "close-connections" => {
-                self.close_connections(&vhost, "closed by the operator")
-                    .await
+    fn find_or_start(&self, name: &str) -> Result<Inner, StartError> {
+        let directory = std::env::temp_dir().join(name);
+        let deadline = Instant::now() + 2 * START_TIMEOUT;
+        loop {
+            if let Some(ports) = read_ports(&directory) {
+                return Ok(Inner {
+                    version: self.version,
+                    install: Install::find(self.version)?,
+                    ports,
+                    plugins: !self.plugins.is_empty(),
+                    directory,
+                    node: Mutex::new(None),
+                    cleanup: None,
+                });
             }
-            _ => return Err(format!("what is {what}?")),
+            match Inner::start(self, tempfile::Builder::new().prefix(name).rand_bytes(0)) {
+                Ok(started) => share(started)?,
+                // Another test is starting the node. If that fails, the directory goes, and this test tries.
+                Err(StartError::Io(error))
+                    if error.kind() == ErrorKind::AlreadyExists && Instant::now() < deadline =>
+                {
+                    std::thread::sleep(Duration::from_millis(50));
+                }
+                Err(error) => return Err(error),
+            }
         }
-        Ok(())
     }
+}
 
-    /// Raises the memory alarm, so that the node blocks connections that publish. When this returns, all of them have
-    /// been told.
-    ///
-    /// # Panics
-    /// The node does not answer.
-    pub async fn raise_alarm(&self) {
-        // The process that carries out the first call also answers the second one.
-        self.eval(
-            "rabbit_alarm:set_alarm({{resource_limit, memory, node()}, []}), rabbit_alarm:get_alarms()",
-        )
-        .await;
-    }
+/// Leaves the node and its directory to the run, and tells the other tests.
+fn share(mut started: Inner) -> io::Result<()> {
+    let node = started.node().take().expect("it was just started");
+    node.leave_to(RUN.owner)?;
+    let directory = started.cleanup.take().expect("it was just made").keep();
+    let Ports {
+        amqp,
+        distribution,
+        tls,
+        ..
+    } = started.ports;
+    let tls = tls.map(|port| port.to_string()).unwrap_or_default();
+    fs::write(
+        directory.join(READY),
+        format!("{amqp} {distribution} {tls}\n"),
+    )
+}
 
-    /// Clears the memory alarm.
-    ///
-    /// # Panics
-    /// The node does not answer.
-    pub async fn clear_alarm(&self) {
-        self.eval(
-            "rabbit_alarm:clear_alarm({resource_limit, memory, node()}), rabbit_alarm:get_alarms()",
-        )
-        .await;
-    }
-
-    /// Closes every connection of a vhost like an operator: connection.close with 320 and this text (ASCII without
-    /// quotes and backslashes).
-    ///
-    /// # Panics
-    /// The node does not answer.
-    pub async fn close_connections(&self, vhost: &str, reason: &str) {
-        self.eval(&format!(
-            "[rabbit_networking:close_connection(Pid, \"{reason}\") || \
-             [{{pid, Pid}}, {{vhost, <<\"{vhost}\">>}}] <- rabbit_networking:connection_info_all([pid, vhost])]"
-        ))
-        .await;
-    }
+fn read_ports(directory: &Path) -> Option<Ports> {
+    let text = fs::read_to_string(directory.join(READY)).ok()?;
+    // Without its end, the line is still being written.
+    let mut ports = text.strip_suffix('\n')?.split(' ').map(str::parse);
+    Some(Ports {
+        host: Ipv4Addr::LOCALHOST,
+        amqp: ports.next()?.ok()?,
+        distribution: ports.next()?.ok()?,
+        tls: ports.next()?.ok(),
+    })
 }

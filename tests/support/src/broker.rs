@@ -30,7 +30,7 @@ pub enum Broker {
 impl Broker {
     /// The node of this version that all tests share.
     pub async fn shared(version: Version) -> Self {
-        Self::Node(amqp_tests::Broker::shared(version).await.clone())
+        Self::Node(amqp_tests::Broker::shared(version).await)
     }
 
     /// Starts a broker in memory.

@@ -1,5 +1,5 @@
 //! Nodes that are killed, stopped, frozen or out of memory, and consumers that are not read. Every call ends with an
-//! error that says what happened, and acked messages exist. There is one node of each version, for one test at a time.
+//! error that says what happened, and acked messages exist.
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests")]
 
 /// Makes a test of each of these functions for each version of RabbitMQ. The functions take the node.

@@ -168,7 +168,7 @@ async fn node_that_cannot_start_says_why() {
 
 async fn shared_node(version: Version) {
     let (one, other) = tokio::join!(Broker::shared(version), Broker::shared(version));
-    assert_eq!(one.pid(), other.pid());
+    assert_eq!(one.address(), other.address());
 
     let vhost = one.vhost("harness").await;
     let mut client = RawClient::open(one.address(), &vhost.name).await;
@@ -242,23 +242,61 @@ fn node_ends_with_the_test_process() {
         .map_while(Result::ok)
         .find(|line| line.starts_with("node "))
         .expect("the node starts");
-    let [_, pid, directory] = line.split(' ').collect::<Vec<_>>()[..] else {
-        panic!("unexpected line {line}");
-    };
-    let (pid, directory) = (pid.parse().unwrap(), Path::new(directory));
+    let (pid, directory) = node_of(&line);
     assert!(exists(pid) && directory.exists());
 
     // After SIGKILL no destructor runs.
     child.kill().unwrap();
     child.wait().unwrap();
+    await_end(&line);
+}
+
+/// Reads the line `node PID DIRECTORY`.
+fn node_of(line: &str) -> (u32, &Path) {
+    let [_, pid, directory] = line.split(' ').collect::<Vec<_>>()[..] else {
+        panic!("unexpected line {line}");
+    };
+    (pid.parse().unwrap(), Path::new(directory))
+}
+
+fn await_end(line: &str) {
+    let (pid, directory) = node_of(line);
     let deadline = Instant::now() + DEADLINE;
     while exists(pid) || directory.exists() {
         assert!(
             Instant::now() < deadline,
-            "the node or its directory outlives the test's process"
+            "the node or its directory is left"
         );
         std::thread::sleep(Duration::from_millis(10));
     }
+}
+
+#[tokio::test]
+#[ignore = "started by shared_node_lasts_as_long_as_the_run"]
+async fn helper_that_shares() {
+    let broker = Broker::shared(Version::V4_3).await;
+    let pid = broker.eval("list_to_integer(os:getpid())").await;
+    println!("\nnode {pid} {}", broker.directory().display());
+}
+
+#[test]
+fn shared_node_lasts_as_long_as_the_run_v4_3() {
+    // The shell is the runner. Two tests start together, and the third one after they have ended.
+    let test = helper("helper_that_shares");
+    let output = Command::new("sh")
+        .args(["-c", r#""$@" & "$@"; wait; "$@"; exit"#, "runner"])
+        .arg(test.get_program())
+        .args(test.get_args())
+        .env("NEXTEST_RUN_ID", "harness")
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&output.stdout);
+    let nodes: Vec<_> = said
+        .lines()
+        .filter(|line| line.starts_with("node "))
+        .collect();
+    assert_eq!(nodes, [nodes[0]; 3], "{output:?}");
+    await_end(nodes[0]);
 }
 
 #[tokio::test]

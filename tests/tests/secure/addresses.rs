@@ -86,8 +86,8 @@ fn to(addresses: impl IntoIterator<Item = SocketAddr>) -> ConnectOptions {
     addresses.into_iter().fold(ConnectOptions::new(), add)
 }
 
-async fn broker() -> &'static Broker {
-    &node(Version::V4_0).await.broker
+async fn broker() -> Broker {
+    node(Version::V4_0).await.broker
 }
 
 /// The next address is that of the broker, and the connection succeeds.

@@ -13,7 +13,7 @@ use amqp_tests::pki::{Authority, Validity};
 
 #[tokio::test]
 async fn a_mistake_in_tls_ends_the_first_connect() {
-    let node: &Node = node(Version::V4_0).await;
+    let node: Node = node(Version::V4_0).await;
     let listener: Listener = Listener::new(node.authority.server(&["127.0.0.1"], Validity::Now));
     let listener: Listener = listener.client_certificates(ClientCertificates::Required);
     let secure: SocketAddr = node.listen(listener).await;

@@ -24,7 +24,7 @@ fn options(broker: &Broker) -> ConnectOptions {
     ConnectOptions::try_from(broker.uri().as_str()).unwrap()
 }
 
-async fn every_mechanism_that_needs_no_certificate(node: &'static Node) {
+async fn every_mechanism_that_needs_no_certificate(node: &Node) {
     node.add_user("someone", "sesame").await;
     let mut mechanisms = vec![(Sasl::Plain, "someone"), (Sasl::AmqPlain, "someone")];
     if node.broker.version() != Version::V3_10 {
@@ -43,7 +43,7 @@ async fn every_mechanism_that_needs_no_certificate(node: &'static Node) {
     }
 }
 
-async fn external_without_a_certificate(node: &'static Node) {
+async fn external_without_a_certificate(node: &Node) {
     let options = options(&node.broker).mechanism(Sasl::External);
     let error = connect(options).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Handshake, "{error}");
@@ -89,7 +89,7 @@ impl Login for CrDemoLogin {
     }
 }
 
-async fn a_challenge_and_its_answer(node: &'static Node) {
+async fn a_challenge_and_its_answer(node: &Node) {
     node.add_user("challenged", "sesame").await;
     let options = options(&node.broker).mechanism(CrDemo);
     let right = options.clone().credentials("challenged", "sesame");
@@ -112,7 +112,7 @@ async fn a_challenge_and_its_answer(node: &'static Node) {
 }
 
 /// The secret of a user with a password cannot be replaced. RabbitMQ accepts the call, and nothing changes.
-async fn a_new_secret_for_a_user_with_a_password(node: &'static Node) {
+async fn a_new_secret_for_a_user_with_a_password(node: &Node) {
     let connection = works(options(&node.broker)).await;
     for secret in ["another", ""] {
         let update = connection.update_secret(secret, "because");

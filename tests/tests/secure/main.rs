@@ -10,12 +10,12 @@ macro_rules! on_each_broker {
 
             #[tokio::test]
             async fn v3_10() {
-                super::$name(crate::node::node(Version::V3_10).await).await;
+                super::$name(&crate::node::node(Version::V3_10).await).await;
             }
 
             #[tokio::test]
             async fn v4_0() {
-                super::$name(crate::node::node(Version::V4_0).await).await;
+                super::$name(&crate::node::node(Version::V4_0).await).await;
             }
         }
     )+ };

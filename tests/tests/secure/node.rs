@@ -7,7 +7,6 @@ use std::time::Duration;
 use amqp_client::Error;
 use amqp_client::{ConnectOptions, Connection, Message, Outcome, QueueDeclare};
 use amqp_tests::{Broker, Version};
-use tokio::sync::{Mutex, OnceCell};
 use tokio::time::timeout;
 
 use amqp_tests::pki::{Authority, Certified, Validity};
@@ -16,7 +15,6 @@ use amqp_tests::pki::{Authority, Certified, Validity};
 pub(crate) struct Node {
     pub(crate) broker: Broker,
     pub(crate) authority: Authority,
-    one_at_a_time: Mutex<()>,
 }
 
 /// The settings of a TLS listener.
@@ -33,18 +31,8 @@ pub(crate) enum ClientCertificates {
     Required,
 }
 
-/// The node of this version that all tests of this program share. It ends with the process.
-pub(crate) async fn node(version: Version) -> &'static Node {
-    static NODES: [OnceCell<Node>; 2] = [const { OnceCell::const_new() }; 2];
-    let slot = match version {
-        Version::V3_10 => &NODES[0],
-        Version::V4_0 => &NODES[1],
-        Version::V4_3 => unreachable!("not tested here"),
-    };
-    slot.get_or_init(|| start(version)).await
-}
-
-async fn start(version: Version) -> Node {
+/// The node of this version that all tests of this program share, with an authority for this test.
+pub(crate) async fn node(version: Version) -> Node {
     let mut mechanisms = vec!["PLAIN", "AMQPLAIN", "EXTERNAL", "RABBIT-CR-DEMO"];
     if version == Version::V4_0 {
         mechanisms.push("ANONYMOUS");
@@ -59,27 +47,17 @@ async fn start(version: Version) -> Node {
         .config("ssl_cert_login_from = common_name")
         // The node refuses EXTERNAL unless its own options require certificates.
         .config("ssl_options.verify = verify_peer\nssl_options.fail_if_no_peer_cert = true")
-        .start()
+        .shared("login")
         .await;
     // Listeners start with the options of the application, and need the `ssl` application.
     broker.eval("application:ensure_all_started(ssl)").await;
-    let authority = Authority::new("The tests", broker.directory());
-    let one_at_a_time = Mutex::new(());
-    Node {
-        broker,
-        authority,
-        one_at_a_time,
-    }
+    // The directory goes with the node's.
+    let directory = tempfile::tempdir_in(broker.directory()).unwrap().keep();
+    let authority = Authority::new("The tests", &directory);
+    Node { broker, authority }
 }
 
 impl Node {
-    /// Evaluates an Erlang expression. If two of the programs that do this start at the same time, they may choose the
-    /// same name, and the node accepts only one.
-    pub(crate) async fn eval(&self, expression: &str) -> String {
-        let _turn = self.one_at_a_time.lock().await;
-        self.broker.eval(expression).await
-    }
-
     /// A listener with a certificate for localhost and 127.0.0.1, of TLS 1.2 and 1.3.
     pub(crate) async fn usual_listener(&self) -> SocketAddr {
         let names = ["localhost", "127.0.0.1"];
@@ -108,16 +86,17 @@ impl Node {
             path(&certified.certificate),
             path(&certified.key),
         );
-        self.eval(&format!(
-            "ok = rabbit_networking:start_ssl_listener({{\"127.0.0.1\", {port}}}, {options}, 1)"
-        ))
-        .await;
+        self.broker
+            .eval(&format!(
+                "ok = rabbit_networking:start_ssl_listener({{\"127.0.0.1\", {port}}}, {options}, 1)"
+            ))
+            .await;
         (Ipv4Addr::LOCALHOST, port).into()
     }
 
     /// Adds a user with these rights on the virtual host `/`.
     pub(crate) async fn add_user(&self, name: &str, password: &str) {
-        self.eval(&format!(
+        self.broker.eval(&format!(
                 "ok = rabbit_auth_backend_internal:add_user(<<\"{name}\">>, <<\"{password}\">>, <<\"tests\">>), \
                  ok = rabbit_auth_backend_internal:set_permissions(<<\"{name}\">>, <<\"/\">>, <<\".*\">>, <<\".*\">>, \
                  <<\".*\">>, <<\"tests\">>)"
@@ -127,12 +106,13 @@ impl Node {
 
     /// The user of a connection, by the name of the connection.
     pub(crate) async fn user_of(&self, connection_name: &str) -> String {
-        self.eval(&format!(
-            "[U || [{{user, U}}, {{client_properties, P}}] <- \
+        self.broker
+            .eval(&format!(
+                "[U || [{{user, U}}, {{client_properties, P}}] <- \
                  rabbit_networking:connection_info_all([user, client_properties]), is_list(P), \
                  {{<<\"connection_name\">>, longstr, <<\"{connection_name}\">>}} <- P]"
-        ))
-        .await
+            ))
+            .await
     }
 }
 

@@ -39,7 +39,7 @@ fn texts(error: &dyn std::error::Error) -> String {
     }
 }
 
-async fn logins(node: &'static Node) {
+async fn logins(node: &Node) {
     node.add_user("secretive", SECRET).await;
     let options = ConnectOptions::try_from(node.broker.uri()).unwrap();
     for mechanism in [Sasl::Plain, Sasl::AmqPlain] {
@@ -62,7 +62,7 @@ async fn logins(node: &'static Node) {
     }
 }
 
-async fn uris(node: &'static Node) {
+async fn uris(node: &Node) {
     let address = node.broker.address();
     for uri in [
         format!("amqp://secretive:{SECRET}@{address}/%2f"),
@@ -83,7 +83,7 @@ async fn uris(node: &'static Node) {
     }
 }
 
-async fn keys(node: &'static Node) -> Vec<String> {
+async fn keys(node: &Node) -> Vec<String> {
     let client = node.authority.client("guest");
     let key = std::fs::read_to_string(&client.key).unwrap();
     let certificate = std::fs::read(&client.certificate).unwrap();
@@ -110,7 +110,7 @@ async fn keys(node: &'static Node) -> Vec<String> {
     lines.into_iter().map(str::to_owned).collect()
 }
 
-async fn unverified(node: &'static Node) {
+async fn unverified(node: &Node) {
     let address = node.usual_listener().await;
     let options = ConnectOptions::new().address(address.ip().to_string(), address.port());
     let options = options.tls(Tls::new().verify(Verify::None));
@@ -123,12 +123,12 @@ async fn in_no_log_no_error_and_no_debug_output() {
     let log = Log::of_all_threads(Level::TRACE);
     let mut key_lines = Vec::new();
     for version in [Version::V3_10, Version::V4_0] {
-        let node = node(version).await;
+        let node = &node(version).await;
         logins(node).await;
         uris(node).await;
         key_lines.extend(keys(node).await);
     }
-    unverified(node(Version::V4_0).await).await;
+    unverified(&node(Version::V4_0).await).await;
     let text = log.text();
     assert!(
         text.contains("certificate is not verified"),

@@ -52,7 +52,7 @@ async fn refused(options: ConnectOptions, reason: TlsReason, says: &[&str]) -> E
     error
 }
 
-async fn a_private_authority_and_the_right_name(node: &'static Node) {
+async fn a_private_authority_and_the_right_name(node: &Node) {
     let address = node.usual_listener().await;
     let (options, tls) = trusting(node, address);
     // The certificate is valid for the address and for the name.
@@ -66,7 +66,7 @@ async fn a_private_authority_and_the_right_name(node: &'static Node) {
     works(options.tls(in_memory)).await.close().await.unwrap();
 }
 
-async fn both_versions_of_tls(node: &'static Node) {
+async fn both_versions_of_tls(node: &Node) {
     let certified = node.authority.server(&["127.0.0.1"], Validity::Now);
     for version in ["['tlsv1.2']", "['tlsv1.3']"] {
         let address = node
@@ -77,7 +77,7 @@ async fn both_versions_of_tls(node: &'static Node) {
     }
 }
 
-async fn by_uri(node: &'static Node) {
+async fn by_uri(node: &Node) {
     let certified = node.authority.server(&["rabbit.example"], Validity::Now);
     let listener = Listener::new(certified).client_certificates(Required);
     let address = node.listen(listener).await;
@@ -128,7 +128,7 @@ async fn by_uri(node: &'static Node) {
         .unwrap();
 }
 
-async fn expired(node: &'static Node) {
+async fn expired(node: &Node) {
     let certified = node.authority.server(&["127.0.0.1"], Validity::Past);
     let (options, tls) = trusting(node, node.listen(Listener::new(certified)).await);
     refused(
@@ -139,7 +139,7 @@ async fn expired(node: &'static Node) {
     .await;
 }
 
-async fn not_yet_valid(node: &'static Node) {
+async fn not_yet_valid(node: &Node) {
     let certified = node.authority.server(&["127.0.0.1"], Validity::Future);
     let (options, tls) = trusting(node, node.listen(Listener::new(certified)).await);
     refused(
@@ -150,14 +150,14 @@ async fn not_yet_valid(node: &'static Node) {
     .await;
 }
 
-async fn wrong_name(node: &'static Node) {
+async fn wrong_name(node: &Node) {
     let certified = node.authority.server(&["rabbit.example"], Validity::Now);
     let (options, tls) = trusting(node, node.listen(Listener::new(certified)).await);
     let says = ["for another name", "127.0.0.1", "rabbit.example"];
     refused(options.tls(tls), TlsReason::WrongName, &says).await;
 }
 
-async fn another_name_than_the_hosts(node: &'static Node) {
+async fn another_name_than_the_hosts(node: &Node) {
     let certified = node.authority.server(&["rabbit.example"], Validity::Now);
     let (options, tls) = trusting(node, node.listen(Listener::new(certified)).await);
     let named = options
@@ -174,7 +174,7 @@ async fn another_name_than_the_hosts(node: &'static Node) {
     .await;
 }
 
-async fn unknown_authority(node: &'static Node) {
+async fn unknown_authority(node: &Node) {
     let address = node.usual_listener().await;
     let directory = TempDir::new().unwrap();
     let (options, _) = trusting(node, address);
@@ -196,7 +196,7 @@ async fn unknown_authority(node: &'static Node) {
     }
 }
 
-async fn nothing_verified(node: &'static Node) {
+async fn nothing_verified(node: &Node) {
     let certified = node.authority.server(&["rabbit.example"], Validity::Past);
     let address = node.listen(Listener::new(certified)).await;
     let options = ConnectOptions::new().address(address.ip().to_string(), address.port());
@@ -207,7 +207,7 @@ async fn nothing_verified(node: &'static Node) {
         .unwrap();
 }
 
-async fn client_certificate(node: &'static Node) {
+async fn client_certificate(node: &Node) {
     let name = format!("client-{:?}", node.broker.version()).to_lowercase();
     node.add_user(&name, "not used").await;
     let certified = node.authority.server(&["127.0.0.1"], Validity::Now);
@@ -231,7 +231,7 @@ async fn client_certificate(node: &'static Node) {
     }
 }
 
-async fn client_certificate_missing(node: &'static Node) {
+async fn client_certificate_missing(node: &Node) {
     let certified = node.authority.server(&["127.0.0.1"], Validity::Now);
     let listener = Listener::new(certified)
         .client_certificates(Required)
@@ -245,7 +245,7 @@ async fn client_certificate_missing(node: &'static Node) {
     }
 }
 
-async fn client_certificate_missing_in_tls_1_2(node: &'static Node) {
+async fn client_certificate_missing_in_tls_1_2(node: &Node) {
     let certified = node.authority.server(&["127.0.0.1"], Validity::Now);
     let listener = Listener::new(certified)
         .client_certificates(Required)
@@ -258,7 +258,7 @@ async fn client_certificate_missing_in_tls_1_2(node: &'static Node) {
     }
 }
 
-async fn client_certificate_of_an_unknown_authority(node: &'static Node) {
+async fn client_certificate_of_an_unknown_authority(node: &Node) {
     let directory = TempDir::new().unwrap();
     let client = Authority::new("Strangers", directory.path()).client("guest");
     let certified = node.authority.server(&["127.0.0.1"], Validity::Now);
@@ -272,7 +272,7 @@ async fn client_certificate_of_an_unknown_authority(node: &'static Node) {
     }
 }
 
-async fn plaintext_to_a_tls_port(node: &'static Node) {
+async fn plaintext_to_a_tls_port(node: &Node) {
     let address = node.usual_listener().await;
     let options = ConnectOptions::new().address(address.ip().to_string(), address.port());
     let error = connect(options).await.unwrap_err();
@@ -286,13 +286,13 @@ async fn plaintext_to_a_tls_port(node: &'static Node) {
     assert!(format!("{error:#}").contains("expects TLS"), "{error}");
 }
 
-async fn tls_to_a_plaintext_port(node: &'static Node) {
+async fn tls_to_a_plaintext_port(node: &Node) {
     let (options, tls) = trusting(node, node.broker.address());
     let says = ["speaks AMQP without TLS"];
     refused(options.tls(tls), TlsReason::Plaintext, &says).await;
 }
 
-async fn versions_that_do_not_meet(node: &'static Node) {
+async fn versions_that_do_not_meet(node: &Node) {
     let certified = node.authority.server(&["127.0.0.1"], Validity::Now);
     let listener = Listener::new(certified).versions("['tlsv1.2']");
     let (options, tls) = trusting(node, node.listen(listener).await);
@@ -305,7 +305,7 @@ async fn versions_that_do_not_meet(node: &'static Node) {
     .await;
 }
 
-async fn over_a_stream_of_ones_own(node: &'static Node) {
+async fn over_a_stream_of_ones_own(node: &Node) {
     let address = node.usual_listener().await;
     // The name to verify is the first address of the options.
     for (host, ok) in [("localhost", true), ("rabbit.example", false)] {

@@ -29,7 +29,7 @@ fn forward(mut from: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, to: S
     });
 }
 
-async fn a_unix_socket(node: &'static Node) {
+async fn a_unix_socket(node: &Node) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("rabbitmq.sock");
     let listener = UnixListener::bind(&path).unwrap();
@@ -46,7 +46,7 @@ async fn a_unix_socket(node: &'static Node) {
     connection.close().await.unwrap();
 }
 
-async fn ipv6(node: &'static Node) {
+async fn ipv6(node: &Node) {
     let listener = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let address = node.broker.address();
@@ -69,7 +69,7 @@ fn trusting(node: &Node, proxy: &Proxy) -> ConnectOptions {
 }
 
 /// If the line accepts no more bytes, TLS records are partly sent. The rest must be sent as soon as possible.
-async fn tls_on_a_slow_line(node: &'static Node) {
+async fn tls_on_a_slow_line(node: &Node) {
     let proxy = Proxy::start(node.usual_listener().await).await;
     let slow = || {
         Faults::default()
@@ -83,7 +83,7 @@ async fn tls_on_a_slow_line(node: &'static Node) {
     works(trusting(node, &proxy)).await.close().await.unwrap();
 }
 
-async fn tls_that_ends_without_a_farewell(node: &'static Node) {
+async fn tls_that_ends_without_a_farewell(node: &Node) {
     let proxy = Proxy::start(node.usual_listener().await).await;
     let connection = works(trusting(node, &proxy)).await;
     proxy.link(0).await.cut(Ending::Close);

@@ -41,9 +41,10 @@ pub(crate) async fn run_with(
     runner::run(checks, target, profile, options, |_| {}).await
 }
 
-async fn shared() -> (&'static Broker, Target) {
+async fn shared() -> (Broker, Target) {
     let broker = Broker::shared(Version::V4_0).await;
-    (broker, target(broker).await)
+    let target = target(&broker).await;
+    (broker, target)
 }
 
 pub(crate) fn verdicts(results: &[CheckResult]) -> Vec<(&str, Verdict, Option<&str>)> {
@@ -152,7 +153,7 @@ async fn what_is_declared_is_deleted() {
         .rsplit(' ')
         .next()
         .expect("the virtual host comes last");
-    assert_nothing_is_left(broker, vhost).await;
+    assert_nothing_is_left(&broker, vhost).await;
 }
 
 #[tokio::test]

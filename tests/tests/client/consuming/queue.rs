@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use amqp_client::client::{Client, ClientEvent, Delivery, Subscription, Worker};
@@ -71,7 +70,7 @@ impl Queue {
                 ..
             } => Queue::at(broker.address(), kind, arguments).await,
             Stage { version, .. } => {
-                Queue::on(Broker::shared(version).await.clone(), kind, arguments).await
+                Queue::on(Broker::shared(version).await, kind, arguments).await
             }
         }
     }
@@ -93,8 +92,7 @@ impl Queue {
         kind: QueueType,
         arguments: impl FnOnce(QueueDeclare) -> QueueDeclare,
     ) -> Self {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let name = format!("numbers-{}", NEXT.fetch_add(1, Ordering::Relaxed));
+        let name = format!("numbers-{}", rand::random::<u64>());
         let declare = arguments(QueueDeclare::new(&name).durable().queue_type(kind));
         // A node that many tests share can be slow to greet.
         let options = ConnectOptions::try_from(format!("amqp://{address}")).unwrap();

@@ -204,7 +204,7 @@ async fn an_exclusive_consumer_changes_its_prefetch_only_if_its_queue_stays() {
 
 /// A queue on a live node, and a client behind a proxy.
 struct Live {
-    node: &'static Broker,
+    node: Broker,
     kind: QueueType,
     name: String,
     declare: QueueDeclare,

@@ -49,7 +49,7 @@ async fn a_trailing_slash_is_named(version: Version) {
 /// RabbitMQ refuses an exchange or queue that is not equivalent, and adds a binding whose field types differ.
 #[tokio::test]
 async fn definitions_declare_what_v4_3_imports() {
-    let node: &Broker = Broker::shared(Version::V4_3).await;
+    let node = Broker::shared(Version::V4_3).await;
     let contents = async |vhost: &str| -> String {
         node.eval(&format!(
             "V = <<\"{vhost}\">>, {{length(rabbit_exchange:list(V)), length(rabbit_amqqueue:list(V)), \
