@@ -17,6 +17,8 @@
 //! # }
 //! ```
 
+mod replies;
+
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::{Deref, DerefMut};
 
@@ -30,6 +32,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use crate::wire::{Content, DEADLINE, Event, Wire};
+
+pub use replies::number_in;
 
 /// A scripted server: a [`Wire`] with a server's part of common dialogues.
 ///
@@ -75,6 +79,19 @@ impl Default for Greeting {
                 frame_max: 131_072,
                 heartbeat: 0,
             },
+        }
+    }
+}
+
+impl Greeting {
+    /// The connection.start of this server.
+    pub fn start(&self) -> connection::Start<'static> {
+        connection::Start {
+            version_minor: 9,
+            server_properties: self.server_properties.clone(),
+            mechanisms: LongStr::from(self.mechanisms),
+            locales: LongStr::from("en_US"),
+            ..Default::default()
         }
     }
 }
@@ -184,14 +201,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             ProtocolHeader::AMQP_0_9_1,
             "the client's protocol header"
         );
-        let start = connection::Start {
-            version_minor: 9,
-            server_properties: greeting.server_properties.clone(),
-            mechanisms: LongStr::from(greeting.mechanisms),
-            locales: LongStr::from("en_US"),
-            ..Default::default()
-        };
-        self.send(0, start).await;
+        self.send(0, greeting.start()).await;
         self.expect(0).await
     }
 

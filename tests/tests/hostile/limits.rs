@@ -63,14 +63,12 @@ fn start_padded(bytes: usize) -> Vec<u8> {
 }
 
 fn start_with(server_properties: Table<'static>) -> Vec<u8> {
-    let start = connection::Start {
-        version_minor: 9,
+    let greeting = Greeting {
         server_properties,
-        mechanisms: LongStr::from("PLAIN CHATTY"),
-        locales: LongStr::from("en_US"),
+        mechanisms: "PLAIN CHATTY",
         ..Default::default()
     };
-    method(0, start)
+    method(0, greeting.start())
 }
 
 /// Opens a connection to a server that sends this connection.start. Returns the result.

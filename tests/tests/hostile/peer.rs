@@ -1,10 +1,8 @@
-//! The server of a case. It performs the actions, and records what it receives.
+//! Runs the actions of a case on a [`Peer`], and records what it receives.
 
 use std::time::Duration;
 
-use amqp_client::codec::{
-    Method, MethodId, OwnedFrame, ReplyCode, ShortStr, channel, connection, frame,
-};
+use amqp_client::codec::{Method, MethodId, OwnedFrame, ReplyCode, ShortStr, frame};
 use amqp_tests::peer::Peer;
 use amqp_tests::wire::Event;
 use bytes::Bytes;
@@ -143,16 +141,14 @@ impl Server {
             return;
         };
         self.keep(&frame, method.id());
-        match method {
-            Method::ConnectionClose(close) => {
-                self.keep_close(close.reply_code, close.reply_text);
-                self.answer_close(0, connection::CloseOk {}).await;
-            }
-            Method::ChannelClose(close) => {
-                self.keep_close(close.reply_code, close.reply_text);
-                self.answer_close(frame.channel, channel::CloseOk {}).await;
-            }
-            _ => {}
+        let (code, text) = match method.clone() {
+            Method::ConnectionClose(close) => (close.reply_code, close.reply_text),
+            Method::ChannelClose(close) => (close.reply_code, close.reply_text),
+            _ => return,
+        };
+        self.closes.push(Close { code, text });
+        if self.answers_close {
+            self.peer().answer(frame.channel, &method).await;
         }
     }
 
@@ -166,16 +162,6 @@ impl Server {
                 method,
                 times: 1,
             }),
-        }
-    }
-
-    fn keep_close(&mut self, code: ReplyCode, text: ShortStr<'static>) {
-        self.closes.push(Close { code, text });
-    }
-
-    async fn answer_close(&mut self, channel: u16, ok: impl amqp_client::codec::MethodFields) {
-        if self.answers_close {
-            self.peer().send(channel, ok).await;
         }
     }
 }

@@ -1,14 +1,12 @@
-//! A peer that answers every method like a broker, with replies that depend on the request, and keeps a record.
+//! A peer that [answers](amqp_tests::Peer::answer) every method in a task of its own, confirms and delivers messages, and
+//! keeps a record.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use amqp_client::codec::basic::Properties;
-use amqp_client::codec::{
-    Method, MethodId, ShortStr, basic, channel, confirm, connection, exchange, queue, tx,
-};
-use amqp_tests::peer::Publish;
+use amqp_client::codec::{Method, MethodId, ReplyCode, basic, frame};
+use amqp_tests::peer::{Publish, number_in};
 use amqp_tests::wire::Event;
 use tokio::task::JoinHandle;
 
@@ -16,8 +14,7 @@ use super::support::MemoryPeer;
 
 /// A broker in its own task, until its connection ends.
 pub(crate) struct AutoBroker {
-    record: Arc<Mutex<Record>>,
-    task: JoinHandle<MemoryPeer>,
+    task: JoinHandle<(Record, MemoryPeer)>,
 }
 
 /// What a broker has received.
@@ -73,44 +70,31 @@ impl Default for Rules {
     }
 }
 
-/// Numbers that the broker derives from a name: its length, and its digits.
-pub(crate) fn number_in(name: &ShortStr<'_>) -> u32 {
-    let digits: String = name
-        .to_string_lossy()
-        .chars()
-        .filter(char::is_ascii_digit)
-        .collect();
-    digits.parse().unwrap_or(0)
-}
-
 impl AutoBroker {
     /// Starts after the handshake of the connection.
     pub(crate) fn start(peer: MemoryPeer, rules: Rules) -> Self {
-        let record = Arc::new(Mutex::new(Record::default()));
         let serving = Serving {
             peer,
             rules,
-            record: record.clone(),
+            record: Record::default(),
             confirms: HashMap::new(),
             deliveries: HashMap::new(),
         };
         AutoBroker {
-            record,
             task: tokio::spawn(serving.run()),
         }
     }
 
     /// Waits for the end of the connection. Returns everything that was received.
     pub(crate) async fn ended(self) -> Record {
-        self.task.await.unwrap();
-        Arc::into_inner(self.record).unwrap().into_inner().unwrap()
+        self.task.await.unwrap().0
     }
 }
 
 struct Serving {
     peer: MemoryPeer,
     rules: Rules,
-    record: Arc<Mutex<Record>>,
+    record: Record,
     /// The number of the last publish on each channel in confirm mode.
     confirms: HashMap<u16, u64>,
     /// The last delivery tag of each channel.
@@ -118,14 +102,13 @@ struct Serving {
 }
 
 impl Serving {
-    async fn run(mut self) -> MemoryPeer {
+    /// Also returns the peer, so that the stream stays open until the test asks for the record.
+    async fn run(mut self) -> (Record, MemoryPeer) {
         self.peer.set_deadline(Duration::from_secs(1_000_000));
         loop {
             let (channel, method) = match self.peer.next().await {
-                Event::Eof | Event::Reset(_) => return self.peer,
-                Event::Frame(frame) if frame.kind == amqp_client::codec::frame::HEARTBEAT => {
-                    continue;
-                }
+                Event::Eof | Event::Reset(_) => return (self.record, self.peer),
+                Event::Frame(frame) if frame.kind == frame::HEARTBEAT => continue,
                 Event::Frame(frame) => match frame.method() {
                     Some(method) => (frame.channel, method),
                     None => panic!("half a frame: {frame:?}\n{}", self.peer.transcript()),
@@ -138,92 +121,60 @@ impl Serving {
                 }
                 _ => None,
             };
-            {
-                let mut record = self.record.lock().unwrap();
-                record.methods.push((channel, method.clone()));
-                record.publishes.extend(content.clone());
-            }
+            self.record.methods.push((channel, method.clone()));
+            self.record.publishes.extend(content.clone());
             if self.rules.mute.contains(&method.id()) {
                 continue;
             }
             if !self.rules.delay.is_zero() {
                 tokio::time::sleep(self.rules.delay).await;
             }
-            self.answer(channel, method, content).await;
+            match content {
+                Some(publish) => self.confirm(&publish).await,
+                None => self.answer(channel, method).await,
+            }
         }
     }
 
-    async fn answer(&mut self, on: u16, method: Method<'static>, content: Option<Publish>) {
-        let peer = &mut self.peer;
+    async fn answer(&mut self, on: u16, method: Method<'static>) {
         match method {
-            Method::ConnectionClose(_) => peer.send(0, connection::CloseOk {}).await,
-            Method::ConnectionUpdateSecret(_) => peer.send(0, connection::UpdateSecretOk {}).await,
-            Method::ChannelOpen(_) => peer.send(on, channel::OpenOk::default()).await,
-            Method::ChannelClose(_) => {
-                self.confirms.remove(&on);
-                self.deliveries.remove(&on);
-                peer.send(on, channel::CloseOk {}).await;
-            }
-            Method::ExchangeDeclare(_) => peer.send(on, exchange::DeclareOk {}).await,
-            Method::ExchangeDelete(_) => peer.send(on, exchange::DeleteOk {}).await,
-            Method::ExchangeBind(_) => peer.send(on, exchange::BindOk {}).await,
-            Method::ExchangeUnbind(_) => peer.send(on, exchange::UnbindOk {}).await,
-            Method::QueueDeclare(declare) => {
-                let message_count = number_in(&declare.queue);
-                let ok = queue::DeclareOk {
-                    queue: declare.queue,
-                    message_count,
-                    consumer_count: message_count + 1,
-                };
-                peer.send(on, ok).await;
-            }
-            Method::QueueBind(_) => peer.send(on, queue::BindOk {}).await,
-            Method::QueueUnbind(_) => peer.send(on, queue::UnbindOk {}).await,
-            Method::QueuePurge(purge) => {
-                let message_count = number_in(&purge.queue);
-                peer.send(on, queue::PurgeOk { message_count }).await;
-            }
-            Method::QueueDelete(delete) => {
-                let message_count = number_in(&delete.queue);
-                peer.send(on, queue::DeleteOk { message_count }).await;
-            }
-            Method::BasicQos(_) => peer.send(on, basic::QosOk {}).await,
-            Method::BasicConsume(consume) => self.consume(on, consume).await,
-            Method::BasicCancel(cancel) => {
-                let consumer_tag = cancel.consumer_tag;
-                peer.send(on, basic::CancelOk { consumer_tag }).await;
-            }
-            Method::BasicGet(get) => self.get(on, get).await,
-            Method::BasicRecover(_) => peer.send(on, basic::RecoverOk {}).await,
-            Method::ConfirmSelect(_) => {
-                self.confirms.insert(on, 0);
-                peer.send(on, confirm::SelectOk {}).await;
-            }
-            Method::TxSelect(_) => peer.send(on, tx::SelectOk {}).await,
-            Method::TxCommit(_) => peer.send(on, tx::CommitOk {}).await,
-            Method::TxRollback(_) => peer.send(on, tx::RollbackOk {}).await,
-            Method::BasicPublish(_) => {
-                if let (Some(tag), Some(publish)) = (self.confirms.get_mut(&on), content) {
-                    *tag += 1;
-                    let tag = *tag;
-                    match (self.rules.verdict)(tag) {
-                        Verdict::Silent => {}
-                        Verdict::Ack => peer.send_ack(on, tag, false).await,
-                        Verdict::Nack => peer.send_nack(on, tag, false).await,
-                        Verdict::Return => {
-                            let code = amqp_client::codec::ReplyCode::NO_ROUTE;
-                            peer.send_return(&publish, code, "NO_ROUTE").await;
-                            peer.send_ack(on, tag, false).await;
-                        }
-                    }
-                }
+            Method::BasicConsume(consume) => return self.consume(on, consume).await,
+            Method::BasicGet(get) if !get.queue.as_bytes().starts_with(b"empty") => {
+                return self.get(on, get).await;
             }
             Method::ChannelCloseOk(_)
             | Method::ConnectionCloseOk(_)
             | Method::BasicAck(_)
             | Method::BasicNack(_)
-            | Method::BasicReject(_) => {}
-            method => panic!("no rule for {method:?}"),
+            | Method::BasicReject(_) => return,
+            Method::ChannelClose(_) => {
+                self.confirms.remove(&on);
+                self.deliveries.remove(&on);
+            }
+            Method::ConfirmSelect(_) => {
+                self.confirms.insert(on, 0);
+            }
+            _ => {}
+        }
+        let has_reply = self.peer.answer(on, &method).await;
+        assert!(has_reply, "no reply to {method:?}");
+    }
+
+    async fn confirm(&mut self, publish: &Publish) {
+        let (peer, on) = (&mut self.peer, publish.channel);
+        let Some(tag) = self.confirms.get_mut(&on) else {
+            return;
+        };
+        *tag += 1;
+        match (self.rules.verdict)(*tag) {
+            Verdict::Silent => {}
+            Verdict::Ack => peer.send_ack(on, *tag, false).await,
+            Verdict::Nack => peer.send_nack(on, *tag, false).await,
+            Verdict::Return => {
+                peer.send_return(publish, ReplyCode::NO_ROUTE, "NO_ROUTE")
+                    .await;
+                peer.send_ack(on, *tag, false).await;
+            }
         }
     }
 
@@ -252,9 +203,6 @@ impl Serving {
     }
 
     async fn get(&mut self, on: u16, get: basic::Get<'static>) {
-        if get.queue.to_string_lossy().starts_with("empty") {
-            return self.peer.send(on, basic::GetEmpty::default()).await;
-        }
         let ok = basic::GetOk {
             delivery_tag: self.next_delivery(on),
             message_count: number_in(&get.queue),

@@ -30,11 +30,9 @@ pub(crate) fn cases() -> Vec<Case> {
 
 fn start_of(mechanisms: &'static [u8]) -> connection::Start<'static> {
     connection::Start {
-        version_minor: 9,
         server_properties: table! { "product" => "Hostile" },
         mechanisms: LongStr::from(mechanisms),
-        locales: LongStr::from("en_US"),
-        ..Default::default()
+        ..Greeting::default().start()
     }
 }
 

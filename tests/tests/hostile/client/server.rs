@@ -1,4 +1,4 @@
-//! A server that says yes to everything, except where its row says otherwise.
+//! A peer that [answers](Peer::answer) every request of a `Client`, except where its row says otherwise.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use amqp_client::codec::basic::Properties;
 use amqp_client::codec::{
     Frame, Limits, Method, MethodFields, MethodId, ReplyCode, ShortStr, Table, basic, channel,
-    confirm, connection, exchange, frame, queue, short, table, tx,
+    connection, frame, short, table,
 };
 use amqp_tests::peer::{Greeting, Peer};
 use amqp_tests::wire::Event;
@@ -208,7 +208,7 @@ impl Link {
         let (reply_text, MethodId { class: class_id, method: method_id }) = (TEXT.try_into().unwrap(), method.id());
         let misdeeds = self.world.misdeeds.load(Relaxed);
         match deed {
-            Deed::Answer => self.answer(number, method).await,
+            Deed::Answer => self.answer(number, method.clone()).await,
             Deed::HangUp => return None,
             Deed::CloseChannel(code) => {
                 (channel.is_closing, channel.consumer) = (true, None);
@@ -247,74 +247,50 @@ impl Link {
         Some(())
     }
 
+    /// Does what a broker does, and keeps track of the channel.
     #[rustfmt::skip]
-    async fn answer(&mut self, number: u16, method: &Method<'static>) {
+    async fn answer(&mut self, number: u16, mut method: Method<'static>) {
         let channel = self.channels.entry(number).or_default();
-        match method {
+        match &mut method {
             Method::ConnectionStart(_) => self.greet(Greeting::default().server_properties).await,
-            Method::ConnectionStartOk(_) => {
-                let mut tune = Greeting::default().tune;
-                if self.world.is_hostile.load(Relaxed) {
-                    tune.channel_max = self.world.row.channel_max;
-                }
-                self.send(0, tune).await;
+            Method::ConnectionStartOk(_) if self.world.is_hostile.load(Relaxed) => {
+                let channel_max = self.world.row.channel_max;
+                return self.send(0, connection::Tune { channel_max, ..Greeting::default().tune }).await;
             }
-            Method::ConnectionOpen(_) => self.send(0, connection::OpenOk::default()).await,
-            Method::ConnectionClose(_) => self.send(0, connection::CloseOk {}).await,
-            Method::ChannelOpen(_) => self.send(number, channel::OpenOk::default()).await,
-            Method::ChannelClose(_) => {
-                self.channels.remove(&number);
-                self.send(number, channel::CloseOk {}).await;
+            Method::ChannelClose(_) => drop(self.channels.remove(&number)),
+            // A server-named queue is new each time.
+            Method::QueueDeclare(it) if it.queue.is_empty() || it.queue.as_bytes().starts_with(b"amq.gen-") => {
+                it.queue = format!("amq.gen-{TEXT}{}", self.world.methods.load(Relaxed)).try_into().unwrap();
             }
-            Method::ExchangeDeclare(it) if !it.no_wait => self.send(number, exchange::DeclareOk {}).await,
-            Method::QueueDeclare(it) if !it.no_wait => {
-                // A server-named queue is new each time.
-                let name = format!("amq.gen-{TEXT}{}", self.world.methods.load(Relaxed));
-                let is_named = !it.queue.is_empty() && !it.queue.as_bytes().starts_with(b"amq.gen-");
-                let queue = if is_named { it.queue.clone() } else { name.try_into().unwrap() };
-                self.send(number, queue::DeclareOk { queue, ..Default::default() }).await;
-            }
-            Method::QueueBind(it) if !it.no_wait => self.send(number, queue::BindOk {}).await,
-            Method::ConfirmSelect(_) => {
-                channel.published = Some(0);
-                self.send(number, confirm::SelectOk {}).await;
-            }
-            Method::TxSelect(_) => self.send(number, tx::SelectOk {}).await,
-            Method::TxCommit(_) => self.send(number, tx::CommitOk {}).await,
-            Method::BasicQos(_) => self.send(number, basic::QosOk {}).await,
-            Method::BasicGet(_) => self.send(number, basic::GetEmpty::default()).await,
+            Method::ConfirmSelect(_) => channel.published = Some(0),
             Method::BasicConsume(it) => {
-                let consumer_tag = if it.consumer_tag.is_empty() { short!("c") } else { it.consumer_tag.clone() };
-                channel.consumer = Some(consumer_tag.clone());
+                if it.consumer_tag.is_empty() {
+                    it.consumer_tag = short!("c");
+                }
+                channel.consumer = Some(it.consumer_tag.clone());
                 channel.offset = it.arguments.get("x-stream-offset").map(|at| at.as_i64().unwrap_or(0));
-                self.send(number, basic::ConsumeOk { consumer_tag }).await;
             }
-            Method::BasicCancel(it) => {
-                channel.consumer = None;
-                self.send(number, basic::CancelOk { consumer_tag: it.consumer_tag.clone() }).await;
-            }
+            Method::BasicCancel(_) => channel.consumer = None,
             Method::BasicAck(_) | Method::BasicNack(_) | Method::BasicReject(_) => channel.is_full = false,
             Method::BasicDeliver(_) => self.deliver(number, short!("unknown"), None).await,
             Method::BasicPublish(_) => if let Some(delivery_tag) = channel.published {
                 let id = channel.properties.correlation_id.clone().unwrap_or_default();
-                self.send(number, basic::Ack { delivery_tag, ..Default::default() }).await;
+                self.server.peer().send_ack(number, delivery_tag, false).await;
                 // Only the requester consumes where it publishes.
                 self.deliver(number, id, None).await;
             },
             _ => {}
         }
+        self.server.peer().answer(number, &method).await;
     }
 
-    async fn greet(&mut self, mut server_properties: Table<'static>) {
-        // The client looks for streams only at RabbitMQ.
-        server_properties.insert("product", "RabbitMQ").unwrap();
-        let start = connection::Start {
-            version_minor: 9,
+    async fn greet(&mut self, server_properties: Table<'static>) {
+        let mut start = connection::Start {
             server_properties,
-            mechanisms: "PLAIN".into(),
-            locales: "en_US".into(),
-            ..Default::default()
+            ..Greeting::default().start()
         };
+        // The client looks for streams only at RabbitMQ.
+        (start.server_properties.insert("product", "RabbitMQ")).unwrap();
         self.send(0, start).await;
     }
 
