@@ -1,5 +1,9 @@
+//! Negotiation, and the state machine of the handshake.
+
+use amqp_codec::{DecodeErrorKind, Method};
+
 use super::*;
-use crate::auth::{AuthError, Credentials, Login, Mechanism, Secret};
+use crate::auth::{AuthError, Credentials, Login, Mechanism, Sasl, Secret};
 use crate::error::{HandshakeError, Initiator, Step, TuneError, Violation};
 
 /// Returns a client whose handshake has reached `step`.
@@ -77,6 +81,7 @@ fn the_handshake_times_out_if_the_server_is_silent() {
                     closed.cause,
                     Some(CloseCause::HandshakeTimeout(seconds(10)))
                 );
+                assert_eq!(closed.initiator, Initiator::Transport);
             }
             other => panic!("{other:?}"),
         }
@@ -92,8 +97,15 @@ fn the_error_has_the_step_at_which_the_stream_ended() {
             (Step::Credentials, HandshakeError::CredentialsProbablyRefused(closed)) => {
                 assert_eq!(closed.cause, Some(CloseCause::EndOfStream));
             }
-            (Step::Start | Step::Open, HandshakeError::Closed { step: reached, .. }) => {
+            (
+                Step::Start | Step::Open,
+                HandshakeError::Closed {
+                    step: reached,
+                    closed,
+                },
+            ) => {
                 assert_eq!(reached, step);
+                assert_eq!(closed.cause, Some(CloseCause::EndOfStream));
             }
             (step, other) => panic!("{step}: {other:?}"),
         }
@@ -109,6 +121,7 @@ fn a_close_by_the_server_is_answered_and_reported() {
             ReplyCode::ACCESS_REFUSED,
             ReplyCode::NOT_ALLOWED,
             ReplyCode::CONNECTION_FORCED,
+            ReplyCode::INTERNAL_ERROR,
         ] {
             let mut session = at_step(step);
             session.feed(wire().connection_close(code, "no"));
@@ -147,7 +160,13 @@ fn a_close_by_the_server_is_answered_and_reported() {
 
 #[test]
 fn a_split_header_of_another_protocol_is_reported() {
-    for bytes in [[3, 1, 0, 0], [0, 0, 9, 1], [1, 1, 0, 10]] {
+    for bytes in [
+        [3, 1, 0, 0],
+        [0, 1, 0, 0],
+        [0, 0, 9, 1],
+        [1, 1, 8, 0],
+        [1, 1, 0, 10],
+    ] {
         for cut in 0..8 {
             let mut session = at_step(Step::Start);
             let header = [*b"AMQP", bytes].concat();
@@ -184,74 +203,127 @@ fn a_server_that_expects_tls_is_recognised_by_its_alert() {
     }
 }
 
-/// Returns the frames that the client should send after an error at `step`. Before connection.open, a peer that detects
-/// an error closes the socket without sending anything (specification, 2.2.4).
-fn close_frames(step: Step, code: u16) -> Vec<String> {
-    match step {
-        Step::Start | Step::Credentials => Vec::new(),
-        Step::Open => vec![format!("0 connection.close {code}")],
+#[test]
+fn a_server_of_another_protocol_is_recognised_by_its_first_bytes() {
+    for bytes in [
+        &b"HTTP/1.1 400 Bad Request\r\n\r\n"[..],
+        b"SSH-2.0-OpenSSH_9.2\r\n",
+        b"-ERR unknown command\r\n",
+    ] {
+        let mut session = at_step(Step::Start);
+        session.feed_bytes(bytes);
+        assert!(session.sent().is_empty());
+        assert!(
+            matches!(failure(&mut session), HandshakeError::NotAmqp(fault) if fault.offset == 0)
+        );
+    }
+    // These are too few to tell.
+    for bytes in [&b"A"[..], b"AMQP", b"AMQP\0\0\x09", b"H", b"HTTP/1"] {
+        let mut session = at_step(Step::Start);
+        session.feed_bytes(bytes);
+        session.cut();
+        let HandshakeError::Closed { step, closed } = failure(&mut session) else {
+            panic!("{bytes:?}");
+        };
+        assert_eq!(
+            (step, &closed.cause),
+            (Step::Start, &Some(CloseCause::EndOfStream))
+        );
+    }
+}
+
+/// Returns the violation that these bytes are at `step`, after checking its code. Before connection.open, a peer that
+/// detects an error closes the socket without sending anything (specification, 2.2.4).
+fn violation_at(step: Step, bytes: &[u8], code: u16) -> Violation {
+    let mut session = at_step(step);
+    session.feed_bytes(bytes);
+    let close = (step == Step::Open).then(|| format!("0 connection.close {code}"));
+    assert_eq!(session.sent(), close.as_slice());
+    let HandshakeError::Closed { step: at, closed } = failure(&mut session) else {
+        panic!("{step}: {bytes:?}");
+    };
+    assert_eq!((at, closed.code.0), (step, code));
+    assert_eq!(closed.initiator, Initiator::Library);
+    match &closed.cause {
+        Some(CloseCause::Violation(violation)) => violation.clone(),
+        other => panic!("{other:?}"),
     }
 }
 
 #[test]
 fn garbage_is_a_violation() {
-    for (bytes, code) in [
-        (&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], 501),
-        (b"\x01\x00\x00\xff\xff\xff\xff", 501),
-        (b"\x01\x00\x00\x00\x00\x00\x04\x00\x0a\x00\x0a\xcd", 501),
-        (b"\x01\x00\x00\x00\x00\x00\x04\x00\x0a\x00\x63\xce", 503),
-    ] {
-        for step in STEPS {
-            let mut session = at_step(step);
-            session.feed_bytes(bytes);
-            // If the peer's first bytes are not an AMQP frame, the client sends no close, because the peer would not
-            // understand it.
-            if (bytes[0], step) == (b'H', Step::Start) {
-                assert!(session.sent().is_empty());
-                assert!(matches!(failure(&mut session), HandshakeError::NotAmqp(_)));
-                continue;
-            }
-            assert_eq!(session.sent(), close_frames(step, code));
-            match failure(&mut session) {
-                HandshakeError::Closed {
-                    step: reached,
-                    closed,
-                } => {
-                    assert_eq!((reached, closed.code.0), (step, code));
-                    assert!(matches!(closed.cause, Some(CloseCause::Violation(_))));
-                }
-                other => panic!("{other:?}"),
-            }
+    use DecodeErrorKind::{BadFrameEnd, UnknownFrameType, UnknownMethod};
+    let kind_at = |step, bytes: &[u8], code| match violation_at(step, bytes, code) {
+        Violation::Decode(error) => error.kind,
+        other => panic!("{other:?}"),
+    };
+    for step in STEPS {
+        let huge = kind_at(step, b"\x01\0\0\xff\xff\xff\xff", 501);
+        assert!(matches!(huge, DecodeErrorKind::FrameTooLarge { .. }));
+        let bad_end = kind_at(step, b"\x01\0\0\0\0\0\x04\0\x0a\0\x0a\xcd", 501);
+        assert_eq!(bad_end, BadFrameEnd(0xcd));
+        let unknown = kind_at(step, b"\x01\0\0\0\0\0\x04\0\x0a\0\x63\xce", 503);
+        assert!(matches!(unknown, UnknownMethod(id) if (id.class, id.method) == (10, 99)));
+    }
+    // Only the first bytes can tell of another protocol. Later they are an invalid frame.
+    for step in [Step::Credentials, Step::Open] {
+        for bytes in [
+            &b"AMQP\x03\x01\0\0"[..],
+            b"HTTP/1.1 400",
+            b"\x15\x03\x03\0\x02\x02\x0a",
+        ] {
+            assert_eq!(kind_at(step, bytes, 501), UnknownFrameType(bytes[0]));
         }
     }
 }
 
 #[test]
 fn a_method_out_of_turn_is_a_violation() {
-    let wires: [fn() -> Wire; 4] = [
-        || wire().method(0, connection::OpenOk::default()),
-        || wire().method(0, connection::CloseOk {}),
-        || wire().method(0, connection::Unblocked {}),
-        || wire().method(1, channel::OpenOk::default()),
+    // Each method, with the step that waits for it.
+    let methods: [(Method<'_>, _); 10] = [
+        (start().into(), Some(Step::Start)),
+        (tune().into(), Some(Step::Credentials)),
+        (connection::OpenOk::default().into(), Some(Step::Open)),
+        (connection::StartOk::default().into(), None),
+        (connection::TuneOk::default().into(), None),
+        (connection::Open::default().into(), None),
+        (connection::CloseOk {}.into(), None),
+        (connection::Blocked::default().into(), None),
+        (connection::Unblocked {}.into(), None),
+        (connection::UpdateSecretOk {}.into(), None),
     ];
-    for (index, out_of_turn) in wires.iter().enumerate() {
+    for (method, turn) in methods {
+        let mut payload = Vec::new();
+        method.encode(&mut payload).expect("a valid method");
+        let bytes = wire().raw(frame::METHOD, 0, &payload).0;
+        let expected = Violation::UnexpectedMethod {
+            method: method.id(),
+            channel: 0,
+        };
+        for step in STEPS.into_iter().filter(|step| Some(*step) != turn) {
+            assert_eq!(violation_at(step, &bytes, 503), expected);
+        }
+    }
+}
+
+#[test]
+fn no_channel_is_open_during_the_handshake() {
+    let header = [0, 60, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0];
+    for (channel, bytes) in [
+        (1, wire().method(1, start()).0),
+        (1, wire().method(1, connection::OpenOk::default()).0),
+        (1, wire().method(1, channel::OpenOk::default()).0),
+        (1, wire().method(1, basic::Deliver::default()).0),
+        (30, wire().raw(frame::HEADER, 30, &header).0),
+        (0, wire().raw(frame::BODY, 0, b"x").0),
+    ] {
         for step in STEPS {
-            if index == 0 && step == Step::Open {
-                continue;
-            }
-            let mut session = at_step(step);
-            session.feed(out_of_turn());
-            let code = if index == 3 { 504 } else { 503 };
-            assert_eq!(session.sent(), close_frames(step, code));
-            let failure = failure(&mut session);
-            assert!(
-                matches!(failure, HandshakeError::Closed { step: reached, .. } if reached == step)
+            assert_eq!(
+                violation_at(step, &bytes, 504),
+                Violation::ChannelNotOpen(channel)
             );
         }
     }
-    let mut session = at_step(Step::Open);
-    session.feed(wire().method(0, start()));
-    assert_eq!(session.sent(), ["0 connection.close 503"]);
 }
 
 #[test]
@@ -273,7 +345,7 @@ fn a_handshake_that_is_too_long_fails() {
     session.feed_bytes(&long);
     assert!(session.sent().is_empty() && session.events().is_empty());
     session.feed_bytes(&[0]);
-    assert_eq!(session.sent(), close_frames(Step::Credentials, 506));
+    assert!(session.sent().is_empty());
     match failure(&mut session) {
         HandshakeError::Closed { closed, .. } => {
             let violation = Violation::HandshakeTooLong {
@@ -354,19 +426,21 @@ fn a_disconnect_after_a_small_frame_max_is_reported_as_a_probable_refusal() {
 
 #[test]
 fn the_error_names_the_mechanisms_of_both_sides() {
-    let mut session = at_step(Step::Start);
-    let start = connection::Start {
-        mechanisms: LongStr::from("EXTERNAL PLAINER"),
-        ..start()
-    };
-    session.feed(wire().method(0, start));
+    let mut session = Session::new(options().mechanism(Sasl::External));
+    session.sent();
+    session.feed(wire().method(0, start()));
     assert!(session.sent().is_empty());
-    match failure(&mut session) {
-        HandshakeError::Authentication(AuthError::NoCommonMechanism { offered, .. }) => {
-            assert_eq!(offered, "EXTERNAL PLAINER");
-        }
-        other => panic!("{other:?}"),
-    }
+    let error = failure(&mut session);
+    let expected = AuthError::NoCommonMechanism {
+        wanted: vec!["EXTERNAL".to_owned()],
+        offered: "AMQPLAIN PLAIN".to_owned(),
+    };
+    assert_eq!(error, HandshakeError::Authentication(expected));
+    let text = error.to_string();
+    assert!(
+        text.contains("EXTERNAL") && text.contains("AMQPLAIN PLAIN"),
+        "{text}"
+    );
 }
 
 /// A mechanism that answers the given number of challenges. Each answer is the challenge reversed.
@@ -461,47 +535,60 @@ fn negotiated(options: ConnectOptions, tune: connection::Tune) -> connection::Tu
 }
 
 #[test]
-fn zero_in_tune_means_no_limit() {
-    let none = connection::Tune {
-        channel_max: 0,
-        frame_max: 0,
-        heartbeat: 0,
-    };
-    let agreed = negotiated(options(), none);
-    assert_eq!(
-        (agreed.channel_max, agreed.frame_max, agreed.heartbeat),
-        (65_535, 1 << 20, 0)
-    );
+fn the_smaller_limit_is_agreed_and_zero_is_no_limit() {
+    const CAP: u32 = 1 << 20;
     let wanted = || options().channel_max(10).frame_max(8192).heartbeat(20);
-    let agreed = negotiated(wanted(), none);
-    assert_eq!(
-        (agreed.channel_max, agreed.frame_max, agreed.heartbeat),
-        (10, 8192, 20)
-    );
-    let full = connection::Tune {
-        channel_max: 5,
-        frame_max: 4096,
-        heartbeat: 7,
-    };
-    let agreed = negotiated(wanted(), full);
-    assert_eq!(
-        (agreed.channel_max, agreed.frame_max, agreed.heartbeat),
-        (5, 4096, 7)
-    );
-    assert_eq!(negotiated(options().heartbeat(0), full).heartbeat, 0);
+    // The server's proposal and the agreement, as channel_max, frame_max and heartbeat.
+    let rows = [
+        (options(), (0, 131_072, 60), (65_535, 131_072, 60)),
+        (options(), (2047, 0, 60), (2047, CAP, 60)),
+        (options(), (2047, 131_072, 0), (2047, 131_072, 0)),
+        (options(), (0, 0, 0), (65_535, CAP, 0)),
+        (options(), (1, 4096, 1), (1, 4096, 1)),
+        (options(), (65_535, u32::MAX, 65_535), (65_535, CAP, 65_535)),
+        (wanted(), (0, 0, 0), (10, 8192, 20)),
+        (wanted(), (5, 4096, 7), (5, 4096, 7)),
+        (options().heartbeat(0), (5, 4096, 7), (5, 4096, 0)),
+    ];
+    for (options, (channel_max, frame_max, heartbeat), expected) in rows {
+        let tune = connection::Tune {
+            channel_max,
+            frame_max,
+            heartbeat,
+        };
+        let agreed = negotiated(options, tune);
+        assert_eq!(
+            (agreed.channel_max, agreed.frame_max, agreed.heartbeat),
+            expected
+        );
+    }
 }
 
 #[test]
 fn a_frame_max_below_the_minimum_is_an_error() {
-    let mut session = at_step(Step::Credentials);
+    for frame_max in [1, 7, 8, 4095] {
+        let mut session = at_step(Step::Credentials);
+        let tune = connection::Tune {
+            frame_max,
+            ..tune()
+        };
+        session.feed(wire().method(0, tune));
+        assert!(session.sent().is_empty());
+        let expected = TuneError::ServerFrameMax { frame_max };
+        assert_eq!(failure(&mut session), HandshakeError::Tune(expected));
+    }
+}
+
+#[test]
+fn heartbeats_that_only_the_client_turns_off_need_no_timer() {
     let tune = connection::Tune {
-        frame_max: 4095,
+        heartbeat: 60,
         ..tune()
     };
-    session.feed(wire().method(0, tune));
-    assert!(session.sent().is_empty());
-    let expected = TuneError::ServerFrameMax { frame_max: 4095 };
-    assert_eq!(failure(&mut session), HandshakeError::Tune(expected));
+    let mut session = Session::open_with(options().heartbeat(0), tune);
+    assert_eq!(session.conn.poll_timeout(), None);
+    session.advance(seconds(1_000_000));
+    assert!(session.conn.is_open() && session.sent().is_empty());
 }
 
 #[test]
