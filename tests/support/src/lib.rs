@@ -3,5 +3,6 @@
 
 pub mod broker;
 pub mod client;
+pub mod handshake;
 pub mod live;
 pub mod scripted;

@@ -199,7 +199,8 @@ pub(crate) enum Failure {
     CredentialsRefused,
     CredentialsProbablyRefused,
     VirtualHostRefused,
-    Tune,
+    /// The server has proposed this frame_max, which is too small.
+    Tune(u32),
     /// A violation in this step, with its code.
     Violation(Step, ReplyCode, Reason),
     /// The server closed the connection in this step.

@@ -1,10 +1,15 @@
 //! Cases of the handshake.
 
-use amqp_client::codec::{MethodId, connection};
-use amqp_client::error::{CloseCause, Error, ErrorKind, HandshakeError, Initiator, Step};
+use std::time::Duration;
+
+use amqp_client::codec::MethodId;
+use amqp_client::error::{
+    CloseCause, Error, ErrorKind, HandshakeError, Initiator, Step, TuneError,
+};
 use amqp_client::{ConnectOptions, Connection};
-use amqp_tests::peer::{Greeting, Peer};
-use tokio::io::DuplexStream;
+use amqp_test_support::handshake::play_until;
+use amqp_test_support::scripted::no_task_left;
+use amqp_tests::peer::Peer;
 use tokio::time::Instant;
 
 use super::case::{Case, End, Failure, Lost, Reason, Told};
@@ -13,39 +18,8 @@ use super::open::{self, check_told, lost, plain};
 use super::peer::Server;
 use super::stage::PIPE;
 
-/// Plays the server until the client waits in this step.
-async fn play_until(peer: &mut Peer<DuplexStream>, step: Step) {
-    let greeting = Greeting::default();
-    match step {
-        Step::Start => {
-            peer.expect_protocol().await;
-        }
-        Step::Credentials => {
-            peer.greet(&greeting).await;
-        }
-        _ => {
-            peer.greet(&greeting).await;
-            peer.tune(greeting.tune).await;
-            peer.expect::<connection::Open>(0).await;
-        }
-    }
-}
-
-/// Plays the rest of the handshake.
-async fn play_from(peer: &mut Peer<DuplexStream>, step: Step) {
-    let greeting = Greeting::default();
-    match step {
-        Step::Start => {
-            unreachable!("a case that ends well gets beyond the first step by itself");
-        }
-        Step::Credentials => {
-            peer.tune(greeting.tune).await;
-            peer.reply::<connection::Open>(0, connection::OpenOk::default())
-                .await;
-        }
-        _ => peer.send(0, connection::OpenOk::default()).await,
-    }
-}
+/// The default deadline of the handshake.
+const DEADLINE: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(case: Case, step: Step) {
     let Case {
@@ -75,9 +49,6 @@ pub(crate) async fn run(case: Case, step: Step) {
             for act in acts {
                 server.act(act).await;
             }
-            if end == End::Nothing && !case.answered {
-                play_from(server.peer(), step).await;
-            }
             server.listen().await;
         };
         tokio::select! {
@@ -94,12 +65,20 @@ pub(crate) async fn run(case: Case, step: Step) {
         End::Nothing => {
             let connection = result.unwrap_or_else(|error| panic!("{name}: {error}"));
             assert!(connection.is_open(), "{name}");
+            drop((connection, server));
+            open::no_task_left(name).await;
         }
         End::NotOpened(expected) => {
             let error = result.expect_err(name);
             assert_eq!(failure(&error), expected, "{name}: {error}");
-            // The error is on one line.
-            assert!(!format!("{error:#}").contains('\n'), "{name}: {error}");
+            check_message(name, &error, &expected);
+            if let Failure::Lost(_, Lost::HandshakeTimeout) = expected {
+                assert!(took >= DEADLINE, "{name}: it took {took:?}");
+            }
+            assert!(
+                server.ended || server.peer.is_none(),
+                "{name}: the stream is open"
+            );
             told.extend(of_failure(&expected));
             check_told(name, &server, &told);
             if let Failure::Violation(Step::Open, code, _) = expected {
@@ -107,11 +86,37 @@ pub(crate) async fn run(case: Case, step: Step) {
                 assert_eq!(close.code, code, "{name}");
                 assert!(!close.text.is_empty(), "{name}");
             }
+            // After a last frame, the driver waits for the server to end the stream, and no longer.
+            drop(server);
+            no_task_left().await;
         }
         other => panic!("{name}: {other:?} is no end of a handshake"),
     }
-    drop(server);
-    open::no_task_left(name).await;
+}
+
+/// The message is one line, and has what a user needs to find the cause.
+fn check_message(name: &str, error: &Error, failure: &Failure) {
+    let closed = error.handshake().unwrap().closed();
+    assert_eq!(error.closed(), closed, "{name}");
+    let words = match failure {
+        Failure::Protocol(it) => format!("{}.{}.{}", it.major, it.minor, it.revision),
+        Failure::Tls => "expects TLS".to_owned(),
+        Failure::NotAmqp => "does not speak AMQP".to_owned(),
+        Failure::Version(major, minor) => format!("{major}-{minor}"),
+        Failure::CredentialsProbablyRefused => "credentials".to_owned(),
+        Failure::Tune(frame_max) => frame_max.to_string(),
+        Failure::Lost(_, Lost::HandshakeTimeout) => format!("{DEADLINE:?}"),
+        Failure::CredentialsRefused | Failure::VirtualHostRefused | Failure::ByServer(..) => {
+            closed.unwrap().text.as_str().unwrap_or_default().to_owned()
+        }
+        Failure::Authentication | Failure::Violation(..) | Failure::Lost(..) => String::new(),
+    };
+    let message = format!("{error:#}");
+    assert!(
+        message.contains(&words),
+        "{name}: no {words:?} in {message}"
+    );
+    assert!(!message.contains('\n'), "{name}: {message}");
 }
 
 /// What the server receives. By specification 2.2.4 the client closes the socket without sending anything until it has
@@ -137,13 +142,13 @@ fn failure(error: &Error) -> Failure {
     match error.handshake().unwrap() {
         HandshakeError::Protocol(header) => Failure::Protocol(*header),
         HandshakeError::TlsExpected => Failure::Tls,
-        HandshakeError::NotAmqp(_) => Failure::NotAmqp,
+        HandshakeError::NotAmqp(fault) if fault.offset == 0 => Failure::NotAmqp,
         HandshakeError::Version { major, minor } => Failure::Version(*major, *minor),
         HandshakeError::Authentication(_) => Failure::Authentication,
         HandshakeError::CredentialsRefused(_) => Failure::CredentialsRefused,
         HandshakeError::CredentialsProbablyRefused(_) => Failure::CredentialsProbablyRefused,
         HandshakeError::VirtualHostRefused(_) => Failure::VirtualHostRefused,
-        HandshakeError::Tune(_) => Failure::Tune,
+        HandshakeError::Tune(TuneError::ServerFrameMax { frame_max }) => Failure::Tune(*frame_max),
         HandshakeError::Closed { step, closed } => match (&closed.initiator, &closed.cause) {
             (Initiator::Library, Some(CloseCause::Violation(violation))) => Failure::Violation(
                 *step,

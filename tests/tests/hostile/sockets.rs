@@ -1,15 +1,14 @@
-//! Cases that need a socket: resets, half-closed streams, full buffers. Time is real.
+//! Cases that need the socket of an open connection: resets, half-closed streams, full buffers. Time is real.
 
-use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use amqp_client::codec::{basic, connection, queue};
-use amqp_client::error::{CloseCause, Error, ErrorKind, HandshakeError, Step};
+use amqp_client::error::{CloseCause, ErrorKind};
 use amqp_client::{
     ConfirmOptions, ConnectOptions, Connection, Message, Outcome, QueueDeclare, UnknownReason,
 };
 use amqp_tests::peer::{Greeting, Listener, Peer};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 
 use super::play::{Play, play};
 
@@ -19,13 +18,6 @@ const MIB: usize = 1 << 20;
 
 pub(crate) fn all() -> Vec<Play> {
     vec![
-        play!("socket", nobody_listens),
-        play!("socket", never_accepts),
-        play!("socket", accepts_and_says_nothing),
-        play!("socket", resets_before_start),
-        play!("socket", resets_instead_of_tune),
-        play!("socket", resets_instead_of_open_ok),
-        play!("socket", half_closes_before_start),
         play!("socket", resets_while_a_confirm_is_awaited),
         play!("socket", resets_within_a_frame),
         play!("socket", half_closes_while_an_answer_is_awaited),
@@ -39,77 +31,6 @@ pub(crate) fn all() -> Vec<Play> {
         play!("socket", sends_one_byte_a_segment),
     ]
 }
-
-// ----- before it is open -----
-
-async fn nobody_listens() {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    let port = listener.local_addr().unwrap().port();
-    drop(listener);
-    let error = Connection::open(ConnectOptions::new().address("127.0.0.1", port)).await;
-    assert_eq!(error.unwrap_err().kind(), ErrorKind::Connect);
-}
-
-async fn never_accepts() {
-    let listener = Peer::listen().await;
-    let error = Connection::open(options(&listener).connect_deadline(SHORT)).await;
-    assert_eq!(error.unwrap_err().kind(), ErrorKind::Timeout);
-}
-
-async fn accepts_and_says_nothing() {
-    let listener = Peer::listen().await;
-    let opening = Connection::open(options(&listener).handshake_deadline(SHORT));
-    let (result, _peer) = tokio::join!(opening, listener.accept());
-    let (step, cause) = lost(&result.unwrap_err());
-    assert_eq!(step, Step::Start);
-    assert_eq!(cause, CloseCause::HandshakeTimeout(SHORT));
-}
-
-async fn resets_before_start() {
-    let error = refused(async |mut peer: Peer| {
-        peer.expect_protocol().await;
-        peer.reset();
-    })
-    .await;
-    let (step, cause) = lost(&error);
-    assert!(step == Step::Start && is_io(&cause), "{error}");
-}
-
-async fn resets_instead_of_tune() {
-    let error = refused(async |mut peer: Peer| {
-        peer.greet(&Greeting::default()).await;
-        peer.reset();
-    })
-    .await;
-    let Some(HandshakeError::CredentialsProbablyRefused(closed)) = error.handshake() else {
-        panic!("{error}")
-    };
-    assert!(is_io(closed.cause.as_ref().unwrap()), "{error}");
-}
-
-async fn resets_instead_of_open_ok() {
-    let error = refused(async |mut peer: Peer| {
-        peer.greet(&Greeting::default()).await;
-        peer.tune(Greeting::default().tune).await;
-        peer.expect::<connection::Open>(0).await;
-        peer.reset();
-    })
-    .await;
-    let (step, cause) = lost(&error);
-    assert!(step == Step::Open && is_io(&cause), "{error}");
-}
-
-async fn half_closes_before_start() {
-    let error = refused(async |mut peer: Peer| {
-        peer.expect_protocol().await;
-        peer.half_close().await.unwrap();
-        peer.expect_end().await;
-    })
-    .await;
-    assert_eq!(lost(&error), (Step::Start, CloseCause::EndOfStream));
-}
-
-// ----- once it is open -----
 
 async fn resets_while_a_confirm_is_awaited() {
     let (connection, mut peer) = open(|options| options).await;
@@ -259,14 +180,6 @@ fn options(listener: &Listener) -> ConnectOptions {
     ConnectOptions::new().address(address.ip().to_string(), address.port())
 }
 
-/// The error of a connection to a server that does this.
-async fn refused(server: impl AsyncFnOnce(Peer)) -> Error {
-    let listener = Peer::listen().await;
-    let server = async { server(listener.accept().await).await };
-    let (result, ()) = tokio::join!(Connection::open(options(&listener)), server);
-    result.unwrap_err()
-}
-
 async fn open(change: fn(ConnectOptions) -> ConnectOptions) -> (Connection, Peer<TcpStream>) {
     let listener = Peer::listen().await;
     let server = async {
@@ -289,13 +202,6 @@ async fn confirming_with(
 ) -> amqp_client::ConfirmChannel {
     let channel = connection.open_channel().await.unwrap();
     channel.confirm_select_with(options).await.unwrap()
-}
-
-fn lost(error: &Error) -> (Step, CloseCause) {
-    match error.handshake() {
-        Some(HandshakeError::Closed { step, closed }) => (*step, closed.cause.clone().unwrap()),
-        other => panic!("{error}: {other:?}"),
-    }
 }
 
 fn is_io(cause: &CloseCause) -> bool {

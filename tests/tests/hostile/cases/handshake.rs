@@ -1,21 +1,20 @@
-//! Errors before the connection is open. By specification 2.2.4 the client closes the socket without sending anything
-//! until it has sent open. Afterwards it sends a close with the reason.
+//! Servers that stall, lie about sizes or send garbage before the connection is open, and one case for each other way in
+//! which an attempt fails. Which frame is allowed in which step is tested in amqp-client/src/proto/tests/handshake.rs.
 
 use std::time::Duration;
 
 use amqp_client::codec::{
-    DecodeErrorKind, LongStr, MethodId, ProtocolHeader, ReplyCode, Table, basic, channel,
-    connection, frame, short, table,
+    DecodeErrorKind, LongStr, MethodId, ProtocolHeader, ReplyCode, Table, connection, frame, short,
+    table,
 };
-use amqp_client::error::{Step, Violation};
+use amqp_client::error::Step;
+use amqp_test_support::handshake::STEPS;
 use amqp_tests::peer::Greeting;
 
 use super::unexpected;
 use crate::case::Act::{Drip, HalfClose, HangUp, Repeat, Wait};
-use crate::case::{Case, Failure, Lost, NEVER, Scene, case};
-use crate::wire::{
-    body, head, header, heartbeat, long, lying, method, method_bytes, nested_arrays, raw, send,
-};
+use crate::case::{Case, Failure, Lost, Reason, Scene, case};
+use crate::wire::{head, heartbeat, long, lying, method, method_bytes, nested_arrays, raw, send};
 
 const START: Scene = Scene::Handshake(Step::Start);
 const CREDENTIALS: Scene = Scene::Handshake(Step::Credentials);
@@ -24,6 +23,7 @@ const OPEN: Scene = Scene::Handshake(Step::Open);
 pub(crate) fn cases() -> Vec<Case> {
     [start(), credentials(), open()]
         .into_iter()
+        .chain(STEPS.map(at_any_step))
         .flatten()
         .collect()
 }
@@ -72,41 +72,65 @@ fn close(code: ReplyCode, text: &'static [u8]) -> Vec<u8> {
     method(0, close)
 }
 
-fn broken(step: Step, code: ReplyCode, reason: impl Into<crate::case::Reason>) -> Failure {
+fn broken(step: Step, code: ReplyCode, reason: impl Into<Reason>) -> Failure {
     Failure::Violation(step, code, reason.into())
+}
+
+/// What a server can do in every step to take the client's time or memory, or to end the attempt.
+fn at_any_step(step: Step) -> Vec<Case> {
+    let (group, max) = match step {
+        Step::Start => ("start", 64 << 10),
+        Step::Credentials => ("credentials", 64 << 10),
+        _ => ("open", 1 << 20),
+    };
+    let row = |name, act, failure| {
+        let name = format!("{group}/{name}").leak();
+        case(name, Scene::Handshake(step), [act]).not_opened(failure)
+    };
+    let too_slow =
+        |name, act| row(name, act, Failure::Lost(step, Lost::HandshakeTimeout)).within(11);
+    let heartbeats = Drip(heartbeat().repeat(20).into(), Duration::from_millis(200));
+    let size = u64::from(u32::MAX) + 8;
+    let too_large = DecodeErrorKind::FrameTooLarge { size, max };
+    vec![
+        too_slow("silence", Wait(Duration::from_secs(60))),
+        too_slow(
+            "half_a_frame_and_silence",
+            send(sound_start()[..40].to_vec()),
+        ),
+        too_slow("heartbeat_now_and_then", heartbeats),
+        row(
+            "frame_of_4_gib",
+            send(head(frame::METHOD, 0, u32::MAX)),
+            broken(step, ReplyCode::FRAME_ERROR, too_large),
+        ),
+        row(
+            "closed_by_the_server",
+            send(close(ReplyCode::CONNECTION_FORCED, b"shutdown")),
+            Failure::ByServer(step, ReplyCode::CONNECTION_FORCED),
+        ),
+    ]
 }
 
 fn start() -> Vec<Case> {
     let of_start = |code, reason: DecodeErrorKind| broken(Step::Start, code, reason);
-    let header_of = |id, major, minor, revision| ProtocolHeader {
-        id,
-        major,
-        minor,
-        revision,
+    let amqp_1_0 = ProtocolHeader {
+        id: 3,
+        major: 1,
+        minor: 0,
+        revision: 0,
     };
     vec![
-        case(
-            "start/protocol_header_of_0_8",
-            START,
-            [send(&b"AMQP\x01\x01\x08\0"[..])],
-        )
-        .not_opened(Failure::Protocol(header_of(1, 1, 8, 0))),
         case(
             "start/protocol_header_of_1_0",
             START,
             [send(&b"AMQP\x03\x01\0\0"[..])],
         )
-        .not_opened(Failure::Protocol(header_of(3, 1, 0, 0))),
+        .not_opened(Failure::Protocol(amqp_1_0)),
         case(
             "start/http",
             START,
             [send(&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..]), HangUp],
-        )
-        .not_opened(Failure::NotAmqp),
-        case(
-            "start/ssh_banner",
-            START,
-            [send(&b"SSH-2.0-OpenSSH_9.2\r\n"[..])],
         )
         .not_opened(Failure::NotAmqp),
         case(
@@ -116,12 +140,6 @@ fn start() -> Vec<Case> {
         )
         .not_opened(Failure::Tls),
         case("start/zeros", START, [send(vec![0; 4096])]).not_opened(Failure::NotAmqp),
-        case(
-            "start/half_a_protocol_header_and_the_end",
-            START,
-            [send(&b"AMQP\0\0"[..]), HangUp],
-        )
-        .not_opened(Failure::Lost(Step::Start, Lost::EndOfStream)),
         case("start/end_of_the_stream", START, [HangUp])
             .not_opened(Failure::Lost(Step::Start, Lost::EndOfStream)),
         case("start/half_closed", START, [HalfClose])
@@ -132,30 +150,10 @@ fn start() -> Vec<Case> {
             [send(sound_start()[..40].to_vec()), HangUp],
         )
         .not_opened(Failure::Lost(Step::Start, Lost::EndOfStream)),
-        case("start/silence", START, [Wait(Duration::from_secs(60))])
-            .not_opened(Failure::Lost(Step::Start, Lost::HandshakeTimeout))
-            .within(11),
-        case(
-            "start/half_a_frame_and_silence",
-            START,
-            [send(sound_start()[..40].to_vec())],
-        )
-        .not_opened(Failure::Lost(Step::Start, Lost::HandshakeTimeout))
-        .within(11),
         case(
             "start/drip",
             START,
             [Drip(sound_start().into(), Duration::from_secs(1))],
-        )
-        .not_opened(Failure::Lost(Step::Start, Lost::HandshakeTimeout))
-        .within(11),
-        case(
-            "start/heartbeat_now_and_then",
-            START,
-            [Drip(
-                heartbeat().repeat(20).into(),
-                Duration::from_millis(200),
-            )],
         )
         .not_opened(Failure::Lost(Step::Start, Lost::HandshakeTimeout))
         .within(11),
@@ -172,29 +170,6 @@ fn start() -> Vec<Case> {
             ))],
         )
         .not_opened(Failure::Version(8, 0)),
-        case(
-            "start/frame_of_4_gib",
-            START,
-            [send(head(frame::METHOD, 0, u32::MAX))],
-        )
-        .not_opened(of_start(
-            ReplyCode::FRAME_ERROR,
-            DecodeErrorKind::FrameTooLarge {
-                size: u64::from(u32::MAX) + 8,
-                max: 64 << 10,
-            },
-        )),
-        case(
-            "start/without_frame_end",
-            START,
-            [send(
-                [&sound_start()[..sound_start().len() - 1], b"\0"].concat(),
-            )],
-        )
-        .not_opened(of_start(
-            ReplyCode::FRAME_ERROR,
-            DecodeErrorKind::BadFrameEnd(0),
-        )),
         case(
             "start/fields_cut_off",
             START,
@@ -294,65 +269,18 @@ fn start() -> Vec<Case> {
                 send(sound_tune()),
                 send(open_ok()),
             ],
-        )
-        .answered(),
+        ),
         case(
             "start/all_answers_at_once",
             START,
             [send([sound_start(), sound_tune(), open_ok()].concat())],
-        )
-        .answered(),
-        case("start/tune_first", START, [send(sound_tune())]).not_opened(broken(
-            Step::Start,
-            ReplyCode::COMMAND_INVALID,
-            unexpected(MethodId::CONNECTION_TUNE, 0),
-        )),
-        case("start/open_ok_first", START, [send(open_ok())]).not_opened(broken(
-            Step::Start,
-            ReplyCode::COMMAND_INVALID,
-            unexpected(MethodId::CONNECTION_OPEN_OK, 0),
-        )),
-        case(
-            "start/on_channel_1",
-            START,
-            [send(method(1, start_of(b"PLAIN")))],
-        )
-        .not_opened(broken(
-            Step::Start,
-            ReplyCode::CHANNEL_ERROR,
-            Violation::ChannelNotOpen(1),
-        )),
-        case("start/body_first", START, [send(body(0, b"x"))]).not_opened(broken(
-            Step::Start,
-            ReplyCode::CHANNEL_ERROR,
-            Violation::ChannelNotOpen(0),
-        )),
-        case(
-            "start/closed_by_the_server",
-            START,
-            [send(close(ReplyCode::CONNECTION_FORCED, b"shutdown"))],
-        )
-        .not_opened(Failure::ByServer(Step::Start, ReplyCode::CONNECTION_FORCED)),
+        ),
     ]
 }
 
 fn credentials() -> Vec<Case> {
     let step = Step::Credentials;
-    let invalid = |method| {
-        broken(
-            Step::Credentials,
-            ReplyCode::COMMAND_INVALID,
-            unexpected(method, 0),
-        )
-    };
     vec![
-        case(
-            "credentials/silence",
-            CREDENTIALS,
-            [Wait(Duration::from_secs(60))],
-        )
-        .not_opened(Failure::Lost(step, Lost::HandshakeTimeout))
-        .within(11),
         case("credentials/end_of_the_stream", CREDENTIALS, [HangUp])
             .not_opened(Failure::CredentialsProbablyRefused),
         case("credentials/half_closed", CREDENTIALS, [HalfClose])
@@ -364,51 +292,20 @@ fn credentials() -> Vec<Case> {
         )
         .not_opened(Failure::CredentialsRefused),
         case(
+            "credentials/refused",
+            CREDENTIALS,
+            [send(close(
+                ReplyCode::ACCESS_REFUSED,
+                b"ACCESS_REFUSED - Login refused",
+            ))],
+        )
+        .not_opened(Failure::CredentialsRefused),
+        case(
             "credentials/closed_without_a_code",
             CREDENTIALS,
             [send(close(ReplyCode(0), b""))],
         )
         .not_opened(Failure::ByServer(step, ReplyCode(0))),
-        case(
-            "credentials/start_again",
-            CREDENTIALS,
-            [send(sound_start())],
-        )
-        .not_opened(invalid(MethodId::CONNECTION_START)),
-        case(
-            "credentials/open_ok_before_tune",
-            CREDENTIALS,
-            [send(open_ok())],
-        )
-        .not_opened(invalid(MethodId::CONNECTION_OPEN_OK)),
-        case(
-            "credentials/blocked_before_open",
-            CREDENTIALS,
-            [send(method(0, connection::Blocked::default()))],
-        )
-        .not_opened(invalid(MethodId::CONNECTION_BLOCKED)),
-        case(
-            "credentials/start_ok_from_the_server",
-            CREDENTIALS,
-            [send(method(0, connection::StartOk::default()))],
-        )
-        .not_opened(invalid(MethodId::CONNECTION_START_OK)),
-        case(
-            "credentials/close_ok_to_no_close",
-            CREDENTIALS,
-            [send(method(0, connection::CloseOk {}))],
-        )
-        .not_opened(invalid(MethodId::CONNECTION_CLOSE_OK)),
-        case(
-            "credentials/channel_before_open",
-            CREDENTIALS,
-            [send(method(1, channel::OpenOk::default()))],
-        )
-        .not_opened(broken(
-            step,
-            ReplyCode::CHANNEL_ERROR,
-            Violation::ChannelNotOpen(1),
-        )),
         case(
             "credentials/challenge_that_plain_cannot_answer",
             CREDENTIALS,
@@ -450,25 +347,17 @@ fn credentials() -> Vec<Case> {
             CREDENTIALS,
             [send(tune(2047, 1, 60))],
         )
-        .not_opened(Failure::Tune),
-        case(
-            "tune/frames_just_below_the_minimum",
-            CREDENTIALS,
-            [send(tune(2047, 4095, 60))],
-        )
-        .not_opened(Failure::Tune),
+        .not_opened(Failure::Tune(1)),
         case(
             "tune/all_zero",
             CREDENTIALS,
             [send(tune(0, 0, 0)), send(open_ok())],
-        )
-        .answered(),
+        ),
         case(
             "tune/all_ones",
             CREDENTIALS,
             [send(tune(u16::MAX, u32::MAX, u16::MAX)), send(open_ok())],
-        )
-        .answered(),
+        ),
         case(
             "tune/twice",
             CREDENTIALS,
@@ -491,28 +380,12 @@ fn credentials() -> Vec<Case> {
             ReplyCode::SYNTAX_ERROR,
             DecodeErrorKind::Truncated,
         )),
-        case(
-            "tune/tune_ok_from_the_server",
-            CREDENTIALS,
-            [send(method(0, connection::TuneOk::default()))],
-        )
-        .not_opened(invalid(MethodId::CONNECTION_TUNE_OK)),
     ]
 }
 
 fn open() -> Vec<Case> {
     let step = Step::Open;
-    let invalid = |method| {
-        broken(
-            Step::Open,
-            ReplyCode::COMMAND_INVALID,
-            unexpected(method, 0),
-        )
-    };
     vec![
-        case("open/silence", OPEN, [Wait(Duration::from_secs(60))])
-            .not_opened(Failure::Lost(step, Lost::HandshakeTimeout))
-            .within(11),
         case("open/end_of_the_stream", OPEN, [HangUp])
             .not_opened(Failure::Lost(step, Lost::EndOfStream)),
         case(
@@ -532,45 +405,6 @@ fn open() -> Vec<Case> {
             )],
         )
         .not_opened(Failure::ByServer(step, ReplyCode::INTERNAL_ERROR)),
-        case("open/start_again", OPEN, [send(sound_start())])
-            .not_opened(invalid(MethodId::CONNECTION_START)),
-        case(
-            "open/open_from_the_server",
-            OPEN,
-            [send(method(0, connection::Open::default()))],
-        )
-        .not_opened(invalid(MethodId::CONNECTION_OPEN)),
-        case(
-            "open/update_secret_ok",
-            OPEN,
-            [send(method(0, connection::UpdateSecretOk {}))],
-        )
-        .not_opened(invalid(MethodId::CONNECTION_UPDATE_SECRET_OK)),
-        case(
-            "open/delivery_before_open_ok",
-            OPEN,
-            [send(method(1, basic::Deliver::default()))],
-        )
-        .not_opened(broken(
-            step,
-            ReplyCode::CHANNEL_ERROR,
-            Violation::ChannelNotOpen(1),
-        )),
-        case("open/header_before_open_ok", OPEN, [send(header(NEVER, 1))]).not_opened(broken(
-            step,
-            ReplyCode::CHANNEL_ERROR,
-            Violation::ChannelNotOpen(NEVER),
-        )),
-        case(
-            "open/open_ok_on_channel_1",
-            OPEN,
-            [send(method(1, connection::OpenOk::default()))],
-        )
-        .not_opened(broken(
-            step,
-            ReplyCode::CHANNEL_ERROR,
-            Violation::ChannelNotOpen(1),
-        )),
         case(
             "open/open_ok_longer_than_its_frame",
             OPEN,
@@ -585,13 +419,11 @@ fn open() -> Vec<Case> {
             "open/text_not_utf_8",
             OPEN,
             [send(method_bytes(0, 10, 41, b"\x02\xff\xfe"))],
-        )
-        .answered(),
+        ),
         case(
             "open/some_heartbeats",
             OPEN,
             [Repeat(heartbeat().into(), 100), send(open_ok())],
-        )
-        .answered(),
+        ),
     ]
 }
