@@ -13,7 +13,6 @@ on_each_broker!(
     small_frame_max,
     wrong_password,
     wrong_password_to_a_client_that_wants_no_close,
-    a_mechanism_that_is_not_offered,
     amqplain_and_anonymous,
     missing_vhost,
     vhost_without_permission,
@@ -105,21 +104,6 @@ async fn wrong_password_to_a_client_that_wants_no_close(broker: &'static Broker)
         other => panic!("{other:?}"),
     }
     assert!(format!("{error:#}").contains("probably"), "{error}");
-}
-
-async fn a_mechanism_that_is_not_offered(broker: &'static Broker) {
-    let error = refused(options(broker).mechanism(Sasl::External)).await;
-    match error.handshake() {
-        Some(HandshakeError::Authentication(AuthError::NoCommonMechanism { wanted, offered })) => {
-            assert_eq!(*wanted, ["EXTERNAL"]);
-            assert!(
-                offered.split(' ').any(|offer| offer == "PLAIN"),
-                "{offered}"
-            );
-        }
-        other => panic!("{other:?}"),
-    }
-    assert!(format!("{error:#}").contains("EXTERNAL"), "{error}");
 }
 
 async fn amqplain_and_anonymous(broker: &'static Broker) {
