@@ -175,10 +175,19 @@ fn frames_for_a_closing_channel_are_ignored() {
     let id = session.confirm_channel(ConfirmOptions::default());
     let sent = mandatory("x");
     session.publish(id, sent.clone());
+    let request = session.conn.next_request();
+    let declare = queue::Declare::default();
+    session.view(id).call(request, &declare).expect("open");
     session
         .view(id)
         .close(None, ReplyCode::REPLY_SUCCESS, text(""));
-    assert_eq!(session.events().len(), 2);
+    let events = session.events();
+    assert_eq!(events.len(), 3);
+    let has_failed = |event: &Event<u64>| match event {
+        Event::Reply(failed, Err(RequestError::ChannelClosed { .. })) => *failed == request,
+        _ => false,
+    };
+    assert!(events.iter().any(has_failed), "{events:?}");
     session.feed(
         wire()
             .ack(1, 1, false)
@@ -437,6 +446,41 @@ fn content_frames_of_different_channels_may_interleave() {
         })
         .collect();
     assert_eq!(bodies, [(2, Bytes::from("xy")), (1, Bytes::from("abc"))]);
+}
+
+/// RabbitMQ does not apply the negotiated frame size to its own content headers.
+#[test]
+fn a_content_header_above_frame_max_is_accepted() {
+    let tune = connection::Tune {
+        frame_max: 4096,
+        ..tune()
+    };
+    let mut session = Session::open_with(options(), tune);
+    session.channel();
+    let properties = Properties {
+        headers: Some(table! { "h" => "x".repeat(60_000) }.into()),
+        ..Properties::EMPTY
+    };
+    let mut server = wire();
+    content::encode(
+        1,
+        &returned_method(),
+        &properties,
+        b"body",
+        1 << 20,
+        &mut server.0,
+    )
+    .expect("encodable");
+    session.feed(server);
+    match &session.events()[..] {
+        [Event::Returned(_, returned)] => {
+            let message = &returned.publication.message;
+            assert_eq!(message.properties(), properties);
+            assert_eq!(message.body(), "body");
+        }
+        other => panic!("{other:?}"),
+    }
+    assert!(session.sent().is_empty());
 }
 
 #[test]

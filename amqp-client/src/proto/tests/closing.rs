@@ -200,6 +200,29 @@ fn reply_texts_may_contain_any_bytes() {
     let mut session = Session::open();
     session.channel();
     let not_utf8 = ShortStr::try_from(&b"caf\xc3\n"[..]).expect("short");
+    let returned = basic::Return {
+        reply_code: ReplyCode::NO_ROUTE,
+        reply_text: not_utf8.clone(),
+        exchange: not_utf8.clone(),
+        routing_key: not_utf8.clone(),
+    };
+    let reason = not_utf8.clone();
+    let server = wire().content(1, returned, &Properties::EMPTY, b"");
+    session.feed(server.method(0, connection::Blocked { reason }));
+    match &session.events()[..] {
+        [Event::Returned(_, returned), Event::Blocked(reason)] => {
+            let Publication {
+                exchange,
+                routing_key,
+                ..
+            } = &returned.publication;
+            assert_eq!(
+                [&returned.text, exchange, routing_key, reason],
+                [&not_utf8; 4]
+            );
+        }
+        other => panic!("{other:?}"),
+    }
     let close = channel::Close {
         reply_text: not_utf8.clone(),
         ..Default::default()

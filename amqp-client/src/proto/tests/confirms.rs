@@ -95,22 +95,27 @@ fn the_first_ack_or_nack_for_a_tag_is_final() {
 
 #[test]
 fn a_single_ack_may_precede_a_multiple_ack_for_earlier_tags() {
-    let (mut session, _) = with_publishes(6);
-    session.feed(wire().ack(1, 6, false).ack(1, 5, true));
-    assert_eq!(session.outcomes()[0], (6, "acked"));
+    let (mut session, id) = with_publishes(7);
+    session.feed(wire().ack(1, 6, false));
+    assert_eq!(session.outcomes(), [(6, "acked")]);
+    session.feed(wire().ack(1, 5, true));
+    assert_eq!(session.outcomes(), seqs(1..=5, "acked"));
     session.feed(wire().ack(1, 6, true));
     assert!(session.events().is_empty());
+    assert_eq!(session.status(id).in_flight, 1);
 }
 
 #[test]
 fn only_bit_0_means_multiple() {
-    let (mut session, _) = with_publishes(3);
-    let mut nack = wire().nack(1, 2, false);
-    let octet = nack.0.len() - 2;
-    assert_eq!(nack.0[octet], 0);
-    nack.0[octet] = 0x02;
-    session.feed(nack);
-    assert_eq!(session.outcomes(), [(2, "nacked")]);
+    for (bits, nacked) in [(0x02, 2..=2), (0x03, 1..=2)] {
+        let (mut session, _) = with_publishes(3);
+        let mut nack = wire().nack(1, 2, false);
+        let octet = nack.0.len() - 2;
+        assert_eq!(nack.0[octet], 0);
+        nack.0[octet] = bits;
+        session.feed(nack);
+        assert_eq!(session.outcomes(), seqs(nacked, "nacked"));
+    }
 }
 
 #[test]
@@ -397,6 +402,57 @@ fn settled_through_covers_all_earlier_publishes() {
     session.feed(wire().nack(1, 2, false));
     assert!(session.conn.settled_through(id, PublishSeq(3)));
     assert!(!session.conn.settled_through(id, PublishSeq(4)));
+}
+
+/// A broker closes a channel because of one request. The other publishes on the channel were valid, and can be retried.
+#[test]
+fn only_the_publish_that_the_broker_names_is_refused() {
+    let misspelt = "NOT_FOUND - no exchange 'odrers' in vhost '/'";
+    let slow_consumer = "PRECONDITION_FAILED - delivery acknowledgement on channel 1 timed out";
+    // RabbitMQ's permissions for topics are for routing keys.
+    let forbidden_topic =
+        "ACCESS_REFUSED - access to topic 'secret' in exchange 'orders' in vhost '/' refused";
+    let (publish, no_method) = ((60, 40), (0, 0));
+    for (code, reply_text, (class_id, method_id), expected) in [
+        (404, misspelt, publish, vec![2]),
+        (406, slow_consumer, no_method, vec![]),
+        (403, forbidden_topic, publish, vec![3]),
+    ] {
+        let mut session = Session::open();
+        let id = session.confirm_channel(ConfirmOptions::default());
+        for (exchange, routing_key) in [
+            ("orders", "key"),
+            ("odrers", "key"),
+            ("orders", "secret"),
+            ("orders", "key"),
+        ] {
+            let publication = Publication {
+                exchange: text(exchange),
+                routing_key: text(routing_key),
+                message: Message::new("x"),
+            };
+            session.publish(id, publication);
+        }
+        session.transmit();
+        let close = channel::Close {
+            reply_code: ReplyCode(code),
+            reply_text: text(reply_text),
+            class_id,
+            method_id,
+        };
+        session.feed(wire().method(1, close));
+        let refused = |event| match event {
+            Event::Settled(_, number, Outcome::Unknown { reason, .. }) => {
+                reason.is_refusal().then_some(number)
+            }
+            Event::ChannelClosed(..) => None,
+            other => panic!("{other:?}"),
+        };
+        let events = session.events();
+        assert_eq!(events.len(), 4 + 1);
+        let refused: Vec<_> = events.into_iter().filter_map(refused).collect();
+        assert_eq!(refused, expected, "{reply_text}");
+    }
 }
 
 /// The server closes the connection because of a publish, but does not say which publish. An unconfirmed publish counts

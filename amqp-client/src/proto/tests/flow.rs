@@ -16,6 +16,18 @@ fn with_heartbeat(heartbeat: u16) -> Session {
 }
 
 #[test]
+fn the_shorter_heartbeat_interval_applies() {
+    for (server, client) in [(60, 10), (10, 60)] {
+        let tune = connection::Tune {
+            heartbeat: server,
+            ..tune()
+        };
+        let session = Session::open_with(options().heartbeat(client), tune);
+        assert_eq!(session.conn.negotiated().expect("open").heartbeat, 10);
+    }
+}
+
+#[test]
 fn a_heartbeat_is_sent_after_half_the_interval_of_silence() {
     let mut session = with_heartbeat(10);
     let start = session.now;
@@ -166,6 +178,39 @@ fn a_channel_paused_by_channel_flow_refuses_publishes() {
     ));
     assert_eq!(session.sent(), ["1 channel.flow-ok true"]);
     session.publish(id, plain("x"));
+}
+
+#[test]
+fn bodies_are_cut_to_frame_max() {
+    let tune = connection::Tune {
+        frame_max: 4096,
+        ..tune()
+    };
+    let mut session = Session::open_with(options(), tune);
+    let id = session.channel();
+    // `wire` cuts bodies to this frame size too, which leaves 4,088 bytes for the payload.
+    for (size, frames) in [
+        (0, 0),
+        (1, 1),
+        (4087, 1),
+        (4088, 1),
+        (4089, 2),
+        (8176, 2),
+        (8177, 3),
+        (100_000, 25),
+    ] {
+        let body: Vec<u8> = (0..size).map(|index| (index % 251) as u8).collect();
+        session.publish(id, plain(body.clone()));
+        session.transmit();
+        let publish = basic::Publish {
+            exchange: text("ex"),
+            routing_key: text("key"),
+            ..Default::default()
+        };
+        let expected = wire().content(1, publish, &Properties::EMPTY, &body);
+        assert!(session.client_bytes == expected.0, "{size}");
+        assert_eq!(session.sent().len(), 2 + frames, "{size}");
+    }
 }
 
 #[test]

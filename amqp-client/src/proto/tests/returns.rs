@@ -104,6 +104,8 @@ fn the_outcome_records_a_nack_that_follows_the_return() {
         returns(&mut session),
         [(1, FollowedBy::Nack), (2, FollowedBy::Nack)]
     );
+    let counts = session.status(id).counts;
+    assert_eq!((counts.returned, counts.nacked), (2, 0));
 }
 
 #[test]
@@ -139,12 +141,19 @@ fn the_outcome_holds_the_original_message() {
             .mandatory(),
     );
     publish_all(&mut session, id, &[mandatory("other"), sent.clone()]);
-    let changed = publication(
-        Message::new("")
-            .reply_to("amq.rabbitmq.reply-to.g1h2")
-            .header("x-received-by", "node"),
-    );
-    session.feed(wire().returned(1, &changed, 2).ack(1, 2, true));
+    // The headers are sorted, so that the number is no longer the first. Each has its name, type and value.
+    let headers = [
+        &b"\x0dx-received-byS\0\0\0\x04node"[..],
+        b"\x0fx-return-numberL\0\0\0\0\0\0\0\x02",
+        b"\x01zL\0\0\0\0\0\0\0\x01",
+    ]
+    .concat();
+    let changed = Properties {
+        reply_to: Some(text("amq.rabbitmq.reply-to.g1h2")),
+        headers: Some(RawTable::from_bytes(&headers)),
+        ..Properties::EMPTY
+    };
+    session.feed(wire().returned_with(1, &sent, &changed).ack(1, 2, true));
     let mut settled = session.settled();
     assert_eq!(name(&settled[0].1), "acked");
     let came_back = returned(settled.remove(1).1);
@@ -252,11 +261,15 @@ fn a_return_without_a_known_number_leaves_mandatory_publishes_unknown() {
         session.feed(wire().returned(1, &same, 1).ack(1, 4, false));
         assert_eq!(session.outcomes(), [(4, "acked")]);
         session.feed(server);
-        let (outcomes, late) = outcomes_and_late_returns(&mut session);
-        assert_eq!(
-            (&outcomes[..], &late[..]),
-            (&[(3, "unknown")][..], &[None][..])
-        );
+        match &session.events()[..] {
+            [
+                Event::Settled(_, 3, Outcome::Unknown { reason, .. }),
+                Event::Returned(_, late),
+            ] => {
+                assert_eq!((reason, late.number), (&UnknownReason::UnknownReturn, None));
+            }
+            other => panic!("{other:?}"),
+        }
         assert_eq!(
             session.status(id).in_flight,
             3,

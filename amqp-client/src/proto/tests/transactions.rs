@@ -100,6 +100,10 @@ fn nothing_is_sent_while_a_commit_is_pending() {
         .call(next, &basic::Qos::default())
         .expect("open");
     assert!(session.sent().is_empty());
+    // Other channels do not wait.
+    let other = session.channel();
+    session.publish(other, plain(""));
+    assert_eq!(session.sent(), ["2 basic.publish", "2 header 0"]);
     session.feed(wire().method(1, tx::CommitOk {}));
     assert_eq!(session.sent(), ["1 basic.ack 2", "1 basic.qos"]);
     session.publish(id, plain("x"));
