@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use amqp_client::codec::{Method, MethodId, ReplyCode, short};
-use amqp_client::error::{Error, UsageError};
+use amqp_client::error::Error;
 use amqp_client::{
     Binding, Channel, ConfirmChannel, ConfirmOptions, ConnectOptions, Connection, Consume,
     ExchangeDeclare, ExchangeDelete, Outcome, QueueDeclare, QueueDelete,
@@ -618,30 +618,4 @@ async fn next_return() {
         ready
     })
     .await;
-}
-
-/// Acks that were made before a future is dropped stay valid.
-#[tokio::test(start_paused = true)]
-async fn acks_are_whole_or_not_at_all() {
-    let (broker, connection) = slow_broker(Rules {
-        deliver: 3,
-        ..Rules::default()
-    })
-    .await;
-    let channel = connection.open_channel().await.unwrap();
-    let mut consumer = channel.consume(Consume::new(short!("q"))).await.unwrap();
-    let first = consumer.next().await.unwrap().unwrap();
-    let second = consumer.next().await.unwrap().unwrap();
-    first.ack().unwrap();
-    let _dropped = drop_at(
-        channel.queue_declare(QueueDeclare::new(short!("x-1"))),
-        DropAt::Polled(1),
-    )
-    .await;
-    second.acker().reject().unwrap();
-    assert_eq!(second.ack(), Err(UsageError::UnknownDeliveryTag(2)));
-    next_call_works(&channel).await;
-    drop((first, second, consumer, channel));
-    let record = finish(broker, connection).await;
-    assert_eq!(record.count(MethodId::BASIC_ACK), 1);
 }

@@ -1,9 +1,10 @@
-//! Closes that cross, closes without an answer, and closes by the server at any time.
+//! What the handles return when a channel or connection closes, and how the stream ends. `proto/tests` has the order of
+//! the frames.
 
 use std::time::Duration;
 
 use amqp_client::codec::basic::Properties;
-use amqp_client::codec::{MethodId, ReplyCode, basic, channel, connection, frame, queue, short};
+use amqp_client::codec::{MethodId, ReplyCode, basic, channel, connection, frame, short};
 use amqp_client::error::{CloseCause, ErrorKind, Initiator};
 use amqp_client::{
     ConfirmOptions, ConnectOptions, Connection, Consume, Limits, Message, Outcome, Overflow,
@@ -11,62 +12,18 @@ use amqp_client::{
 };
 use amqp_tests::peer::{Greeting, Peer};
 use futures_util::StreamExt;
-use futures_util::future::{join_all, poll_immediate};
-use tokio::time::Instant;
+use futures_util::future::join_all;
 
 use super::broker::{AutoBroker, Rules};
 use super::pipe::{HEARTBEAT, switchable};
 use super::support::{
-    MemoryPeer, confirm_channel, confirming, confirming_with, connected, connected_with,
-    connected_with_channels, no_task_left, plain_channel, poll_once, settle, timed,
+    MemoryPeer, confirm_channel, confirming, connected, connected_with, connected_with_channels,
+    plain_channel, poll_once, settle, timed,
 };
 
 const HALF_A_MINUTE: Duration = Duration::from_secs(30);
 
 // ----- channels -----
-
-/// The server closes a channel while the client's close is on its way. The client answers once, and only then uses the
-/// number again.
-#[tokio::test(start_paused = true)]
-async fn channel_closes_that_cross() {
-    for server_repeats in [false, true] {
-        let (mut peer, connection) = connected_with_channels(1).await;
-        let (channel, on) = plain_channel(&mut peer, &connection).await;
-        let server = async {
-            peer.expect::<channel::Close>(on).await;
-            peer.close_channel(on, ReplyCode::NOT_FOUND, "no exchange")
-                .await;
-            if server_repeats {
-                peer.close_channel(on, ReplyCode::NOT_FOUND, "no exchange")
-                    .await;
-            }
-            peer.expect::<channel::CloseOk>(on).await;
-            peer.send(on, channel::CloseOk {}).await;
-            peer.expect_silence(Duration::from_secs(1)).await;
-        };
-        let (closed, ()) = tokio::join!(channel.close(), server);
-        closed.unwrap();
-        assert_eq!(connection.open_channels(), 0);
-        let (_next, again) = plain_channel(&mut peer, &connection).await;
-        assert_eq!(again, on);
-    }
-}
-
-/// RabbitMQ 3.10 repeats a close until it is answered, and expects a single answer.
-#[tokio::test(start_paused = true)]
-async fn repeated_close_of_the_server_is_answered_once() {
-    let (mut peer, connection) = connected_with_channels(1).await;
-    let (channel, on) = plain_channel(&mut peer, &connection).await;
-    for _ in 0..3 {
-        peer.close_channel(on, ReplyCode::PRECONDITION_FAILED, "timeout")
-            .await;
-    }
-    peer.expect::<channel::CloseOk>(on).await;
-    peer.expect_silence(Duration::from_secs(1)).await;
-    assert!(channel.close_reason().is_some() && connection.is_open());
-    let (_next, again) = plain_channel(&mut peer, &connection).await;
-    assert_eq!(again, on);
-}
 
 #[tokio::test(start_paused = true)]
 async fn channel_close_that_is_never_answered() {
@@ -85,36 +42,6 @@ async fn channel_close_that_is_never_answered() {
     settle().await;
     assert_eq!(connection.open_channels(), 1);
     drop((next, channel));
-}
-
-/// Until close-ok arrives, the client ignores all other frames: half a content, acks, replies.
-#[tokio::test(start_paused = true)]
-async fn frames_for_a_channel_that_is_closing_are_discarded() {
-    let (mut peer, connection, channel, on) = confirming().await;
-    let declare = channel.queue_declare(QueueDeclare::new(short!("q")));
-    let server = async {
-        peer.expect::<queue::Declare>(on).await;
-        peer.expect::<channel::Close>(on).await;
-        peer.send(on, queue::DeclareOk::default()).await;
-        peer.send_ack(on, 77, true).await;
-        peer.send_deliver(on, "nobody", 1, &Properties::EMPTY, b"x")
-            .await;
-        let deliver = basic::Deliver {
-            delivery_tag: 1,
-            ..Default::default()
-        };
-        peer.send(on, deliver).await;
-        peer.send(on, basic::CancelOk::default()).await;
-        peer.send(on, channel::CloseOk {}).await;
-        peer.expect_silence(Duration::from_secs(1)).await;
-    };
-    let close = channel.close_with(ReplyCode::INTERNAL_ERROR, "enough");
-    let (declared, closed, ()) = tokio::join!(declare, close, server);
-    closed.unwrap();
-    // The reply came, but the channel had already been closed.
-    assert_eq!(declared.unwrap_err().kind(), ErrorKind::ChannelClosed);
-    assert!(connection.is_open());
-    assert_eq!(connection.open_channels(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -140,22 +67,6 @@ async fn code_and_text_of_a_close_are_sent() {
         .await
         .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Usage);
-}
-
-/// A close waits for the confirms of earlier publishes, and accepts no new publish.
-#[tokio::test(start_paused = true)]
-async fn channel_close_waits_for_confirms() {
-    let (mut peer, _connection, channel, on) = confirming().await;
-    let confirm = channel.publish("", "q", Message::new("x")).await.unwrap();
-    let mut close = Box::pin(channel.close());
-    assert!(poll_once(close.as_mut()).0.is_pending());
-    assert!(channel.publish("", "q", Message::new("y")).await.is_err());
-    peer.expect_publish().await;
-    peer.expect_silence(Duration::from_secs(5)).await;
-    peer.send_ack(on, 1, false).await;
-    let (closed, _) = tokio::join!(close, peer.accept_channel_close(on));
-    closed.unwrap();
-    assert_eq!(confirm.await, Outcome::Acked);
 }
 
 /// `close_with` does not wait for them.
@@ -242,37 +153,50 @@ async fn channel_error_of_the_server() {
     assert_eq!(error.closed().unwrap().code, ReplyCode::NOT_FOUND);
 }
 
-/// After 5,000 errors in a row, which all use the same number, no memory is left in use.
+/// The connection has a single channel number, which each call leaves free for the next one.
 #[tokio::test(start_paused = true)]
-async fn thousands_of_channel_errors_leak_nothing() {
+async fn a_refused_call_returns_the_reason_and_frees_its_channel() {
     let (mut peer, connection) = connected_with_channels(1).await;
-    for round in 0..5000 {
+    for method in [
+        MethodId::BASIC_CONSUME,
+        MethodId::QUEUE_DECLARE,
+        MethodId::BASIC_GET,
+        MethodId::CONFIRM_SELECT,
+        MethodId::TX_SELECT,
+    ] {
         let (channel, on) = plain_channel(&mut peer, &connection).await;
         assert_eq!(on, 1);
-        let failed = async {
-            match round % 4 {
-                0 => channel
-                    .consume(Consume::new(short!("missing")))
+        let call = async {
+            match method {
+                MethodId::BASIC_CONSUME => channel.consume(Consume::new("q")).await.map(drop),
+                MethodId::QUEUE_DECLARE => channel
+                    .queue_declare(QueueDeclare::new("q"))
                     .await
                     .map(drop),
-                1 => channel
-                    .queue_declare(QueueDeclare::new(short!("q")).passive())
-                    .await
-                    .map(drop),
-                2 => channel.get("missing").await.map(drop),
-                _ => channel.confirm_select().await.map(drop),
+                MethodId::BASIC_GET => channel.get("q").await.map(drop),
+                MethodId::CONFIRM_SELECT => channel.confirm_select().await.map(drop),
+                _ => channel.tx_select().await.map(drop),
             }
         };
         let server = async {
             peer.next_on(on).await;
-            peer.close_channel(on, ReplyCode::NOT_FOUND, "no").await;
+            let close = channel::Close {
+                reply_code: ReplyCode::NOT_FOUND,
+                reply_text: short!("no"),
+                class_id: method.class,
+                method_id: method.method,
+            };
+            peer.send(on, close).await;
             // Starting a consumer takes two frames.
             peer.skip_to::<channel::CloseOk>(on).await;
         };
-        let (failed, ()) = tokio::join!(failed, server);
+        let (failed, ()) = tokio::join!(call, server);
+        let error = failed.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::ChannelClosed, "{method}");
+        let closed = error.closed().unwrap();
         assert_eq!(
-            failed.unwrap_err().closed().unwrap().code,
-            ReplyCode::NOT_FOUND
+            (closed.code, closed.method),
+            (ReplyCode::NOT_FOUND, Some(method))
         );
         settle().await;
         assert_eq!(connection.open_channels(), 0);
@@ -320,47 +244,6 @@ async fn channel_error_in_the_midst_of_a_body() {
 
 // ----- connections -----
 
-#[tokio::test(start_paused = true)]
-async fn connection_closes_that_cross() {
-    for answered in [true, false] {
-        let (mut peer, connection) = connected().await;
-        let server = async {
-            peer.expect::<connection::Close>(0).await;
-            peer.close_connection(ReplyCode::CONNECTION_FORCED, "shutdown")
-                .await;
-            peer.expect::<connection::CloseOk>(0).await;
-            if answered {
-                peer.send(0, connection::CloseOk {}).await;
-            }
-            peer.expect_end().await;
-        };
-        let ((closed, took), ()) = tokio::join!(timed(connection.close()), server);
-        // Both sides wanted to close, so that the call succeeds.
-        closed.unwrap();
-        assert!(took <= Duration::from_secs(1), "{took:?}");
-        drop((peer, connection));
-        no_task_left().await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn connection_close_that_is_never_answered() {
-    let (mut peer, connection) = connected().await;
-    let (channel, _) = plain_channel(&mut peer, &connection).await;
-    let (result, took) = timed(connection.close()).await;
-    let error = result.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::ConnectionClosed);
-    let closed = error.closed().unwrap();
-    assert_eq!(closed.cause, Some(CloseCause::CloseTimeout));
-    assert_eq!(closed.initiator, Initiator::Client);
-    // Exactly at the deadline.
-    assert_eq!(took, HALF_A_MINUTE);
-    peer.expect::<connection::Close>(0).await;
-    peer.expect_end().await;
-    drop((peer, channel, connection));
-    no_task_left().await;
-}
-
 /// After its close-ok, a broker may wait until the client ends the stream.
 #[tokio::test(start_paused = true)]
 async fn stream_that_is_ours_to_end() {
@@ -394,58 +277,6 @@ async fn close_ok_reaches_a_server_that_still_sends() {
     drop(peer);
     let closed = connection.closed().await;
     assert_eq!(closed.code, ReplyCode::CONNECTION_FORCED);
-}
-
-/// The server may end the stream instead of sending close-ok.
-#[tokio::test(start_paused = true)]
-async fn connection_close_that_is_answered_by_the_end_of_the_stream() {
-    let (mut peer, connection) = connected().await;
-    let server = async {
-        peer.expect::<connection::Close>(0).await;
-        drop(peer);
-    };
-    let ((closed, took), ()) = tokio::join!(timed(connection.close()), server);
-    closed.unwrap();
-    assert!(took < Duration::from_secs(1));
-}
-
-#[tokio::test(start_paused = true)]
-async fn connection_close_waits_for_confirms_half_of_its_deadline() {
-    // The confirm comes in time.
-    let (mut peer, connection, channel, on) = confirming().await;
-    let confirm = channel.publish("", "q", Message::new("x")).await.unwrap();
-    let server = async {
-        peer.expect_publish().await;
-        peer.expect_silence(Duration::from_secs(14)).await;
-        peer.send_ack(on, 1, false).await;
-        peer.accept_close().await
-    };
-    let (closed, outcome, _) = tokio::join!(connection.close(), confirm, server);
-    closed.unwrap();
-    assert_eq!(outcome, Outcome::Acked);
-
-    // The confirm does not come in time.
-    let options = ConfirmOptions::default().timeout(None);
-    let (mut peer, connection, channel, _) = confirming_with(options).await;
-    let confirm = channel.publish("", "q", Message::new("x")).await.unwrap();
-    let began = Instant::now();
-    let server = async {
-        peer.expect_publish().await;
-        peer.set_deadline(HALF_A_MINUTE);
-        peer.accept_close().await;
-        began.elapsed()
-    };
-    let (closed, outcome, asked) = tokio::join!(connection.close(), confirm, server);
-    closed.unwrap();
-    assert_eq!(asked.as_secs_f64().round(), 15.0);
-    let Outcome::Unknown {
-        reason: UnknownReason::ConnectionClosed { closed, written },
-        ..
-    } = outcome
-    else {
-        panic!("{outcome:?}")
-    };
-    assert_eq!((closed.initiator, written), (Initiator::Client, true));
 }
 
 /// All pending calls end with the initiator, the reason and the method.
@@ -553,25 +384,6 @@ async fn the_end_is_known_before_the_server_ends_the_stream() {
     peer.expect_end().await;
 }
 
-/// The server closes the connection, and ends the stream before the client could answer.
-#[tokio::test(start_paused = true)]
-async fn server_that_closes_and_hangs_up() {
-    let (mut peer, connection, channel, _) = confirming().await;
-    let confirm = channel.publish("", "q", Message::new("x")).await.unwrap();
-    peer.expect_publish().await;
-    peer.close_connection(ReplyCode::CONNECTION_FORCED, "shutdown")
-        .await;
-    drop(peer);
-    let closed = connection.closed().await;
-    assert_eq!(
-        (closed.code, closed.initiator),
-        (ReplyCode::CONNECTION_FORCED, Initiator::Server)
-    );
-    assert!(matches!(confirm.await, Outcome::Unknown { .. }));
-    drop((connection, channel));
-    no_task_left().await;
-}
-
 #[tokio::test(start_paused = true)]
 async fn closes_of_several_handles_are_one() {
     let (peer, connection) = connected().await;
@@ -586,28 +398,6 @@ async fn closes_of_several_handles_are_one() {
     let error = connection.open_channel().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::ConnectionClosed);
     assert_eq!(connection.closed().await.initiator, Initiator::Client);
-}
-
-/// All allowed channels are open. The client refuses another one.
-#[tokio::test(start_paused = true)]
-async fn one_channel_too_many() {
-    let greeting = Greeting {
-        tune: connection::Tune {
-            channel_max: 2,
-            ..Greeting::default().tune
-        },
-        ..Default::default()
-    };
-    let (mut peer, connection) = connected_with(4096, greeting, ConnectOptions::new()).await;
-    let (first, on) = plain_channel(&mut peer, &connection).await;
-    let (_second, _) = plain_channel(&mut peer, &connection).await;
-    let refused = poll_immediate(Box::pin(connection.open_channel())).await;
-    assert_eq!(refused.unwrap().unwrap_err().kind(), ErrorKind::Usage);
-    drop(first);
-    peer.accept_channel_close(on).await;
-    settle().await;
-    let (_third, again) = plain_channel(&mut peer, &connection).await;
-    assert_eq!(again, on);
 }
 
 /// The stream ends before the client's close could be sent. That is not a successful close.

@@ -7,7 +7,6 @@ use amqp_client::codec::basic::Properties;
 use amqp_client::codec::{ReplyCode, basic, channel, short};
 use amqp_client::error::{ErrorKind, UsageError};
 use amqp_client::{Channel, Connection, Consume, Consumer, Event};
-use futures_util::StreamExt;
 use futures_util::future::poll_immediate;
 
 use super::support::{
@@ -101,36 +100,6 @@ async fn recover_drops_the_deliveries_that_were_not_read() {
     assert_eq!(again.body(), b"again");
     again.ack().unwrap();
     assert_eq!(peer.expect::<basic::Ack>(on).await.delivery_tag, 4);
-}
-
-#[tokio::test(start_paused = true)]
-async fn cancel_hands_out_what_had_come() {
-    let (mut peer, connection) = connected().await;
-    let (_channel, on, mut consumer) =
-        consuming(&mut peer, &connection, Consume::new(short!("q"))).await;
-    let server = async {
-        peer.expect::<basic::Cancel>(on).await;
-        for tag in 1..=3 {
-            peer.send_deliver(on, "c", tag, &Properties::EMPTY, b"x")
-                .await;
-        }
-        peer.send(
-            on,
-            basic::CancelOk {
-                consumer_tag: short!("c"),
-            },
-        )
-        .await;
-    };
-    let (cancelled, ()) = tokio::join!(consumer.cancel(), server);
-    cancelled.unwrap();
-    let all: Vec<_> = consumer.by_ref().collect().await;
-    assert_eq!(all.len(), 3);
-    assert!(
-        all.iter()
-            .all(|delivery| delivery.as_ref().unwrap().ack().is_ok())
-    );
-    assert!(!consumer.is_cancelled_by_server());
 }
 
 /// Dropping the consumer gives back the messages that it has not returned. Those that it has returned stay valid.

@@ -1,5 +1,4 @@
-//! Heartbeats, in virtual time. The client sends one after half an interval without other frames, and ends the
-//! connection after two silent intervals of the peer.
+//! The task of a connection wakes for heartbeats, also while it cannot write. `proto/tests/flow.rs` has the rules.
 
 use std::time::Duration;
 
@@ -8,11 +7,9 @@ use amqp_client::error::{CloseCause, Initiator};
 use amqp_client::{ConfirmOptions, ConnectOptions, Connection, Message, Outcome, UnknownReason};
 use amqp_tests::peer::Greeting;
 use amqp_tests::wire::Event;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use super::support::{
-    MemoryPeer, PIPE, confirm_channel, connected_with, no_task_left, settle, timed,
-};
+use super::support::{MemoryPeer, PIPE, confirm_channel, connected_with, no_task_left, timed};
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
@@ -35,23 +32,6 @@ fn is_heartbeat(event: &Event) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn smaller_interval_wins() {
-    for (server, ours, agreed) in [
-        (60, Some(10), 10),
-        (10, Some(60), 10),
-        (0, Some(7), 7),
-        (60, None, 60),
-    ] {
-        let options = match ours {
-            Some(seconds) => ConnectOptions::new().heartbeat(seconds),
-            None => ConnectOptions::new(),
-        };
-        let (_peer, connection) = connected_with(PIPE, greeting(server), options).await;
-        assert_eq!(connection.negotiated().unwrap().heartbeat, agreed);
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn we_send_after_half_an_interval_of_silence() {
     let (mut peer, connection) = beating().await;
     for _ in 0..100 {
@@ -62,23 +42,6 @@ async fn we_send_after_half_an_interval_of_silence() {
         assert_eq!(took.as_secs_f64().round(), 5.0);
     }
     assert!(connection.is_open());
-}
-
-/// Every sent frame counts, so that there are no heartbeats between publishes.
-#[tokio::test(start_paused = true)]
-async fn traffic_of_ours_takes_the_place_of_heartbeats() {
-    let (mut peer, connection) = beating().await;
-    let (channel, _) = super::support::plain_channel(&mut peer, &connection).await;
-    for _ in 0..50 {
-        sleep(Duration::from_secs(4)).await;
-        channel.publish("", "q", Message::new("x")).await.unwrap();
-        // `expect_publish` would skip heartbeats.
-        let event = peer.next().await;
-        let method = event.method().expect("a publish, no heartbeat");
-        let method = amqp_client::codec::basic::Publish::try_from(method);
-        peer.content_of(1, method.unwrap()).await;
-        peer.send_heartbeat().await;
-    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -110,40 +73,6 @@ async fn silent_peer_is_gone_after_two_intervals() {
     no_task_left().await;
 }
 
-/// The peer reads but is silent, while the client sends.
-#[tokio::test(start_paused = true)]
-async fn peer_that_only_reads_is_gone_too() {
-    let (mut peer, connection) = beating().await;
-    let (channel, _) = super::support::plain_channel(&mut peer, &connection).await;
-    let began = Instant::now();
-    let mut sent = 0;
-    while channel.publish("", "q", Message::new("x")).await.is_ok() {
-        sent += 1;
-        peer.expect_publish().await;
-        sleep(Duration::from_secs(1)).await;
-    }
-    assert!((19..=21).contains(&sent), "{sent}");
-    assert!(began.elapsed() <= INTERVAL * 2 + Duration::from_secs(1));
-}
-
-/// Any byte shows that the peer is alive, even a part of a frame.
-#[tokio::test(start_paused = true)]
-async fn part_of_a_frame_is_a_sign_of_life() {
-    let (mut peer, connection) = beating().await;
-    let mut bytes = Vec::new();
-    let blocked = connection::Blocked {
-        reason: amqp_client::codec::short!("a long reason"),
-    };
-    frame::encode_method(0, &blocked, &mut bytes).unwrap();
-    for byte in bytes {
-        sleep(INTERVAL * 2 - Duration::from_secs(1)).await;
-        assert!(connection.is_open());
-        peer.send_bytes(vec![byte]).await;
-    }
-    settle().await;
-    assert!(connection.blocked().is_some());
-}
-
 /// The peer reads nothing while the client has unsent bytes. Heartbeats do not pile up, and the client still notices
 /// when the peer is gone.
 #[tokio::test(start_paused = true)]
@@ -172,19 +101,4 @@ async fn heartbeats_do_not_pile_up_when_nothing_is_read() {
         Some(CloseCause::HeartbeatTimeout(_))
     ));
     assert!(took <= INTERVAL * 2 + Duration::from_secs(1));
-}
-
-/// The heartbeat also applies while the connection closes.
-#[tokio::test(start_paused = true)]
-async fn silent_peer_is_noticed_while_closing() {
-    let options = ConnectOptions::new().close_deadline(Duration::from_secs(3600));
-    let (_peer, connection) = connected_with(PIPE, greeting(10), options).await;
-    let (result, took) = timed(connection.close()).await;
-    let error = result.unwrap_err();
-    let cause = &error.closed().unwrap().cause;
-    assert!(
-        matches!(cause, Some(CloseCause::HeartbeatTimeout(_))),
-        "{error}"
-    );
-    assert!(took <= INTERVAL * 2 + Duration::from_secs(1), "{took:?}");
 }

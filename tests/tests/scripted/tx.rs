@@ -2,15 +2,11 @@
 
 use std::time::Duration;
 
-use amqp_client::codec::basic::Properties;
-use amqp_client::codec::{MethodId, ReplyCode, basic, channel, short, tx};
-use amqp_client::error::{CommitError, ErrorKind, UsageError};
-use amqp_client::{Connection, Consume, QueueDeclare, TxChannel};
-use futures_util::future::poll_immediate;
+use amqp_client::codec::{MethodId, ReplyCode, channel, short, tx};
+use amqp_client::error::{CommitError, UsageError};
+use amqp_client::{Connection, TxChannel};
 
-use super::support::{
-    MemoryPeer, connected, mandatory, no_task_left, plain_channel, settle, timed,
-};
+use super::support::{MemoryPeer, connected, mandatory, no_task_left, settle, timed};
 
 async fn transacting() -> (MemoryPeer, Connection, TxChannel, u16) {
     let (mut peer, connection) = connected().await;
@@ -179,93 +175,4 @@ async fn connection_that_goes_between_commit_and_its_answer_leaves_it_unknown() 
         tokio::time::sleep(Duration::from_secs(60)).await;
         no_task_left().await;
     }
-}
-
-/// RabbitMQ ends the connection if it receives anything before it has answered a commit.
-#[tokio::test(start_paused = true)]
-async fn nothing_is_sent_on_the_channel_while_a_commit_is_unanswered() {
-    let (mut peer, connection, mut channel, on) = transacting().await;
-    let ok = basic::ConsumeOk {
-        consumer_tag: short!("c"),
-    };
-    let answer = async {
-        peer.accept_consumer(on, ok).await;
-    };
-    let (consumer, ()) = tokio::join!(channel.consume(Consume::new(short!("q"))), answer);
-    let mut consumer = consumer.unwrap();
-    for tag in 1..=3 {
-        peer.send_deliver(on, "c", tag, &Properties::EMPTY, b"x")
-            .await;
-    }
-    let mut ackers = Vec::new();
-    for _ in 1..=3 {
-        ackers.push(consumer.next().await.unwrap().unwrap().acker());
-    }
-    ackers[0].ack().unwrap();
-    peer.expect::<basic::Ack>(on).await;
-    let mut commit = Box::pin(channel.commit());
-    assert!(poll_immediate(commit.as_mut()).await.is_none());
-    peer.expect::<tx::Commit>(on).await;
-    // Another task acks a delivery meanwhile, and the consumer is dropped.
-    ackers[1].ack().unwrap();
-    drop(consumer);
-    peer.expect_silence(Duration::from_secs(5)).await;
-    peer.send(on, tx::CommitOk {}).await;
-    drop(commit.await.unwrap());
-    let ack: basic::Ack = peer.expect(on).await;
-    assert_eq!(ack.delivery_tag, 2);
-    peer.reply::<basic::Cancel>(
-        on,
-        basic::CancelOk {
-            consumer_tag: short!("c"),
-        },
-    )
-    .await;
-    // Acks after the commit belong to the next transaction. If that is rolled back, the delivery is unsettled again.
-    let (undone, _) = tokio::join!(
-        channel.rollback(),
-        peer.reply::<tx::Rollback>(on, tx::RollbackOk {})
-    );
-    undone.unwrap();
-    assert_eq!(ackers[0].ack(), Err(UsageError::UnknownDeliveryTag(1)));
-    ackers[1].ack().unwrap();
-    ackers[2].ack_multiple().unwrap();
-    assert!(connection.is_open());
-}
-
-/// Other calls wait for the answer too.
-#[tokio::test(start_paused = true)]
-async fn calls_behind_a_commit_wait_for_it() {
-    let (mut peer, connection, channel, on) = transacting().await;
-    let (other, other_on) = plain_channel(&mut peer, &connection).await;
-    let mut channel = channel;
-    let mut commit = Box::pin(channel.commit());
-    assert!(poll_immediate(commit.as_mut()).await.is_none());
-    peer.expect::<tx::Commit>(on).await;
-    // Other channels do not wait.
-    let declare = other.queue_declare(QueueDeclare::new(short!("q")));
-    let (declared, _) = tokio::join!(declare, peer.accept_queue(other_on));
-    declared.unwrap();
-    peer.send(on, tx::CommitOk {}).await;
-    drop(commit.await.unwrap());
-}
-
-#[tokio::test(start_paused = true)]
-async fn select_that_is_refused() {
-    let (mut peer, connection) = connected().await;
-    let (channel, on) = plain_channel(&mut peer, &connection).await;
-    let server = async {
-        peer.expect::<tx::Select>(on).await;
-        close(
-            &mut peer,
-            on,
-            ReplyCode::NOT_IMPLEMENTED,
-            MethodId::TX_SELECT,
-        )
-        .await;
-    };
-    let (selected, ()) = tokio::join!(channel.tx_select(), server);
-    let error = selected.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::ChannelClosed);
-    assert_eq!(error.closed().unwrap().method, Some(MethodId::TX_SELECT));
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use amqp_client::codec::{MethodId, RawFrame, connection, frame, short};
+use amqp_client::codec::{MethodId, connection, short};
 use amqp_client::error::{CloseCause, ErrorKind, NotSent};
 use amqp_client::{
     ConfirmOptions, ConnectOptions, Connection, Message, Outcome, QueueDeclare, UnknownReason,
@@ -156,34 +156,6 @@ async fn every_call_ends_when_nothing_is_read() {
     drop(peer);
 }
 
-/// When the connection breaks, the outcome tells whether any byte of a publish was written.
-#[tokio::test(start_paused = true)]
-async fn written_tells_what_was_begun_from_what_was_not() {
-    let (mut peer, connection) = narrow(ConnectOptions::new()).await;
-    let options = ConfirmOptions::default();
-    let (channel, _) = confirm_channel(&mut peer, &connection, options).await;
-    let (other, _) = confirm_channel(&mut peer, &connection, ConfirmOptions::default()).await;
-    let begun = channel
-        .publish("", "q", Message::new(vec![0; 500_000]))
-        .await
-        .unwrap();
-    settle().await;
-    let behind = channel.publish("", "q", Message::new("x")).await.unwrap();
-    let elsewhere = other.publish("", "q", Message::new("x")).await.unwrap();
-    settle().await;
-    drop(peer);
-    for (confirm, begun) in [(begun, true), (behind, false), (elsewhere, false)] {
-        let Outcome::Unknown {
-            reason: UnknownReason::ConnectionClosed { written, .. },
-            ..
-        } = confirm.await
-        else {
-            panic!("nobody confirmed it")
-        };
-        assert_eq!(written, begun);
-    }
-}
-
 /// The peer stops reading at any byte. `written` tells whether the first byte of the publish was accepted.
 #[tokio::test(start_paused = true)]
 async fn written_is_right_for_bodies_of_many_frames() {
@@ -236,50 +208,4 @@ async fn written_is_right_for_bodies_of_many_frames() {
             assert!(begun == seen || begun == seen + 1, "{read}: {seen} {begun}");
         }
     }
-}
-
-/// No frame is larger than the negotiated size, whatever is published.
-#[tokio::test(start_paused = true)]
-async fn bodies_are_cut_to_frame_max() {
-    let greeting = Greeting {
-        tune: connection::Tune {
-            frame_max: 4096,
-            ..Greeting::default().tune
-        },
-        ..Default::default()
-    };
-    let (mut peer, connection) = connected_with(1 << 20, greeting, ConnectOptions::new()).await;
-    let (channel, on) = plain_channel(&mut peer, &connection).await;
-    for size in [0, 1, 4087, 4088, 4089, 8176, 8177, 100_000] {
-        let body: Vec<u8> = (0..size).map(|index| (index % 251) as u8).collect();
-        channel
-            .publish("", "q", Message::new(body.clone()))
-            .await
-            .unwrap();
-        // The peer is as strict as a broker.
-        assert_eq!(peer.expect_publish().await.body, body);
-        let frames = peer.transcript().frames();
-        let bodies = frames.filter(|(_, sent)| sent.kind == frame::BODY);
-        assert!(bodies.count() < 1000);
-    }
-    // The client refuses a message that cannot be split into frames.
-    let large = Message::new("x").header("h", "x".repeat(5000));
-    let refused = channel.publish("", "q", large).await.unwrap_err();
-    assert!(matches!(refused.reason, NotSent::Usage(_)), "{refused}");
-    let declare = QueueDeclare::new(short!("q")).argument(short!("x-arg"), "x".repeat(5000));
-    assert_eq!(
-        channel.queue_declare(declare).await.unwrap_err().kind(),
-        ErrorKind::Usage
-    );
-    peer.expect_silence(Duration::from_secs(1)).await;
-    let heartbeat = RawFrame {
-        kind: frame::HEARTBEAT,
-        channel: 0,
-        payload: &[],
-    };
-    peer.send_frame(heartbeat).await;
-    settle().await;
-    assert!(connection.is_open());
-    drop(channel);
-    peer.accept_channel_close(on).await;
 }

@@ -197,32 +197,6 @@ async fn room_that_a_mandatory_message_cannot_use_goes_to_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bytes_in_flight_are_bounded_and_a_larger_message_goes_alone() {
-    let options = ConfirmOptions::default().max_bytes(100).timeout(None);
-    let (mut peer, _connection, channel, on) = confirming_with(options).await;
-    let large = "x".repeat(1000);
-    let first = channel
-        .try_publish("e", "k", mandatory(large.as_str()))
-        .unwrap();
-    let refused = channel.try_publish("e", "k", mandatory("y"));
-    assert_eq!(given_back(refused).0, NotSent::Full);
-    peer.expect_publish().await;
-    peer.send_ack(on, 1, false).await;
-    assert_eq!(first.await, Outcome::Acked);
-    let _second = channel
-        .try_publish("e", "k", mandatory("y".repeat(60)))
-        .unwrap();
-    let refused = channel.try_publish("e", "k", mandatory("y".repeat(41)));
-    assert_eq!(given_back(refused).0, NotSent::Full);
-    let _third = channel
-        .try_publish("e", "k", mandatory("y".repeat(40)))
-        .unwrap();
-    assert_eq!(channel.status().bytes_in_flight, 100);
-    // An empty body takes no bytes in flight.
-    let _fourth = channel.try_publish("e", "k", mandatory("")).unwrap();
-}
-
-#[tokio::test(start_paused = true)]
 async fn message_comes_back_when_there_is_no_room_in_time() {
     let wait = Duration::from_secs(7);
     let options = one_in_flight().wait(wait);

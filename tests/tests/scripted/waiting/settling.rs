@@ -295,18 +295,3 @@ async fn channel_whose_publishes_are_never_confirmed_says_what_to_do() {
     peer.send_ack(on, 1, false).await;
     assert_eq!(confirm.await, Outcome::Acked);
 }
-
-#[tokio::test(start_paused = true)]
-async fn deadlines_of_confirms_are_each_their_own() {
-    let options = ConfirmOptions::default().timeout(Duration::from_secs(10));
-    let (mut peer, _connection, channel, on) = confirming_with(options).await;
-    let first = publish(&channel, "1").await.unwrap();
-    tokio::time::sleep(Duration::from_secs(6)).await;
-    let second = publish(&channel, "2").await.unwrap();
-    let (outcome, took) = timed(first).await;
-    assert!(matches!(outcome, Outcome::Unknown { .. }));
-    assert_eq!(took, Duration::from_secs(4));
-    tokio::time::sleep(Duration::from_millis(5990)).await;
-    peer.send_ack(on, 2, false).await;
-    assert_eq!(second.await, Outcome::Acked);
-}
