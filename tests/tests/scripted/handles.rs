@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep};
 
 use super::broker::{AutoBroker, Rules};
 use super::support::{
-    confirm_channel, confirming, connected, connected_with, connected_with_channels, no_task_left,
-    plain_channel, settle,
+    confirming, connected, connected_with, connected_with_channels, no_task_left, plain_channel,
+    settle,
 };
 
 #[tokio::test(start_paused = true)]
@@ -262,25 +262,25 @@ fn runtime_that_goes_during_the_handshake() {
 #[test]
 fn handles_may_be_dropped_anywhere() {
     let runtime = runtime();
-    let (broker, connection, channel, confirm) = runtime.block_on(async {
-        let (mut peer, connection) = connected().await;
-        let (channel, _) = confirm_channel(&mut peer, &connection, ConfirmOptions::default()).await;
-        let broker = AutoBroker::start(peer, Rules::default());
-        let confirm = channel.publish("", "q", Message::new("x")).await.unwrap();
-        (broker, connection, channel, confirm)
-    });
+    let (mut peer, connection, channel, on) = runtime.block_on(confirming());
+    let publish = channel.publish("", "q", Message::new("x"));
+    let confirm = runtime.block_on(publish).unwrap();
     let late = connection.clone();
     drop(connection);
     drop(channel);
     drop(confirm);
-    runtime.block_on(async { sleep(Duration::from_millis(100)).await });
+    runtime.block_on(async {
+        peer.expect_publish().await;
+        peer.send_ack(on, 1, false).await;
+        peer.accept_channel_close(on).await;
+    });
     assert!(late.is_open());
     drop(late);
-    let record = runtime.block_on(broker.ended());
-    assert_eq!(
-        record.count(amqp_client::codec::MethodId::CONNECTION_CLOSE),
-        1
-    );
+    runtime.block_on(async {
+        peer.reply::<connection::Close>(0, connection::CloseOk {})
+            .await;
+        peer.expect_end().await;
+    });
 
     let connection = runtime.block_on(async {
         let (peer, connection) = connected().await;
