@@ -20,8 +20,10 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 
 use super::support::{MemoryPeer, no_task_left, timed};
 
-/// The number of publishes in a session, and how many of them are in flight at once.
-const PUBLISHES: usize = 50;
+/// The number of publishes in a session, and how many of them are in flight at once. A cut in the first window leaves
+/// publishes that are never sent, and a cut in the second follows settled ones. The cost grows with the square of the
+/// length, and `proto/tests/cuts.rs` has a longer session.
+const PUBLISHES: usize = 2 * WINDOW;
 const WINDOW: usize = 10;
 
 /// One end of a pipe that breaks after a number of bytes.
@@ -304,7 +306,7 @@ async fn session(
         (Break::End | Break::Reset, _) => 1,
         // Opening takes at most 10 s for the handshake, or 30 s for each call and for the close. Publishing takes at
         // most 30 s for the confirms of each window, for the close of the channel and for that of the connection.
-        (Break::Hold, 0) => 5 * 30 + 30 + 30 + 1,
+        (Break::Hold, 0) => (PUBLISHES / WINDOW) as u64 * 30 + 30 + 30 + 1,
         // Two intervals from the end of the handshake.
         (Break::Hold, heartbeat) => 10 + 2 * u64::from(heartbeat) + 1,
     };

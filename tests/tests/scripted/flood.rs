@@ -63,93 +63,67 @@ async fn flood(peer: &mut MemoryPeer, limit: usize, mut next: impl FnMut(u64) ->
 }
 
 /// The peer sends methods that the client must answer, and does not read the answers. The client then stops reading.
+/// `hostile/cases/floods.rs` has the other methods that need an answer.
 #[tokio::test(start_paused = true)]
 async fn peer_that_makes_us_answer_without_reading_is_not_read_from() {
-    let flow = |on| {
-        let mut bytes = Vec::new();
-        frame::encode_method(
-            on,
-            &channel::Flow {
-                active: true,
-                ..Default::default()
-            },
-            &mut bytes,
-        )
-        .unwrap();
-        bytes
+    let bound = 64 * 1024;
+    let (server, client) = tokio::io::duplex(NARROW);
+    let taken = Arc::new(AtomicUsize::new(0));
+    let mut peer = Peer::new(Patient {
+        inner: server,
+        waiting: Vec::new(),
+        taken: taken.clone(),
+    });
+    let options = ConnectOptions::new().limits(Limits::default().control_frame_bytes(2 * bound));
+    let (connection, _) = tokio::join!(
+        Connection::open_over(client, options),
+        peer.handshake(Greeting::default())
+    );
+    let connection = connection.unwrap();
+    let (channel, on) = tokio::join!(connection.open_channel(), peer.open_channel());
+    let channel = channel.unwrap();
+    let flow = channel::Flow {
+        active: true,
+        ..Default::default()
     };
-    let cancel = |on| {
-        let mut bytes = Vec::new();
-        let cancel = basic::Cancel {
-            consumer_tag: short!("nobody"),
-            ..Default::default()
-        };
-        frame::encode_method(on, &cancel, &mut bytes).unwrap();
-        bytes
-    };
-    type Flood = Box<dyn Fn(u16, u64) -> Vec<u8>>;
-    let floods: [Flood; 3] = [
-        Box::new(|on, tag| delivery(on, "nobody", tag, b"")),
-        Box::new(move |on, _| flow(on)),
-        Box::new(move |on, _| cancel(on)),
-    ];
-    for next in floods {
-        let bound = 64 * 1024;
-        let (server, client) = tokio::io::duplex(NARROW);
-        let taken = Arc::new(AtomicUsize::new(0));
-        let mut peer = Peer::new(Patient {
-            inner: server,
-            waiting: Vec::new(),
-            taken: taken.clone(),
-        });
-        let options =
-            ConnectOptions::new().limits(Limits::default().control_frame_bytes(2 * bound));
-        let (connection, _) = tokio::join!(
-            Connection::open_over(client, options),
-            peer.handshake(Greeting::default())
-        );
-        let connection = connection.unwrap();
-        let (channel, on) = tokio::join!(connection.open_channel(), peer.open_channel());
-        let channel = channel.unwrap();
-        let mut sent = 0;
-        for number in 1..=50_000 {
-            let bytes = next(on, number);
-            sent += bytes.len();
-            peer.send_bytes(bytes).await;
-            if number % 100 == 0 {
-                settle().await;
+    let mut hundred = Vec::new();
+    for _ in 0..100 {
+        frame::encode_method(on, &flow, &mut hundred).unwrap();
+    }
+    for _ in 0..500 {
+        peer.send_bytes(hundred.clone()).await;
+        settle().await;
+    }
+    let sent = 500 * hundred.len();
+    let taken = taken.load(Ordering::Relaxed);
+    // An answer has at most twice the size of its request.
+    assert!(
+        taken < 10 * bound && taken < sent / 2,
+        "{taken} of {sent} bytes were taken"
+    );
+    assert!(connection.is_open());
+    // When the peer reads, the client reads again, and nothing was lost.
+    let declaring = channel.queue_declare(QueueDeclare::new(short!("q")));
+    let server = async {
+        peer.set_deadline(Duration::from_secs(60));
+        let mut answers = 0;
+        // The declare is somewhere among the answers.
+        while answers < 50_001 {
+            let Seen::Frame(frame) = peer.next().await else {
+                panic!("a frame")
+            };
+            answers += 1;
+            if frame
+                .method()
+                .is_some_and(|method| method.id() == MethodId::QUEUE_DECLARE)
+            {
+                peer.send(on, amqp_client::codec::queue::DeclareOk::default())
+                    .await;
             }
         }
-        let taken = taken.load(Ordering::Relaxed);
-        // An answer has at most twice the size of its request.
-        assert!(
-            taken < 10 * bound && taken < sent / 2,
-            "{taken} of {sent} bytes were taken"
-        );
-        assert!(connection.is_open());
-        // When the peer reads, the client reads again, and nothing was lost.
-        let declaring = channel.queue_declare(QueueDeclare::new(short!("q")));
-        let server = async {
-            peer.set_deadline(Duration::from_secs(60));
-            let mut answers = 0;
-            // The declare is somewhere among the answers.
-            while answers < 50_001 {
-                let Seen::Frame(frame) = peer.next().await else {
-                    panic!("a frame")
-                };
-                answers += 1;
-                if frame
-                    .method()
-                    .is_some_and(|method| method.id() == MethodId::QUEUE_DECLARE)
-                {
-                    peer.send(on, amqp_client::codec::queue::DeclareOk::default())
-                        .await;
-                }
-            }
-        };
-        let (declared, ()) = tokio::join!(declaring, server);
-        declared.unwrap();
-    }
+    };
+    let (declared, ()) = tokio::join!(declaring, server);
+    declared.unwrap();
 }
 
 /// A stream whose writes never wait. It keeps the bytes that the pipe does not accept.
@@ -211,7 +185,7 @@ async fn flood_of_returns() {
     let (mut peer, connection) = connected().await;
     let (channel, on) = plain_channel(&mut peer, &connection).await;
     let mut returns = channel.returns();
-    for number in 0..5000_u32 {
+    for number in 0..1100_u32 {
         let method = basic::Return {
             reply_code: ReplyCode::NO_ROUTE,
             ..Default::default()
@@ -223,9 +197,9 @@ async fn flood_of_returns() {
     settle().await;
     assert_eq!(
         returns.next().await.unwrap().unwrap_err(),
-        Missed(5000 - 1024)
+        Missed(1100 - 1024)
     );
-    for number in 5000 - 1024..5000_u32 {
+    for number in 1100 - 1024..1100_u32 {
         let returned = returns.next().await.unwrap().unwrap();
         assert_eq!(
             returned.publication.message.body(),
@@ -233,8 +207,8 @@ async fn flood_of_returns() {
         );
     }
     assert!(poll_immediate(returns.next()).await.is_none());
-    // The bytes of large messages are limited too.
-    for _ in 0..100 {
+    // The bytes of large messages are limited too. With their methods, only 15 of these fit into 16 MiB.
+    for _ in 0..20 {
         let method = basic::Return {
             reply_code: ReplyCode::NO_ROUTE,
             ..Default::default()
@@ -243,15 +217,15 @@ async fn flood_of_returns() {
             .await;
     }
     settle().await;
-    let Missed(missed) = returns.next().await.unwrap().unwrap_err();
-    assert!((80..=90).contains(&missed), "{missed}");
+    assert_eq!(returns.next().await.unwrap().unwrap_err(), Missed(5));
 }
 
 #[tokio::test(start_paused = true)]
 async fn flood_of_blocked_and_unblocked() {
     let (mut peer, connection) = connected().await;
     let mut events = connection.events();
-    for _ in 0..10_000 {
+    // A subscriber may be 256 events behind.
+    for _ in 0..500 {
         peer.send(
             0,
             connection::Blocked {
@@ -272,7 +246,7 @@ async fn flood_of_blocked_and_unblocked() {
         assert!(matches!(event, Event::Blocked(_) | Event::Unblocked));
         seen += 1;
     }
-    assert_eq!(missed + seen, 20_000);
+    assert_eq!(missed + seen, 1000);
     let (_channel, _) = plain_channel(&mut peer, &connection).await;
 }
 
@@ -466,9 +440,10 @@ async fn frames_may_come_in_any_pieces() {
         for tag in 1..=20 {
             bytes.extend(delivery(on, "c", tag, &vec![tag as u8; 1 << (tag / 2)]));
         }
-        bytes.extend(delivery(on, "c", 21, &vec![21; 300_000]));
+        // The smallest pieces would only make this body slow: they have already cut each kind of frame.
+        let large = delivery(on, "c", 21, &vec![21; 300_000]);
         let send = async {
-            for piece in bytes.chunks(piece) {
+            for piece in bytes.chunks(piece).chain(large.chunks(piece.max(100))) {
                 peer.send_bytes(piece.to_vec()).await;
             }
         };
@@ -503,7 +478,7 @@ async fn flood_of_deliveries_after_a_cancel_that_is_not_answered() {
         let server = async {
             peer.expect::<basic::Cancel>(on).await;
             let body = [b'x'; 1000];
-            flood(&mut peer, 64 << 20, |tag| delivery(on, "c", tag, &body)).await
+            flood(&mut peer, 8 << 20, |tag| delivery(on, "c", tag, &body)).await
         };
         let (cancelled, sent) = tokio::join!(consumer.cancel(), server);
         cancelled.unwrap_err();

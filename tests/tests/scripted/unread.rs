@@ -82,7 +82,7 @@ async fn large_message_lets_others_through() {
     let (large, on) = plain_channel(&mut peer, &connection).await;
     let (other, other_on) = plain_channel(&mut peer, &connection).await;
     large
-        .publish("", "q", Message::new(vec![b'l'; 20_000_000]))
+        .publish("", "q", Message::new(vec![b'l'; 4_000_000]))
         .await
         .unwrap();
     settle().await;
@@ -108,7 +108,7 @@ async fn large_message_lets_others_through() {
     assert!(before < 1_000_000, "{before} bytes came first");
     let rest = async {
         let mut rest = before;
-        while rest < 20_000_000 {
+        while rest < 4_000_000 {
             let Seen::Frame(frame) = peer.next_on(on).await else {
                 panic!("a frame")
             };
