@@ -1,5 +1,5 @@
 //! The comparison with peers: runs the load programs in interleaved rounds and under the tools that count, holds what
-//! comes out against targets, and writes tables and plots into `results/`.
+//! comes out against targets, and writes tables and plots into `results/`, and the raw data into `target/bench`.
 //!
 //! Times are noise on a shared machine. What can be told is the ratio of the processor time of two programs that ran
 //! one after the other, as the median of many such pairs, with their spread.
@@ -28,6 +28,9 @@ use crate::measure;
 /// The rounds of a run without `--rounds`.
 const ROUNDS: usize = 11;
 
+/// Where the raw data and the pages of a quick look go, without `--results`.
+const UNTRACKED: &str = "target/bench";
+
 /// Compares amqp-client and amqp-codec with their peers. Fails where a target is not reached.
 #[derive(Debug, Clone, Parser)]
 #[command(version)]
@@ -41,7 +44,8 @@ pub struct Options {
     /// How many messages, in hundredths of what is usual; for a quick look, or where the clock is coarse.
     #[arg(long, default_value_t = 100)]
     pub percent: u64,
-    /// Where tables and plots are written; `benches/results` unless said, or `target/bench` for a quick look.
+    /// Where tables, plots and raw data are written. By default the raw data goes to `target/bench`, and the rest to
+    /// `benches/results`, or to `target/bench` for a quick look.
     #[arg(long)]
     pub results: Option<PathBuf>,
     /// Of the main benchmark, measure only the works whose names contain this text, for a quick look.
@@ -53,13 +57,17 @@ pub struct Options {
 }
 
 impl Options {
-    fn directory(&self) -> PathBuf {
+    fn pages_directory(&self) -> PathBuf {
         let usual = if self.percent < 100 || self.rounds < 7 || self.only.is_some() {
-            "target/bench"
+            UNTRACKED
         } else {
             "benches/results"
         };
         self.results.clone().unwrap_or_else(|| usual.into())
+    }
+
+    fn data_directory(&self) -> PathBuf {
+        self.results.clone().unwrap_or_else(|| UNTRACKED.into())
     }
 }
 
@@ -138,8 +146,9 @@ pub fn run(options: &Options) -> Result<bool, Failure> {
     if parts.iter().any(|part| !Part::MAIN.contains(part)) {
         measure::find_valgrind()?;
     }
-    let directory = options.directory();
-    std::fs::create_dir_all(&directory)?;
+    let (pages, data) = (options.pages_directory(), options.data_directory());
+    std::fs::create_dir_all(&pages)?;
+    std::fs::create_dir_all(&data)?;
     let (mut reached, mut is_empty) = (true, true);
     for part in parts {
         eprintln!("{}", part.name());
@@ -150,14 +159,15 @@ pub fn run(options: &Options) -> Result<bool, Failure> {
         is_empty = false;
         let results = Results::new(*part, &context, measured)?;
         reached &= results.measured.targets.iter().all(|target| target.reached);
-        plot::draw(&directory, &results.measured.plots)?;
-        report::write(&directory, &results)?;
+        report::write_data(&data, &results)?;
+        plot::draw(&pages, &results.measured.plots)?;
+        report::write_page(&pages, &results)?;
     }
     if is_empty {
         return Err(format!("no work has {:?} in its name", context.only).into());
     }
-    report::index(&directory)?;
-    eprintln!("see {}", directory.join("README.md").display());
+    report::index(&pages)?;
+    eprintln!("see {}", pages.join("README.md").display());
     Ok(reached)
 }
 

@@ -12,13 +12,18 @@ use super::spread::{Spread, short};
 use super::target::Target;
 use crate::load::Failure;
 
-/// Writes a part's own files, and prints whether its targets are reached.
-#[expect(clippy::print_stdout, reason = "a program's output is its answer")]
-pub(super) fn write(directory: &Path, results: &Results) -> Result<(), Failure> {
+/// Writes a part's raw data.
+pub(super) fn write_data(directory: &Path, results: &Results) -> Result<(), Failure> {
     let part = &results.part;
     let mut json = serde_json::to_string_pretty(results)?;
     json.push('\n');
-    fs::write(directory.join(format!("{part}.json")), json)?;
+    Ok(fs::write(directory.join(format!("{part}.json")), json)?)
+}
+
+/// Writes a part's page, and prints whether its targets are reached.
+#[expect(clippy::print_stdout, reason = "a program's output is its answer")]
+pub(super) fn write_page(directory: &Path, results: &Results) -> Result<(), Failure> {
+    let part = &results.part;
     fs::write(directory.join(format!("{part}.md")), page(results)?)?;
     print!("{}", table(&TARGETS, &results.measured.targets)?);
     Ok(())
@@ -27,7 +32,7 @@ pub(super) fn write(directory: &Path, results: &Results) -> Result<(), Failure> 
 /// Writes the list of the parts, with a link to each page that is there.
 pub(super) fn index(directory: &Path) -> Result<(), Failure> {
     let mut page = String::from(
-        "# Results\n\n`scripts/bench` writes these pages, and their data in JSON. \
+        "# Results\n\n`scripts/bench` writes these pages. \
          Each page names its command, its day and its hardware.\n\
          `docs/benchmarks.md` has the method.\n\n| part | what it measures |\n|---|---|\n",
     );
