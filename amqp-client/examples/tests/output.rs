@@ -137,6 +137,8 @@ async fn publisher() {
     }
 }
 
+/// `kill` sends SIGTERM.
+#[cfg(unix)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn worker() {
     let broker = Broker::start().await.unwrap();

@@ -1,5 +1,5 @@
 //! A worker that finishes its running jobs before it exits. The worker stops on Ctrl-C or SIGTERM. systemd and
-//! Kubernetes send SIGTERM.
+//! Kubernetes send SIGTERM. Windows has no SIGTERM, so Ctrl-Break takes its place there.
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
 
 use std::error::Error;
@@ -8,6 +8,7 @@ use std::sync::Arc;
 use amqp_client::client::{Client, Delivery};
 use amqp_client::{Message, QueueDeclare, Topology};
 use tokio::signal::ctrl_c;
+#[cfg(unix)]
 use tokio::signal::unix::{SignalKind, signal};
 
 async fn work(job: Arc<Delivery>) -> Result<(), Box<dyn Error + Send + Sync>> {
@@ -21,7 +22,10 @@ async fn work(job: Arc<Delivery>) -> Result<(), Box<dyn Error + Send + Sync>> {
 async fn main() -> Result<(), Box<dyn Error>> {
     amqp_examples::answer_version();
     // Once this handler is installed, SIGTERM no longer terminates the program immediately.
+    #[cfg(unix)]
     let mut terminate = signal(SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut terminate = tokio::signal::windows::ctrl_break()?;
     let client = Client::connect(amqp_examples::broker().await?).await?;
     let jobs = QueueDeclare::new("jobs").durable();
     client.declare(Topology::new().queue(jobs)).await?;
