@@ -26,7 +26,9 @@ fn flood(kib: usize, before: &[u8], piece: impl Fn(u64) -> Vec<u8> + Send, end: 
     let broker = runtime.block_on(broker).expect("a free port");
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     std::thread::scope(|scope| {
-        scope.spawn(|| runtime.block_on(stopped));
+        // The thread drops the runtime, and so closes the broker's sockets. That ends a write that waits for a broker
+        // which has stopped reading. On Windows, the client's own `shutdown` need not end it.
+        scope.spawn(move || runtime.block_on(stopped));
         let mut client = Client::open(&broker);
         client.send(before);
         let mut writer = client.stream.try_clone().expect("a second handle");
@@ -52,7 +54,7 @@ struct Client {
     received: Vec<u8>,
 }
 
-/// Ends the thread that writes, too.
+/// Ends the flood: the next write fails.
 impl Drop for Client {
     fn drop(&mut self) {
         let _ = self.stream.shutdown(std::net::Shutdown::Both);
@@ -65,6 +67,7 @@ impl Client {
         let stream = TcpStream::connect(broker.address()).expect("the broker listens");
         let patience = Some(Duration::from_secs(60));
         stream.set_read_timeout(patience).expect("not zero");
+        stream.set_write_timeout(patience).expect("not zero");
         let mut client = Self {
             stream,
             received: Vec::new(),
