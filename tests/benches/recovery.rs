@@ -10,7 +10,7 @@ use amqp_client::{
     Binding, Client, ClientOptions, ConnectOptions, ExchangeDeclare, ExchangeKind, Message,
     QueueDeclare, Topology, client::ClientEvent,
 };
-use amqp_tests::Relay;
+use amqp_tests::Proxy;
 use futures_util::{StreamExt, stream};
 
 #[global_allocator]
@@ -27,16 +27,19 @@ struct Restored {
     bytes: usize,
 }
 
-async fn stage() -> (Broker, Relay, ClientOptions) {
+async fn stage() -> (Broker, Proxy, ClientOptions) {
     let broker = Broker::start().await.unwrap();
-    let relay = Relay::start(broker.address(), ROUND_TRIP).await;
-    let connect = ConnectOptions::new().address("127.0.0.1", relay.address().port());
-    (broker, relay, ClientOptions::new(connect))
+    let proxy = Proxy::start(broker.address()).await;
+    proxy.round_trip(ROUND_TRIP);
+    // A recording would count as memory of the client.
+    proxy.keep(0);
+    let connect = ConnectOptions::new().address("127.0.0.1", proxy.address().port());
+    (broker, proxy, ClientOptions::new(connect))
 }
 
 /// The queue is exclusive, so the broker loses all bindings with the connection.
 async fn restore(bindings: usize) -> Restored {
-    let (broker, _relay, options) = stage().await;
+    let (broker, _proxy, options) = stage().await;
     let mut events = options.events();
     let client = Client::connect(options).await.unwrap();
     MEMORY.reset_peak_usage();
@@ -67,7 +70,7 @@ async fn restore(bindings: usize) -> Restored {
 
 /// Messages a second, including the time to open the channels.
 async fn rate(exchanges: usize) -> f64 {
-    let (broker, _relay, options) = stage().await;
+    let (broker, _proxy, options) = stage().await;
     broker.queue("q").declare();
     let client = Client::connect(options).await.unwrap();
     let names: Vec<String> = (0..exchanges).map(|it| format!("x{it}")).collect();

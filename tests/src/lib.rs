@@ -3,9 +3,8 @@
 //! - [`rabbitmq`]: private RabbitMQ nodes, which a test starts, stops, freezes and kills.
 //! - [`peer`]: a scripted server in raw frames, over TCP or in memory with virtual time.
 //! - [`raw`]: a client in raw frames, to ask a broker without the client under test. [`drain`] reads a queue.
-//! - [`proxy`]: a TCP proxy that cuts, holds, delays and throttles at chosen bytes.
-//! - [`Relay`]: a proxy that reads frames. It adds latency, counts methods, and refuses chosen ones.
-//! - [`wrong`]: a proxy that makes a broker break a rule.
+//! - [`proxy`]: a TCP proxy that cuts, holds, delays and throttles at chosen bytes, and lets a hook change frames.
+//! - [`wrong`]: hooks for that proxy, which make a broker break a rule.
 //! - [`pki`]: certificate authorities and certificates.
 //! - [`Log`]: captures what the client logs.
 //! - [`process`]: runs a test in a process of its own, to measure its memory.
@@ -27,7 +26,6 @@ pub mod proxy;
 mod queue;
 pub mod rabbitmq;
 pub mod raw;
-mod relay;
 pub mod wire;
 pub mod wrong;
 
@@ -37,4 +35,3 @@ pub use proxy::Proxy;
 pub use queue::{Got, drain};
 pub use rabbitmq::{Broker, Version};
 pub use raw::RawClient;
-pub use relay::Relay;

@@ -5,16 +5,18 @@
 //!     .caught_by(["basic.publish/confirmed-when-routed"]),
 //! ```
 
-pub mod proxy;
-
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_codec::basic::Properties;
 use amqp_codec::{
-    ContentHeader, Frame, Limits, Method, MethodFields, MethodId, OwnedFrame, OwnedMethod,
-    ReplyCode, connection, frame,
+    ContentHeader, Frame, Limits, MethodFields, MethodId, OwnedFrame, OwnedMethod, ReplyCode,
+    connection, frame,
 };
+
+use crate::Proxy;
+pub use crate::proxy::{Action, Hook, Out, Passing, Unit, method_frame};
 
 /// A broker that is wrong on purpose.
 #[derive(Clone)]
@@ -30,123 +32,11 @@ pub struct WrongBroker {
 /// What is wrong; each connection has a state of its own.
 pub type Fault = Arc<dyn Fn() -> Hook + Send + Sync>;
 
-/// Sees all that goes over one connection, and says what becomes of it.
-pub type Hook = Box<dyn FnMut(Passing, &mut Out) + Send>;
-
-/// What goes by.
-pub enum Passing {
-    /// From the broker: a frame, or a method with its whole content.
-    Server(Unit),
-    /// From the broker: what is no frame, as a protocol header.
-    ServerBytes(Vec<u8>),
-    /// The broker ends the stream.
-    ServerEnd,
-    /// From the check.
-    Client(OwnedFrame),
-    /// From the check: what is no frame.
-    ClientBytes(Vec<u8>),
-}
-
-/// What a broker says at once.
-#[derive(Debug, Clone)]
-pub struct Unit {
-    /// The channel.
-    pub channel: u16,
-    /// One frame; or the method, the header and the bodies of a content.
-    pub frames: Vec<OwnedFrame>,
-}
-
-/// What goes on from here.
-#[derive(Debug, Default)]
-pub struct Out {
-    /// In their order.
-    pub actions: Vec<Action>,
-}
-
-/// What the proxy does.
-#[derive(Debug)]
-pub enum Action {
-    /// Sends bytes to the check.
-    ToClient(Vec<u8>),
-    /// Sends bytes to the broker.
-    ToServer(Vec<u8>),
-    /// Nothing goes to the check for this long.
-    Wait(Duration),
-    /// Ends the stream to the check.
-    Cut,
-    /// Resets the connection to the check.
-    Reset,
-}
-
-impl Out {
-    /// Passes it on unchanged.
-    pub fn pass(&mut self, passing: Passing) {
-        match passing {
-            Passing::Server(unit) => self.tell_client(&unit),
-            Passing::ServerBytes(bytes) => self.act(Action::ToClient(bytes)),
-            Passing::ServerEnd => self.act(Action::Cut),
-            Passing::Client(frame) => self.tell_server(&frame),
-            Passing::ClientBytes(bytes) => self.act(Action::ToServer(bytes)),
-        }
-    }
-
-    /// Sends this to the check.
-    pub fn tell_client(&mut self, unit: &Unit) {
-        let bytes = unit.frames.iter().flat_map(bytes).collect();
-        self.actions.push(Action::ToClient(bytes));
-    }
-
-    /// Sends this to the broker.
-    pub fn tell_server(&mut self, frame: &OwnedFrame) {
-        self.actions.push(Action::ToServer(bytes(frame)));
-    }
-
-    /// Adds an action.
-    pub fn act(&mut self, action: Action) {
-        self.actions.push(action);
-    }
-}
-
-fn bytes(frame: &OwnedFrame) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    let raw = amqp_codec::RawFrame {
-        kind: frame.kind,
-        channel: frame.channel,
-        payload: &frame.payload,
-    };
-    raw.encode(&mut bytes).expect("it came in such a frame");
-    bytes
-}
-
-impl Unit {
-    /// A method without content.
-    pub fn method(channel: u16, method: &impl MethodFields) -> Self {
-        Self {
-            channel,
-            frames: vec![method_frame(channel, method)],
-        }
-    }
-
-    /// Which method it begins with, if any.
-    pub fn id(&self) -> Option<MethodId> {
-        self.frames.first()?.method().map(|method| method.id())
-    }
-
-    /// The method, if it is this one.
-    pub fn typed<M: OwnedMethod>(&self) -> Option<M> {
-        M::try_from(self.frames.first()?.method()?).ok()
-    }
-}
-
-/// The frame of a method.
-pub fn method_frame(channel: u16, method: &impl MethodFields) -> OwnedFrame {
-    let mut encoded = Vec::new();
-    frame::encode_method(channel, method, &mut encoded).expect("the method fits a frame");
-    OwnedFrame {
-        kind: frame::METHOD,
-        channel,
-        payload: encoded[7..encoded.len() - 1].to_vec().into(),
-    }
+/// Starts a proxy that gives `node` this fault, and returns its address. It ends with the runtime.
+pub async fn serve(node: SocketAddr, fault: Fault) -> SocketAddr {
+    let proxy = Proxy::start(node).await;
+    proxy.hook(move || fault());
+    proxy.detach()
 }
 
 fn header_frame(channel: u16, header: &ContentHeader<'_>) -> OwnedFrame {
@@ -427,22 +317,4 @@ pub fn misreads_properties(
             passing => out.pass(passing),
         }
     })
-}
-
-/// Whether this is a method that a content follows, and how long its body is once the header is there.
-fn content_left(frames: &[OwnedFrame]) -> Option<u64> {
-    let method = frames.first()?.method()?;
-    if !method.id().carries_content() || matches!(method, Method::BasicPublish(_)) {
-        return None;
-    }
-    let Some(header) = frames.get(1) else {
-        return Some(1);
-    };
-    match header.decode(&Limits::UNLIMITED) {
-        Ok(Frame::Header { header, .. }) => {
-            let sent: usize = frames[2..].iter().map(|it| it.payload.len()).sum();
-            Some(header.body_size.saturating_sub(sent as u64)).filter(|left| *left > 0)
-        }
-        _ => None,
-    }
 }

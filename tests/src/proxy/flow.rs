@@ -1,3 +1,4 @@
+use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 use std::sync::Mutex;
@@ -5,11 +6,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use amqp_codec::{Limits, MethodId, ProtocolHeader, RawFrame, frame};
-use bytes::{Buf as _, BytesMut};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::tcp::{ReadHalf, WriteHalf};
+use bytes::{Buf as _, Bytes};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::link::Ending;
 use super::lock;
@@ -43,7 +43,7 @@ impl Faults {
         }
     }
 
-    /// Delays each piece of data by this time. Each piece waits for the one before it.
+    /// Forwards each byte this long after it came, like a long line. About 64 KiB can be on their way.
     #[must_use]
     pub fn delay(self, delay: Duration) -> Self {
         Self { delay, ..self }
@@ -85,6 +85,9 @@ pub struct Flow {
 
 /// The number of bytes that are kept of each direction by default.
 const RECORDED: usize = 16 << 20;
+
+/// A flow stops reading while this many bytes wait for their delay, so that a fast sender is slowed down.
+const WINDOW: usize = 64 * 1024;
 
 /// The position of a frame among the bytes that have passed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -148,6 +151,17 @@ impl Flow {
         spans(&self.bytes())
     }
 
+    /// How often this method has passed.
+    pub(super) fn count_method(&self, method: MethodId) -> usize {
+        let passed = lock(&self.passed);
+        assert!(
+            passed.len() < self.kept.load(Ordering::Relaxed),
+            "too few bytes are kept to count methods"
+        );
+        let spans = spans(&passed);
+        spans.iter().filter(|it| it.method == Some(method)).count()
+    }
+
     /// Waits until this many bytes have passed.
     ///
     /// # Panics
@@ -180,12 +194,15 @@ impl Flow {
     /// Forwards until the sender ends its stream, or a fault ends the connection. Forwards the end of the stream too.
     pub(super) async fn run(
         &self,
-        mut from: ReadHalf<'_>,
-        mut to: WriteHalf<'_>,
+        mut from: impl AsyncRead + Unpin,
+        mut to: impl AsyncWrite + Unpin,
     ) -> Result<(), Ending> {
         let failed = |_: io::Error| Ending::Reset;
         let mut faults = self.faults.subscribe();
-        let mut buffer = BytesMut::with_capacity(16 * 1024);
+        let mut buffer = vec![0; 16 * 1024];
+        // The pieces that were read and not yet forwarded, and when each is due.
+        let mut waiting: VecDeque<(Instant, Bytes)> = VecDeque::new();
+        let mut end: Option<io::Result<()>> = None;
         loop {
             let now = *faults.borrow_and_update();
             if let Some((offset, how)) = now.cut
@@ -199,38 +216,50 @@ impl Flow {
                 let _ = faults.changed().await;
                 continue;
             }
-            if buffer.is_empty() {
-                buffer.resize(room.min(16 * 1024), 0);
-                let read = tokio::select! {
-                    biased;
-                    _ = faults.changed() => Ok(None),
-                    read = from.read(&mut buffer) => read.map(Some),
-                };
-                let read = read.map_err(failed)?;
-                buffer.truncate(read.unwrap_or(0));
-                match read {
-                    None => continue,
-                    Some(0) => return to.shutdown().await.map_err(failed),
-                    Some(_) => {}
-                }
-                if !now.delay.is_zero() {
-                    sleep(now.delay).await;
-                    continue;
-                }
+            if waiting.is_empty()
+                && let Some(end) = end
+            {
+                end.map_err(failed)?;
+                return to.shutdown().await.map_err(failed);
             }
+            let due = waiting.front().map(|(due, _)| *due);
+            if due.is_none_or(|due| due > Instant::now()) {
+                let on_the_way: usize = waiting.iter().map(|(_, bytes)| bytes.len()).sum();
+                let wanted = room
+                    .min(WINDOW)
+                    .saturating_sub(on_the_way)
+                    .min(buffer.len());
+                tokio::select! {
+                    biased;
+                    _ = faults.changed() => {}
+                    () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
+                    read = from.read(&mut buffer[..wanted]), if wanted > 0 && end.is_none() => match read {
+                        Ok(0) | Err(_) => end = Some(read.map(drop)),
+                        Ok(read) => {
+                            let bytes = Bytes::copy_from_slice(&buffer[..read]);
+                            waiting.push_back((Instant::now() + now.delay, bytes));
+                        }
+                    },
+                }
+                continue;
+            }
+            let (_, bytes) = &mut waiting[0];
             // With a limited rate, twenty pieces a second.
             let piece = now
                 .rate
                 .map_or(usize::MAX, |rate| (rate / 20).max(1) as usize);
-            let piece = piece.min(room).min(buffer.len());
+            let piece = piece.min(room).min(bytes.len());
             let began = Instant::now();
             let written = tokio::select! {
                 biased;
                 _ = faults.changed() => continue,
-                written = to.write(&buffer[..piece]) => written.map_err(failed)?,
+                written = to.write(&bytes[..piece]) => written.map_err(failed)?,
             };
-            self.record(&buffer[..written]);
-            buffer.advance(written);
+            self.record(&bytes[..written]);
+            bytes.advance(written);
+            if bytes.is_empty() {
+                waiting.pop_front();
+            }
             if let Some(rate) = now.rate {
                 let due = Duration::from_secs_f64(written as f64 / rate as f64);
                 sleep(due.saturating_sub(began.elapsed())).await;

@@ -2,13 +2,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::Plan;
-use super::flow::Flow;
+use super::{Flow, Hook, Plan, frames};
 use crate::wire::DEADLINE;
 
 /// How a connection is ended, for both sides.
@@ -76,13 +75,16 @@ impl Link {
         }
     }
 
-    pub(super) async fn run(self, mut client: TcpStream, target: SocketAddr) {
+    pub(super) async fn run(self, mut client: TcpStream, target: SocketAddr, hook: Option<Hook>) {
         match TcpStream::connect(target).await {
             Ok(mut server) => {
                 // Each piece is sent at once, so that the test decides where the pauses are.
                 let _ = client.set_nodelay(true);
                 let _ = server.set_nodelay(true);
-                let ending = self.forward(&mut client, &mut server).await;
+                let ending = match hook {
+                    Some(hook) => self.forward_through(hook, &mut client, &mut server).await,
+                    None => self.forward(&mut client, &mut server).await,
+                };
                 finish(client, server, ending).await;
             }
             // The nearest that a proxy can do to a server that does not exist.
@@ -93,10 +95,29 @@ impl Link {
         self.0.ended.send_replace(true);
     }
 
-    async fn forward(&self, client: &mut TcpStream, server: &mut TcpStream) -> Ending {
+    /// The hook is between the flows and the server, so the flows have the bytes that the client sends and gets.
+    async fn forward_through(
+        &self,
+        hook: Hook,
+        client: &mut TcpStream,
+        server: &mut TcpStream,
+    ) -> Ending {
+        let (mut near, mut far) = tokio::io::duplex(64 * 1024);
+        let hooked = async {
+            let (offset, how) = frames::run(&mut far, server, hook).await;
+            self.to_client().change(|faults| faults.cut_at(offset, how));
+            std::future::pending().await
+        };
+        tokio::select! {
+            ending = self.forward(client, &mut near) => ending,
+            ending = hooked => ending,
+        }
+    }
+
+    async fn forward(&self, client: &mut TcpStream, server: impl AsyncRead + AsyncWrite) -> Ending {
         let mut cut = self.0.cut.subscribe();
         let (from_client, to_client) = client.split();
-        let (from_server, to_server) = server.split();
+        let (from_server, to_server) = tokio::io::split(server);
         let flows = async {
             tokio::try_join!(
                 self.0.to_server.run(from_client, to_server),

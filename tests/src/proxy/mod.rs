@@ -1,13 +1,18 @@
 //! A TCP proxy with faults. Between a client and a broker it cuts the connection at any byte, and holds, delays or
-//! throttles each direction. A test chooses the faults before the connection, or while it runs.
+//! throttles each direction. A test chooses the faults before the connection, or while it runs. A [`Hook`] can
+//! also drop, change and add frames.
 
 mod flow;
+mod frames;
+mod hook;
 mod link;
 
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
+use amqp_codec::{Method, MethodId, ReplyCode};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
@@ -16,6 +21,7 @@ use tokio::time::timeout;
 use crate::wire::DEADLINE;
 
 pub use flow::{Faults, Flow, Span};
+pub use hook::{Action, Hook, Out, Passing, Unit, method_frame};
 pub use link::{Ending, Link};
 
 /// The faults of a connection. By default there are none.
@@ -38,10 +44,13 @@ pub struct Proxy {
 struct Shared {
     target: Mutex<SocketAddr>,
     plans: Mutex<Plans>,
+    rule: Arc<Mutex<Option<Rule>>>,
     links: watch::Sender<Vec<Link>>,
     refuse: watch::Sender<bool>,
     listening: watch::Sender<bool>,
 }
+
+type Rule = Box<dyn FnMut(&Method<'_>) -> Option<(ReplyCode, String)> + Send>;
 
 impl std::fmt::Debug for Shared {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -55,6 +64,22 @@ impl std::fmt::Debug for Shared {
 struct Plans {
     next: VecDeque<Plan>,
     every: Option<Box<dyn FnMut(usize) -> Plan + Send>>,
+    hook: Option<Box<dyn Fn() -> Hook + Send>>,
+    kept: Option<usize>,
+}
+
+impl Plans {
+    /// The connection with this number, and its hook.
+    fn link(&mut self, index: usize) -> (Link, Option<Hook>) {
+        let planned = self.next.pop_front();
+        let plan = planned.or_else(|| self.every.as_mut().map(|plan| plan(index)));
+        let link = Link::new(plan.unwrap_or_default());
+        if let Some(bytes) = self.kept {
+            link.to_server().keep(bytes);
+            link.to_client().keep(bytes);
+        }
+        (link, self.hook.as_ref().map(|make| make()))
+    }
 }
 
 impl Proxy {
@@ -72,6 +97,7 @@ impl Proxy {
         let shared = Arc::new(Shared {
             target: Mutex::new(target),
             plans: Mutex::default(),
+            rule: Arc::default(),
             links: watch::Sender::new(Vec::new()),
             refuse: watch::Sender::new(false),
             listening: watch::Sender::new(true),
@@ -89,6 +115,11 @@ impl Proxy {
         self.address
     }
 
+    /// Lets the proxy run until the runtime ends. Returns its address.
+    pub fn detach(self) -> SocketAddr {
+        std::mem::ManuallyDrop::new(self).address
+    }
+
     /// The URI of the user guest on a vhost behind the proxy. The name must already be percent-encoded if it needs to
     /// be.
     pub fn uri(&self, vhost: &str) -> String {
@@ -103,6 +134,55 @@ impl Proxy {
     /// Sets the faults of all other connections. The function gets the connection's number, 0 for the first.
     pub fn plan_every(&self, plan: impl FnMut(usize) -> Plan + Send + 'static) {
         lock(&self.shared.plans).every = Some(Box::new(plan));
+    }
+
+    /// Delays all that the server sends on connections without a [`plan`](Self::plan).
+    pub fn round_trip(&self, time: Duration) {
+        self.plan_every(move |_| Plan {
+            to_client: Faults::default().delay(time),
+            ..Plan::default()
+        });
+    }
+
+    /// Gives each later connection a hook from this function.
+    pub fn hook(&self, make: impl Fn() -> Hook + Send + 'static) {
+        lock(&self.shared.plans).hook = Some(Box::new(make));
+    }
+
+    /// Shows `rule` each method of a client. If it returns a code and a text, the broker does not get the method, and the
+    /// client gets connection.close. The first call sets the [`hook`](Self::hook). Later calls replace the rule, for open
+    /// connections too.
+    ///
+    /// # Panics
+    /// The first call comes after the first connection.
+    pub fn close_if(
+        &self,
+        rule: impl FnMut(&Method<'_>) -> Option<(ReplyCode, String)> + Send + 'static,
+    ) {
+        if lock(&self.shared.rule).replace(Box::new(rule)).is_none() {
+            assert!(self.links().is_empty(), "a connection has no hook");
+            let rule = Arc::clone(&self.shared.rule);
+            self.hook(move || {
+                let rule = Arc::clone(&rule);
+                hook::closing(move |method| lock(&rule).as_mut()?(method))
+            });
+        }
+    }
+
+    /// Calls [`Flow::keep`] for both directions of each later connection.
+    pub fn keep(&self, bytes: usize) {
+        lock(&self.shared.plans).kept = Some(bytes);
+    }
+
+    /// How often the clients have sent or got this method, on all connections.
+    ///
+    /// # Panics
+    /// A connection has carried more bytes than are [kept](Self::keep).
+    pub fn count(&self, method: MethodId) -> usize {
+        let of = |link: &Link| {
+            link.to_server().count_method(method) + link.to_client().count_method(method)
+        };
+        self.links().iter().map(of).sum()
     }
 
     /// Forwards later connections to another address.
@@ -188,14 +268,9 @@ async fn accept(listener: TcpListener, address: SocketAddr, shared: Arc<Shared>)
             accepted = accepted => {
                 let Ok((client, _)) = accepted else { continue };
                 let index = shared.links.borrow().len();
-                let plan = {
-                    let mut plans = lock(&shared.plans);
-                    let planned = plans.next.pop_front();
-                    planned.or_else(|| plans.every.as_mut().map(|plan| plan(index))).unwrap_or_default()
-                };
-                let link = Link::new(plan);
+                let (link, hook) = lock(&shared.plans).link(index);
                 let target = *lock(&shared.target);
-                connections.spawn(link.clone().run(client, target));
+                connections.spawn(link.clone().run(client, target, hook));
                 shared.links.send_modify(|links| links.push(link));
             }
         }

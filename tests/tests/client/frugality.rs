@@ -7,7 +7,7 @@ use amqp_client::codec::{MethodId, basic};
 use amqp_client::error::ErrorKind;
 use amqp_client::{Binding, ConnectOptions, Connection, ExchangeDeclare, ExchangeKind, Topology};
 use amqp_tests::peer::Greeting;
-use amqp_tests::{Peer, Relay};
+use amqp_tests::{Peer, Proxy};
 use tokio::time::sleep;
 
 use crate::scripted::{connected, scripted};
@@ -16,8 +16,8 @@ use crate::support::*;
 #[tokio::test]
 async fn each_exchange_has_its_own_channel_until_there_are_64() {
     let (broker, _) = stage().await;
-    let relay = Relay::start(broker.address(), Duration::ZERO).await;
-    let client = connect(options(relay.address())).await;
+    let proxy = Proxy::start(broker.address()).await;
+    let client = connect(options(proxy.address())).await;
     let names: Vec<_> = (0..70).map(|number| format!("x{number}")).collect();
     let topology = names.iter().fold(Topology::new(), |topology, name| {
         let exchange = ExchangeDeclare::new(name, ExchangeKind::Fanout);
@@ -30,7 +30,7 @@ async fn each_exchange_has_its_own_channel_until_there_are_64() {
         for name in &names[..exchanges] {
             publisher.publish(name, "", message("tea")).await.unwrap();
         }
-        assert_eq!(relay.count(MethodId::CONFIRM_SELECT), channels);
+        assert_eq!(proxy.count(MethodId::CONFIRM_SELECT), channels);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use amqp_codec::{MethodId, channel, connection};
+use amqp_codec::{MethodId, ReplyCode, channel, connection};
 use amqp_tests::peer::{Greeting, Peer};
 use amqp_tests::proxy::{Ending, Faults, Plan, Proxy};
 use amqp_tests::wire::DEADLINE;
@@ -152,6 +152,50 @@ async fn delays_and_throttles() {
         "{:?}",
         began.elapsed()
     );
+}
+
+#[tokio::test]
+async fn delayed_bytes_arrive_in_order_and_before_the_end() {
+    let (proxy, listener) = proxy().await;
+    proxy.round_trip(Duration::from_millis(20));
+    let (mut client, mut server) = pair(&proxy, &listener).await;
+    // More than can be on their way.
+    let sent: Vec<u8> = (0..=250).cycle().take(200_000).collect();
+    let write = async {
+        server.write_all(&sent).await.unwrap();
+        server.shutdown().await.unwrap();
+    };
+    let ((), (got, reset)) = tokio::join!(write, read_all(&mut client));
+    assert!(got == sent && !reset, "{} bytes, reset: {reset}", got.len());
+}
+
+#[tokio::test]
+async fn closes_in_the_name_of_the_broker_and_counts_methods() {
+    let listener = Peer::listen().await;
+    let proxy = Proxy::start(listener.address()).await;
+    proxy.close_if(|method| {
+        (method.id() == MethodId::CHANNEL_OPEN).then(|| (ReplyCode::NOT_ALLOWED, "no".into()))
+    });
+    let server = async {
+        let mut peer = listener.accept().await;
+        peer.handshake(Greeting::default()).await;
+        peer.expect_end().await;
+    };
+    let client = async {
+        let mut client = RawClient::open(proxy.address(), "/").await;
+        client.send(1, channel::Open::default()).await;
+        let close = client.expect::<connection::Close>(0).await;
+        assert_eq!(close.reply_code, ReplyCode::NOT_ALLOWED);
+        assert_eq!((close.class_id, close.method_id), (20, 10));
+        client
+    };
+    // The broker's end comes before close-ok.
+    let ((), mut client) = tokio::join!(server, client);
+    client.send(0, connection::CloseOk {}).await;
+    client.expect_end().await;
+    assert_eq!(proxy.count(MethodId::CHANNEL_OPEN), 1);
+    assert_eq!(proxy.count(MethodId::CHANNEL_OPEN_OK), 0);
+    assert_eq!(proxy.count(MethodId::CONNECTION_CLOSE), 1);
 }
 
 #[tokio::test]

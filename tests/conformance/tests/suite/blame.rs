@@ -14,9 +14,8 @@ use amqp_conformance::report::{self, CheckResult};
 use amqp_conformance::runner::{self, Found, Options};
 use amqp_conformance::{Check, Profile, Target, Verdict, checks};
 
-use amqp_tests::wrong::proxy;
 use amqp_tests::wrong::{
-    Action, Fault, Out, Passing, Unit, client, drops, fault, ignores, method_frame, rewrites,
+    Action, Fault, Out, Passing, Unit, client, drops, fault, ignores, method_frame, rewrites, serve,
 };
 
 const DELETE: &str = "exchange.delete/removes";
@@ -38,7 +37,7 @@ impl Faulty {
         let broker = Broker::start().await.expect("a free port");
         let (mut address, hung) = (broker.address(), Hung::default());
         for fault in faults(&hung) {
-            address = proxy::start(address, fault).await;
+            address = serve(address, fault).await;
         }
         Self {
             _broker: broker,

@@ -1,6 +1,6 @@
 //! Each check can fail: brokers that are wrong on purpose, each caught by the checks that it names.
 //!
-//! A wrong broker is a real RabbitMQ behind a [proxy](amqp_tests::wrong::proxy) that changes what is said: one file a
+//! A wrong broker is a real RabbitMQ behind a [proxy](amqp_tests::proxy) that changes what is said: one file a
 //! group of checks says which, in the words of [`WrongBroker`]. For each of them a check that it names must pass
 //! through the same proxy when nothing is changed, and fail when it is. And each check can pass: what no RabbitMQ does
 //! as the specification says is [mended](mended). A broker that is [strange](strange) in one way costs no other check.

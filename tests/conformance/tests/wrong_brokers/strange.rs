@@ -18,15 +18,16 @@ use amqp_conformance::incident::Lost;
 use amqp_conformance::report::{self, CheckResult};
 use amqp_conformance::runner::{self, Found, Options};
 use amqp_conformance::{Level, Profile, Target, Verdict, checks};
-use amqp_tests::{Broker, Version};
+use amqp_tests::proxy::{Ending, Plan};
+use amqp_tests::{Broker, Proxy, Version};
 use libtest_mimic::{Failed, Trial};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use amqp_tests::wrong::proxy;
 use amqp_tests::wrong::{
-    Action, Fault, Out, Passing, Unit, client, drops, fault, frames, method_frame, rewrites, typed,
+    Action, Fault, Out, Passing, Unit, client, drops, fault, frames, method_frame, rewrites, serve,
+    typed,
 };
 
 pub(crate) fn trials() -> Vec<Trial> {
@@ -48,7 +49,7 @@ pub(crate) fn trials() -> Vec<Trial> {
     ];
     trials.extend(allowed().map(|(name, fault, checks)| {
         trial(name, async move || {
-            let address = proxy::start(node().await, Arc::clone(&fault)).await;
+            let address = serve(node().await, Arc::clone(&fault)).await;
             let wanted = |_: usize, name: &str| checks.contains(&name);
             blamed(&run_those(address, &Options::default(), wanted).await, &[])
         })
@@ -233,7 +234,7 @@ async fn no_exchanges_of_its_own() -> Result<(), Failed> {
         "exchange/amq-match-is-there",
         "exchange/amq-topic-is-there",
     ];
-    let address = proxy::start(node().await, fault).await;
+    let address = serve(node().await, fault).await;
     let found = run(address, &Options::default(), 0, &culprits).await;
     blamed(&found, &culprits)
 }
@@ -254,7 +255,7 @@ async fn leaves_tcp_open() -> Result<(), Failed> {
         }
     });
     const NAMES_IT: &str = "connection.close/end-of-the-stream";
-    let address = proxy::start(node().await, fault).await;
+    let address = serve(node().await, fault).await;
     let found = run(address, &Options::default(), 1, &[NAMES_IT]).await;
     blamed(&found, &[])?;
     let named = result(&found, NAMES_IT);
@@ -269,7 +270,7 @@ async fn no_capabilities() -> Result<(), Failed> {
         it.server_properties.remove("capabilities");
     });
     const NAMES_IT: &str = "handshake/capabilities-announced";
-    let address = proxy::start(node().await, fault).await;
+    let address = serve(node().await, fault).await;
     let found = run(address, &Options::default(), 2, &[NAMES_IT]).await;
     let (missing, others): (Vec<CheckResult>, Vec<CheckResult>) = found
         .results
@@ -383,7 +384,7 @@ async fn wedged_unnoticed() -> Result<(), Failed> {
         patience: Some(Duration::ZERO),
         ..Options::default()
     };
-    let address = proxy::start(node().await, fault).await;
+    let address = serve(node().await, fault).await;
     let found = run_those(address, &options, |_, name| checks.contains(&name)).await;
     let [incident] = found.incidents.as_slice() else {
         return Err(format!("not one incident: {:?}", found.incidents).into());
@@ -424,7 +425,7 @@ async fn wedged() -> Result<(), Failed> {
         "basic.cancel/from-the-server-when-the-queue-goes",
         "basic.cancel/not-from-the-server-without-the-capability",
     ];
-    let address = proxy::start(node().await, fault).await;
+    let address = serve(node().await, fault).await;
     let found = run(address, &options, 4, &culprits).await;
     brought_down(&found, Lost::StoppedServing, &culprits)
 }
@@ -444,15 +445,37 @@ async fn crashed() -> Result<(), Failed> {
             _ => out.pass(passing),
         }
     });
-    let address = proxy::start_that_goes_down(node().await, fault, receiver).await;
+    let address = goes_down(fault, receiver).await;
     let culprit = ["framing/unknown-class"];
     let found = run(address, &options, 5, &culprit).await;
     brought_down(&found, Lost::WentDown, &culprit)
 }
 
+/// A broker with this fault. While it is `down` every connection ends, and new ones do at once.
+async fn goes_down(fault: Fault, mut down: watch::Receiver<bool>) -> SocketAddr {
+    let proxy = Proxy::start(node().await).await;
+    let (address, is_down) = (proxy.address(), down.clone());
+    proxy.hook(move || fault());
+    proxy.plan_every(move |_| {
+        let mut plan = Plan::default();
+        if *is_down.borrow() {
+            plan.to_server = plan.to_server.cut_at(0, Ending::Close);
+        }
+        plan
+    });
+    tokio::spawn(async move {
+        while down.changed().await.is_ok() {
+            if *down.borrow() {
+                proxy.cut_all(Ending::Close);
+            }
+        }
+    });
+    address
+}
+
 /// It goes on serving, and what the others leave behind is deleted all the same.
 async fn answers_no_close() -> Result<(), Failed> {
-    let address = proxy::start(node().await, drops(MethodId::CONNECTION_CLOSE_OK)).await;
+    let address = serve(node().await, drops(MethodId::CONNECTION_CLOSE_OK)).await;
     let culprit = "connection.close/answered";
     let innocent = [
         "basic.get/empty",
@@ -491,7 +514,7 @@ async fn routes_late() -> Result<(), Failed> {
         }
     });
     let got = ["basic.get/content-comes-back", "routing.direct/empty-key"];
-    let address = proxy::start(node().await, fault).await;
+    let address = serve(node().await, fault).await;
     let found = run(address, &Options::default(), 7, &got).await;
     blamed(&found, &[])
 }
@@ -521,7 +544,7 @@ async fn takes_no_large_bodies() -> Result<(), Failed> {
     });
     let large = ["limits/body-of-4-mib", "limits/body-of-many-full-frames"];
     let wanted = |_: usize, name: &str| name.starts_with("limits/body-");
-    let address = proxy::start(node().await, fault).await;
+    let address = serve(node().await, fault).await;
     let found = run_those(address, &Options::default(), wanted).await;
     blamed(&found, &large)?;
     match large.map(|check| result(&found, check).verdict) {
@@ -535,7 +558,7 @@ async fn slow_gets() -> Result<(), Failed> {
         out.act(Action::Wait(Duration::from_millis(50)));
         out.tell_server(&method_frame(channel, &get));
     });
-    let address = proxy::start(node().await, fault).await;
+    let address = serve(node().await, fault).await;
     let in_bulk = [
         "queue/messages-in-order",
         "channel.close/publishes-before-it-count",

@@ -15,8 +15,7 @@ use libtest_mimic::Failed;
 use tokio::sync::{Mutex, MutexGuard, OnceCell};
 
 use crate::mended::MendedBroker;
-use amqp_tests::wrong::proxy;
-use amqp_tests::wrong::{Fault, WrongBroker, nothing};
+use amqp_tests::wrong::{Fault, WrongBroker, nothing, serve};
 
 /// Short, because a wrong broker is often one that says nothing; and for a machine that is busy otherwise.
 const TIMEOUT_FACTORS: [f64; 3] = [0.25, 1.0, 4.0];
@@ -160,7 +159,7 @@ impl Node {
 }
 
 async fn run(name: &str, node: &Node, fault: Fault, factor: f64) -> CheckResult {
-    let address = proxy::start(node.address(), fault).await;
+    let address = serve(node.address(), fault).await;
     let target = Target::parse(&format!("amqp://{address}")).expect("an address makes a URL");
     let check = checks::all().into_iter().find(|it| it.name == name);
     let check = Rc::new(check.expect("it was found before"));

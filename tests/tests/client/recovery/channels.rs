@@ -36,11 +36,11 @@ async fn narrow(broker: &Broker, channel_max: u16) -> Client {
 
 #[tokio::test]
 async fn many_exchanges_need_no_channel_twice() {
-    let (broker, relay, client) = relayed(Duration::from_millis(20)).await;
+    let (broker, proxy, client) = proxied(Duration::from_millis(20)).await;
     client.declare(exchanges(640)).await.unwrap();
     publish_in_turn(&client, 640, 2000, 1000).await;
     assert_eq!(broker.queue("work").ready(), 2000);
-    assert!(relay.count(MethodId::CONFIRM_SELECT) <= 640);
+    assert!(proxy.count(MethodId::CONFIRM_SELECT) <= 640);
 }
 
 #[tokio::test]

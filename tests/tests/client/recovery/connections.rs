@@ -24,8 +24,8 @@ fn start_worker(client: &Client) -> Arc<AtomicUsize> {
     handled
 }
 
-fn refuse_connections_after(relay: &Relay, mut accepted: usize) {
-    relay.close_if(move |method| {
+fn refuse_connections_after(proxy: &Proxy, mut accepted: usize) {
+    proxy.close_if(move |method| {
         let is_open = method.id() == MethodId::CONNECTION_OPEN;
         let refuses = is_open && accepted == 0;
         accepted = accepted.saturating_sub(is_open.into());
@@ -66,13 +66,13 @@ async fn a_worker_drains_its_queue_during_an_alarm_on_v4_3() {
 
 #[tokio::test]
 async fn a_worker_uses_its_only_connection_if_the_broker_refuses_another() {
-    let (broker, relay, client) = relayed(Duration::ZERO).await;
-    refuse_connections_after(&relay, 0);
+    let (broker, proxy, client) = proxied(Duration::ZERO).await;
+    refuse_connections_after(&proxy, 0);
     broker.queue("work").put("bad");
     start_worker(&client);
     let retry = broker.queue("work.retry");
     until("the retry", || retry.exists() && retry.ready() == 1).await;
-    assert_eq!(relay.count(MethodId::CONNECTION_OPEN), 2);
+    assert_eq!(proxy.count(MethodId::CONNECTION_OPEN), 2);
     assert!(client.health().is_ready());
 }
 
@@ -128,16 +128,16 @@ async fn either_of_two_connections_can_be_lost_alone() {
 
 #[tokio::test]
 async fn separate_connections_are_not_given_up_silently() {
-    let (_broker, relay, _) = relayed(Duration::ZERO).await;
-    refuse_connections_after(&relay, 1);
-    let client = connect(options(relay.address()).separate_connections()).await;
+    let (_broker, proxy, _) = proxied(Duration::ZERO).await;
+    refuse_connections_after(&proxy, 1);
+    let client = connect(options(proxy.address()).separate_connections()).await;
     until("the reason", || {
         matches!(client.health().not_ready(), [NotReady::Connection(why)] if why.contains("connection limit"))
     })
     .await;
     let hasty = client.publisher().deadline(Duration::from_millis(100));
     hasty.publish("", "work", message("tea")).await.unwrap_err();
-    relay.close_if(|_| None);
+    proxy.close_if(|_| None);
     client
         .publisher()
         .publish("", "work", message("tea"))
@@ -186,8 +186,8 @@ async fn a_backoff_without_an_upper_limit_starts_again() {
 
 #[tokio::test]
 async fn no_time_for_the_first_connection_means_one_attempt() {
-    let (broker, relay, _) = relayed(Duration::from_millis(20)).await;
-    let options = options(relay.address()).first_connect(Duration::ZERO);
+    let (broker, proxy, _) = proxied(Duration::from_millis(20)).await;
+    let options = options(proxy.address()).first_connect(Duration::ZERO);
     let cut = broker.on_connect().cut_after(0).once();
     Client::connect(options.clone()).await.unwrap_err();
     Client::connect(options).await.unwrap();

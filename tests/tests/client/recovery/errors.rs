@@ -13,13 +13,13 @@ use super::*;
 on_each_version!(a_server_named_queue_that_is_down_is_not_replaced);
 
 /// Closes the connection for each basic.consume on the queue `sick`, while the returned flag is set.
-fn sicken(relay: &Relay) -> (Arc<AtomicBool>, Arc<AtomicUsize>) {
+fn sicken(proxy: &Proxy) -> (Arc<AtomicBool>, Arc<AtomicUsize>) {
     let (is_sick, refusals) = (
         Arc::new(AtomicBool::new(true)),
         Arc::<AtomicUsize>::default(),
     );
     let returned = (is_sick.clone(), refusals.clone());
-    relay.close_if(move |method| match method {
+    proxy.close_if(move |method| match method {
         Method::BasicConsume(it) if it.queue == "sick" && is_sick.load(Ordering::SeqCst) => {
             refusals.fetch_add(1, Ordering::SeqCst);
             let text = "INTERNAL_ERROR - timed out consuming from quorum queue 'sick' in vhost '/'";
@@ -32,13 +32,13 @@ fn sicken(relay: &Relay) -> (Arc<AtomicBool>, Arc<AtomicUsize>) {
 
 #[tokio::test]
 async fn only_the_subscription_to_an_unavailable_queue_backs_off() {
-    let (broker, relay, client) = relayed(Duration::ZERO).await;
+    let (broker, proxy, client) = proxied(Duration::ZERO).await;
     broker.queue("sick").declare();
     let (mut sick, mut well) = (
         consume(&client, "sick").await,
         consume(&client, "work").await,
     );
-    let (is_sick, refusals) = sicken(&relay);
+    let (is_sick, refusals) = sicken(&proxy);
     cut(&broker);
     until("the first trial", || refusals.load(Ordering::SeqCst) >= 2).await;
     let publisher = client
@@ -67,12 +67,12 @@ async fn only_the_subscription_to_an_unavailable_queue_backs_off() {
 
 #[tokio::test]
 async fn a_subscription_to_an_unavailable_queue_gives_up_in_time() {
-    let (broker, relay, _) = relayed(Duration::ZERO).await;
+    let (broker, proxy, _) = proxied(Duration::ZERO).await;
     broker.queue("sick").declare();
-    let options = options(relay.address()).give_up_consuming(Duration::from_millis(200));
+    let options = options(proxy.address()).give_up_consuming(Duration::from_millis(200));
     let client = connect(options).await;
     let mut sick = consume(&client, "sick").await;
-    sicken(&relay);
+    sicken(&proxy);
     cut(&broker);
     assert!(soon("the end", sick.next()).await.is_none());
     let code = sick.error().unwrap().closed().unwrap().code;
@@ -81,9 +81,9 @@ async fn a_subscription_to_an_unavailable_queue_gives_up_in_time() {
 
 #[tokio::test]
 async fn a_first_consumer_waits_for_its_queue_and_costs_one_connection() {
-    let (broker, relay, client) = relayed(Duration::ZERO).await;
+    let (broker, proxy, client) = proxied(Duration::ZERO).await;
     broker.queue("sick").declare();
-    let (is_sick, refusals) = sicken(&relay);
+    let (is_sick, refusals) = sicken(&proxy);
     let heal = async {
         until("three refusals", || refusals.load(Ordering::SeqCst) >= 3).await;
         is_sick.store(false, Ordering::SeqCst);
@@ -97,10 +97,10 @@ async fn a_first_consumer_waits_for_its_queue_and_costs_one_connection() {
 #[tokio::test]
 async fn a_binding_that_costs_a_connection_is_found_and_retried() {
     for failures in [1, 3] {
-        let (broker, relay, client) = relayed(Duration::ZERO).await;
+        let (broker, proxy, client) = proxied(Duration::ZERO).await;
         client.declare(exchanges(50)).await.unwrap();
         let mut left = failures;
-        relay.close_if(move |method| match method {
+        proxy.close_if(move |method| match method {
             Method::QueueBind(bind) if bind.exchange == "x7" && left > 0 => {
                 left -= 1;
                 let text = "INTERNAL_ERROR - Could not add binding due to timeout";
@@ -125,21 +125,21 @@ async fn a_binding_that_costs_a_connection_is_found_and_retried() {
 /// No spare connection can bind an exclusive queue.
 #[tokio::test]
 async fn a_binding_of_an_exclusive_queue_is_retried_too() {
-    let (broker, relay, client) = relayed(Duration::ZERO).await;
+    let (broker, proxy, client) = proxied(Duration::ZERO).await;
     let topology = Topology::new()
         .exchange(fanout("news"))
         .server_named_queue("mine", QueueDeclare::new("").exclusive())
         .binding(Binding::queue("mine").to("news"));
     client.declare(topology).await.unwrap();
     let mut left = 2;
-    relay.close_if(move |method| {
+    proxy.close_if(move |method| {
         let fails = method.id() == MethodId::QUEUE_BIND && left > 0;
         left -= usize::from(fails);
         fails.then(|| (ReplyCode::INTERNAL_ERROR, "INTERNAL_ERROR".into()))
     });
     cut(&broker);
     until("the third attempt", || {
-        relay.count(MethodId::QUEUE_BIND_OK) == 2
+        proxy.count(MethodId::QUEUE_BIND_OK) == 2
     })
     .await;
     client
@@ -151,9 +151,9 @@ async fn a_binding_of_an_exclusive_queue_is_retried_too() {
 
 #[tokio::test]
 async fn a_declaration_outlasts_a_temporary_error() {
-    let (broker, relay, client) = relayed(Duration::ZERO).await;
+    let (broker, proxy, client) = proxied(Duration::ZERO).await;
     let mut left = 3;
-    relay.close_if(move |method| {
+    proxy.close_if(move |method| {
         let fails = method.id() == MethodId::QUEUE_DECLARE && left > 0;
         left -= usize::from(fails);
         let text =
@@ -167,8 +167,8 @@ async fn a_declaration_outlasts_a_temporary_error() {
 
 #[tokio::test]
 async fn a_refused_declaration_that_is_repeated_costs_one_connection() {
-    let (_broker, relay, client) = relayed(Duration::ZERO).await;
-    relay.close_if(|method| {
+    let (_broker, proxy, client) = proxied(Duration::ZERO).await;
+    proxy.close_if(|method| {
         let text = "COMMAND_INVALID - unknown exchange type 'fanout'";
         (method.id() == MethodId::EXCHANGE_DECLARE)
             .then(|| (ReplyCode::COMMAND_INVALID, text.into()))
@@ -182,7 +182,7 @@ async fn a_refused_declaration_that_is_repeated_costs_one_connection() {
 
 async fn a_server_named_queue_that_is_down_is_not_replaced(version: Version) {
     let node = amqp_tests::Broker::shared(version).await;
-    let proxy = amqp_tests::Proxy::start(node.address()).await;
+    let proxy = Proxy::start(node.address()).await;
     let client = connect(options(proxy.address())).await;
     let topology = Topology::new().server_named_queue("mine", QueueDeclare::new("").durable());
     client.declare(topology).await.unwrap();
@@ -221,8 +221,8 @@ async fn a_server_named_queue_that_is_down_is_not_replaced(version: Version) {
 #[tokio::test]
 async fn a_transient_queue_fails_once_with_advice_on_v4_3() {
     let node = amqp_tests::Broker::shared(Version::V4_3).await;
-    let relay = Relay::start(node.address(), Duration::ZERO).await;
-    let client = connect(options(relay.address())).await;
+    let proxy = Proxy::start(node.address()).await;
+    let client = connect(options(proxy.address())).await;
     let topology = durable("lasting").queue(QueueDeclare::new("q"));
     let error = client.declare(topology).await.unwrap_err();
     assert_eq!(
@@ -236,7 +236,7 @@ async fn a_transient_queue_fails_once_with_advice_on_v4_3() {
         .publish("", "lasting", message("tea"))
         .await
         .unwrap();
-    assert_eq!(relay.count(MethodId::CONNECTION_OPEN), 2);
+    assert_eq!(proxy.count(MethodId::CONNECTION_OPEN), 2);
     let another = Topology::new().queue(QueueDeclare::new("another"));
     client.declare(another).await.unwrap_err();
     healthy(&client).await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use amqp_broker::Broker;
 use amqp_client::client::Client;
 use amqp_client::{Binding, ExchangeDeclare, ExchangeKind, QueueDeclare, Topology};
-use amqp_tests::Relay;
+use amqp_tests::Proxy;
 
 use crate::support::*;
 
@@ -17,13 +17,16 @@ mod races;
 mod tokens;
 mod topology;
 
-/// A broker in memory with the queue `work`, behind a relay.
-async fn relayed(round_trip: Duration) -> (Broker, Relay, Client) {
+/// A broker in memory with the queue `work`, behind a proxy.
+async fn proxied(round_trip: Duration) -> (Broker, Proxy, Client) {
     let broker = restartable().await;
     broker.queue("work").declare();
-    let relay = Relay::start(broker.address(), round_trip).await;
-    let client = connect(options(relay.address())).await;
-    (broker, relay, client)
+    let proxy = Proxy::start(broker.address()).await;
+    proxy.round_trip(round_trip);
+    // Tests replace this rule while the client is connected.
+    proxy.close_if(|_| None);
+    let client = connect(options(proxy.address())).await;
+    (broker, proxy, client)
 }
 
 fn fanout(name: &str) -> ExchangeDeclare {

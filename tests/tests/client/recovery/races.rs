@@ -81,13 +81,13 @@ async fn a_subscribed_queue_that_others_replace_gets_its_bindings_back() {
 
 #[tokio::test]
 async fn an_exclusive_queue_that_has_cost_a_connection_is_read_on_the_main_one() {
-    let (_broker, relay, client) = relayed(Duration::ZERO).await;
+    let (_broker, proxy, client) = proxied(Duration::ZERO).await;
     client
         .declare(Topology::new().queue(QueueDeclare::new("own").exclusive()))
         .await
         .unwrap();
     let has_failed = AtomicBool::new(false);
-    relay.close_if(move |method| {
+    proxy.close_if(move |method| {
         let fails =
             method.id() == MethodId::BASIC_CONSUME && !has_failed.swap(true, Ordering::Relaxed);
         fails.then(|| (ReplyCode::INTERNAL_ERROR, "INTERNAL_ERROR".into()))

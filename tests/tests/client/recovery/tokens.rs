@@ -127,9 +127,9 @@ async fn tokens_expire_under_load(version: Version) {
 
 #[tokio::test]
 async fn a_provider_that_fails_or_panics_is_asked_again() {
-    let (_broker, relay, _) = relayed(Duration::ZERO).await;
+    let (_broker, proxy, _) = proxied(Duration::ZERO).await;
     let calls = AtomicUsize::new(0);
-    let options = options(relay.address()).secret_provider(move || {
+    let options = options(proxy.address()).secret_provider(move || {
         let call = calls.fetch_add(1, Ordering::SeqCst);
         assert_ne!(call, 3, "the provider panics");
         let secret = ("guest", Duration::ZERO);
@@ -142,7 +142,7 @@ async fn a_provider_that_fails_or_panics_is_asked_again() {
     let mut events = options.events();
     let client = connect(options).await;
     until("a renewal", || {
-        relay.count(MethodId::CONNECTION_UPDATE_SECRET_OK) > 0
+        proxy.count(MethodId::CONNECTION_UPDATE_SECRET_OK) > 0
     })
     .await;
     let events = std::iter::from_fn(|| events.try_recv().ok());

@@ -122,7 +122,7 @@ async fn whoever_misses_a_part_brings_it_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_of_tasks_declare_one_server_named_queue() {
-    let (broker, relay, client) = relayed(Duration::from_millis(5)).await;
+    let (broker, proxy, client) = proxied(Duration::from_millis(5)).await;
     let tasks = (0..2000).map(|task| {
         let (client, name) = (client.clone(), format!("x{}", task % 40));
         let topology = Topology::new()
@@ -143,12 +143,12 @@ async fn thousands_of_tasks_declare_one_server_named_queue() {
     }
     let name = client.queue_name("mine").unwrap();
     assert_eq!(broker.queue(&name.to_string_lossy()).ready(), 40);
-    assert!(relay.count(MethodId::QUEUE_DECLARE) < 500);
+    assert!(proxy.count(MethodId::QUEUE_DECLARE) < 500);
 }
 
 #[tokio::test]
 async fn ten_thousand_bindings_take_few_round_trips() {
-    let (broker, relay, client) = relayed(Duration::ZERO).await;
+    let (broker, proxy, client) = proxied(Duration::ZERO).await;
     let direct = ExchangeDeclare::new("direct", ExchangeKind::Direct);
     let keys = || (0..10_000).map(|key| key.to_string());
     let bindings = keys().map(|key| Binding::queue("q").to("direct").key(&key));
@@ -156,8 +156,8 @@ async fn ten_thousand_bindings_take_few_round_trips() {
     client.declare(topology).await.unwrap();
     let broker = start(stop(broker, &client).await).await;
     healthy(&client).await;
-    assert_eq!(relay.count(MethodId::QUEUE_BIND), 20_000);
-    assert!(relay.count(MethodId::QUEUE_BIND_OK) < 200);
+    assert_eq!(proxy.count(MethodId::QUEUE_BIND), 20_000);
+    assert!(proxy.count(MethodId::QUEUE_BIND_OK) < 200);
     let publisher = client.publisher();
     for key in keys().step_by(7) {
         publisher
@@ -170,7 +170,7 @@ async fn ten_thousand_bindings_take_few_round_trips() {
 
 #[tokio::test]
 async fn the_one_bad_binding_among_many_is_named() {
-    let (_broker, _relay, client) = relayed(Duration::ZERO).await;
+    let (_broker, _proxy, client) = proxied(Duration::ZERO).await;
     let topology = Topology::new().binding(Binding::queue("work").to("missing"));
     let bindings = (0..300).map(|key| Binding::queue("work").to("amq.direct").key(key.to_string()));
     let error = client
@@ -195,7 +195,7 @@ async fn the_one_bad_binding_among_many_is_named() {
 
 #[tokio::test]
 async fn the_order_of_its_arguments_does_not_make_another_binding() {
-    let (broker, _relay, client) = relayed(Duration::ZERO).await;
+    let (broker, _proxy, client) = proxied(Duration::ZERO).await;
     let binding = || Binding::queue("q").to("amq.headers");
     let declared = binding().argument("a", 1).argument("b", 2);
     client
@@ -219,7 +219,7 @@ async fn the_order_of_its_arguments_does_not_make_another_binding() {
 
 #[tokio::test]
 async fn many_bindings_that_keep_failing_do_not_keep_the_client_from_getting_ready() {
-    let (broker, _relay, client) = relayed(Duration::from_millis(20)).await;
+    let (broker, _proxy, client) = proxied(Duration::from_millis(20)).await;
     let bindings =
         (0..3000).map(|key| Binding::queue("work").to("amq.direct").key(key.to_string()));
     client
@@ -298,7 +298,7 @@ async fn truth(broker: &Broker) -> BTreeSet<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_can_be_cancelled_at_any_await_and_made_by_thousands_of_tasks() {
     for seed in 0..crate::load::number("AMQP_CANCEL_SEEDS", 3) {
-        let (broker, relay, client) = relayed(Duration::ZERO).await;
+        let (broker, proxy, client) = proxied(Duration::ZERO).await;
         let mut random = StdRng::seed_from_u64(seed);
         let mut tasks = Vec::new();
         for task in 0..2000 {
@@ -336,7 +336,7 @@ async fn calls_can_be_cancelled_at_any_await_and_made_by_thousands_of_tasks() {
             MethodId::EXCHANGE_DELETE,
         ];
         let mut sent = [0; 6];
-        while std::mem::replace(&mut sent, changes.map(|it| relay.count(it))) != sent {
+        while std::mem::replace(&mut sent, changes.map(|it| proxy.count(it))) != sent {
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
         healthy(&client).await;

@@ -1,67 +1,33 @@
-//! Stands between the checks and a real node, takes what is said apart into frames, and lets a fault at it.
+//! Splits both directions of a connection into frames for a hook, and does what the hook says.
 //!
-//! What is no frame, and everything after it, is bytes to the fault.
+//! The hook gets anything that is no frame, and everything after it, as bytes.
 
 use std::collections::HashMap;
-use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
 
-use amqp_codec::{Limits, OwnedFrame, ProtocolHeader};
+use amqp_codec::{Frame, Limits, Method, OwnedFrame, ProtocolHeader};
 use bytes::BytesMut;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
+use tokio::net::TcpStream;
 
-use super::{Action, Fault, Hook, Out, Passing, Unit, content_left};
+use super::{Action, Ending, Hook, Out, Passing, Unit};
 
-/// Listens on a free port; ends with the runtime.
-pub async fn start(node: SocketAddr, fault: Fault) -> SocketAddr {
-    let (_up, down) = watch::channel(false);
-    start_that_goes_down(node, fault, down).await
-}
+const PIPE: &str = "the link keeps the other end of the pipe";
 
-/// As [`start`]. While it is `down` every connection ends, and new ones do at once.
-pub async fn start_that_goes_down(
-    node: SocketAddr,
-    fault: Fault,
-    down: watch::Receiver<bool>,
-) -> SocketAddr {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
-        .await
-        .expect("a port is free");
-    let address = listener
-        .local_addr()
-        .expect("a bound socket has an address");
-    tokio::spawn(async move {
-        let mut links = JoinSet::new();
-        while let Ok((client, _)) = listener.accept().await {
-            let (hook, mut down) = (fault(), down.clone());
-            links.spawn(async move {
-                // Its end is the end of the connection for both sides.
-                tokio::select! {
-                    biased;
-                    Ok(_) = down.wait_for(|down| *down) => {}
-                    _ = link(client, node, hook) => {}
-                }
-            });
-        }
-    });
-    address
-}
-
-async fn link(mut client: TcpStream, node: SocketAddr, mut hook: Hook) -> io::Result<()> {
-    let mut server = TcpStream::connect(node).await?;
-    client.set_nodelay(true)?;
-    server.set_nodelay(true)?;
+/// Runs until the hook ends the connection. Returns the number of bytes that the client must get before that end.
+pub(super) async fn run(
+    client: &mut DuplexStream,
+    server: &mut TcpStream,
+    mut hook: Hook,
+) -> (u64, Ending) {
     let (mut from_client, mut from_server) = (Input::default(), Input::default());
     let mut contents = HashMap::new();
     let (mut client_ended, mut server_ended) = (false, false);
+    let mut sent = 0;
     while !(client_ended && server_ended) {
         let mut out = Out::default();
         tokio::select! {
             read = client.read_buf(&mut from_client.bytes), if !client_ended => {
-                client_ended = read? == 0;
+                client_ended = read.expect(PIPE) == 0;
                 while let Some(piece) = from_client.next() {
                     let passing = match piece {
                         Piece::Frame(frame) => Passing::Client(frame),
@@ -90,19 +56,23 @@ async fn link(mut client: TcpStream, node: SocketAddr, mut hook: Hook) -> io::Re
         }
         for action in out.actions {
             match action {
-                Action::ToClient(bytes) => client.write_all(&bytes).await?,
-                // That the node does not read any more is seen by its end.
+                Action::ToClient(bytes) => {
+                    client.write_all(&bytes).await.expect(PIPE);
+                    sent += bytes.len() as u64;
+                }
+                // That the server does not read any more is seen by its end.
                 Action::ToServer(bytes) => _ = server.write_all(&bytes).await,
                 Action::Wait(duration) => tokio::time::sleep(duration).await,
-                Action::Cut => return client.shutdown().await,
-                Action::Reset => return client.set_zero_linger(),
+                Action::LeaveServer => _ = server.shutdown().await,
+                Action::Cut => return (sent, Ending::Close),
+                Action::Reset => return (sent, Ending::Reset),
             }
         }
         if client_ended && !server_ended {
             _ = server.shutdown().await;
         }
     }
-    // The fault has not passed the end on.
+    // The hook has not passed the end on.
     std::future::pending().await
 }
 
@@ -117,6 +87,24 @@ fn whole(contents: &mut HashMap<u16, Vec<OwnedFrame>>, frame: OwnedFrame) -> Opt
             None
         }
         None => Some(Unit { channel, frames }),
+    }
+}
+
+/// Whether this is a method that a content follows, and how long its body is once the header is there.
+fn content_left(frames: &[OwnedFrame]) -> Option<u64> {
+    let method = frames.first()?.method()?;
+    if !method.id().carries_content() || matches!(method, Method::BasicPublish(_)) {
+        return None;
+    }
+    let Some(header) = frames.get(1) else {
+        return Some(1);
+    };
+    match header.decode(&Limits::UNLIMITED) {
+        Ok(Frame::Header { header, .. }) => {
+            let sent: usize = frames[2..].iter().map(|it| it.payload.len()).sum();
+            Some(header.body_size.saturating_sub(sent as u64)).filter(|left| *left > 0)
+        }
+        _ => None,
     }
 }
 
