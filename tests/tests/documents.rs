@@ -15,7 +15,7 @@ fn document() -> String {
     fs::read_to_string(root().join("docs/protocol.md")).unwrap()
 }
 
-/// A test in the notation of the document: `suite/module::function`, `suite::function` or `compile_fail/program`.
+/// A test in the notation of the document: `suite/module::function`, `suite::function` or `misuse/program`.
 struct Named<'a> {
     suite: &'a str,
     module: &'a str,
@@ -25,9 +25,9 @@ struct Named<'a> {
 impl<'a> Named<'a> {
     /// Parses text in backticks. Returns `None` if it is not a test.
     fn parse(code: &'a str) -> Option<Self> {
-        if let Some(function) = code.strip_prefix("compile_fail/") {
+        if let Some(function) = code.strip_prefix("misuse/") {
             return Some(Named {
-                suite: "compile_fail",
+                suite: "misuse",
                 module: "",
                 function,
             });
@@ -49,7 +49,7 @@ impl<'a> Named<'a> {
             function,
         } = self;
         let path = match *suite {
-            "compile_fail" => format!("tests/tests/compile_fail/{function}.rs"),
+            "misuse" => format!("tests/misuse/cases/{function}.rs"),
             "live" | "faults" | "secure" | "scripted" | "harness" => {
                 format!("tests/tests/{suite}/{module}.rs")
             }
@@ -80,7 +80,7 @@ impl<'a> Named<'a> {
         let Ok(source) = fs::read_to_string(&file) else {
             return Some(format!("no file {}", file.display()));
         };
-        if self.suite == "compile_fail" || is_test(&source, self.function) {
+        if self.suite == "misuse" || is_test(&source, self.function) {
             return None;
         }
         Some(format!("no test {} in {}", self.function, file.display()))

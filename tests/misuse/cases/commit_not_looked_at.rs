@@ -5,11 +5,13 @@
 use amqp_client::{Client, Error, TxChannel};
 
 pub async fn ignored(mut channel: TxChannel) -> Result<(), Error> {
-    channel.commit().await?; //~ must be used
+    channel.commit().await?; // must be used
     Ok(())
 }
 
 pub async fn of_a_client(client: &Client) -> Result<(), Error> {
-    client.transaction().commit().await?; //~ must be used
+    client.transaction().commit().await?; // must be used
     Ok(())
 }
+
+fn main() {}

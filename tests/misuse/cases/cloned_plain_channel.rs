@@ -4,5 +4,7 @@ fn cloneable<T: Clone>() {}
 
 pub fn check() {
     cloneable::<amqp_client::ConfirmChannel>();
-    cloneable::<amqp_client::Channel>(); //~ E0277
+    cloneable::<amqp_client::Channel>(); // E0277
 }
+
+fn main() {}

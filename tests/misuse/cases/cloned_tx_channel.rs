@@ -3,5 +3,7 @@
 fn cloneable<T: Clone>() {}
 
 pub fn check() {
-    cloneable::<amqp_client::TxChannel>(); //~ E0277
+    cloneable::<amqp_client::TxChannel>(); // E0277
 }
+
+fn main() {}

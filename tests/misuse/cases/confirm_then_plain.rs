@@ -5,6 +5,8 @@ use amqp_client::{Channel, Message};
 
 pub async fn mixed(channel: Channel) -> Result<(), Error> {
     let _confirms = channel.confirm_select().await?;
-    channel.publish("", "q", Message::new("unnumbered")).await?; //~ E0382
+    channel.publish("", "q", Message::new("unnumbered")).await?; // E0382
     Ok(())
 }
+
+fn main() {}
