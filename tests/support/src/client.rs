@@ -1,4 +1,4 @@
-//! A client and its broker in memory, and waiting with a deadline.
+//! A client and its broker in memory.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -7,31 +7,14 @@ use amqp_broker::Broker;
 use amqp_client::client::{Client, ClientOptions, Delivery, State, Subscription};
 use amqp_client::{ConnectOptions, Consume, Message};
 use amqp_tests::address::{private_host, when_free};
-use tokio::time::timeout;
 
-/// How long one step of a test may take, on a busy machine too.
-const STEP: Duration = Duration::from_secs(60);
+use crate::wait;
+pub use crate::wait::soon;
 
-/// Waits for a future that must complete soon. The failure says what it waited for.
-#[track_caller]
-pub fn soon<F: Future>(what: &str, future: F) -> impl Future<Output = F::Output> {
-    let caller = std::panic::Location::caller();
-    async move {
-        match timeout(STEP, future).await {
-            Ok(output) => output,
-            Err(_) => panic!("{caller}: {what}: not within {STEP:?}"),
-        }
-    }
-}
-
-/// Repeats a check until it succeeds, for changes without an event.
+/// [`wait::until`] for a check that does not wait.
 #[track_caller]
 pub fn until(what: &str, mut holds: impl FnMut() -> bool) -> impl Future<Output = ()> {
-    soon(what, async move {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    })
+    wait::until(what, async move || holds())
 }
 
 /// Options without a delay before the next connection.

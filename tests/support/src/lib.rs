@@ -6,3 +6,4 @@ pub mod client;
 pub mod handshake;
 pub mod live;
 pub mod scripted;
+pub mod wait;

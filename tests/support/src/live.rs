@@ -1,4 +1,4 @@
-//! Connections, channels and queues on a running broker, and waiting with a deadline.
+//! Connections, channels and queues on a running broker.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use amqp_client::codec::{MethodId, ShortStr, basic};
 use amqp_client::{
-    Channel, ConfirmChannel, ConfirmOptions, ConnectOptions, Connection, Outcome, QueueDeclare,
-    UnknownReason,
+    Channel, ConfirmChannel, ConfirmOptions, ConnectOptions, Connection, Consumer, Delivery, Event,
+    Events, Outcome, QueueDeclare, UnknownReason,
 };
 use amqp_tests::proxy::Link;
 use amqp_tests::rabbitmq::Vhost;
@@ -19,11 +19,10 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use crate::broker::Broker;
+pub use crate::wait::{soon, until};
 
 /// How long one test may take. An idle machine needs a few seconds; this only ends tests that hang.
 const TEST_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long one step of a test may take, on a busy machine too.
-const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a test against a broker, which stays until the program ends.
 pub async fn run<F>(broker: impl Future<Output = Broker>, test: impl FnOnce(&'static Broker) -> F)
@@ -36,30 +35,12 @@ where
     }
 }
 
-/// Waits for a future that must complete soon. The failure says what it waited for.
-pub async fn soon<F: Future>(what: &str, future: F) -> F::Output {
-    match timeout(STEP_TIMEOUT, future).await {
-        Ok(output) => output,
-        Err(_) => panic!("{what}: not within {STEP_TIMEOUT:?}"),
-    }
-}
-
 /// Waits for a call that gets no answer. The clock of the test jumps to the deadline of the call.
 pub async fn at_its_deadline<F: Future>(call: F) -> F::Output {
     tokio::time::pause();
     let output = soon("a timeout", call).await;
     tokio::time::resume();
     output
-}
-
-/// Repeats a check until it succeeds, for changes without an event.
-pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    soon(what, async {
-        while !holds().await {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
 }
 
 /// Polls a future once. It is not polled again when it is woken.
@@ -139,6 +120,18 @@ pub async fn declare_full(connection: &Connection, queue: &str) {
     let confirm = channel.publish("", name(queue), filler).await.unwrap();
     assert_eq!(soon("the filler's ack", confirm).await, Outcome::Acked);
     channel.close().await.unwrap();
+}
+
+/// The next delivery, which must come soon.
+pub async fn next_delivery(consumer: &mut Consumer) -> Delivery {
+    let next = soon("a delivery", consumer.next()).await;
+    next.expect("the consumer goes on").unwrap()
+}
+
+/// The next event, which must come soon.
+pub async fn next_event(events: &mut Events) -> Event {
+    let next = soon("an event", events.next()).await;
+    next.expect("the connection is open")
 }
 
 /// A raw client on a vhost, with channel 1 open.

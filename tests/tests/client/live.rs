@@ -12,6 +12,7 @@ use amqp_client::{
     Consume, ExchangeDeclare, ExchangeKind, Message, QueueDeclare, QueueOverflow, QueueType,
     StreamOffset, Topology,
 };
+use amqp_test_support::wait;
 use amqp_tests::proxy::Ending;
 use amqp_tests::{Broker, Proxy, RawClient, Version};
 use tokio::sync::Semaphore;
@@ -179,8 +180,8 @@ async fn a_worker_retries_a_message_although_its_queue_is_full() {
     drop(held);
     let mut raw = RawClient::open(node.address(), "/").await;
     raw.open_channel(1).await;
-    let requeued = async { while raw.message_count(1, "small").await < 3 {} };
-    soon("the requeued messages", requeued).await;
+    let requeued = async || raw.message_count(1, "small").await >= 3;
+    wait::until("the requeued messages", requeued).await;
     let retried = Arc::new(Semaphore::new(0));
     let go_on = Arc::new(Semaphore::new(0));
     let (retried_, go_on_) = (retried.clone(), go_on.clone());

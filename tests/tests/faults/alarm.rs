@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use amqp_client::error::{CloseCause, ErrorKind, NotSent};
 use amqp_client::{
-    ConfirmOptions, ConnectOptions, Connection, Event, Events, Message, Outcome, QueueDeclare,
+    ConfirmOptions, ConnectOptions, Connection, Event, Message, Outcome, QueueDeclare,
     UnknownReason,
 };
 use amqp_tests::Broker;
@@ -12,16 +12,11 @@ use tokio::runtime::Handle;
 
 use crate::broker;
 use crate::support::{
-    channel, confirm_channel_with, connect_through, declare, name, no_connection_left, raw, soon,
-    until,
+    channel, confirm_channel_with, connect_through, declare, name, next_event, no_connection_left,
+    raw, soon, until,
 };
 
 on_each_broker!(blocked_for_longer_than_any_deadline, given_up_while_blocked);
-
-async fn next(events: &mut Events) -> Event {
-    let event = soon("an event", events.next()).await;
-    event.expect("the connection is open")
-}
 
 async fn blocked_for_longer_than_any_deadline(node: &Broker) {
     let vhost = node.vhost("alarm").await;
@@ -49,7 +44,7 @@ async fn blocked_for_longer_than_any_deadline(node: &Broker) {
     for at in 0..3 {
         sent.push(channel.try_publish("", "q", number(at)).unwrap());
     }
-    let Event::Blocked(reason) = next(&mut events).await else {
+    let Event::Blocked(reason) = next_event(&mut events).await else {
         panic!("not blocked");
     };
     assert_eq!(connection.blocked().as_ref(), Some(&reason));
@@ -94,7 +89,7 @@ async fn blocked_for_longer_than_any_deadline(node: &Broker) {
     assert!(beats.0 >= 3 && beats.1 >= 3, "{beats:?}");
 
     node.clear_alarm().await;
-    assert!(matches!(next(&mut events).await, Event::Unblocked));
+    assert!(matches!(next_event(&mut events).await, Event::Unblocked));
     assert_eq!(connection.blocked(), None);
     let confirm = soon("room", waiting).await.unwrap().unwrap();
     assert_eq!(soon("an ack", confirm).await, Outcome::Acked);
@@ -126,7 +121,7 @@ async fn given_up_while_blocked(node: &Broker) {
         let mut events = connection.events();
         let plain = channel(connection).await;
         plain.publish("", "q", Message::new("1")).await.unwrap();
-        assert!(matches!(next(&mut events).await, Event::Blocked(_)));
+        assert!(matches!(next_event(&mut events).await, Event::Blocked(_)));
         waiting.push(tokio::spawn(async move {
             plain.publish("", "q", Message::new("2")).await
         }));

@@ -2,17 +2,12 @@
 
 use amqp_client::codec::{ReplyCode, short};
 use amqp_client::error::Initiator;
-use amqp_client::{Consume, Event, Events, Message, Outcome, QueueDelete};
+use amqp_client::{Consume, Event, Message, Outcome, QueueDelete};
 use amqp_tests::Broker;
 
-use crate::support::{channel, confirm_channel, connect, declare, soon};
+use crate::support::{channel, confirm_channel, connect, declare, next_event, soon};
 
 on_each_broker!(every_kind, lagging);
-
-async fn next(events: &mut Events) -> Event {
-    let event = soon("an event", events.next()).await;
-    event.expect("more events")
-}
 
 async fn every_kind(node: &Broker) {
     let vhost = node.vhost("events").await;
@@ -29,7 +24,7 @@ async fn every_kind(node: &Broker) {
     let mut consumer = plain.consume(consume).await.unwrap();
     let delete = QueueDelete::new(short!("short-lived"));
     confirming.queue_delete(delete).await.unwrap();
-    match next(&mut events).await {
+    match next_event(&mut events).await {
         Event::ConsumerCancelled {
             channel,
             consumer_tag,
@@ -47,7 +42,7 @@ async fn every_kind(node: &Broker) {
     let outcome = soon("a return", confirm).await;
     assert!(matches!(outcome, Outcome::Returned(_)), "{outcome:?}");
     plain.publish("", "none", unroutable()).await.unwrap();
-    match next(&mut events).await {
+    match next_event(&mut events).await {
         Event::Returned {
             channel,
             code,
@@ -64,7 +59,7 @@ async fn every_kind(node: &Broker) {
 
     // The server closes a channel, and the client closes one.
     let failed = plain.queue_purge("none").await.unwrap_err();
-    match next(&mut events).await {
+    match next_event(&mut events).await {
         Event::ChannelClosed { channel, closed } => {
             assert_eq!(channel, plain.id());
             assert_eq!(Some(&*closed), failed.closed());
@@ -74,7 +69,7 @@ async fn every_kind(node: &Broker) {
     }
     let ours = channel(&connection).await;
     ours.close().await.unwrap();
-    match next(&mut events).await {
+    match next_event(&mut events).await {
         Event::ChannelClosed { channel, closed } => {
             assert_eq!(channel, ours.id());
             assert_eq!(closed.initiator, Initiator::Client);
@@ -88,21 +83,21 @@ async fn every_kind(node: &Broker) {
         .publish("", "q", Message::new("x"))
         .await
         .unwrap();
-    match next(&mut events).await {
+    match next_event(&mut events).await {
         Event::Blocked(reason) => assert_eq!(connection.blocked(), Some(reason)),
         other => panic!("{other:?}"),
     }
     node.clear_alarm().await;
-    assert!(matches!(next(&mut events).await, Event::Unblocked));
+    assert!(matches!(next_event(&mut events).await, Event::Unblocked));
     assert_eq!(soon("an ack", confirm).await, Outcome::Acked);
 
     // An operator closes the connection. The last events are the ends of the channel and the connection.
     node.close_connections(&vhost.name, "for the events").await;
-    match next(&mut events).await {
+    match next_event(&mut events).await {
         Event::ChannelClosed { channel, .. } => assert_eq!(channel, confirming.id()),
         other => panic!("{other:?}"),
     }
-    match next(&mut events).await {
+    match next_event(&mut events).await {
         Event::Closed(closed) => {
             assert_eq!(closed.initiator, Initiator::Server);
             assert_eq!(closed.code, ReplyCode::CONNECTION_FORCED);
@@ -148,12 +143,12 @@ async fn lagging(node: &Broker) {
     }
     // The answer comes after all of these frames.
     plain.shared_prefetch(1).await.unwrap();
-    let Event::Lagged(missed) = next(&mut events).await else {
+    let Event::Lagged(missed) = next_event(&mut events).await else {
         panic!("nothing was missed");
     };
     assert_eq!(missed as usize, SENT - KEPT);
     for number in SENT - KEPT..SENT {
-        match next(&mut events).await {
+        match next_event(&mut events).await {
             Event::Returned { message_id, .. } => {
                 assert_eq!(message_id.unwrap(), number.to_string().as_str());
             }
@@ -163,10 +158,10 @@ async fn lagging(node: &Broker) {
     // Afterwards no event is missing.
     plain.close().await.unwrap();
     assert!(matches!(
-        next(&mut events).await,
+        next_event(&mut events).await,
         Event::ChannelClosed { .. }
     ));
     connection.close().await.unwrap();
-    assert!(matches!(next(&mut events).await, Event::Closed(_)));
+    assert!(matches!(next_event(&mut events).await, Event::Closed(_)));
     assert!(events.next().await.is_none());
 }

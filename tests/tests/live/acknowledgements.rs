@@ -5,13 +5,12 @@ use std::time::{Duration, SystemTime};
 use amqp_client::codec::{ReplyCode, ShortStr, short};
 use amqp_client::error::{CloseCause, UsageError};
 use amqp_client::{
-    Channel, ConnectOptions, Connection, Consume, Consumer, Delivery, Got, Message, Outcome,
-    QueueDelete,
+    Channel, ConnectOptions, Connection, Consume, Delivery, Got, Message, Outcome, QueueDelete,
 };
 
 use crate::broker::Broker;
 use crate::support::{
-    channel, confirm_channel, connect, declare, name, poll_once, raw, soon, until,
+    channel, confirm_channel, connect, declare, name, next_delivery, poll_once, raw, soon, until,
 };
 
 on_each_broker!(
@@ -51,11 +50,6 @@ async fn got_back(channel: &Channel, queue: &str) -> Delivery {
     })
     .await;
     back.expect("just got").delivery
-}
-
-async fn next(consumer: &mut Consumer) -> Delivery {
-    let next = soon("a delivery", consumer.next()).await;
-    next.expect("the consumer goes on").unwrap()
 }
 
 async fn get(broker: &'static Broker) {
@@ -211,8 +205,8 @@ async fn consuming(broker: &'static Broker) {
         .await
         .unwrap();
     assert_eq!(consumer.tag(), &"mine");
-    let first = next(&mut consumer).await;
-    let second = next(&mut consumer).await;
+    let first = next_delivery(&mut consumer).await;
+    let second = next_delivery(&mut consumer).await;
     assert_eq!((first.body(), second.body()), (&b"1"[..], &b"2"[..]));
     // The prefetch limit is reached, so that nothing is delivered before an ack. The answer to the declaration would
     // come after a delivery.
@@ -224,7 +218,7 @@ async fn consuming(broker: &'static Broker) {
         .await
         .unwrap()
         .unwrap();
-    let fourth = next(&mut consumer).await;
+    let fourth = next_delivery(&mut consumer).await;
     assert_eq!(fourth.body(), b"4");
     assert!(!fourth.redelivered());
     // Get and consume use the same sequence of tags: the get had tag 3.
@@ -240,7 +234,7 @@ async fn consuming(broker: &'static Broker) {
     })
     .await;
     consumer.cancel().await.unwrap();
-    let fifth = next(&mut consumer).await;
+    let fifth = next_delivery(&mut consumer).await;
     assert_eq!(fifth.body(), b"5");
     assert!(consumer.next().await.is_none());
     assert!(!consumer.is_cancelled_by_server());
@@ -259,7 +253,7 @@ async fn consuming(broker: &'static Broker) {
         "{:?}",
         consumer.tag()
     );
-    let sixth = next(&mut consumer).await;
+    let sixth = next_delivery(&mut consumer).await;
     assert!(matches!(
         sixth.ack(),
         Err(UsageError::UnknownDeliveryTag(_))
@@ -327,7 +321,7 @@ async fn consumers_end(broker: &'static Broker) {
 
     // A dropped consumer is cancelled, and the messages that it has not returned go back.
     publish(&connection, "r", &["one", "two"]).await;
-    let one = next(&mut exclusive).await;
+    let one = next_delivery(&mut exclusive).await;
     drop(exclusive);
     let other = self::channel(&connection).await;
     let back = got_back(&other, "r").await;
@@ -363,11 +357,11 @@ async fn recover_delivers_again(broker: &'static Broker) {
     publish(&connection, "q", &["one", "two"]).await;
     let channel = channel(&connection).await;
     let mut consumer = channel.consume(Consume::new(short!("q"))).await.unwrap();
-    let one = next(&mut consumer).await;
-    let two = next(&mut consumer).await;
+    let one = next_delivery(&mut consumer).await;
+    let two = next_delivery(&mut consumer).await;
     one.ack().unwrap();
     channel.recover().await.unwrap();
-    let again = next(&mut consumer).await;
+    let again = next_delivery(&mut consumer).await;
     assert_eq!(again.body(), b"two");
     assert!(again.redelivered());
     // The old tag is no longer valid.

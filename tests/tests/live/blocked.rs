@@ -3,18 +3,13 @@
 use std::time::{Duration, Instant};
 
 use amqp_client::error::{CloseCause, ErrorKind, NotSent};
-use amqp_client::{ConfirmOptions, Connection, Event, Events, Message, Outcome};
+use amqp_client::{ConfirmOptions, Connection, Event, Message, Outcome};
 use amqp_client::{ConnectOptions, QueueDeclare};
 
 use crate::broker::Broker;
-use crate::support::{channel, confirm_channel_with, connect, declare, name, soon};
+use crate::support::{channel, confirm_channel_with, connect, declare, name, next_event, soon};
 
 on_each_broker!(publishes_wait_and_every_call_ends);
-
-async fn next(events: &mut Events) -> Event {
-    let event = soon("an event", events.next()).await;
-    event.expect("the connection is open")
-}
 
 /// On its own broker, because an alarm concerns all connections.
 async fn publishes_wait_and_every_call_ends(shared: &'static Broker) {
@@ -30,7 +25,7 @@ async fn publishes_wait_and_every_call_ends(shared: &'static Broker) {
 
     // The broker reports the block after it has read the first publish.
     let first = impatient.publish("", "q", Message::new("1")).await.unwrap();
-    match next(&mut events).await {
+    match next_event(&mut events).await {
         Event::Blocked(reason) => assert_eq!(connection.blocked(), Some(reason)),
         event => panic!("{event:?}"),
     }
@@ -55,7 +50,7 @@ async fn publishes_wait_and_every_call_ends(shared: &'static Broker) {
     let mut others = other.events();
     let publish = plain.publish("", "q", Message::new("3")).await;
     publish.unwrap();
-    assert!(matches!(next(&mut others).await, Event::Blocked(_)));
+    assert!(matches!(next_event(&mut others).await, Event::Blocked(_)));
     let passive = || QueueDeclare::new(name("q")).passive();
     let declared = plain.queue_declare(passive()).await;
     assert_eq!(declared.unwrap_err().kind(), ErrorKind::Timeout);
@@ -71,7 +66,7 @@ async fn publishes_wait_and_every_call_ends(shared: &'static Broker) {
     tokio::task::yield_now().await;
     assert!(!waiting.is_finished());
     broker.clear_alarm().await;
-    assert!(matches!(next(&mut events).await, Event::Unblocked));
+    assert!(matches!(next_event(&mut events).await, Event::Unblocked));
     assert_eq!(connection.blocked(), None);
     let fourth = soon("room", waiting).await.unwrap().unwrap();
     assert_eq!(soon("an ack", fourth).await, Outcome::Acked);

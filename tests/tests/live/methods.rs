@@ -10,15 +10,17 @@ use amqp_client::codec::{
 };
 use amqp_client::error::ErrorKind;
 use amqp_client::{
-    Binding, Channel, Connection, Consume, Consumer, Delivery, ExchangeDeclare, ExchangeDelete,
-    ExchangeKind, HeadersMatch, Message, Outcome, QueueDeclare, QueueDelete, QueueInfo,
-    QueueOverflow, QueueType, StreamOffset,
+    Binding, Channel, Connection, Consume, Delivery, ExchangeDeclare, ExchangeDelete, ExchangeKind,
+    HeadersMatch, Message, Outcome, QueueDeclare, QueueDelete, QueueInfo, QueueOverflow, QueueType,
+    StreamOffset,
 };
 use amqp_tests::RawClient;
 use amqp_tests::rabbitmq::Vhost;
 
 use crate::broker::Broker;
-use crate::support::{channel, confirm_channel, connect, declare, name, raw, soon, until, word};
+use crate::support::{
+    channel, confirm_channel, connect, declare, name, next_delivery, raw, soon, until, word,
+};
 
 // 4.3 counts messages that a consumer gives back differently.
 on_each_broker!(before 4.3: delivery_limits);
@@ -41,11 +43,6 @@ on_each_broker!(
     a_consumer_tag_used_twice,
     direct_reply_to,
 );
-
-async fn next(consumer: &mut Consumer) -> Delivery {
-    let delivery = soon("a delivery", consumer.next()).await;
-    delivery.expect("the consumer goes on").unwrap()
-}
 
 async fn queue(channel: &Channel, declare: QueueDeclare) -> QueueInfo {
     soon("a queue", channel.queue_declare(declare.durable()))
@@ -388,9 +385,9 @@ async fn consumer_priorities(broker: &'static Broker) {
     }
     // Each consumer gets one message, and then no more.
     let deliveries = [
-        next(&mut first).await,
-        next(&mut second).await,
-        next(&mut third).await,
+        next_delivery(&mut first).await,
+        next_delivery(&mut second).await,
+        next_delivery(&mut third).await,
     ];
     let order = deliveries
         .each_ref()
@@ -408,11 +405,11 @@ async fn single_active_consumers(broker: &'static Broker) {
     let mut waiting = channel.consume(Consume::new("q").no_ack()).await.unwrap();
     for body in ["1", "2", "3"] {
         publish(&connection, "", "q", Message::new(body)).await;
-        assert_eq!(next(&mut active).await.body(), body.as_bytes());
+        assert_eq!(next_delivery(&mut active).await.body(), body.as_bytes());
     }
     active.cancel().await.unwrap();
     publish(&connection, "", "q", Message::new("4")).await;
-    assert_eq!(next(&mut waiting).await.body(), b"4");
+    assert_eq!(next_delivery(&mut waiting).await.body(), b"4");
     connection.close().await.unwrap();
 }
 
@@ -481,7 +478,7 @@ async fn delivery_limits(broker: &'static Broker) {
     publish(&connection, "", "q", Message::new("poison")).await;
     let mut consumer = channel.consume(Consume::new("q")).await.unwrap();
     for redelivered in [false, true] {
-        let delivery = next(&mut consumer).await;
+        let delivery = next_delivery(&mut consumer).await;
         assert_eq!(delivery.redelivered(), redelivered);
         delivery.requeue().unwrap();
     }
@@ -513,7 +510,7 @@ async fn streams(broker: &'static Broker) {
     ] {
         let consume = Consume::new("s").stream_offset(offset);
         let mut consumer = channel.consume(consume).await.unwrap();
-        let delivery = next(&mut consumer).await;
+        let delivery = next_delivery(&mut consumer).await;
         assert_eq!(delivery.body(), first.as_bytes(), "{offset:?}");
         delivery.ack().unwrap();
         consumer.cancel().await.unwrap();
@@ -521,7 +518,7 @@ async fn streams(broker: &'static Broker) {
     let consume = Consume::new("s").stream_offset(StreamOffset::Next);
     let mut consumer = channel.consume(consume).await.unwrap();
     publish(&connection, "", "s", Message::new("3")).await;
-    assert_eq!(next(&mut consumer).await.body(), b"3");
+    assert_eq!(next_delivery(&mut consumer).await.body(), b"3");
     connection.close().await.unwrap();
 }
 
@@ -558,7 +555,7 @@ async fn methods_without_an_answer(broker: &'static Broker) {
 
     let mut consumer = no_wait.consume(Consume::new("q").tag("mine")).unwrap();
     assert_eq!(consumer.tag(), &"mine");
-    let delivery = next(&mut consumer).await;
+    let delivery = next_delivery(&mut consumer).await;
     assert_eq!(delivery.body(), b"routed");
     delivery.ack().unwrap();
     consumer.cancel_no_wait().unwrap();
@@ -726,7 +723,7 @@ async fn a_consumer_tag_used_twice(broker: &'static Broker) {
     drop(second);
     let mut third = channel.consume(consume()).await.unwrap();
     publish(&connection, "", "q", Message::new("m")).await;
-    assert_eq!(next(&mut third).await.body(), b"m");
+    assert_eq!(next_delivery(&mut third).await.body(), b"m");
     connection.close().await.unwrap();
 
     let mut raw = raw(broker.address(), &vhost).await;
@@ -764,7 +761,7 @@ async fn direct_reply_to(broker: &'static Broker) {
         let channel = channel(&answering).await;
         let mut requests = channel.consume(Consume::new("square")).await.unwrap();
         for _ in 0..3 {
-            let request = next(&mut requests).await;
+            let request = next_delivery(&mut requests).await;
             let number: u32 = String::from_utf8_lossy(request.body()).parse().unwrap();
             let Properties {
                 reply_to,
@@ -791,7 +788,7 @@ async fn direct_reply_to(broker: &'static Broker) {
             assert_eq!(soon("an ack", confirm).await, Outcome::Acked);
         }
         for number in [2, 3, 4] {
-            let reply = next(&mut replies).await;
+            let reply = next_delivery(&mut replies).await;
             assert_eq!(reply.body(), (number * number).to_string().as_bytes());
             assert_eq!(
                 reply.properties().correlation_id.unwrap(),

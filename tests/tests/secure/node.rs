@@ -2,12 +2,11 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::time::Duration;
 
 use amqp_client::Error;
 use amqp_client::{ConnectOptions, Connection, Message, Outcome, QueueDeclare};
+pub(crate) use amqp_test_support::wait::soon;
 use amqp_tests::{Broker, Version};
-use tokio::time::timeout;
 
 use amqp_tests::pki::{Authority, Certified, Validity};
 
@@ -139,14 +138,6 @@ impl Listener {
     pub(crate) fn versions(mut self, versions: &'static str) -> Self {
         self.versions = versions;
         self
-    }
-}
-
-/// Waits for a future that must complete soon. The failure says what it waited for.
-pub(crate) async fn soon<F: Future>(what: &str, future: F) -> F::Output {
-    match timeout(Duration::from_secs(60), future).await {
-        Ok(output) => output,
-        Err(_) => panic!("{what}: not within 60 s"),
     }
 }
 

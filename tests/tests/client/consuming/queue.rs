@@ -10,6 +10,7 @@ use amqp_client::{
     ConfirmChannel, ConnectOptions, Connection, Consume, Message, QueueDeclare, QueueDelete,
     QueueType, StreamOffset,
 };
+use amqp_test_support::wait;
 use amqp_tests::proxy::Ending;
 use amqp_tests::{Broker, Proxy, Version};
 use tokio::sync::{broadcast, oneshot};
@@ -182,10 +183,8 @@ impl Queue {
 
     pub(crate) async fn until_ready(&self, count: u32) {
         let info = || self.operator.queue_declare(self.declare.clone().passive());
-        soon("the ready messages", async {
-            while info().await.unwrap().message_count != count {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
+        wait::until("the ready messages", async || {
+            info().await.unwrap().message_count == count
         })
         .await;
     }

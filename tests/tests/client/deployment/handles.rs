@@ -8,6 +8,7 @@ use amqp_client::client::{Delivery, Interruption, Item, Settled, Subscription, V
 use amqp_client::codec::{LongStr, Value};
 use amqp_client::error::UsageError;
 use amqp_client::{Client, Connection, Consume, Message, QueueDeclare, Topology};
+use amqp_test_support::wait;
 use amqp_tests::proxy::Ending;
 use amqp_tests::{Broker, Proxy, Version};
 use futures_util::future::join_all;
@@ -266,10 +267,8 @@ impl Live {
     /// Does nothing for a stream, which keeps its messages.
     async fn until_ready(&self, count: u32) {
         let info = || self.operator.queue_declare(self.declare.clone().passive());
-        soon("the ready messages", async {
-            while self.kind != Stream && info().await.unwrap().message_count != count {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
+        wait::until("the ready messages", async || {
+            self.kind == Stream || info().await.unwrap().message_count == count
         })
         .await;
     }

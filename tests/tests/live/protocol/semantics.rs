@@ -3,20 +3,15 @@
 use std::time::Duration;
 
 use amqp_client::codec::{MethodId, ReplyCode, short};
-use amqp_client::{Consume, Consumer, Message, Outcome, UnknownReason};
+use amqp_client::{Consume, Message, Outcome, UnknownReason};
 use amqp_tests::Version;
 
 use crate::broker::Broker;
 use crate::support::{
-    channel, confirm_channel, connect, declare, name, poll_once, raw, soon, until,
+    channel, confirm_channel, connect, declare, name, next_delivery, poll_once, raw, soon, until,
 };
 
 on_each_broker!(direct_reply_to, prefetch_of_a_channel);
-
-async fn next(consumer: &mut Consumer) -> amqp_client::Delivery {
-    let delivery = soon("a delivery", consumer.next()).await;
-    delivery.expect("the consumer goes on").unwrap()
-}
 
 async fn direct_reply_to(broker: &'static Broker) {
     let vhost = broker.vhost("facts").await;
@@ -62,7 +57,7 @@ async fn direct_reply_to(broker: &'static Broker) {
     let confirm = answering.publish("", back.clone(), answer("answer")).await;
     assert_eq!(soon("an ack", confirm.unwrap()).await, Outcome::Acked);
     question.ack().unwrap();
-    let reply = next(&mut replies).await;
+    let reply = next_delivery(&mut replies).await;
     assert_eq!(reply.body(), b"answer");
     assert_eq!(reply.properties().correlation_id, Some(short!("7")));
 
@@ -75,7 +70,7 @@ async fn direct_reply_to(broker: &'static Broker) {
         }
         Version::V4_3 => assert_eq!(outcome, Outcome::Acked),
     }
-    assert_eq!(next(&mut replies).await.body(), b"again");
+    assert_eq!(next_delivery(&mut replies).await.body(), b"again");
     server.close().await.unwrap();
     connection.close().await.unwrap();
 }
@@ -136,9 +131,9 @@ async fn prefetch_of_a_channel(broker: &'static Broker) {
     }
     let mut one = whole.consume(consume("one")).await.unwrap();
     let mut two = whole.consume(consume("two")).await.unwrap();
-    let first = next(&mut one).await;
+    let first = next_delivery(&mut one).await;
     for _ in 0..2 {
-        let _unacked = next(&mut one).await;
+        let _unacked = next_delivery(&mut one).await;
     }
     assert!(first.redelivered());
     // When the broker has answered, it knows both consumers, and neither has received more messages.
