@@ -50,7 +50,7 @@ impl<'a> Named<'a> {
         } = self;
         let path = match *suite {
             "misuse" => format!("tests/misuse/cases/{function}.rs"),
-            "live" | "faults" | "secure" | "scripted" | "harness" => {
+            "connection" | "faults" | "secure" | "driver" | "harness" => {
                 format!("tests/tests/{suite}/{module}.rs")
             }
             "proto" => format!("amqp-client/src/proto/tests/{module}.rs"),
@@ -169,11 +169,11 @@ fn what_is_no_test_is_told() {
     for other in ["helper", "list", "missing", "on_each_broker"] {
         assert!(!is_test(source, other), "{other}");
     }
-    let gone = Named::parse("live/flow::no_such_test").unwrap();
+    let gone = Named::parse("connection/flow::no_such_test").unwrap();
     assert!(gone.missing().is_some());
     let gone = Named::parse("hostile::frame/bad").unwrap();
     assert!(gone.missing().is_some());
-    let gone = Named::parse("live/no_such_module::no_such_test").unwrap();
+    let gone = Named::parse("connection/no_such_module::no_such_test").unwrap();
     assert!(gone.missing().is_some());
 }
 

@@ -1,5 +1,5 @@
 //! TLS, authentication and addresses: the client against RabbitMQ 3.10 and 4.0, against itself in TLS, and against
-//! scripted peers. Each version's node is started once for this program.
+//! scripted peers. Each version's node is started once for a run.
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests")]
 
 /// Makes a test of each of these functions for each version of RabbitMQ. The functions take the node.

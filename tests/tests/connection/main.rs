@@ -1,5 +1,5 @@
-//! The client against real RabbitMQ nodes (3.10, 4.0 and 4.3) and against the broker in memory. Each node is started
-//! once for this program, and each test has its own virtual host. Each test has its own broker in memory. Queues are
+//! `Connection` against real RabbitMQ nodes (3.10, 4.0 and 4.3) and against the broker in memory. Each node is started
+//! once for a run, and each test has its own virtual host. Each test has its own broker in memory. Queues are
 //! read in raw frames, not through the client.
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests")]
 

@@ -1,5 +1,5 @@
-//! The client against a peer that misbehaves in every way. Tests run in memory and in virtual time, unless they need a
-//! socket.
+//! What the driver and the handles add to the state machine: waking, dropping, cancelling, sockets and deadlines. The peer
+//! is scripted. Tests run in memory and in virtual time, unless they need a socket.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod broker;
