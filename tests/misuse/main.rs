@@ -3,24 +3,12 @@
 //! Each program in `cases/` must get the errors in its `.stderr` file. If a new compiler words them differently, run the
 //! test with `TRYBUILD=overwrite`, and check that each line with a comment still gets the error that the comment names.
 
-use std::process::Command;
-use std::{env, fs};
+use std::fs;
 
 mod right;
 
-/// `scripts/test` sets this to clippy's compiler, which words errors differently.
-const WRAPPER: &str = "RUSTC_WORKSPACE_WRAPPER";
-
 #[test]
 fn misuse_does_not_compile() {
-    if env::var_os(WRAPPER).is_some() {
-        let mut this = Command::new(env::current_exe().expect("this program has a path"));
-        let output = this.env_remove(WRAPPER).output().expect("it starts");
-        let printed = [output.stderr, output.stdout].concat();
-        let printed = String::from_utf8_lossy(&printed);
-        assert!(output.status.success(), "{printed}");
-        return;
-    }
     // A case that must pass would make trybuild build the dependencies, instead of checking them.
     trybuild::TestCases::new().compile_fail("cases/*.rs");
     let cases = fs::read_dir("cases").expect("the cases are there");

@@ -17,12 +17,12 @@ use crate::load::{Load, number};
 use crate::support::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn on_4_0() {
+async fn v4_0() {
     run(Version::V4_0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn on_4_3() {
+async fn v4_3() {
     run(Version::V4_3).await;
 }
 

@@ -53,8 +53,8 @@ impl Flood {
 }
 
 #[tokio::test]
-async fn memory_is_flat_while_the_broker_is_frozen_and_everything_settles() {
-    let test = "flood::memory_is_flat_while_the_broker_is_frozen_and_everything_settles";
+async fn memory_is_flat_while_the_broker_is_frozen_and_everything_settles_on_v4_3() {
+    let test = "flood::memory_is_flat_while_the_broker_is_frozen_and_everything_settles_on_v4_3";
     match given() {
         None => run_alone(test, "").await,
         Some(_) => flood().await,

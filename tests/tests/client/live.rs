@@ -20,14 +20,14 @@ use tokio::sync::Semaphore;
 use crate::support::*;
 
 #[tokio::test]
-async fn an_ack_that_takes_too_long_on_3_10() {
+async fn an_ack_that_takes_too_long_on_v3_10() {
     let (node, client) = node(Version::V3_10).await;
     let item = overdue(&node, &client, QueueDeclare::new("slow").durable()).await;
     assert!(matches!(item, Interruption::Channel(_)), "{item:?}");
 }
 
 #[tokio::test]
-async fn an_ack_that_takes_too_long_on_4_3() {
+async fn an_ack_that_takes_too_long_on_v4_3() {
     let (node, client) = node(Version::V4_3).await;
     let quorum = QueueDeclare::new("slow")
         .durable()
@@ -37,7 +37,7 @@ async fn an_ack_that_takes_too_long_on_4_3() {
 }
 
 #[tokio::test]
-async fn a_delivery_comes_again_after_a_restart() {
+async fn a_delivery_comes_again_after_a_restart_on_v4_3() {
     let (node, client) = node(Version::V4_3).await;
     let queue = QueueDeclare::new("kept").durable();
     client.declare(Topology::new().queue(queue)).await.unwrap();
@@ -53,7 +53,7 @@ async fn a_delivery_comes_again_after_a_restart() {
 }
 
 #[tokio::test]
-async fn a_message_that_is_too_large_fails_alone() {
+async fn a_message_that_is_too_large_fails_alone_on_v4_3() {
     let (node, client) = node(Version::V4_3).await;
     node.eval("persistent_term:put(max_message_size, 100000)")
         .await;
@@ -76,7 +76,7 @@ async fn a_message_that_is_too_large_fails_alone() {
 
 /// RabbitMQ 3.10 closes the connection then. A type is unknown if its plugin is not enabled any more.
 #[tokio::test]
-async fn an_exchange_of_an_unknown_type_on_3_10() {
+async fn an_exchange_of_an_unknown_type_on_v3_10() {
     let node = Broker::start(Version::V3_10).await;
     let options = options(node.address());
     let mut events = options.events();
@@ -105,7 +105,7 @@ async fn an_exchange_of_an_unknown_type_on_3_10() {
 }
 
 #[tokio::test]
-async fn a_subscription_to_a_stream_continues_where_it_was_interrupted() {
+async fn a_subscription_to_a_stream_continues_where_it_was_interrupted_on_v3_10() {
     let node = Broker::shared(Version::V3_10).await;
     let proxy = Proxy::start(node.address()).await;
     let client = connect(options(proxy.address())).await;
@@ -135,7 +135,7 @@ async fn a_subscription_to_a_stream_continues_where_it_was_interrupted() {
 
 /// RabbitMQ before 4.0 drops a message that expires in a queue on its way to another one in which it has expired before.
 #[tokio::test]
-async fn a_worker_retries_a_message_that_has_expired_in_its_queue_on_3_10() {
+async fn a_worker_retries_a_message_that_has_expired_in_its_queue_on_v3_10() {
     let node = Broker::shared(Version::V3_10).await;
     let client = connect(options(node.address())).await;
     let queue = QueueDeclare::new("late").durable();
@@ -161,7 +161,7 @@ async fn a_worker_retries_a_message_that_has_expired_in_its_queue_on_3_10() {
 
 /// A queue that rejects publishes drops dead letters too, unless the other queue waits for its confirm.
 #[tokio::test]
-async fn a_worker_retries_a_message_although_its_queue_is_full() {
+async fn a_worker_retries_a_message_although_its_queue_is_full_on_v3_10() {
     let (node, client) = node(Version::V3_10).await;
     node.eval("application:set_env(rabbit, dead_letter_worker_publisher_confirm_timeout, 500)")
         .await;

@@ -54,7 +54,7 @@ async fn a_hundred_restarts_with_fifty_publishers_leave_none_hanging() {
 
 /// `AMQP_RESTARTS` (default 2) is the number of restarts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_live_node_that_is_restarted_and_killed_leaves_none_hanging() {
+async fn a_live_node_that_is_restarted_and_killed_leaves_none_hanging_on_v4_3() {
     let node = Broker::start(Version::V4_3).await;
     let client = connect(options(node.address())).await;
     let load = Load::start(&client, |name| QueueDeclare::new(name).durable()).await;

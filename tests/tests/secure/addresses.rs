@@ -87,7 +87,7 @@ fn to(addresses: impl IntoIterator<Item = SocketAddr>) -> ConnectOptions {
 }
 
 async fn broker() -> Broker {
-    node(Version::V4_0).await.broker
+    node(Version::V4_3).await.broker
 }
 
 /// The next address is that of the broker, and the connection succeeds.
@@ -99,12 +99,12 @@ async fn goes_on_after(address: SocketAddr) {
 }
 
 #[tokio::test]
-async fn goes_on_where_nobody_listens() {
+async fn goes_on_where_nobody_listens_on_v4_3() {
     goes_on_after(nobody().await).await;
 }
 
 #[tokio::test]
-async fn goes_on_after_a_name_that_is_not_resolved() {
+async fn goes_on_after_a_name_that_is_not_resolved_on_v4_3() {
     let address = broker().await.address();
     let options = ConnectOptions::new().address("nowhere.invalid", 5672);
     let options = options.address(address.ip().to_string(), address.port());
@@ -113,14 +113,14 @@ async fn goes_on_after_a_name_that_is_not_resolved() {
 }
 
 #[tokio::test]
-async fn goes_on_after_another_protocol() {
+async fn goes_on_after_another_protocol_on_v4_3() {
     goes_on_after(answer(b"AMQP\x03\x01\x00\x00").await).await;
     goes_on_after(answer(b"HTTP/1.1 400 Bad Request\r\n\r\n").await).await;
     goes_on_after(answer(b"\x15\x03\x03\x00\x02\x02\x0a").await).await;
 }
 
 #[tokio::test]
-async fn goes_on_after_an_end_at_any_step() {
+async fn goes_on_after_an_end_at_any_step_on_v4_3() {
     goes_on_after(answer(b"").await).await;
     let after_start = at(async |mut peer: Peer| drop(peer.greet(&Greeting::default()).await)).await;
     goes_on_after(after_start).await;
@@ -134,7 +134,7 @@ async fn goes_on_after_an_end_at_any_step() {
 }
 
 #[tokio::test]
-async fn goes_on_after_a_server_that_cannot_now() {
+async fn goes_on_after_a_server_that_cannot_now_on_v4_3() {
     for code in [ReplyCode::CONNECTION_FORCED, ReplyCode::INTERNAL_ERROR] {
         let address = at(move |mut peer: Peer| async move {
             peer.greet(&Greeting::default()).await;
@@ -172,7 +172,7 @@ async fn stops_at(
 }
 
 #[tokio::test]
-async fn stops_at_refused_credentials() {
+async fn stops_at_refused_credentials_on_v4_3() {
     let wrong = |options: ConnectOptions| options.credentials("guest", "wrong");
     let error = stops_at(broker().await.address(), wrong).await;
     assert!(
@@ -186,7 +186,7 @@ async fn stops_at_refused_credentials() {
 }
 
 #[tokio::test]
-async fn stops_at_a_refused_virtual_host() {
+async fn stops_at_a_refused_virtual_host_on_v4_3() {
     let missing = |options: ConnectOptions| options.virtual_host("missing");
     let error = stops_at(broker().await.address(), missing).await;
     assert!(
@@ -199,7 +199,7 @@ async fn stops_at_a_refused_virtual_host() {
 }
 
 #[tokio::test]
-async fn stops_without_a_common_mechanism() {
+async fn stops_without_a_common_mechanism_on_v4_3() {
     let external = |options: ConnectOptions| options.mechanism(Sasl::External);
     let error = stops_at(broker().await.address(), external).await;
     let reason = error.handshake().unwrap();
@@ -273,7 +273,7 @@ async fn the_error_lists_every_address() {
 
 /// An address that does not answer takes only its share of the time.
 #[tokio::test]
-async fn a_silent_address_does_not_use_up_the_deadline() {
+async fn a_silent_address_does_not_use_up_the_deadline_on_v4_3() {
     let options = to([silence().await, broker().await.address()]);
     let began = Instant::now();
     // Half of the time is left for the broker, which may be busy.
@@ -339,7 +339,7 @@ async fn no_share_is_too_small_to_be_of_use() {
 }
 
 #[tokio::test]
-async fn several_uris() {
+async fn several_uris_on_v4_3() {
     let second = broker().await.uri();
     let first = format!("amqp://guest:guest@{}/%2f", nobody().await);
     let open = Connection::open([first.as_str(), second.as_str()]);

@@ -12,8 +12,8 @@ use crate::node::{ClientCertificates, Listener, Node, node, soon};
 use amqp_tests::pki::{Authority, Validity};
 
 #[tokio::test]
-async fn a_mistake_in_tls_ends_the_first_connect() {
-    let node: Node = node(Version::V4_0).await;
+async fn a_mistake_in_tls_ends_the_first_connect_on_v4_3() {
+    let node: Node = node(Version::V4_3).await;
     let listener: Listener = Listener::new(node.authority.server(&["127.0.0.1"], Validity::Now));
     let listener: Listener = listener.client_certificates(ClientCertificates::Required);
     let secure: SocketAddr = node.listen(listener).await;

@@ -1,8 +1,8 @@
-//! TLS, authentication and addresses: the client against RabbitMQ 3.10 and 4.0, against itself in TLS, and against
+//! TLS, authentication and addresses: the client against RabbitMQ, against itself in TLS, and against
 //! scripted peers. Each version's node is started once for a run.
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests")]
 
-/// Makes a test of each of these functions for each version of RabbitMQ. The functions take the node.
+/// Makes a test of each of these functions for RabbitMQ 3.10 and 4.0. The functions take the node.
 macro_rules! on_each_broker {
     ($($name:ident),+ $(,)?) => { $(
         mod $name {

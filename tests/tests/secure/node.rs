@@ -30,10 +30,10 @@ pub(crate) enum ClientCertificates {
     Required,
 }
 
-/// The node of this version that all tests of this program share, with an authority for this test.
+/// The node of this version that all tests of this run share, with an authority for this test.
 pub(crate) async fn node(version: Version) -> Node {
     let mut mechanisms = vec!["PLAIN", "AMQPLAIN", "EXTERNAL", "RABBIT-CR-DEMO"];
-    if version == Version::V4_0 {
+    if version != Version::V3_10 {
         mechanisms.push("ANONYMOUS");
     }
     let mechanisms = mechanisms.iter().enumerate();

@@ -118,17 +118,17 @@ async fn unverified(node: &Node) {
 }
 
 #[tokio::test]
-async fn in_no_log_no_error_and_no_debug_output() {
+async fn in_no_log_no_error_and_no_debug_output_on_v3_10_and_v4_3() {
     // Some events are logged on other threads.
     let log = Log::of_all_threads(Level::TRACE);
     let mut key_lines = Vec::new();
-    for version in [Version::V3_10, Version::V4_0] {
+    for version in [Version::V3_10, Version::V4_3] {
         let node = &node(version).await;
         logins(node).await;
         uris(node).await;
         key_lines.extend(keys(node).await);
     }
-    unverified(&node(Version::V4_0).await).await;
+    unverified(&node(Version::V4_3).await).await;
     let text = log.text();
     assert!(
         text.contains("certificate is not verified"),

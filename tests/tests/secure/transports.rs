@@ -109,8 +109,8 @@ async fn a_stream_that_keeps_what_it_was_given_until_it_is_flushed() {
 
 /// A connection over a given stream does not end earlier than one that opens its own.
 #[tokio::test]
-async fn a_thousand_kilobytes_over_a_thin_pipe() {
-    let node = node(Version::V4_0).await;
+async fn a_thousand_kilobytes_over_a_thin_pipe_on_v4_3() {
+    let node = node(Version::V4_3).await;
     let (client, server) = tokio::io::duplex(512);
     forward(server, node.broker.address());
     let connection = Connection::open_over(client, ConnectOptions::new());

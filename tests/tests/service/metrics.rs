@@ -514,7 +514,7 @@ async fn names_cannot_add_lines_to_the_log() {
 }
 
 #[tokio::test]
-async fn options_that_rabbitmq_ignores_are_logged() {
+async fn options_that_rabbitmq_ignores_are_logged_on_v4_3() {
     let node = amqp_tests::Broker::shared(amqp_tests::Version::V4_3).await;
     let log = Log::of_this_thread(Level::WARN);
     let client = connect(options(node.address())).await;

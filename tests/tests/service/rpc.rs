@@ -75,7 +75,7 @@ async fn each_request_gets_its_own_reply_or_the_error_of_the_server() {
 }
 
 #[tokio::test]
-async fn each_request_gets_its_own_reply_on_rabbitmq_4_3() {
+async fn each_request_gets_its_own_reply_on_v4_3() {
     let node = amqp_tests::Broker::shared(Version::V4_3).await;
     let client = connect(options(node.address())).await;
     replies(&client).await;

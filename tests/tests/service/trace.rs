@@ -29,7 +29,7 @@ async fn a_message_is_one_trace_from_the_request_to_its_ack() {
 }
 
 #[tokio::test]
-async fn a_message_is_one_trace_through_rabbitmq_4_3() {
+async fn a_message_is_one_trace_through_v4_3() {
     let node = amqp_tests::Broker::shared(Version::V4_3).await;
     one_trace(node.address()).await;
 }

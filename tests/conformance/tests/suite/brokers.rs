@@ -1,7 +1,7 @@
 //! Every check passes or is a profiled deviation, with its messages whole and in pieces; each run finds the same, and
 //! nothing of it stays behind.
 //!
-//! `AMQP_CONFORMANCE=long` has RabbitMQ 4.3 checked too: twice in a row, and twice side by side.
+//! `AMQP_CONFORMANCE=long` has RabbitMQ 4.3 checked twice in a row, and twice side by side.
 
 use std::collections::BTreeMap;
 
@@ -81,14 +81,21 @@ async fn conforms(version: Version, runs: usize) {
 }
 
 #[tokio::test]
-async fn keep_to_their_profiles() {
-    let long = std::env::var("AMQP_CONFORMANCE").ok();
-    assert!(
-        long.as_ref().is_none_or(|it| it == "long"),
-        "AMQP_CONFORMANCE is {long:?}, not long"
-    );
-    join_all([Version::V3_10, Version::V4_0].map(|version| conforms(version, 1))).await;
-    if long.is_some() {
-        conforms(Version::V4_3, 2).await;
-    }
+async fn v3_10_keeps_to_its_profile() {
+    conforms(Version::V3_10, 1).await;
+}
+
+#[tokio::test]
+async fn v4_0_keeps_to_its_profile() {
+    conforms(Version::V4_0, 1).await;
+}
+
+#[tokio::test]
+async fn v4_3_keeps_to_its_profile() {
+    let runs: usize = match std::env::var("AMQP_CONFORMANCE").ok().as_deref() {
+        None => 1,
+        Some("long") => 2,
+        Some(other) => panic!("AMQP_CONFORMANCE is {other}, not long"),
+    };
+    conforms(Version::V4_3, runs).await;
 }

@@ -288,7 +288,7 @@ async fn expect(subscription: &mut Subscription, numbers: std::ops::Range<u8>) {
 }
 
 #[tokio::test]
-async fn a_new_prefetch_takes_effect_and_repeats_nothing() {
+async fn a_new_prefetch_takes_effect_and_repeats_nothing_on_v4_3() {
     let cases = [Classic, Quorum, Stream].map(|kind| [(kind, "declared"), (kind, "foreign")]);
     let run = async |(kind, origin): (QueueType, &str)| {
         let live = Live::new(kind, format!("prefetch-{kind:?}-{origin}")).await;
@@ -351,7 +351,7 @@ async fn a_new_prefetch_takes_effect_and_repeats_nothing() {
 }
 
 #[tokio::test]
-async fn a_stream_repeats_a_held_message_if_the_channel_of_a_replaced_consumer_fails() {
+async fn a_stream_repeats_a_held_message_if_the_channel_of_a_replaced_consumer_fails_on_v4_3() {
     let live = Live::new(Stream, "prefetch-failure".into()).await;
     let consume = Consume::new(&live.name).prefetch(1);
     let mut subscription = live.client.consume(consume).await.unwrap();

@@ -300,7 +300,7 @@ async fn the_delay_changes_while_retries_wait(version: Version) {
 }
 
 #[tokio::test]
-async fn a_server_uses_a_queue_with_other_arguments() {
+async fn a_server_uses_a_queue_with_other_arguments_on_v4_3() {
     for kind in [Classic, Quorum] {
         let queue = Queue::new(Version::V4_3, kind).await;
         let client = queue.client().await;
@@ -382,7 +382,7 @@ async fn a_worker_that_cannot_start_leaves_no_queue_behind() {
 }
 
 #[tokio::test]
-async fn failures_go_to_the_dead_letter_exchange() {
+async fn failures_go_to_the_dead_letter_exchange_on_v4_3() {
     for (kind, retries) in [(Classic, None), (Quorum, Some(2))] {
         let dead = Queue::new(Version::V4_3, Classic).await;
         let queue = Queue::with(Version::V4_3, kind, |it| {
@@ -420,7 +420,7 @@ async fn failures_go_to_the_dead_letter_exchange() {
 }
 
 #[tokio::test]
-async fn attempts_count_the_rounds_through_a_dead_letter_exchange() {
+async fn attempts_count_the_rounds_through_a_dead_letter_exchange_on_v4_3() {
     let queue = Queue::with(Version::V4_3, Classic, |it| it.dead_letter_exchange("")).await;
     let (seen, worker) = (Seen::default(), queue.client().await.worker(&queue.name));
     let seen_ = seen.clone();
