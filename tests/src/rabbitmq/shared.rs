@@ -23,16 +23,34 @@ struct Run {
 }
 
 static RUN: LazyLock<Run> = LazyLock::new(|| match std::env::var("NEXTEST_RUN_ID") {
-    #[cfg(unix)]
     Ok(id) => Run {
+        owner: runner(&id).expect("the processes above this one are in /proc"),
         id,
-        owner: std::os::unix::process::parent_id(),
     },
-    _ => Run {
+    Err(_) => Run {
         id: rand::random::<u64>().to_string(),
         owner: std::process::id(),
     },
 });
+
+/// The process that started the run: the nearest ancestor that lacks the run's variable. The parent may be a wrapper, such as
+/// a profiler, which ends with this test.
+fn runner(id: &str) -> Option<u32> {
+    let variable: String = format!("NEXTEST_RUN_ID={id}");
+    let mut pid: u32 = std::process::id();
+    loop {
+        let environment: Vec<u8> = fs::read(format!("/proc/{pid}/environ")).ok()?;
+        if !environment
+            .split(|byte| *byte == 0)
+            .any(|it| it == variable.as_bytes())
+        {
+            return Some(pid);
+        }
+        let status: String = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+        let parent: &str = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
+        pid = parent.trim().parse().ok()?;
+    }
+}
 
 impl Builder {
     /// The node that all tests of this run share under this name, as [`Broker::shared`] describes. The first call starts

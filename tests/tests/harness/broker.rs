@@ -281,13 +281,13 @@ async fn helper_that_shares() {
 
 #[test]
 fn shared_node_lasts_as_long_as_the_run_v4_3() {
-    // The shell is the runner. Two tests start together, and the third one after they have ended.
+    // The shell is the runner. Two tests start together, and the third one after they have ended, under a wrapper.
+    let runner = r#"export NEXTEST_RUN_ID=harness; "$@" & "$@"; wait; timeout 120 "$@"; exit"#;
     let test = helper("helper_that_shares");
     let output = Command::new("sh")
-        .args(["-c", r#""$@" & "$@"; wait; "$@"; exit"#, "runner"])
+        .args(["-c", runner, "runner"])
         .arg(test.get_program())
         .args(test.get_args())
-        .env("NEXTEST_RUN_ID", "harness")
         .output()
         .unwrap();
     let said = String::from_utf8_lossy(&output.stdout);
