@@ -141,15 +141,14 @@ pub(crate) fn nack(channel: u16, delivery_tag: u64, multiple: bool) -> Vec<u8> {
 
 /// A table with this many nested arrays, without its length.
 pub(crate) fn nested_arrays(depth: usize) -> Vec<u8> {
-    let mut value = vec![b'V'];
-    for _ in 0..depth {
-        let len = u32::try_from(value.len()).unwrap().to_be_bytes();
-        let mut outer = vec![b'A'];
-        outer.extend(len);
-        outer.append(&mut value);
-        value = outer;
+    let mut table = vec![1, b'n'];
+    // An array holds the five-byte heads of those within it, and one void value.
+    for within in (0..depth).rev() {
+        table.push(b'A');
+        table.extend(u32::try_from(5 * within + 1).unwrap().to_be_bytes());
     }
-    [&[1, b'n'][..], &value].concat()
+    table.push(b'V');
+    table
 }
 
 /// Bytes after their 32-bit length.
