@@ -1,0 +1,80 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_dispatch:
+    inputs:
+      level:
+        description: The level of scripts/test
+        type: choice
+        options: [long, full]
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  # Takes the stages from scripts/test, so that they are listed in one place.
+  stages:
+    runs-on: ubuntu-latest
+    timeout-minutes: 5
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        shell: bash
+        env:
+          LEVEL: ${{ inputs.level || 'long' }}
+        run: |
+          list=$(scripts/test --list)
+          names=$(sed -n "s/^$LEVEL: *//p" <<< "$list" | jq --raw-input --compact-output --exit-status 'split(" ")')
+          echo "names=$names" >> "$GITHUB_OUTPUT"
+
+  stage:
+    name: ${{ matrix.stage }}
+    needs: stages
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: ${{ fromJSON(needs.stages.outputs.names) }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    container:
+      # The expected errors in tests/misuse are in the words of this compiler.
+      image: rust:1.95-bookworm
+      # Tests wait for the processes of RabbitMQ nodes to disappear, so something has to reap them.
+      options: --init
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # scripts/breaking-changes needs the released commit.
+          fetch-depth: 0
+      - uses: actions/cache@v4
+        if: matrix.stage == 'compat'
+        with:
+          path: ~/.cache/amqp-client
+          key: tools-${{ hashFiles('scripts/breaking-changes') }}
+      - run: git config --global --add safe.directory "$PWD"
+      - run: rustup component add clippy rustfmt
+      - run: scripts/test "$STAGE"
+        env:
+          STAGE: ${{ matrix.stage }}
+
+  portable:
+    name: cargo test on ${{ matrix.os }}
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-latest, windows-latest]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - run: cargo test --locked --no-fail-fast
+      - run: cargo check --locked -p amqp-examples --all-targets
