@@ -68,6 +68,8 @@ extern crate std;
 mod arbitrary;
 mod codes;
 pub mod content;
+#[cfg(feature = "arbitrary")]
+pub mod conversation;
 mod error;
 pub mod field;
 pub mod frame;

@@ -1,6 +1,8 @@
 //! Runs the RabbitMQ tutorials in `amqp-client/examples` on the broker in memory and on RabbitMQ, and compares their output.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod proxy;
+
 use std::path::PathBuf;
 use std::process::Command;
 

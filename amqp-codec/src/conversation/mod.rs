@@ -1,0 +1,1 @@
+//! Generates whole conversations, for fuzzing a client or a broker.

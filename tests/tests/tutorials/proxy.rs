@@ -1,0 +1,1 @@
+//! The example `proxy` of `amqp-codec`.
