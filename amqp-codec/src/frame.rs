@@ -2,13 +2,25 @@
 //!
 //! [`RawFrame::parse`] returns a frame once all of its bytes have arrived. An invalid frame type or size is refused
 //! earlier, as soon as the seven bytes of the frame header have arrived.
+//!
+//! A frame has four forms:
+//!
+//! | | borrows its bytes | owns its bytes |
+//! |---|---|---|
+//! | the payload is encoded | [`RawFrame`] | [`OwnedFrame`] |
+//! | the payload is decoded and valid | [`Frame`] | [`DecodedFrame`] |
+//!
+//! To write a method, call [`encode_method`] for a struct such as `basic::Ack`, or [`Method::encode_frame`] for a
+//! [`Method`].
 
-use core::fmt;
+mod decoded;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::content::ContentHeader;
 use crate::{DecodeError, DecodeErrorKind, EncodeError, Limits, Method, MethodFields, MethodId};
+
+pub use decoded::DecodedFrame;
 
 /// The frame type of methods.
 pub const METHOD: u8 = 1;
@@ -286,7 +298,7 @@ fn check_prefix(kind: u8, size: u32, limits: &Limits) -> Result<(), DecodeError>
     }
 }
 
-/// A valid frame.
+/// A valid frame. It may borrow from the bytes that it was decoded from; [`into_owned`](Self::into_owned) copies them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub enum Frame<'a> {
@@ -347,14 +359,7 @@ impl Frame<'_> {
     /// The payload has more than `u32::MAX` bytes, or `buf` has no room for the frame. Nothing has been written.
     pub fn encode(&self, buf: &mut impl BufMut) -> Result<(), EncodeError> {
         match self {
-            Self::Method { channel, method } => {
-                let size = checked_size(method.payload_len(), buf)?;
-                let prefix = prefix_bytes(METHOD, *channel, size);
-                buf.put_slice(&prefix);
-                method.encode(buf)?;
-                buf.put_u8(FRAME_END);
-                Ok(())
-            }
+            Self::Method { channel, method } => method.encode_frame(*channel, buf),
             Self::Header { channel, header } => encode_header(*channel, header, buf),
             Self::Body { channel, payload } => encode_body(*channel, payload, buf),
             Self::Heartbeat => encode_heartbeat(buf),
@@ -362,24 +367,19 @@ impl Frame<'_> {
     }
 }
 
-/// Formats the frame as one log line, with the channel and either the method name or the body size. Method fields,
-/// properties and bodies are omitted, because they can contain passwords and message data.
-impl fmt::Display for Frame<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Method { channel, method } => write!(f, "channel {channel}: {}", method.id()),
-            Self::Header { channel, header } => {
-                write!(
-                    f,
-                    "channel {channel}: header for a body of {} bytes",
-                    header.body_size
-                )
-            }
-            Self::Body { channel, payload } => {
-                write!(f, "channel {channel}: body, {} bytes", payload.len())
-            }
-            Self::Heartbeat => f.write_str("heartbeat"),
-        }
+impl Method<'_> {
+    /// Writes the method as a whole frame. For a method struct, [`encode_method`] does the same.
+    ///
+    /// # Errors
+    /// Fails in the same cases as [`Frame::encode`].
+    #[inline]
+    pub fn encode_frame(&self, channel: u16, buf: &mut impl BufMut) -> Result<(), EncodeError> {
+        let size = checked_size(self.payload_len(), buf)?;
+        let prefix = prefix_bytes(METHOD, channel, size);
+        buf.put_slice(&prefix);
+        self.encode(buf)?;
+        buf.put_u8(FRAME_END);
+        Ok(())
     }
 }
 
@@ -392,7 +392,7 @@ pub fn method_frame_len(method: &impl MethodFields) -> usize {
     4 + method.fields_len() + FRAME_OVERHEAD
 }
 
-/// Writes a method frame.
+/// Writes a method struct as a frame. For a [`Method`], use [`Method::encode_frame`].
 ///
 /// # Errors
 /// Fails in the same cases as [`Frame::encode`].

@@ -70,6 +70,7 @@ mod codes;
 pub mod content;
 #[cfg(feature = "arbitrary")]
 pub mod conversation;
+mod display;
 mod error;
 pub mod field;
 pub mod frame;
@@ -90,7 +91,7 @@ pub use codes::{MethodId, ReplyCode};
 pub use content::{Assembler, Content, ContentError, ContentHeader};
 pub use error::{DecodeError, DecodeErrorKind, EncodeError};
 pub use field::{Array, Decimal, RawTable, Table, Value};
-pub use frame::{Frame, OwnedFrame, OwnedMethod, ProtocolHeader, RawFrame};
+pub use frame::{DecodedFrame, Frame, OwnedFrame, OwnedMethod, ProtocolHeader, RawFrame};
 pub use generated::{
     Method, Request, access, basic, channel, confirm, connection, exchange, queue, tx,
 };

@@ -260,11 +260,23 @@ pub struct Field {
     /// Whether it must not appear in logs.
     #[serde(default)]
     pub secret: bool,
+    /// Its value in the method's `Default`, if that is not zero or empty.
+    pub default: Option<DefaultValue>,
     /// What must hold for its value besides what its domain says.
     #[serde(default)]
     pub assert: Vec<Assertion>,
     /// What it means.
     pub doc: String,
+}
+
+/// The default of a [`Field`].
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(untagged)]
+pub enum DefaultValue {
+    /// For an integer.
+    Number(u64),
+    /// For a string.
+    Text(String),
 }
 
 /// What an implementation adds to a [`Specification`] or does differently.

@@ -5,18 +5,29 @@ use nom::combinator::map_res;
 use super::RawProperties;
 use crate::basic::Properties;
 use crate::primitive::{Parsed, be_u16, be_u64, finish};
-use crate::{DecodeError, DecodeErrorKind, EncodeError};
+use crate::{DecodeError, DecodeErrorKind, EncodeError, MethodId};
 
 /// The payload of a header frame: the class, the length of the body, and the properties.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct ContentHeader<'a> {
-    /// The class of the method that precedes the header. Only class 60 (`basic`) carries content.
+    /// The class of the method that precedes the header. Only class 60 (`basic`) carries content, and it is the default.
     pub class_id: u16,
     /// The length of the whole body in bytes.
     pub body_size: u64,
     /// The message's properties.
     pub properties: Properties<'a>,
+}
+
+impl Default for ContentHeader<'_> {
+    #[inline]
+    fn default() -> Self {
+        Self {
+            class_id: MethodId::BASIC_PUBLISH.class,
+            body_size: 0,
+            properties: Properties::default(),
+        }
+    }
 }
 
 impl<'a> ContentHeader<'a> {
@@ -26,7 +37,11 @@ impl<'a> ContentHeader<'a> {
     /// The payload is malformed, or the weight is not 0. The offset counts from the start of `payload`.
     #[inline]
     pub fn decode(payload: &'a [u8]) -> Result<Self, DecodeError> {
-        let mut header = ContentHeader::default();
+        let mut header = ContentHeader {
+            class_id: 0,
+            body_size: 0,
+            properties: Properties::default(),
+        };
         finish(payload, header.parse(payload))?;
         Ok(header)
     }

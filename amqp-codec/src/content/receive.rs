@@ -1,8 +1,9 @@
+use bytes::BufMut;
 use thiserror::Error;
 
 use super::header::Announced;
-use super::{Assembler, Content, ContentError};
-use crate::{DecodeError, Limits, Method, RawFrame, ReplyCode, frame};
+use super::{Assembler, Content, ContentError, body_chunks};
+use crate::{ContentHeader, DecodeError, EncodeError, Limits, Method, RawFrame, ReplyCode, frame};
 
 /// A method or a complete message that was received on a channel.
 #[derive(Debug, Clone)]
@@ -11,6 +12,35 @@ pub enum Received<'a> {
     Method(Method<'a>),
     /// A method with its complete content.
     Content(Content<Method<'static>>),
+}
+
+impl Received<'_> {
+    /// Writes the method or the message again, to relay it. Splits the body into frames of up to `frame_max` bytes.
+    /// Method and header frames cannot be split, and their size is not checked.
+    ///
+    /// # Errors
+    /// Fails in the same cases as [`Frame::encode`](crate::Frame::encode). Earlier frames of the message have been
+    /// written.
+    pub fn encode(
+        &self,
+        channel: u16,
+        frame_max: u32,
+        buf: &mut impl BufMut,
+    ) -> Result<(), EncodeError> {
+        let content = match self {
+            Self::Method(method) => return method.encode_frame(channel, buf),
+            Self::Content(content) => content,
+        };
+        let header = ContentHeader {
+            body_size: content.body().len() as u64,
+            properties: content.properties(),
+            ..ContentHeader::default()
+        };
+        content.method.encode_frame(channel, buf)?;
+        frame::encode_header(channel, &header, buf)?;
+        body_chunks(content.body(), frame_max)
+            .try_for_each(|chunk| frame::encode_body(channel, chunk, buf))
+    }
 }
 
 /// The reason why [`Assembler::receive`] refused a frame.

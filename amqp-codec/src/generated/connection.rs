@@ -11,20 +11,33 @@ use crate::{EncodeError, LongStr, MethodFields, MethodId, ReplyCode, ShortStr, T
 /// mechanisms and locales on offer.
 ///
 /// `connection.start`, sent by servers and answered by [`StartOk`].
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Start<'a> {
     /// Major version of the protocol; 0 for 0-9-1.
     pub version_major: u8,
-    /// Minor version of the protocol; 9 for 0-9-1.
+    /// Minor version of the protocol; 9 for 0-9-1. Default: 9.
     pub version_minor: u8,
     /// Product, version, platform, `capabilities` and the like.
     pub server_properties: Table<'a>,
-    /// SASL mechanisms on offer, separated by spaces. The specification requires: not empty.
+    /// SASL mechanisms on offer, separated by spaces. Default: `PLAIN`. The specification requires:
+    /// not empty.
     pub mechanisms: LongStr<'a>,
-    /// Locales on offer for reply texts, separated by spaces; `en_US` is always among them. The
-    /// specification requires: not empty.
+    /// Locales on offer for reply texts, separated by spaces; `en_US` is always among them.
+    /// Default: `en_US`. The specification requires: not empty.
     pub locales: LongStr<'a>,
+}
+
+impl Default for Start<'_> {
+    fn default() -> Self {
+        Self {
+            version_major: Default::default(),
+            version_minor: 9,
+            server_properties: Default::default(),
+            mechanisms: LongStr::from_static("PLAIN"),
+            locales: LongStr::from_static("en_US"),
+        }
+    }
 }
 
 impl Start<'_> {
@@ -145,11 +158,20 @@ impl MethodFields for StartOk<'_> {
 /// A SASL challenge, for mechanisms of more than one round.
 ///
 /// `connection.secure`, sent by servers and answered by [`SecureOk`].
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Clone, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Secure<'a> {
     /// The challenge, in the format of the mechanism.
     pub challenge: LongStr<'a>,
+}
+
+/// Shows the lengths of secrets instead of the secrets.
+impl fmt::Debug for Secure<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Secure")
+            .field("challenge", &format_args!("<{} bytes>", self.challenge.len()))
+            .finish()
+    }
 }
 
 impl Secure<'_> {

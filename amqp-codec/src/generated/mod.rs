@@ -9,6 +9,7 @@ pub mod channel;
 pub mod confirm;
 pub mod connection;
 mod constants;
+pub(crate) mod display;
 pub mod exchange;
 pub(crate) mod grammar;
 pub mod queue;
@@ -323,7 +324,7 @@ impl Method<'_> {
     }
 
     /// Writes the frame's payload: the id and the fields. Panics if a buffer of fixed size is too small, like
-    /// all writes to a [`BufMut`].
+    /// all writes to a [`BufMut`]. To write a whole frame, use [`encode_frame`](Self::encode_frame).
     ///
     /// # Errors
     /// A long string or table has more than `u32::MAX` bytes. What comes before it has been written.

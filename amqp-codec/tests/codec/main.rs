@@ -5,6 +5,7 @@ mod brokers;
 mod content;
 #[cfg(feature = "serde")]
 mod conversions;
+mod display;
 mod hostile;
 mod metadata;
 mod properties;

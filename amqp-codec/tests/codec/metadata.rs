@@ -132,3 +132,11 @@ fn codes_of_violations() {
         assert!(kind.reply_code().is_hard(), "{kind}");
     }
 }
+
+#[test]
+fn the_default_greeting_is_one_that_clients_accept() {
+    let start = amqp_codec::connection::Start::default();
+    assert_eq!((start.version_major, start.version_minor), (0, 9));
+    assert_eq!(start.mechanisms, "PLAIN");
+    assert_eq!(start.locales, "en_US");
+}

@@ -2,8 +2,10 @@
 //! value. The result does not depend on how the bytes are split.
 
 use amqp_codec::basic::Properties;
-use amqp_codec::content::Announced;
-use amqp_codec::{ContentHeader, Limits, Method, MethodId, RawFrame, RawTable, Table, frame};
+use amqp_codec::content::{self, Announced, Assembler};
+use amqp_codec::{
+    ContentHeader, Limits, Method, MethodId, OwnedFrame, RawFrame, RawTable, Table, basic, frame,
+};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -73,6 +75,36 @@ proptest! {
         let mut reencoded = Vec::new();
         raw.encode(&mut reencoded).unwrap();
         prop_assert_eq!(reencoded, bytes);
+    }
+
+    #[test]
+    fn any_frame_in_its_owned_forms(bytes in encoded_frame()) {
+        let (raw, _) = RawFrame::parse(&bytes, &LIMITS).unwrap().unwrap();
+        let (frame, owned) = (raw.decode(&LIMITS).unwrap(), OwnedFrame::from(raw));
+        let decoded = owned.clone().into_decoded(&LIMITS).unwrap();
+        prop_assert_eq!(decoded.channel(), raw.channel);
+        prop_assert_eq!(&decoded.to_frame(), &frame);
+        prop_assert_eq!(&decoded, &frame.clone().into_owned());
+        prop_assert_eq!(&OwnedFrame::try_from(frame).unwrap(), &owned);
+        prop_assert_eq!(OwnedFrame::try_from(decoded).unwrap(), owned);
+    }
+
+    #[test]
+    fn a_message_is_relayed_on_another_channel_in_smaller_frames(
+        properties in properties(),
+        body in vec(any::<u8>(), 0..9000),
+    ) {
+        let publish = basic::Publish::default();
+        let (mut wire, mut expected, mut relayed) = (Vec::new(), Vec::new(), Vec::new());
+        content::encode(1, &publish, &properties, &body, 131_072, &mut wire).unwrap();
+        prop_assume!(content::encode(2, &publish, &properties, &body, 4096, &mut expected).is_ok());
+        let mut assembler = Assembler::new();
+        for frame in frames(&wire).0 {
+            if let Some(received) = assembler.receive(&frame, &LIMITS).unwrap() {
+                received.encode(2, 4096, &mut relayed).unwrap();
+            }
+        }
+        prop_assert_eq!(relayed, expected);
     }
 
     #[test]

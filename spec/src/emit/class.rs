@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use proc_macro2::{Literal, TokenStream};
 use quote::{format_ident, quote};
 
-use crate::model::{Class, Layer, Method, Specification};
+use crate::model::{Class, DefaultValue, Layer, Method, Specification};
 
 use super::wire::{self, Typed};
 use super::{doc, names};
@@ -65,10 +65,12 @@ fn method_items(
     );
     let borrows = fields.iter().any(Typed::borrows);
     let secret = fields.iter().any(|field| field.field.secret);
+    let has_defaults = fields.iter().any(|field| field.field.default.is_some());
 
     let docs = doc::attributes(&doc::method(class, layer, method), 0);
     let copy = (!borrows).then(|| quote!(Copy,));
     let debug = (!secret).then(|| quote!(Debug,));
+    let default = (!has_defaults).then(|| quote!(, Default));
     let generics = borrows.then(|| quote!(<'a>));
     let elided = borrows.then(|| quote!(<'_>));
     let declared = fields.iter().map(|field| {
@@ -87,7 +89,7 @@ fn method_items(
     });
     let structure = quote! {
         #docs
-        #[derive(#debug Clone, #copy PartialEq, Eq, Default)]
+        #[derive(#debug Clone, #copy PartialEq, Eq #default)]
         #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
         pub struct #ident #generics {
             #(#declared)*
@@ -135,9 +137,35 @@ fn method_items(
     if secret {
         items.push(guarded_debug(&name, fields));
     }
+    if has_defaults {
+        items.push(default_values(&quote!(#ident #elided), fields));
+    }
     items.extend(into_owned);
     items.push(method_fields);
     items
+}
+
+/// A `Default` with the values that the specification gives.
+fn default_values(method: &TokenStream, fields: &[Typed<'_>]) -> TokenStream {
+    let values = fields.iter().map(|field| {
+        let (ident, kind) = (&field.ident, field.rust_type(false).into_iter().next());
+        match &field.field.default {
+            Some(DefaultValue::Number(number)) => {
+                let number = Literal::u64_unsuffixed(*number);
+                quote!(#ident: #number,)
+            }
+            Some(DefaultValue::Text(text)) => quote!(#ident: #kind::from_static(#text),),
+            None => quote!(#ident: Default::default(),),
+        }
+    });
+    let undefined = wire::undefined_mask(fields).map(|_| quote!(undefined_bits: 0,));
+    quote! {
+        impl Default for #method {
+            fn default() -> Self {
+                Self { #(#values)* #undefined }
+            }
+        }
+    }
 }
 
 /// A `Debug` that does not show secrets.

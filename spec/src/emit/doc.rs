@@ -3,7 +3,7 @@
 use proc_macro2::TokenStream;
 use quote::quote;
 
-use crate::model::{Assertion, Class, Field, Layer, Method, Specification, Type};
+use crate::model::{Assertion, Class, DefaultValue, Field, Layer, Method, Specification, Type};
 
 use super::names;
 
@@ -89,6 +89,11 @@ pub(super) fn field(spec: &Specification, layer: &Layer, path: &str, field: &Fie
     let mut text = field.doc.clone();
     if field.reserved {
         text.insert_str(0, "Reserved. ");
+    }
+    match &field.default {
+        Some(DefaultValue::Number(number)) => text.push_str(&format!(" Default: {number}.")),
+        Some(DefaultValue::Text(value)) => text.push_str(&format!(" Default: `{value}`.")),
+        None => {}
     }
     let kind = spec.type_of(field);
     let domain = spec

@@ -23,12 +23,12 @@ pub(super) fn items(spec: &Specification) -> Vec<TokenStream> {
         .iter()
         .map(|class| names::module(&class.name))
         .collect();
-    modules.extend(["constants", "grammar"].map(str::to_owned));
+    modules.extend(["constants", "display", "grammar"].map(str::to_owned));
     modules.sort_unstable();
     for module in modules {
         let visibility = match module.as_str() {
             "constants" => quote!(),
-            "grammar" => quote!(pub(crate)),
+            "display" | "grammar" => quote!(pub(crate)),
             _ => quote!(pub),
         };
         let module = format_ident!("{module}");
@@ -167,7 +167,7 @@ fn method_enum(entries: &[Entry<'_>]) -> Vec<TokenStream> {
             }
 
             /// Writes the frame's payload: the id and the fields. Panics if a buffer of fixed size is too small, like
-            /// all writes to a [`BufMut`].
+            /// all writes to a [`BufMut`]. To write a whole frame, use [`encode_frame`](Self::encode_frame).
             ///
             /// # Errors
             /// A long string or table has more than `u32::MAX` bytes. What comes before it has been written.

@@ -2,12 +2,13 @@
 //! [`Specification`].
 //!
 //! Each class has a file (`class`), and so have the [reply codes](`constants`). `mod.rs` has what concerns all methods
-//! (`method`), and `grammar` has their parsers. prettyplease formats the source, so that it does not depend on the
-//! version of rustfmt.
+//! (`method`), `grammar` has their parsers, and `display` their log lines. prettyplease formats the source, so that it
+//! does not depend on the version of rustfmt.
 
 mod class;
 mod constants;
 mod dictionary;
+mod display;
 mod doc;
 mod grammar;
 mod method;
@@ -38,6 +39,7 @@ pub fn emit(spec: &Specification, layer: &Layer) -> Result<Vec<File>, syn::Error
         file("mod", &method::module_doc(spec, layer), method::items(spec))?,
         file("constants", "Reply codes.", constants::items(spec))?,
         file("grammar", grammar::ABOUT, grammar::items(spec))?,
+        file("display", display::ABOUT, display::items(spec))?,
     ];
     for class in &spec.classes {
         files.push(file(
