@@ -2,17 +2,18 @@
 
 use std::io;
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use thiserror::Error;
 use tokio_util::codec::{Decoder, Encoder};
 
-use crate::frame::{Frame, OwnedFrame};
+use crate::frame::{DecodedFrame, Frame, OwnedFrame, ProtocolHeader, RawFrame};
 use crate::{DecodeError, EncodeError, Limits};
 
-/// Turns a stream of bytes into [`OwnedFrame`]s, and frames into bytes.
+/// Turns a stream of bytes into [`OwnedFrame`]s, and each [form of a frame](crate::frame) into bytes. An [`OwnedFrame`]
+/// or a [`RawFrame`] is written without a check, so it may be invalid.
 ///
-/// The codec does not handle the protocol header that starts a connection. Read or write those eight bytes before you
-/// wrap the transport in a `Framed`.
+/// The codec also writes a [`ProtocolHeader`]. To read one, as a server must, call
+/// [`with_protocol_header`](Self::with_protocol_header).
 ///
 /// ```
 /// use amqp_codec::{Frame, Limits, framed::FrameCodec, tx};
@@ -37,6 +38,45 @@ impl FrameCodec {
     pub fn new(limits: Limits) -> Self {
         Self { limits }
     }
+
+    /// Returns a codec that also reads a protocol header at the start of the stream.
+    pub fn with_protocol_header(self) -> ConnectionCodec {
+        ConnectionCodec {
+            frames: self,
+            at_start: true,
+        }
+    }
+}
+
+/// A [`FrameCodec`] for a whole connection, from its first byte. It writes the same items.
+///
+/// A client starts with a protocol header. A server starts with one only if it refuses the client's version. The codec
+/// accepts a stream with or without a header, so a server must check that the header comes first.
+///
+/// ```
+/// use amqp_codec::framed::{FrameCodec, Incoming};
+/// use amqp_codec::{Limits, ProtocolHeader};
+/// use bytes::BytesMut;
+/// use tokio_util::codec::Decoder;
+///
+/// let mut codec = FrameCodec::new(Limits::server(4096)).with_protocol_header();
+/// let first = codec.decode(&mut BytesMut::from(&b"AMQP\0\0\x09\x01"[..])).unwrap();
+/// assert_eq!(first, Some(Incoming::ProtocolHeader(ProtocolHeader::AMQP_0_9_1)));
+/// ```
+#[derive(Debug, Clone)]
+pub struct ConnectionCodec {
+    /// The codec for the frames, with its limits.
+    pub frames: FrameCodec,
+    at_start: bool,
+}
+
+/// What a [`ConnectionCodec`] reads.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Incoming {
+    /// A protocol header of any version. Only the first item can be one.
+    ProtocolHeader(ProtocolHeader),
+    /// A frame.
+    Frame(OwnedFrame),
 }
 
 /// Why a [`FrameCodec`] failed.
@@ -76,5 +116,59 @@ impl Encoder<OwnedFrame> for FrameCodec {
 
     fn encode(&mut self, frame: OwnedFrame, buffer: &mut BytesMut) -> Result<(), FramedError> {
         Ok(frame.as_raw().encode(buffer)?)
+    }
+}
+
+impl Encoder<RawFrame<'_>> for FrameCodec {
+    type Error = FramedError;
+
+    fn encode(&mut self, frame: RawFrame<'_>, buffer: &mut BytesMut) -> Result<(), FramedError> {
+        Ok(frame.encode(buffer)?)
+    }
+}
+
+impl Encoder<DecodedFrame> for FrameCodec {
+    type Error = FramedError;
+
+    fn encode(&mut self, frame: DecodedFrame, buffer: &mut BytesMut) -> Result<(), FramedError> {
+        Ok(frame.to_frame().encode(buffer)?)
+    }
+}
+
+impl Encoder<ProtocolHeader> for FrameCodec {
+    type Error = FramedError;
+
+    fn encode(&mut self, header: ProtocolHeader, buffer: &mut BytesMut) -> Result<(), FramedError> {
+        header.encode(buffer);
+        Ok(())
+    }
+}
+
+impl Decoder for ConnectionCodec {
+    type Item = Incoming;
+    type Error = FramedError;
+
+    fn decode(&mut self, buffer: &mut BytesMut) -> Result<Option<Incoming>, FramedError> {
+        if self.at_start && ProtocolHeader::is_prefix(buffer) {
+            let Some(header) = ProtocolHeader::parse(buffer) else {
+                return Ok(None);
+            };
+            buffer.advance(header.to_bytes().len());
+            self.at_start = false;
+            return Ok(Some(Incoming::ProtocolHeader(header)));
+        }
+        self.at_start = false;
+        Ok(self.frames.decode(buffer)?.map(Incoming::Frame))
+    }
+}
+
+impl<T> Encoder<T> for ConnectionCodec
+where
+    FrameCodec: Encoder<T, Error = FramedError>,
+{
+    type Error = FramedError;
+
+    fn encode(&mut self, item: T, buffer: &mut BytesMut) -> Result<(), FramedError> {
+        self.frames.encode(item, buffer)
     }
 }

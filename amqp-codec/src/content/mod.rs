@@ -8,6 +8,8 @@ mod encode;
 mod header;
 mod properties;
 mod receive;
+#[cfg(feature = "serde")]
+mod serde;
 mod small;
 
 pub use assembler::{Assembler, Content, ContentError};

@@ -1,8 +1,9 @@
-//! Tables to and from the types and formats of serde.
+//! Tables and properties to and from the types and formats of serde.
 
 use std::collections::BTreeMap;
 
-use amqp_codec::{Array, Decimal, LongStr, Table, Value, table};
+use amqp_codec::basic::Properties;
+use amqp_codec::{Array, Decimal, LongStr, RawTable, Table, Value, short, table};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
@@ -190,4 +191,59 @@ fn every_conversion_stops_at_64_levels() {
             fits.then_some(&json)
         );
     }
+}
+
+#[test]
+fn properties_are_a_map_of_those_that_are_set() {
+    let all = Properties {
+        content_type: Some(short!("text/plain")),
+        content_encoding: Some(short!("gzip")),
+        headers: Some(table! { "attempt" => 2i64 }.into()),
+        delivery_mode: Some(2),
+        priority: Some(0),
+        correlation_id: Some(b"\xff\0".try_into().unwrap()),
+        reply_to: Some(short!("replies")),
+        expiration: Some(short!("1000")),
+        message_id: Some(short!("")),
+        timestamp: Some(u64::MAX),
+        kind: Some(short!("order")),
+        user_id: Some(short!("guest")),
+        app_id: Some(short!("shop")),
+        cluster_id: Some(short!("east")),
+    };
+    let expected = json!({
+        "content_type": "text/plain", "content_encoding": "gzip", "headers": { "attempt": 2 }, "delivery_mode": 2,
+        "priority": 0, "correlation_id": [255, 0], "reply_to": "replies", "expiration": "1000", "message_id": "",
+        "timestamp": u64::MAX, "type": "order", "user_id": "guest", "app_id": "shop", "cluster_id": "east",
+    });
+    assert_eq!(serde_json::to_value(&all).unwrap(), expected);
+    assert_eq!(Properties::deserialize(&expected).unwrap(), all);
+    assert_eq!(serde_json::to_string(&Properties::EMPTY).unwrap(), "{}");
+    assert!(
+        Properties::deserialize(json!({ "type": null }))
+            .unwrap()
+            .is_empty()
+    );
+}
+
+#[test]
+fn invalid_properties_are_refused() {
+    let long_text = json!({ "app_id": "a".repeat(256) }).to_string();
+    let long_list = json!({ "app_id": vec![0; 300] }).to_string();
+    for (text, expected) in [
+        (r#"{"a\n":1}"#, r#"unknown property "a\n""#),
+        (r#"{"type":null,"type":"a"}"#, "duplicate field `type`"),
+        (r#"{"priority":256}"#, "expected u8"),
+        (r#"{"expiration":1000}"#, "expected a string"),
+        (&long_text, "do not fit a short string"),
+        (&long_list, "do not fit a short string"),
+    ] {
+        let error = serde_json::from_str::<Properties<'_>>(text).unwrap_err();
+        assert!(error.to_string().contains(expected), "{error}");
+    }
+    let malformed = Properties {
+        headers: Some(RawTable::from_bytes(b"\x09")),
+        ..Properties::EMPTY
+    };
+    assert!(serde_json::to_string(&malformed).is_err());
 }
