@@ -1,6 +1,7 @@
 //! Building blocks for either end of a connection. [`Input`] splits received bytes into frames. [`Outgoing`] collects
 //! frames into batches, and interleaves the large bodies of different channels. [`Heartbeat`] decides when to send a
-//! heartbeat and when the peer has timed out. [`tune`] negotiates the limits of the connection.
+//! heartbeat and when the peer has timed out. [`handshake`] opens a connection from either side, and uses [`tune`] to
+//! negotiate its limits.
 //!
 //! Both clients and servers can use this module. It performs no I/O, and the caller passes in the current time.
 //!
@@ -23,6 +24,7 @@
 //! assert_eq!((more, channels), (Ok(false), vec![1]));
 //! ```
 
+pub mod handshake;
 mod heartbeat;
 mod input;
 mod outgoing;
