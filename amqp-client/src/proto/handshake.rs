@@ -1,10 +1,10 @@
-//! The handshake, from the protocol header to open-ok.
+//! How far the codec's handshake has got, and what a failure at that point means.
 
 use std::sync::Arc;
 
-use amqp_codec::frame::{FRAME_MIN_SIZE, method_frame_len};
-use amqp_codec::link::tune;
-use amqp_codec::{LongStr, MethodFields, ReplyCode, ShortStr, Table, connection};
+use amqp_codec::frame::FRAME_MIN_SIZE;
+use amqp_codec::link::handshake::ClientHandshake;
+use amqp_codec::{LongStr, ReplyCode, Table};
 
 use super::login::Challenge;
 use crate::config::ConnectOptions;
@@ -12,7 +12,7 @@ use crate::error::{CloseCause, Closed, HandshakeError, Step};
 
 /// The largest frame that RabbitMQ 4.1 and later accept before connection.tune. Older versions accept at most
 /// [`FRAME_MIN_SIZE`]. If RabbitMQ receives a larger frame, it ends the connection without giving a reason.
-const LOGIN_MAX: usize = 8192;
+pub(super) const LOGIN_MAX: usize = 8192;
 /// The smallest frame_max that RabbitMQ 4.1 and later accept.
 const MIN_FRAME_MAX: u32 = 8192;
 
@@ -23,15 +23,18 @@ pub(super) enum Handshake {
     /// Waits for the authenticator to answer the server's challenge. `challenge` is `None` once the code that drives
     /// the connection has taken the challenge.
     Answer {
+        machine: Box<ClientHandshake>,
         challenge: Option<Challenge>,
         /// The size of the largest frame sent for the login.
         size: usize,
     },
     /// Waits for connection.secure or connection.tune.
     Tune {
+        machine: Box<ClientHandshake>,
         size: usize,
     },
     OpenOk {
+        machine: Box<ClientHandshake>,
         frame_max: u32,
     },
 }
@@ -79,6 +82,25 @@ impl ServerInfo {
 }
 
 impl Handshake {
+    /// Returns a copy of the codec's handshake, and the size of the largest frame sent for the login. `self` stays as
+    /// it is, so that it can explain a failure of the next step.
+    pub(super) fn resume(&self, options: &ConnectOptions) -> (Box<ClientHandshake>, usize) {
+        match self {
+            Handshake::Start => {
+                let machine = ClientHandshake::new()
+                    .virtual_host(&options.virtual_host)
+                    .properties(options.start_ok_properties())
+                    .locale(&options.locale)
+                    .wanted(options.wanted());
+                (Box::new(machine), 0)
+            }
+            Handshake::Answer { machine, size, .. } | Handshake::Tune { machine, size } => {
+                (machine.clone(), *size)
+            }
+            Handshake::OpenOk { machine, .. } => (machine.clone(), 0),
+        }
+    }
+
     pub(super) fn step(&self) -> Step {
         match self {
             Handshake::Start => Step::Start,
@@ -97,7 +119,7 @@ impl Handshake {
             Handshake::Tune { .. } if closed.code == ReplyCode::ACCESS_REFUSED => {
                 HandshakeError::CredentialsRefused(closed)
             }
-            Handshake::Tune { size } if stream_ended && *size > FRAME_MIN_SIZE as usize => {
+            Handshake::Tune { size, .. } if stream_ended && *size > FRAME_MIN_SIZE as usize => {
                 HandshakeError::LoginProbablyTooLarge {
                     size: *size,
                     closed,
@@ -114,7 +136,7 @@ impl Handshake {
                     false => HandshakeError::VirtualHostRefused(closed),
                 }
             }
-            Handshake::OpenOk { frame_max } if stream_ended && *frame_max < MIN_FRAME_MAX => {
+            Handshake::OpenOk { frame_max, .. } if stream_ended && *frame_max < MIN_FRAME_MAX => {
                 HandshakeError::FrameMaxProbablyRefused {
                     frame_max: *frame_max,
                     closed,
@@ -129,29 +151,4 @@ impl Handshake {
             },
         }
     }
-}
-
-/// Returns the frame size of a login method. Fails if the size exceeds [`LOGIN_MAX`].
-pub(super) fn login_len(method: &impl MethodFields) -> Result<usize, HandshakeError> {
-    match method_frame_len(method) {
-        size if size > LOGIN_MAX => Err(HandshakeError::LoginTooLarge {
-            size,
-            max: LOGIN_MAX,
-        }),
-        size => Ok(size),
-    }
-}
-
-/// Builds the two methods that the client sends after connection.tune: tune-ok and open.
-pub(super) fn recv_tune(
-    tune: connection::Tune,
-    options: &ConnectOptions,
-) -> Result<(connection::TuneOk, connection::Open<'static>), HandshakeError> {
-    let tune_ok = tune::choose(tune, options.wanted())?;
-    let virtual_host = ShortStr::try_from(options.virtual_host.clone()).unwrap_or_default();
-    let open = connection::Open {
-        virtual_host,
-        ..Default::default()
-    };
-    Ok((tune_ok, open))
 }

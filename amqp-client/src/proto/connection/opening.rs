@@ -1,79 +1,38 @@
-//! The handshake of a connection.
+//! Drives the codec's handshake.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use amqp_codec::link::InputFrame;
-use amqp_codec::{LongStr, Method, MethodFields, ReplyCode, connection};
+use amqp_codec::link::handshake::{self, ClientHandshake, ClientStep};
+use amqp_codec::{Frame, Method, ReplyCode, connection};
 
 use super::recv::unexpected;
 use super::{Connection, State};
 use crate::auth::AuthError;
 use crate::error::{Closed, HandshakeError, Initiator, Step, Violation, short_text};
 use crate::proto::event::Event;
-use crate::proto::handshake::{self, Handshake, ServerInfo};
+use crate::proto::handshake::{Handshake, LOGIN_MAX, ServerInfo};
 use crate::proto::login::{Answer, Challenge};
 use crate::proto::publishes::PublishData;
 
 impl<P: PublishData> Connection<P> {
     pub(super) fn handle_handshake(&mut self, now: Instant, frame: InputFrame<'_>) {
-        let State::Handshake { step, .. } = &mut self.state else {
+        let State::Handshake { step, .. } = &self.state else {
             return;
         };
         let InputFrame::Method { channel: 0, method } = frame else {
             return self.fail(now, Violation::ChannelNotOpen(frame.channel()));
         };
-        let result = match (&mut *step, method) {
-            (Handshake::Start, Method::ConnectionStart(start)) => self.recv_start(start),
-            (Handshake::Tune { size }, Method::ConnectionSecure(secure)) => {
-                let challenge = Challenge::Secure(secure.challenge.clone().into_owned());
-                *step = Handshake::Answer {
-                    challenge: Some(challenge),
-                    size: *size,
-                };
-                Ok(())
-            }
-            (Handshake::Tune { .. }, Method::ConnectionTune(tune)) => self.recv_tune(tune),
-            (Handshake::OpenOk { .. }, Method::ConnectionOpenOk(_)) => {
-                self.recv_open_ok(now);
-                Ok(())
-            }
-            (_, Method::ConnectionClose(close)) => return self.recv_close(close),
-            (
-                Handshake::Start
-                | Handshake::Answer { .. }
-                | Handshake::Tune { .. }
-                | Handshake::OpenOk { .. },
-                method,
-            ) => return self.fail(now, unexpected(method.id())),
-        };
-        if let Err(error) = result {
-            self.fail_handshake(error);
+        if let Method::ConnectionClose(close) = method {
+            return self.recv_close(close);
         }
-    }
-
-    fn recv_start(&mut self, start: &connection::Start<'_>) -> Result<(), HandshakeError> {
-        let connection::Start {
-            version_major: major,
-            version_minor: minor,
-            server_properties,
-            mechanisms,
-            locales,
-        } = start.clone().into_owned();
-        if (major, minor) != (0, 9) {
-            return Err(HandshakeError::Version { major, minor });
-        }
-        self.set_step(Handshake::Answer {
-            challenge: Some(Challenge::Start(mechanisms.clone())),
-            size: 0,
+        let (mut machine, size) = step.resume(&self.options);
+        machine.receive(&Frame::Method {
+            channel: 0,
+            method: method.clone(),
         });
-        self.server = ServerInfo {
-            properties: server_properties,
-            mechanisms,
-            locales,
-        };
-        self.shared.holds_back_settlements = self.server.is_rabbitmq();
-        Ok(())
+        self.run_handshake(now, machine, size);
     }
 
     /// Takes the server's pending authentication challenge, if any. The caller must answer the challenge with
@@ -95,65 +54,102 @@ impl<P: PublishData> Connection<P> {
     /// Sends the answer to the last challenge. If `answer` is an error, the handshake fails.
     pub fn log_in(&mut self, answer: Result<Answer, AuthError>) {
         let State::Handshake {
-            step: Handshake::Answer { size, .. },
+            step: step @ Handshake::Answer { .. },
             ..
-        } = self.state
+        } = &self.state
         else {
             return;
         };
-        let sent = answer.map_err(HandshakeError::from);
-        match sent.and_then(|answer| self.send_answer(&answer)) {
-            Ok(sent) => self.set_step(Handshake::Tune {
-                size: size.max(sent),
-            }),
-            Err(error) => self.fail_handshake(error),
+        let Answer {
+            mechanism,
+            response,
+        } = match answer {
+            Ok(answer) => answer,
+            Err(error) => return self.fail_handshake(error.into()),
+        };
+        let (mut machine, size) = step.resume(&self.options);
+        match mechanism {
+            Some(name) => machine.log_in(&name.to_string_lossy(), response.reveal()),
+            None => machine.respond(response.reveal()),
+        }
+        self.run_handshake(self.shared.now, machine, size);
+    }
+
+    /// Takes the steps of the handshake until it needs the server or the authenticator. `size` is the size of the
+    /// largest frame sent for the login.
+    fn run_handshake(&mut self, now: Instant, mut machine: Box<ClientHandshake>, mut size: usize) {
+        let challenge = loop {
+            match machine.step() {
+                Ok(ClientStep::Send(frame)) => match self.send_in_handshake(&frame) {
+                    Ok(sent) => size = size.max(sent),
+                    Err(error) => return self.fail_handshake(error),
+                },
+                Ok(ClientStep::Login(start)) => break Some(self.recv_start(start)),
+                Ok(ClientStep::Challenge(data)) => break Some(Challenge::Secure(data)),
+                Ok(ClientStep::Done(negotiated)) => {
+                    self.state = State::Open;
+                    self.heartbeat.start(now, negotiated.tune.heartbeat);
+                    return self.shared.events.push_back(Event::Opened);
+                }
+                Ok(_) => break None,
+                Err(error) => return self.handle_handshake_error(now, error),
+            }
+        };
+        if let State::Handshake { step, .. } = &mut self.state {
+            *step = match (self.negotiated, &challenge) {
+                (Some(connection::TuneOk { frame_max, .. }), _) => {
+                    Handshake::OpenOk { machine, frame_max }
+                }
+                (None, Some(_)) => Handshake::Answer {
+                    machine,
+                    challenge,
+                    size,
+                },
+                (None, None) => Handshake::Tune { machine, size },
+            };
         }
     }
 
-    fn send_answer(&mut self, answer: &Answer) -> Result<usize, HandshakeError> {
-        let response = LongStr::from(answer.response.reveal());
-        match &answer.mechanism {
-            Some(mechanism) => self.send_login(&connection::StartOk {
-                client_properties: self.options.start_ok_properties(),
-                mechanism: mechanism.clone(),
-                response,
-                locale: short_text(&self.options.locale),
-            }),
-            None => self.send_login(&connection::SecureOk { response }),
-        }
+    fn recv_start(&mut self, start: connection::Start<'static>) -> Challenge {
+        self.server = ServerInfo {
+            properties: start.server_properties,
+            mechanisms: start.mechanisms.clone(),
+            locales: start.locales,
+        };
+        self.shared.holds_back_settlements = self.server.is_rabbitmq();
+        Challenge::Start(start.mechanisms)
     }
 
-    /// Sends connection.start-ok or connection.secure-ok. Returns the size of the frame.
-    fn send_login(&mut self, method: &impl MethodFields) -> Result<usize, HandshakeError> {
-        let size = handshake::login_len(method)?;
-        self.send(method);
+    /// Returns the size of the frame. Only a login can be too large.
+    #[expect(clippy::expect_used, reason = "the frame is short")]
+    fn send_in_handshake(&mut self, frame: &Frame<'_>) -> Result<usize, HandshakeError> {
+        let (size, max) = (frame.encoded_len(), LOGIN_MAX);
+        if size > max {
+            return Err(HandshakeError::LoginTooLarge { size, max });
+        }
+        if let Frame::Method {
+            method: Method::ConnectionTuneOk(tune_ok),
+            ..
+        } = frame
+        {
+            self.negotiated = Some(*tune_ok);
+            self.shared.outgoing.set_frame_max(tune_ok.frame_max);
+            self.shared.bounds.decoding = self.shared.bounds.limits.after_tune(tune_ok.frame_max);
+        }
+        let encode = |buf: &mut Vec<u8>| frame.encode(buf).expect("a vector has room");
+        self.shared.outgoing.write_even_if_sealed(encode);
         Ok(size)
     }
 
-    fn recv_tune(&mut self, tune: &connection::Tune) -> Result<(), HandshakeError> {
-        let (tune_ok, open) = handshake::recv_tune(*tune, &self.options)?;
-        let frame_max = tune_ok.frame_max;
-        self.negotiated = Some(tune_ok);
-        self.shared.outgoing.set_frame_max(frame_max);
-        self.shared.bounds.decoding = self.shared.bounds.limits.after_tune(frame_max);
-        self.send(&tune_ok);
-        self.send(&open);
-        self.set_step(Handshake::OpenOk { frame_max });
-        Ok(())
-    }
-
-    fn recv_open_ok(&mut self, now: Instant) {
-        self.state = State::Open;
-        if let Some(negotiated) = &self.negotiated {
-            self.heartbeat.start(now, negotiated.heartbeat);
-        }
-        self.shared.events.push_back(Event::Opened);
-    }
-
-    fn set_step(&mut self, next: Handshake) {
-        if let State::Handshake { step, .. } = &mut self.state {
-            *step = next;
-        }
+    fn handle_handshake_error(&mut self, now: Instant, error: handshake::HandshakeError) {
+        use handshake::HandshakeError::{Tune, UnexpectedMethod, Version};
+        self.fail_handshake(match error {
+            UnexpectedMethod(method) => return self.fail(now, unexpected(method)),
+            Version { major, minor } => HandshakeError::Version { major, minor },
+            Tune(error) => error.into(),
+            // With valid options, only an answer to another challenge than the last one is left.
+            _ => AuthError::UnexpectedChallenge.into(),
+        });
     }
 
     pub(super) fn handshake_failure(&self, closed: Arc<Closed>) -> HandshakeError {
