@@ -82,7 +82,8 @@
 //! # }
 //! ```
 //!
-//! With tokio, the loops are the same. A `Framed` with the crate's `FrameCodec` reads and writes the frames.
+//! With tokio, the loops are the same. A `Framed` with the crate's `FrameCodec` reads and writes the frames, as in
+//! `examples/proxy.rs`.
 //!
 //! These parts are left to you:
 //! - **The protocol header** is not a frame. A client writes it before the first step, and a server reads it.

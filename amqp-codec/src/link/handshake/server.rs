@@ -143,6 +143,9 @@ impl ServerHandshake {
             (State::StartOk, Method::ConnectionStartOk(login)) => {
                 let login = login.clone().into_owned();
                 shared.choose_mechanism(login.mechanism.clone(), self.mechanisms.as_bytes());
+                if shared.failure.is_some() {
+                    return;
+                }
                 shared.negotiated.peer_properties = login.client_properties.clone();
                 State::LoginDecision(login)
             }

@@ -2,6 +2,7 @@ use std::time::Duration;
 
 use amqp_codec::connection::Tune;
 use amqp_codec::frame::FRAME_MIN_SIZE;
+use amqp_codec::link::handshake::ServerHandshake;
 use amqp_codec::{Limits, Table, Value};
 
 /// Declares the settings. Each has a field, a default and a setter.
@@ -104,12 +105,15 @@ fn server_properties() -> Table<'static> {
 }
 
 impl Config {
-    pub(super) fn tune(&self) -> Tune {
-        Tune {
-            channel_max: self.channel_max,
-            frame_max: self.frame_max,
-            heartbeat: self.heartbeat,
-        }
+    pub(super) fn handshake(&self) -> ServerHandshake {
+        ServerHandshake::new()
+            .properties(self.server_properties.as_borrowed())
+            .mechanisms(&self.mechanisms)
+            .tune(Tune {
+                channel_max: self.channel_max,
+                frame_max: self.frame_max,
+                heartbeat: self.heartbeat,
+            })
     }
 
     /// The limits of decoding during the handshake, until tune-ok.

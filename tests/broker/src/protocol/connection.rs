@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
+use amqp_codec::link::handshake::ServerHandshake;
 use amqp_codec::link::{Batch, Heartbeat, Input, InputError, InputFrame, Outgoing};
-use amqp_codec::{MethodId, ReplyCode, Table, connection, frame};
+use amqp_codec::{MethodId, ReplyCode, connection, frame};
 use bytes::Buf;
 
 use super::channel::{Channel, Request, Slot, put};
@@ -49,8 +50,9 @@ pub struct Connection<D> {
     now: Instant,
     /// The number of bytes received until the last poll.
     received: u64,
-    tuned: connection::TuneOk,
-    client: Client,
+    handshake: ServerHandshake,
+    /// The client has sent connection.open, so the handshake has all its values.
+    has_negotiated: bool,
     channels: BTreeMap<u16, Slot<D>>,
     /// The last number given to a channel or consumer, to tell it from earlier ones.
     last_serial: u64,
@@ -75,15 +77,14 @@ pub struct Connection<D> {
     told_of_output: bool,
 }
 
-/// What the connection waits for, in the order of the handshake.
+/// What the connection waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     ProtocolHeader,
-    StartOk,
+    /// The client's next method, up to connection.tune-ok.
+    Handshake,
     /// The broker must accept or refuse the login.
     LoginDecision,
-    SecureOk,
-    TuneOk,
     ConnectionOpen,
     /// The broker must accept or refuse the virtual host.
     OpenDecision,
@@ -91,20 +92,6 @@ enum Phase {
     /// connection.close was sent.
     Closing,
     Ended,
-}
-
-/// The client's properties, and its login mechanism.
-#[derive(Debug)]
-struct Client {
-    mechanism: amqp_codec::ShortStr<'static>,
-    properties: Table<'static>,
-}
-
-impl Client {
-    fn is_capable_of(&self, capability: &str) -> bool {
-        let capabilities = self.properties.get_table("capabilities");
-        capabilities.is_some_and(|table| table.get_bool(capability) == Some(true))
-    }
 }
 
 #[derive(Debug)]
@@ -145,11 +132,8 @@ impl<D> Connection<D> {
             heartbeat: Heartbeat::off(now),
             now,
             received: 0,
-            tuned: connection::TuneOk::default(),
-            client: Client {
-                mechanism: amqp_codec::ShortStr::EMPTY,
-                properties: Table::EMPTY,
-            },
+            handshake: config.handshake(),
+            has_negotiated: false,
             channels: BTreeMap::new(),
             last_serial: 0,
             request: None,
@@ -324,7 +308,7 @@ impl<D> Connection<D> {
             Phase::Closing => self.closing(frame),
             _ => self.handshake(frame),
         });
-        if phase == Phase::TuneOk && self.phase == Phase::ConnectionOpen {
+        if phase == Phase::Handshake && self.phase == Phase::ConnectionOpen {
             input.set_limits(self.config.limits(self.frame_max()));
         }
         decoded.unwrap_or_else(|error| {
@@ -365,8 +349,8 @@ impl<D> Connection<D> {
     fn tell_of_block(&mut self) {
         if let Some(blocked @ Blocked { told: false, .. }) = &mut self.blocked {
             blocked.told = true;
-            if self.client.is_capable_of("connection.blocked") {
-                let reason = amqp_codec::ShortStr::cut(&blocked.reason);
+            let reason = amqp_codec::ShortStr::cut(&blocked.reason).into_owned();
+            if self.client_has("connection.blocked") {
                 let blocked = connection::Blocked { reason };
                 self.outgoing.write(|buf| put(0, &blocked, buf));
             }
@@ -527,7 +511,7 @@ impl<D> Connection<D> {
 
     /// The largest frame in both directions, in bytes.
     fn frame_max(&self) -> u32 {
-        match self.tuned.frame_max {
+        match self.handshake.negotiated().tune.frame_max {
             // Without a limit, a frame can contain the largest message.
             0 => {
                 let largest = self.config.message_max;

@@ -2,7 +2,8 @@ use std::fmt;
 use std::time::Duration;
 
 use amqp_codec::basic;
-use amqp_codec::{Limits, LongStr, Method, ReplyCode, ShortStr, Table};
+use amqp_codec::connection::StartOk;
+use amqp_codec::{LongStr, Method, ReplyCode, ShortStr, Table};
 
 use super::Message;
 
@@ -85,27 +86,13 @@ pub struct Login {
 impl Login {
     /// User name and password, for the mechanisms `PLAIN` and `AMQPLAIN`. `None` for others, and for malformed data.
     pub fn user_and_password(&self) -> Option<(String, String)> {
-        let response = self.response.as_bytes();
-        let (user, password) = match self.mechanism.as_bytes() {
-            b"PLAIN" => {
-                let mut parts = response.split(|byte| *byte == 0);
-                let (_, user, password) = (parts.next()?, parts.next()?, parts.next()?);
-                parts
-                    .next()
-                    .is_none()
-                    .then(|| (user.to_vec(), password.to_vec()))?
-            }
-            b"AMQPLAIN" => {
-                let table = Table::decode(response, &Limits::server(0)).ok()?;
-                let field = |key| table.get_bytes(key).map(<[u8]>::to_vec);
-                (field("LOGIN")?, field("PASSWORD")?)
-            }
-            _ => return None,
+        let start_ok = StartOk {
+            mechanism: self.mechanism.as_borrowed(),
+            response: self.response.as_borrowed(),
+            ..Default::default()
         };
-        Some((
-            String::from_utf8(user).ok()?,
-            String::from_utf8(password).ok()?,
-        ))
+        let (user, password) = start_ok.user_and_password()?;
+        Some((user.to_owned(), password.to_owned()))
     }
 }
 

@@ -1,6 +1,9 @@
 //! The server side of one connection, without I/O: handshake, channels, contents, confirms, prefetch, acknowledgements,
 //! heartbeats and closes. A broker adds queues, exchanges and the socket.
 //!
+//! A proxy must pass most methods on, and this module answers many of them itself. To write a proxy, use
+//! [`amqp_codec::link::handshake`], and start from `amqp-codec/examples/proxy.rs`.
+//!
 //! [`Connection::poll`] turns received bytes into [`Event`]s. The broker answers them with commands:
 //!
 //! | event | the broker's answer |
@@ -12,6 +15,8 @@
 //! | [`Event::Publish`] | [`return_message`](Connection::return_message) if needed, then [`confirm`](Connection::confirm) or [`reject`](Connection::reject) |
 //! | [`Event::Room`] | [`deliver`](Connection::deliver) |
 //! | [`Event::Settled`], [`Event::Cancelled`], [`Event::ChannelClosed`], [`Event::Closed`] | none |
+//!
+//! From [`Event::Open`] on, [`negotiated`](Connection::negotiated) returns the values of the handshake.
 //!
 //! What a broker keeps for a delivery, such as the message and the name of its queue, comes back with [`Event::Settled`] or
 //! [`Event::ChannelClosed`]. Messages that were requeued or not settled go back to the front of their queue, in that order.
@@ -73,6 +78,7 @@ mod fault;
 mod message;
 mod unsettled;
 
+pub use amqp_codec::link::handshake::Negotiated;
 pub use amqp_codec::link::{Batch, Input};
 pub use config::Config;
 pub use connection::Connection;

@@ -59,6 +59,32 @@ fn a_login_opens_the_connection() {
 }
 
 #[test]
+fn the_negotiated_values_are_known_when_the_client_names_its_virtual_host() {
+    let mut session = greeted();
+    session.send(0, start_ok(capabilities()));
+    session.event();
+    session.connection.accept_login();
+    let tune = connection::TuneOk {
+        channel_max: 7,
+        frame_max: 8192,
+        heartbeat: 5,
+    };
+    session.send(0, tune);
+    session.quiet();
+    assert_eq!(session.connection.negotiated(), None);
+    session.send(0, open_host());
+    assert!(matches!(session.event(), Event::Open { .. }));
+    let negotiated = session.connection.negotiated().unwrap().clone();
+    assert_eq!(negotiated.tune, tune);
+    assert_eq!(negotiated.peer_properties, capabilities());
+    assert_eq!(negotiated.mechanism, "PLAIN");
+    assert_eq!(negotiated.virtual_host, "/");
+    session.connection.accept_open();
+    session.connection.disconnected();
+    assert_eq!(session.connection.negotiated(), Some(&negotiated));
+}
+
+#[test]
 fn a_mechanism_may_take_several_rounds() {
     let mut session = greeted();
     session.send(0, start_ok(Table::EMPTY));

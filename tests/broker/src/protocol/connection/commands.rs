@@ -286,7 +286,7 @@ impl<D> Connection<D> {
     /// Ends a consumer, for example because its queue was deleted. Sends basic.cancel to clients that announce
     /// `consumer_cancel_notify`.
     pub fn cancel(&mut self, consumer: ConsumerId) {
-        let notify = self.client.is_capable_of("consumer_cancel_notify");
+        let notify = self.client_has("consumer_cancel_notify");
         let Some(channel) = by_id(&mut self.channels, consumer.channel) else {
             return;
         };
@@ -334,7 +334,7 @@ impl<D> Connection<D> {
     pub fn unblock(&mut self) {
         self.to_poll = true;
         if let Some(Blocked { told: true, .. }) = self.blocked.take()
-            && self.client.is_capable_of("connection.blocked")
+            && self.client_has("connection.blocked")
         {
             self.outgoing
                 .write(|buf| put(0, &connection::Unblocked {}, buf));
@@ -360,7 +360,7 @@ impl<D> Connection<D> {
 
     /// The client's properties; empty before [`Event::Login`].
     pub fn client_properties(&self) -> &Table<'static> {
-        &self.client.properties
+        &self.handshake.negotiated().peer_properties
     }
 }
 
@@ -404,7 +404,7 @@ fn send(
     clippy::expect_used,
     reason = "strings and tables of the server's methods have less than 4 GiB"
 )]
-fn put_any(channel: u16, method: Method<'_>, buf: &mut Vec<u8>) {
+pub(super) fn put_any(channel: u16, method: Method<'_>, buf: &mut Vec<u8>) {
     let frame = Frame::Method { channel, method };
     frame.encode(buf).expect("a vector has room");
 }

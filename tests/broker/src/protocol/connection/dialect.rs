@@ -31,7 +31,7 @@ impl<D> Connection<D> {
     /// Sends basic.cancel, but keeps the consumer until the client cancels it or answers. Returns false if the client
     /// would not understand.
     pub(crate) fn announce_cancel(&mut self, consumer: ConsumerId) -> bool {
-        let understands = self.client.is_capable_of("consumer_cancel_notify");
+        let understands = self.client_has("consumer_cancel_notify");
         if let Some(channel) = by_id(&mut self.channels, consumer.channel).filter(|_| understands)
             && let Some(consumer_tag) = channel.consumers.announce_cancel(consumer.serial)
         {

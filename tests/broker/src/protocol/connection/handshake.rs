@@ -1,10 +1,12 @@
-//! From the protocol header to connection.open-ok.
+//! Drives the codec's handshake, from the protocol header to connection.open-ok.
 //!
 //! If a client breaks the protocol here, the connection ends without connection.close, as the specification requires.
 
-use amqp_codec::link::{Input, InputFrame, tune};
-use amqp_codec::{LongStr, Method, ProtocolHeader, ShortStr, connection};
+use amqp_codec::link::handshake::{Negotiated, ServerStep};
+use amqp_codec::link::{Input, InputFrame};
+use amqp_codec::{Frame, Method, ProtocolHeader, connection};
 
+use super::commands::put_any;
 use super::{Connection, Phase, put};
 use crate::protocol::{Ended, Event, Login};
 
@@ -13,17 +15,7 @@ impl<D> Connection<D> {
     pub(super) fn protocol_header(&mut self, input: &mut Input) -> bool {
         match input.protocol_header() {
             Ok(None) => return false,
-            Ok(Some(ProtocolHeader::AMQP_0_9_1)) => {
-                let start = connection::Start {
-                    version_major: 0,
-                    version_minor: 9,
-                    server_properties: self.config.server_properties.as_borrowed(),
-                    mechanisms: self.config.mechanisms.as_str().into(),
-                    locales: "en_US".into(),
-                };
-                self.outgoing.write(|buf| put(0, &start, buf));
-                self.phase = Phase::StartOk;
-            }
+            Ok(Some(ProtocolHeader::AMQP_0_9_1)) => self.resume(Phase::Handshake),
             Ok(Some(_)) | Err(_) => {
                 let own = ProtocolHeader::AMQP_0_9_1.to_bytes();
                 self.outgoing.write(|buf| buf.extend_from_slice(&own));
@@ -35,65 +27,69 @@ impl<D> Connection<D> {
 
     /// A frame before the connection is open.
     pub(super) fn handshake(&mut self, frame: InputFrame<'_>) {
-        let fault = match (self.phase, frame) {
-            (_, InputFrame::Heartbeat) => return,
-            (phase, InputFrame::Method { channel: 0, method }) => match (phase, method) {
-                (Phase::StartOk, Method::ConnectionStartOk(start_ok)) => self.start_ok(start_ok),
-                (Phase::SecureOk, Method::ConnectionSecureOk(secure_ok)) => {
-                    self.ask_for_login(&secure_ok.response);
-                    Ok(())
+        match frame {
+            InputFrame::Heartbeat => {}
+            InputFrame::Method {
+                channel: 0,
+                method: Method::ConnectionClose(close),
+            } => self.closed_by_client(close),
+            InputFrame::Method { channel: 0, method } => {
+                self.handshake.receive(&Frame::Method {
+                    channel: 0,
+                    method: method.clone(),
+                });
+                self.resume(self.phase);
+                if let (Phase::Handshake, Method::ConnectionTuneOk(tune_ok)) = (self.phase, method)
+                {
+                    self.apply(*tune_ok);
                 }
-                (Phase::TuneOk, Method::ConnectionTuneOk(tune_ok)) => self.tune_ok(*tune_ok),
-                (Phase::ConnectionOpen, Method::ConnectionOpen(open)) => {
-                    let virtual_host = open.virtual_host.clone().into_owned();
+            }
+            frame => {
+                let fault = format!("a frame on channel {}", frame.channel());
+                self.end(Ended::InvalidHandshake(fault));
+            }
+        }
+    }
+
+    /// Takes the steps of the handshake until it needs the client or the broker. `waiting` is the phase for the first
+    /// case.
+    fn resume(&mut self, waiting: Phase) {
+        self.phase = loop {
+            match self.handshake.step() {
+                Ok(ServerStep::Send(Frame::Method { channel, method })) => {
+                    self.outgoing.write(|buf| put_any(channel, method, buf));
+                }
+                Ok(ServerStep::Login(login)) => {
+                    self.events.push_back(Event::Login(Login {
+                        mechanism: login.mechanism,
+                        response: login.response,
+                        client_properties: login.client_properties,
+                    }));
+                    break Phase::LoginDecision;
+                }
+                Ok(ServerStep::VirtualHost(virtual_host)) => {
+                    self.has_negotiated = true;
                     self.events.push_back(Event::Open { virtual_host });
-                    self.phase = Phase::OpenDecision;
-                    Ok(())
+                    break Phase::OpenDecision;
                 }
-                (_, Method::ConnectionClose(close)) => {
-                    self.closed_by_client(close);
-                    Ok(())
-                }
-                (_, method) => Err(format!("{} is not expected", method.id())),
-            },
-            (_, frame) => Err(format!("a frame on channel {}", frame.channel())),
+                Ok(_) => break waiting,
+                Err(error) => return self.end(Ended::InvalidHandshake(error.to_string())),
+            }
         };
-        if let Err(fault) = fault {
-            self.end(Ended::InvalidHandshake(fault));
-        }
     }
 
-    fn start_ok(&mut self, start_ok: &connection::StartOk<'_>) -> Result<(), String> {
-        let mechanism = start_ok.mechanism.clone().into_owned();
-        let mut offered = self.config.mechanisms.split_ascii_whitespace();
-        if !offered.any(|offered| mechanism == offered) {
-            return Err(format!("the mechanism {mechanism:?} was not offered"));
-        }
-        self.client.mechanism = mechanism;
-        self.client.properties = start_ok.client_properties.clone().into_owned();
-        self.ask_for_login(&start_ok.response);
-        Ok(())
-    }
-
-    fn ask_for_login(&mut self, response: &LongStr<'_>) {
-        self.events.push_back(Event::Login(Login {
-            mechanism: self.client.mechanism.clone(),
-            response: response.clone().into_owned(),
-            client_properties: self.client.properties.clone(),
-        }));
-        self.phase = Phase::LoginDecision;
-    }
-
-    fn tune_ok(&mut self, tune_ok: connection::TuneOk) -> Result<(), String> {
-        tune::check(self.config.tune(), tune_ok).map_err(|error| error.to_string())?;
+    fn apply(&mut self, tune_ok: connection::TuneOk) {
         if (1..self.dialect.frame_min).contains(&tune_ok.frame_max) {
-            return Err(format!("frame_max is below {}", self.dialect.frame_min));
+            let fault = format!("frame_max is below {}", self.dialect.frame_min);
+            return self.end(Ended::InvalidHandshake(fault));
         }
-        self.tuned = tune_ok;
         self.outgoing.set_frame_max(self.frame_max());
         self.heartbeat.start(self.now, tune_ok.heartbeat);
         self.phase = Phase::ConnectionOpen;
-        Ok(())
+    }
+
+    pub(super) fn client_has(&self, capability: &str) -> bool {
+        self.handshake.negotiated().peer_has_capability(capability)
     }
 
     /// The client closes the connection. What it sent before the close stays valid.
@@ -111,12 +107,17 @@ impl<D> Connection<D> {
 
 /// Commands of the handshake.
 impl<D> Connection<D> {
+    /// The limits, the heartbeat interval, the mechanism, the virtual host and the client's properties. `None` until
+    /// the client has asked for a virtual host, which [`Event::Open`] reports.
+    pub fn negotiated(&self) -> Option<&Negotiated> {
+        self.has_negotiated.then(|| self.handshake.negotiated())
+    }
+
     /// Accepts the credentials of [`Event::Login`].
     pub fn accept_login(&mut self) {
         if self.phase == Phase::LoginDecision {
-            let tune = self.config.tune();
-            self.outgoing.write(|buf| put(0, &tune, buf));
-            self.phase = Phase::TuneOk;
+            self.handshake.accept();
+            self.resume(Phase::Handshake);
             self.to_poll = true;
         }
     }
@@ -124,10 +125,8 @@ impl<D> Connection<D> {
     /// Asks for more data, as some mechanisms do. Another [`Event::Login`] follows.
     pub fn challenge(&mut self, data: &[u8]) {
         if self.phase == Phase::LoginDecision {
-            let challenge = data.into();
-            let secure = connection::Secure { challenge };
-            self.outgoing.write(|buf| put(0, &secure, buf));
-            self.phase = Phase::SecureOk;
+            self.handshake.challenge(data);
+            self.resume(Phase::Handshake);
             self.to_poll = true;
         }
     }
@@ -139,7 +138,7 @@ impl<D> Connection<D> {
             return;
         }
         let ended = Ended::LoginRefused(reason.to_owned());
-        if self.client.is_capable_of("authentication_failure_close") {
+        if self.client_has("authentication_failure_close") {
             self.ending = Some(ended);
             self.fail(
                 super::ChannelId::CONNECTION,
@@ -154,11 +153,8 @@ impl<D> Connection<D> {
     /// Accepts the virtual host of [`Event::Open`].
     pub fn accept_open(&mut self) {
         if self.phase == Phase::OpenDecision {
-            let open_ok = connection::OpenOk {
-                reserved_1: ShortStr::EMPTY,
-            };
-            self.outgoing.write(|buf| put(0, &open_ok, buf));
-            self.phase = Phase::Running;
+            self.handshake.accept();
+            self.resume(Phase::Running);
             self.deadline = None;
             self.to_poll = true;
         }

@@ -108,7 +108,10 @@ impl<D> Connection<D> {
     }
 
     fn open_channel(&mut self, number: u16) -> Result<(), Fault> {
-        let (count, max) = (self.counts.channels, self.tuned.channel_max);
+        let (count, max) = (
+            self.counts.channels,
+            self.handshake.negotiated().tune.channel_max,
+        );
         if max != 0 && count >= max.into() {
             return Err(Fault::new(
                 ReplyCode::NOT_ALLOWED,
