@@ -30,12 +30,22 @@
 //!   return the reply code to close the connection with.
 //! - [`link`]: input and output buffers, heartbeat timing and limit negotiation, for both clients and servers.
 //!
-//! `amqp_broker::protocol` is the server side of a connection, built on this crate. To handle the frames of a channel
-//! yourself, start with [`Assembler::receive`].
+//! # Where to start
 //!
-//! The feature `serde`, off by default, converts tables to and from the types and formats of serde. It needs no `std`.
+//! - **A proxy**: [`link::handshake`] opens the connection to each side. [`Assembler::receive`] collects the frames of a
+//!   channel, and [`content::Received::encode`] writes them again. [`Frame`] and [`Method`] display as log lines without
+//!   secrets. `examples/proxy.rs` is a whole proxy that pools channels.
+//! - **A broker**: `amqp_broker::protocol` is the whole server side of a connection, built on this crate. To write that
+//!   part yourself, use the same pieces as a proxy.
+//! - **A fuzzer**: the module `conversation` generates what a client or a server sends, either valid or with one
+//!   violation. It needs the feature `arbitrary`.
 //!
-//! The feature `tokio-util`, off by default, adds a codec for `tokio_util::codec::Framed`.
+//! # Features
+//!
+//! The feature `serde`, off by default, converts tables and message properties to and from the formats of serde, and
+//! tables also to and from Rust types. It needs no `std`.
+//!
+//! The feature `tokio-util`, off by default, adds the module `framed`, with codecs for `tokio_util::codec::Framed`.
 //!
 //! The feature `arbitrary`, off by default, implements `arbitrary::Arbitrary` for frames, methods, properties and
 //! tables, for use in fuzzers. The generated values are limited in size and depth. They are valid, except for raw
@@ -66,6 +76,7 @@ extern crate std;
 
 #[cfg(feature = "arbitrary")]
 mod arbitrary;
+mod close;
 mod codes;
 pub mod content;
 #[cfg(feature = "arbitrary")]
