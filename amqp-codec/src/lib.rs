@@ -94,6 +94,7 @@ mod generated;
 mod limits;
 #[cfg(feature = "std")]
 pub mod link;
+mod log_field;
 mod method;
 mod primitive;
 mod string;

@@ -4,7 +4,7 @@
 #![cfg_attr(rustfmt, rustfmt::skip)]
 
 use core::fmt;
-use crate::display::{field, if_set, keys, secret};
+use crate::log_field::{field, if_set, keys, secret};
 use crate::{Method, basic::Properties};
 
 pub(crate) fn method_fields(

@@ -31,7 +31,7 @@ pub(super) fn items(spec: &Specification) -> Vec<TokenStream> {
             use core::fmt;
         ),
         quote!(
-            use crate::display::{field, if_set, keys, secret};
+            use crate::log_field::{field, if_set, keys, secret};
         ),
         quote!(
             use crate::{Method, basic::Properties};
