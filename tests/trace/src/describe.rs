@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use amqp_codec::{Frame, LongStr};
+use amqp_codec::{Frame, LongStr, ProtocolHeader};
 use serde_json::{Map, Value};
 
 use crate::fields::{self, Field};
@@ -54,6 +54,28 @@ impl Described {
             name: name.to_owned(),
             fields: vec![Field::new(field, &value)],
         }
+    }
+
+    /// Describes an event with any number of fields, for `amqp-decode`.
+    #[doc(hidden)]
+    pub fn with_fields<const N: usize>(name: &str, fields: [(&'static str, Value); N]) -> Self {
+        let field = |(name, json): (_, Value)| Field {
+            name,
+            text: json.to_string(),
+            json,
+        };
+        Self {
+            name: name.to_owned(),
+            fields: fields.map(field).into(),
+        }
+    }
+
+    /// Describes a protocol header, for both programs.
+    #[doc(hidden)]
+    pub fn protocol_header(header: ProtocolHeader) -> Self {
+        let [.., id, major, minor, revision] = header.to_bytes();
+        let version = format!("{id} {major} {minor} {revision}");
+        Self::event("protocol-header", "version", &version)
     }
 
     /// The name of the method, or `header`, `body` or `heartbeat`.

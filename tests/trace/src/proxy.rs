@@ -1,16 +1,15 @@
 //! The proxy: passes bytes on as they are, and prints the frames in them.
 
 use std::io;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use amqp_codec::{Limits, ProtocolHeader, RawFrame};
-use anstyle::AnsiColor;
-use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::Described;
+use crate::line::Line;
 
 /// How frames are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,14 +106,7 @@ impl Side {
             let Some(header) = ProtocolHeader::parse(rest) else {
                 return Ok(());
             };
-            let ProtocolHeader {
-                id,
-                major,
-                minor,
-                revision,
-            } = header;
-            let version = format!("{id} {major} {minor} {revision}");
-            self.print(0, &Described::event("protocol-header", "version", &version));
+            self.print(0, &Described::protocol_header(header));
             *rest = &rest[header.to_bytes().len()..];
         }
         self.started = true;
@@ -127,62 +119,14 @@ impl Side {
     }
 
     fn print(&self, channel: u16, frame: &Described) {
-        let now = SystemTime::now()
-            .duration_since(SystemTime::UNIX_EPOCH)
-            .unwrap_or_default();
-        let Self {
-            connection, sender, ..
-        } = self;
-        match self.format {
-            Format::Json => {
-                let line = json!({
-                    "time": now.as_secs_f64(), "connection": connection, "from": sender, "channel": channel,
-                    "frame": frame.name(), "fields": frame.json(),
-                });
-                anstream::println!("{}", escaped(&line.to_string()));
-            }
-            Format::Text => {
-                let colour = match *sender {
-                    "client" => AnsiColor::Green,
-                    _ => AnsiColor::Cyan,
-                };
-                let colour = colour.on_default();
-                anstream::println!(
-                    "{} {connection} {colour}{sender}{colour:#} channel {channel}  {frame}",
-                    clock(now)
-                );
-            }
-        }
+        let time = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+        let line = Line {
+            time: time.unwrap_or_default(),
+            connection: self.connection,
+            sender: self.sender,
+            channel,
+            frame,
+        };
+        anstream::println!("{}", line.format(self.format));
     }
-}
-
-/// The same JSON, without what it allows in a string and a terminal would obey: DEL, C1 controls, the separators of
-/// lines and paragraphs, and the controls of the direction of writing.
-fn escaped(json: &str) -> String {
-    let mut out = String::with_capacity(json.len());
-    for char in json.chars() {
-        match char {
-            '\u{7f}'..='\u{9f}'
-            | '\u{61c}'
-            | '\u{200e}'
-            | '\u{200f}'
-            | '\u{2028}'..='\u{202e}'
-            | '\u{2066}'..='\u{2069}' => {
-                out.push_str(&format!("\\u{:04x}", u32::from(char)));
-            }
-            _ => out.push(char),
-        }
-    }
-    out
-}
-
-/// The time of day in UTC.
-fn clock(now: Duration) -> String {
-    let (seconds, millis) = (now.as_secs(), now.subsec_millis());
-    format!(
-        "{:02}:{:02}:{:02}.{millis:03}",
-        seconds / 3600 % 24,
-        seconds / 60 % 60,
-        seconds % 60
-    )
 }

@@ -1,84 +1,24 @@
 //! Prints a recorded stream of one direction, a line a frame, and stops at the first violation.
-//!
-//! ```text
-//! $ cargo run -p amqp-trace --bin amqp-decode -- recording.bin --reencode
-//! offset 0  protocol header AMQP 0-9-1
-//! offset 8  channel 0  connection.tune-ok channel_max=2047 frame_max=131072 heartbeat=60
-//! ```
 
 use std::collections::HashMap;
-use std::fs::File;
 use std::io::{self, Read, Write};
-use std::path::PathBuf;
-use std::process::ExitCode;
 
-use amqp_codec::{
-    Assembler, ContentError, DecodeError, EncodeError, Frame, Limits, ProtocolHeader, RawFrame,
-};
+use amqp_codec::{Assembler, ContentError, Frame, Limits, ProtocolHeader, RawFrame};
 use amqp_trace::Described;
-use clap::Parser;
-use thiserror::Error;
+use amqp_trace::line::json_line;
+use serde_json::json;
 
-/// Prints a recorded AMQP 0-9-1 byte stream of one direction, a line a frame.
-#[derive(Parser)]
-#[command(name = "amqp-decode", version)]
-struct Arguments {
-    /// The recording; standard input if there is none.
-    file: Option<PathBuf>,
-    /// Check that encoding each frame anew gives the same bytes.
-    #[arg(long)]
-    reencode: bool,
-    /// The negotiated frame_max in bytes: the bound of body frames.
-    #[arg(long, default_value_t = Limits::default().frame_max)]
-    frame_max: u32,
-}
+use crate::{Arguments, Failure, reencodes};
 
-fn main() -> ExitCode {
-    match run(&Arguments::parse(), io::stdin(), io::stdout().lock()) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(Failure::Io(error)) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
-        Err(failure) => {
-            eprintln!("error: {failure}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
-/// Why it ended early. Offsets count from the start of the stream.
-#[derive(Debug, Error)]
-enum Failure {
-    #[error("{0} ({code})", code = .0.reply_code())]
-    Decode(DecodeError),
-    #[error("{error} at offset {offset} on channel {channel} ({code})", code = .error.reply_code())]
-    Content {
-        error: ContentError,
-        offset: u64,
-        channel: u16,
-    },
-    #[error("the stream ends at offset {end} within the frame that begins at offset {start}")]
-    EndInFrame { start: u64, end: u64 },
-    #[error("the stream ends at offset {end} within a content on channel {channel}")]
-    EndInContent { channel: u16, end: u64 },
-    #[error("the frame at offset {offset} encodes to other bytes")]
-    Mismatch { offset: u64 },
-    #[error("the frame at offset {offset} cannot be encoded: {error}")]
-    Encode { error: EncodeError, offset: u64 },
-    #[error(transparent)]
-    Io(#[from] io::Error),
-}
-
-fn run<'a>(
+pub(crate) fn run(
     arguments: &Arguments,
-    input: impl Read + 'a,
+    mut input: impl Read,
     output: impl Write,
 ) -> Result<(), Failure> {
-    let mut input: Box<dyn Read + 'a> = match &arguments.file {
-        Some(path) => Box::new(File::open(path)?),
-        None => Box::new(input),
-    };
+    let limits = Limits::default();
     let mut stream = Stream {
-        limits: Limits::default().frame_max(arguments.frame_max),
-        reencode: arguments.reencode,
+        limits: limits.frame_max(arguments.frame_max.unwrap_or(limits.frame_max)),
+        arguments,
         offset: 0,
         frames: 0,
         contents: HashMap::new(),
@@ -96,9 +36,9 @@ fn run<'a>(
     }
 }
 
-struct Stream<W> {
+struct Stream<'a, W> {
     limits: Limits,
-    reencode: bool,
+    arguments: &'a Arguments,
     /// What has been taken so far, in bytes.
     offset: u64,
     frames: u64,
@@ -106,7 +46,7 @@ struct Stream<W> {
     output: W,
 }
 
-impl<W: Write> Stream<W> {
+impl<W: Write> Stream<'_, W> {
     /// Prints what is complete of `input`; the bytes it took.
     fn take(&mut self, input: &[u8]) -> Result<usize, Failure> {
         let mut rest = input;
@@ -115,7 +55,7 @@ impl<W: Write> Stream<W> {
                 Some(header) if self.offset == 0 => self.protocol_header(header)?,
                 _ => match RawFrame::parse(rest, &self.limits) {
                     Ok(Some((raw, len))) => {
-                        self.frame(&raw, &rest[..len])?;
+                        self.frame(&raw)?;
                         len
                     }
                     Ok(None) => return Ok(input.len() - rest.len()),
@@ -143,6 +83,7 @@ impl<W: Write> Stream<W> {
             revision,
         } = header;
         match header {
+            _ if self.arguments.json => self.json(0, &Described::protocol_header(header))?,
             ProtocolHeader::AMQP_0_9_1 => {
                 writeln!(self.output, "offset 0  protocol header AMQP 0-9-1")?
             }
@@ -154,33 +95,36 @@ impl<W: Write> Stream<W> {
         Ok(header.to_bytes().len())
     }
 
-    fn frame(&mut self, raw: &RawFrame<'_>, bytes: &[u8]) -> Result<(), Failure> {
+    fn frame(&mut self, raw: &RawFrame<'_>) -> Result<(), Failure> {
         let offset = self.offset;
         let frame = raw
             .decode(&self.limits)
             .map_err(|error| Failure::Decode(error.shifted(offset)))?;
-        writeln!(
-            self.output,
-            "offset {offset}  channel {}  {}",
-            raw.channel,
-            Described::new(&frame)
-        )?;
+        let (channel, described) = (raw.channel, Described::new(&frame));
+        match self.arguments.json {
+            true => self.json(channel, &described)?,
+            false => writeln!(
+                self.output,
+                "offset {offset}  channel {channel}  {described}"
+            )?,
+        }
         self.frames += 1;
-        if self.reencode {
-            let mut again = Vec::with_capacity(bytes.len());
-            frame
-                .encode(&mut again)
-                .map_err(|error| Failure::Encode { error, offset })?;
-            if again != bytes {
-                return Err(Failure::Mismatch { offset });
-            }
+        if self.arguments.reencode && !reencodes(&frame, raw) {
+            return Err(Failure::Mismatch { offset });
         }
         self.follow(&frame, raw.payload)
             .map_err(|error| Failure::Content {
                 error,
                 offset,
-                channel: raw.channel,
+                channel,
             })
+    }
+
+    fn json(&mut self, channel: u16, frame: &Described) -> io::Result<()> {
+        let line = json!({
+            "offset": self.offset, "channel": channel, "frame": frame.name(), "fields": frame.json(),
+        });
+        writeln!(self.output, "{}", json_line(&line))
     }
 
     /// Checks that method, header and bodies come in their order.
@@ -207,7 +151,7 @@ impl<W: Write> Stream<W> {
         if let Some(channel) = unfinished.map(|(channel, _)| *channel).min() {
             return Err(Failure::EndInContent { channel, end });
         }
-        if self.reencode {
+        if self.arguments.reencode && !self.arguments.json {
             let frames = self.frames;
             writeln!(
                 self.output,

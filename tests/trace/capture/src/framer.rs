@@ -1,0 +1,131 @@
+//! Cuts what one side sent into frames, and counts the bytes that belong to no whole frame.
+
+use std::mem;
+
+use amqp_codec::{Limits, ProtocolHeader, RawFrame, frame};
+
+use crate::Kind;
+
+#[derive(Debug, Default)]
+pub(crate) struct Framer {
+    /// The start of a frame.
+    buffer: Vec<u8>,
+    /// The bytes to pass over before `state` applies.
+    skip: u64,
+    state: State,
+    /// The bytes since the last frame, and how many of them the capture lacks.
+    skipped: u64,
+    missing: u64,
+}
+
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum State {
+    /// Where the next frame begins is not known.
+    #[default]
+    Lost,
+    /// A frame begins here.
+    Frames,
+    /// The rest of the stream is TLS or AMQP 1.0.
+    Unreadable,
+}
+
+impl Framer {
+    pub(crate) fn unreadable() -> Self {
+        Self {
+            state: State::Unreadable,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn memory(&self) -> usize {
+        self.buffer.len()
+    }
+
+    pub(crate) fn needs_search(&self) -> bool {
+        self.state == State::Lost && self.skip == 0
+    }
+
+    pub(crate) fn go_on(&mut self, skip: usize, state: State) {
+        if self.state != State::Unreadable {
+            (self.skip, self.state) = (skip as u64, state);
+        }
+    }
+
+    /// Takes the next bytes. Returns those that need a search.
+    pub(crate) fn bytes(
+        &mut self,
+        bytes: &[u8],
+        limits: &Limits,
+        mut emit: impl FnMut(Kind<'_>),
+    ) -> Vec<u8> {
+        let skip = self.skip.min(bytes.len() as u64);
+        self.skip -= skip;
+        self.skipped += skip;
+        let mut buffer = mem::take(&mut self.buffer);
+        buffer.extend_from_slice(&bytes[skip as usize..]);
+        let mut rest = buffer.as_slice();
+        while self.state == State::Frames {
+            let (kind, length) = match ProtocolHeader::parse(rest) {
+                Some(header) => {
+                    if (header.major, header.minor) == (1, 0) {
+                        self.state = State::Unreadable;
+                    }
+                    (Kind::ProtocolHeader(header), header.to_bytes().len())
+                }
+                None if ProtocolHeader::is_prefix(rest) => break,
+                None => match RawFrame::parse(rest, limits) {
+                    Ok(Some((frame, length))) => (Kind::Frame(frame), length),
+                    Ok(None) => break,
+                    Err(error) => {
+                        self.state = State::Lost;
+                        (Kind::Invalid(error), 0)
+                    }
+                },
+            };
+            self.take_skipped().map(&mut emit);
+            emit(kind);
+            rest = &rest[length..];
+        }
+        // A copy gives back the memory of a large frame.
+        if rest.len() < buffer.len() {
+            buffer = rest.to_vec();
+        }
+        match self.state {
+            State::Lost => return buffer,
+            State::Frames => self.buffer = buffer,
+            State::Unreadable => {}
+        }
+        Vec::new()
+    }
+
+    /// Takes a gap. One that ends within the current frame needs no search, because the frame's size is known.
+    pub(crate) fn gap(&mut self, length: u64) {
+        if self.state == State::Unreadable {
+            return;
+        }
+        self.drop_frame();
+        self.skipped += length;
+        self.missing += length;
+        match self.skip.checked_sub(length) {
+            Some(skip) => self.skip = skip,
+            None => self.go_on(0, State::Lost),
+        }
+    }
+
+    /// Gives up the frame that has begun.
+    pub(crate) fn drop_frame(&mut self) {
+        let begun = mem::take(&mut self.buffer);
+        self.skipped += begun.len() as u64;
+        match begun.len() {
+            0 => {}
+            1..frame::FRAME_OVERHEAD => self.state = State::Lost,
+            _ => self.skip = frame::needed(&begun) as u64,
+        }
+    }
+
+    /// Says how much was skipped since the last frame, if anything.
+    pub(crate) fn take_skipped(&mut self) -> Option<Kind<'static>> {
+        let (bytes, missing) = (mem::take(&mut self.skipped), mem::take(&mut self.missing));
+        (bytes > 0).then_some(Kind::Skipped { bytes, missing })
+    }
+}
