@@ -163,3 +163,13 @@ fn reads_files() {
     ended.unwrap();
     assert_eq!(output.lines().count(), 7);
 }
+
+#[test]
+fn prints_json() {
+    let (output, ended) = decode(&recording(), &["--json"]);
+    ended.unwrap();
+    let last: serde_json::Value = output.lines().last().unwrap().parse().unwrap();
+    let expected =
+        serde_json::json!({"offset": 246, "channel": 0, "frame": "heartbeat", "fields": {}});
+    assert_eq!(last, expected);
+}

@@ -1,0 +1,272 @@
+//! Runs `amqp-decode` on captures: those of tcpdump, which `captures/record.py` makes, and faulty ones that are built here.
+#![allow(clippy::unwrap_used)]
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use amqp_codec::basic::{self, Properties};
+use amqp_codec::{MethodId, content, frame};
+use etherparse::PacketBuilder;
+use serde_json::Value;
+
+fn start(arguments: &[&str]) -> Child {
+    let mut program = Command::new(env!("CARGO_BIN_EXE_amqp-decode"));
+    let program = program.args(arguments).stdin(Stdio::piped());
+    let program = program.stdout(Stdio::piped()).stderr(Stdio::piped());
+    program.spawn().unwrap()
+}
+
+/// The output, and the error if the program fails.
+fn decode(capture: &[u8], arguments: &[&str]) -> (String, Option<String>) {
+    let mut child = start(arguments);
+    let mut input = child.stdin.take().unwrap();
+    let output = std::thread::scope(|scope| {
+        scope.spawn(move || input.write_all(capture));
+        child.wait_with_output().unwrap()
+    });
+    let error = (!output.status.success()).then(|| String::from_utf8(output.stderr).unwrap());
+    (String::from_utf8(output.stdout).unwrap(), error)
+}
+
+/// The lines of a readable capture, without their times and channels.
+fn lines(packets: &[Vec<u8>]) -> Vec<String> {
+    let (output, error) = decode(&pcap(101, packets), &[]);
+    assert_eq!(error, None);
+    let shorten = |line: &str| {
+        let (start, frame) = line[13..].split_once("  ").unwrap();
+        format!("{} {frame}", start.split_once(" channel").unwrap().0)
+    };
+    output.lines().map(shorten).collect()
+}
+
+fn recorded(name: &str) -> Vec<u8> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/captures");
+    std::fs::read(folder.join(name)).unwrap()
+}
+
+/// A big-endian pcap file, with a packet each microsecond.
+fn pcap(link: u32, packets: &[Vec<u8>]) -> Vec<u8> {
+    let header = [0xa1b2_c3d4, 0x0002_0004, 0, 0, 1 << 18, link];
+    let mut file = header.map(u32::to_be_bytes).concat();
+    for (micros, packet) in (0..).zip(packets) {
+        let length = packet.len() as u32;
+        file.extend([0, micros, length, length].map(u32::to_be_bytes).concat());
+        file.extend(packet);
+    }
+    file
+}
+
+/// The client has the lower port, so that the ports mislead about the roles.
+const CLIENT: [u16; 2] = [2000, 40_000];
+const BROKER: [u16; 2] = [40_000, 2000];
+const ADDRESSES: &str = r#"1 client addresses client="127.0.0.1:2000" broker="127.0.0.1:40000""#;
+/// Sequence numbers wrap around within each stream.
+const FIRST: u32 = u32::MAX - 30;
+
+fn packet([from, to]: [u16; 2], offset: isize, ack: Option<usize>, bytes: &[u8]) -> Vec<u8> {
+    let sequence = FIRST.wrapping_add(offset as u32);
+    let builder = PacketBuilder::ipv4([127, 0, 0, 1], [127, 0, 0, 1], 64);
+    let builder = builder.tcp(from, to, sequence, 1000);
+    let builder = match ack {
+        _ if offset < 0 => builder.syn(),
+        Some(ack) => builder.ack(FIRST.wrapping_add(ack as u32)),
+        None => builder,
+    };
+    let mut packet = Vec::new();
+    builder.write(&mut packet, bytes).unwrap();
+    packet
+}
+
+fn syn() -> Vec<u8> {
+    packet(CLIENT, -1, None, &[])
+}
+
+/// A SYN, and the client's stream in segments of one size.
+fn segments(stream: &[u8], size: usize) -> Vec<Vec<u8>> {
+    let chunks = (0..).step_by(size).zip(stream.chunks(size));
+    let packets = chunks.map(|(offset, bytes)| packet(CLIENT, offset, None, bytes));
+    [syn()].into_iter().chain(packets).collect()
+}
+
+/// Three frames of 17, 22 and `8 + body.len()` bytes.
+fn publish(body: &[u8]) -> Vec<u8> {
+    let (method, mut wire) = (basic::Publish::default(), Vec::new());
+    content::encode(1, &method, &Properties::EMPTY, body, 8 << 20, &mut wire).unwrap();
+    wire
+}
+
+const PUBLISH: [&str; 3] = [
+    r#"1 client basic.publish exchange="" routing_key="""#,
+    "1 client header class_id=60 body_size=2",
+    r#"1 client body bytes=2 payload="hi""#,
+];
+
+#[test]
+fn lists_the_same_methods_as_tshark() {
+    for name in ["lo-ipv4.pcap", "any-ipv6.pcap", "any-ipv4.pcapng"] {
+        let (output, error) = decode(&recorded(name), &["--json", "--reencode"]);
+        assert_eq!(error, None);
+        let frames = output.lines().map(|line| line.parse::<Value>().unwrap());
+        let ours: Vec<_> = frames
+            .filter(|line| line["frame"].as_str().unwrap().contains('.'))
+            .collect();
+        let list = recorded(&format!("{}.methods", name.split_once('.').unwrap().0));
+        let list = String::from_utf8(list).unwrap();
+        assert_eq!(ours.len(), list.lines().count(), "{name}");
+        assert!(ours.len() > 20);
+        for (ours, theirs) in ours.iter().zip(list.lines()) {
+            let theirs: Vec<_> = theirs.split(' ').collect();
+            let [class, method] = [3, 4].map(|column| theirs[column].parse().unwrap());
+            let time = theirs[0].parse::<f64>().unwrap();
+            assert!((ours["time"].as_f64().unwrap() - time).abs() < 2e-6);
+            assert_eq!(ours["from"], theirs[1]);
+            assert_eq!(ours["channel"].to_string(), theirs[2]);
+            assert_eq!(ours["frame"], MethodId { class, method }.to_string());
+        }
+        assert!(!output.contains("guest") && !output.contains("skipped"));
+    }
+}
+
+#[test]
+fn reads_each_link_type() {
+    let ip = segments(&publish(b"hi"), 100);
+    let vlan = [&[0; 12][..], &[0x81, 0, 0, 7, 8, 0]].concat();
+    for (link, header) in [(0, vec![2, 0, 0, 0]), (108, vec![0, 0, 0, 2]), (1, vlan)] {
+        // Ethernet pads short packets.
+        let wrap = |packet: &Vec<u8>| [&header[..], packet, &[0; 6]].concat();
+        let packets: Vec<_> = ip.iter().map(wrap).collect();
+        assert_eq!(
+            decode(&pcap(link, &packets), &[]),
+            decode(&pcap(101, &ip), &[])
+        );
+    }
+    let (_, error) = decode(&pcap(105, &ip), &[]);
+    assert!(error.unwrap().contains("link type 105"));
+}
+
+#[test]
+fn bears_repeated_and_reordered_segments() {
+    let stream = publish(b"hi");
+    let mut packets = segments(&stream, 5);
+    packets[1..].reverse();
+    packets.insert(4, packet(CLIENT, 12, None, &stream[12..33]));
+    packets.extend(segments(&stream, 7));
+    assert_eq!(lines(&packets), [&[ADDRESSES][..], &PUBLISH].concat());
+}
+
+#[test]
+fn a_reply_comes_after_its_request() {
+    let (stream, mut ack) = (publish(b"hi"), Vec::new());
+    frame::encode_method(1, &basic::Ack::default(), &mut ack).unwrap();
+    let reply = packet(BROKER, 0, Some(stream.len()), &ack);
+    let printed = lines(&[syn(), reply, packet(CLIENT, 0, Some(0), &stream)]);
+    assert_eq!(printed[1..4], PUBLISH);
+    assert_eq!(printed[4..], ["1 broker basic.ack delivery_tag=0"]);
+}
+
+/// The body of the first message is two whole messages, and ends like a heartbeat.
+#[test]
+fn finds_the_next_frame_and_invents_none() {
+    let body = [
+        &publish(b"no")[..],
+        &publish(b"no"),
+        &[0, 8, 0, 0, 0, 0, 0, 0],
+    ]
+    .concat();
+    let first = publish(&body);
+    let (stream, end) = ([&first[..], &publish(b"hi")].concat(), first.len());
+    // At the heartbeat itself, nothing is left that could tell it from a true one.
+    for start in (40..end).filter(|&start| start != end - 8) {
+        let skipped = format!("1 client skipped bytes={} missing=0", end - start);
+        let printed = lines(&[packet(CLIENT, 0, None, &stream[start..])]);
+        assert_eq!(printed, [&[ADDRESSES, &skipped][..], &PUBLISH].concat());
+    }
+    // The body frame begins at 39. The gap takes a part of its header, or of its payload.
+    for lost in 4..end / 10 {
+        let mut packets = segments(&stream, 10);
+        packets.remove(1 + lost);
+        let skipped = format!("1 client skipped bytes={} missing=10", end - 39);
+        assert_eq!(lines(&packets)[3..], [&[&*skipped][..], &PUBLISH].concat());
+    }
+}
+
+#[test]
+fn a_short_snapshot_length_is_a_gap() {
+    let first = publish(&[0; 100]);
+    let mut cut = packet(CLIENT, 0, None, &first);
+    cut.truncate(cut.len() - 60);
+    let next = packet(CLIENT, first.len() as isize, None, &publish(b"hi"));
+    let mut file = pcap(101, &[cut, next]);
+    // The last byte of the first record's length on the wire.
+    file[39] += 60;
+    let (output, _) = decode(&file, &[]);
+    assert!(output.contains("skipped bytes=108 missing=60"), "{output}");
+    assert!(output.ends_with("payload=\"hi\"\n"));
+}
+
+#[test]
+fn goes_on_after_a_violation() {
+    let stream = [&publish(b"hi")[..], b"\x09garbage\xce", &publish(b"hi")].concat();
+    let printed = lines(&segments(&stream, 20));
+    assert!(printed[4].contains("error text=\"unknown frame type 9"));
+    assert_eq!(printed[5], "1 client skipped bytes=9 missing=0");
+    assert_eq!(printed[6..], PUBLISH);
+}
+
+#[test]
+fn names_tls_and_ignores_other_traffic() {
+    let hello = b"\x16\x03\x01\x00\x04\x01\x00\x00\x00";
+    let tls = r#"1 client tls text="the connection is encrypted with TLS""#;
+    assert_eq!(lines(&segments(hello, 100)), [ADDRESSES, tls]);
+    assert!(decode(hello, &[]).1.unwrap().contains("TLS"));
+    assert_eq!(lines(&segments(b"GET / HTTP/1.1\r\n\r\n", 100)), [""; 0]);
+}
+
+#[test]
+fn a_damaged_capture_gets_an_error_after_what_could_be_read() {
+    for name in ["any-ipv6.pcap", "any-ipv4.pcapng"] {
+        let whole = recorded(name);
+        let (all, _) = decode(&whole, &[]);
+        for (tail, fault) in [
+            (&[1; 3][..], "cut off"),
+            (&[0x7f; 40], "damaged"),
+            (&[0; 40], "damaged"),
+        ] {
+            let (output, error) = decode(&[&whole, tail].concat(), &[]);
+            let error = error.unwrap();
+            assert_eq!(output, all);
+            assert!(error.contains(fault), "{error}");
+            assert!(error.contains(&format!("at offset {}", whole.len())));
+        }
+    }
+}
+
+#[test]
+fn forgets_the_oldest_of_too_many_connections() {
+    let mut packets = segments(&publish(b"hi"), 100);
+    packets.extend((0..16_384).map(|port| packet([port, 1], -1, None, &[])));
+    assert!(lines(&packets)[4].starts_with("1 client forgotten"));
+}
+
+/// The input stays open, so only the limit on memory, or the pause, can end the wait.
+#[test]
+fn prints_a_live_capture_before_its_end() {
+    let stream = [publish(b"hi"), publish(b"hi"), publish(&vec![0; 5 << 20])].concat();
+    let mut gap = segments(&stream, 60_000);
+    gap[1] = packet(CLIENT, 49, None, &stream[49..60_000]);
+    // The broker still waits for the first message.
+    gap.insert(1, packet(BROKER, 0, Some(0), &[]));
+    for packets in [gap, vec![packet(CLIENT, 0, None, &stream[..49])]] {
+        let mut child = start(&[]);
+        let mut input = child.stdin.take().unwrap();
+        input.write_all(&pcap(101, &packets)).unwrap();
+        let mut output = BufReader::new(child.stdout.take().unwrap()).lines();
+        let (sender, receiver) = std::sync::mpsc::channel();
+        std::thread::spawn(move || sender.send(output.any(|line| line.unwrap().contains("hi"))));
+        let printed = receiver.recv_timeout(std::time::Duration::from_secs(60));
+        drop(input);
+        child.wait().unwrap();
+        assert_eq!(printed, Ok(true));
+    }
+}
