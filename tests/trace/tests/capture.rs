@@ -243,6 +243,17 @@ fn a_damaged_capture_gets_an_error_after_what_could_be_read() {
 }
 
 #[test]
+fn names_input_that_was_packed_or_saved_as_text() {
+    for (start, cause) in [
+        (&b"\x1f\x8b\x08\0"[..], "gzip"),
+        (b"\xff\xfe\xd4\0", "saved as text"),
+        (b"\r\n\r\r\r\n", "line ends"),
+    ] {
+        assert!(decode(start, &[]).1.unwrap().contains(cause));
+    }
+}
+
+#[test]
 fn forgets_the_oldest_of_too_many_connections() {
     let mut packets = segments(&publish(b"hi"), 100);
     packets.extend((0..16_384).map(|port| packet([port, 1], -1, None, &[])));

@@ -110,6 +110,10 @@ fn unreadable(start: &[u8]) -> Option<&'static str> {
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0xef, 0xbb, 0xbf, ..] => {
             "the input was saved as text, as PowerShell's `>` does: write the capture with `-w FILE` instead"
         }
+        // The first bytes of pcapng are \n\r\r\n.
+        [b'\r', b'\n', b'\r', b'\r', ..] | [b'\n', b'\r', b'\n', ..] => {
+            "the capture is damaged: its line ends were converted, so copy it again as a binary file"
+        }
         _ => return None,
     })
 }
