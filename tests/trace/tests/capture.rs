@@ -197,12 +197,14 @@ fn a_short_snapshot_length_is_a_gap() {
     let mut cut = packet(CLIENT, 0, None, &first);
     cut.truncate(cut.len() - 60);
     let next = packet(CLIENT, first.len() as isize, None, &publish(b"hi"));
-    let mut file = pcap(101, &[cut, next]);
-    // The last byte of the first record's length on the wire.
-    file[39] += 60;
-    let (output, _) = decode(&file, &[]);
-    assert!(output.contains("skipped bytes=108 missing=60"), "{output}");
-    assert!(output.ends_with("payload=\"hi\"\n"));
+    for (packets, frames) in [(vec![cut.clone()], 2), (vec![cut, next], 5)] {
+        let mut file = pcap(101, &packets);
+        // The last byte of the first record's length on the wire.
+        file[39] += 60;
+        let (output, _) = decode(&file, &[]);
+        assert!(output.contains("skipped bytes=108 missing=60"), "{output}");
+        assert_eq!(output.lines().count(), 2 + frames);
+    }
 }
 
 #[test]
