@@ -24,21 +24,9 @@ def tcp(connection):
     return connection._impl._transport._sock
 
 
-def check_frame_sizes(connection, frame_max):
-    process = connection._impl._process_frame
-
-    def checked(frame):
-        assert not isinstance(frame, pika.frame.Body) or len(frame.marshal()) <= frame_max
-        process(frame)
-
-    connection._impl._process_frame = checked
-
-
 def client(number):
-    # Every other client has smaller frames than the shared connection.
-    frame_max = 8192 if number % 2 else 131072
-    connection = connect(frame_max=frame_max)
-    check_frame_sizes(connection, frame_max)
+    # Every other client has smaller frames than the shared connection. pika refuses a frame that is too large.
+    connection = connect(frame_max=8192 if number % 2 else 131072)
     channel = connection.channel()
     all_connected.wait()
     channel.confirm_delivery()
