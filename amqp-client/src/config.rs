@@ -17,7 +17,6 @@ pub use confirm::ConfirmOptions;
 #[cfg(feature = "tokio")]
 pub(crate) use confirm::DEFAULT_WAIT;
 pub use limits::Limits;
-#[cfg(feature = "tokio")]
 pub(crate) use tls::Pem;
 pub use tls::{ServerName, Tls, TlsConfigError, TlsVersion, Verify};
 
@@ -27,7 +26,6 @@ pub use tls::{ServerName, Tls, TlsConfigError, TlsVersion, Verify};
 /// use std::time::Duration;
 /// use amqp_client::ConnectOptions;
 ///
-/// # #[cfg(feature = "tokio")]
 /// # fn options() -> Result<ConnectOptions, amqp_client::UriError> {
 /// let options = ConnectOptions::try_from("amqp://app:secret@rabbit-1/orders?heartbeat=10")?
 ///     .address("rabbit-2", 5672)
@@ -317,6 +315,39 @@ impl ConnectOptions {
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
         self
+    }
+
+    /// Whether the options ask for TLS, as an `amqps` URI does.
+    pub fn uses_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// The names of the options that differ from their defaults, and that only the tokio driver can heed.
+    pub(crate) fn for_the_driver(&self) -> impl Iterator<Item = &'static str> + use<> {
+        let (set, default): (&Limits, Limits) = (&self.limits, Limits::default());
+        let is_set: [(&str, bool); 6] = [
+            ("tls", self.uses_tls()),
+            (
+                "connect_deadline",
+                self.deadlines.connect != Deadlines::default().connect,
+            ),
+            (
+                "undelivered_bytes",
+                set.undelivered_bytes != default.undelivered_bytes,
+            ),
+            (
+                "returned_messages",
+                set.returned_messages != default.returned_messages,
+            ),
+            (
+                "returned_bytes",
+                set.returned_bytes != default.returned_bytes,
+            ),
+            ("events", set.events != default.events),
+        ];
+        is_set
+            .into_iter()
+            .filter_map(|(name, is_set)| is_set.then_some(name))
     }
 
     /// Checks the options.

@@ -32,8 +32,8 @@
 //! - [`Consumer`] is a stream of [`Delivery`]s. To ack, requeue or reject a delivery, call a method on the delivery or
 //!   on its [`Acker`].
 //! - [`error`] contains the error types and the types of their causes.
-//! - [`proto`] is the connection as a state machine, for programs that do their own I/O. It does not need
-//!   the feature `tokio`.
+//! - [`proto`] is the connection as a state machine, for programs that do their own I/O. Its page shows a whole client
+//!   on a blocking socket. It does not need the feature `tokio`.
 //!
 //! Names, routing keys and other short strings are limited to 255 bytes. Calls accept `&str`, `String` or
 //! [`ShortStr`](codec::ShortStr). A string of up to 22 bytes is copied without an allocation. [`short!`] makes a
@@ -103,6 +103,7 @@ pub mod auth;
 pub mod client;
 pub mod config;
 mod counts;
+mod declare;
 #[cfg(feature = "tokio")]
 #[allow(
     clippy::arithmetic_side_effects,
@@ -114,19 +115,17 @@ pub mod error;
 #[cfg(all(any(doc, doctest), feature = "client"))]
 pub mod guide;
 mod message;
+mod names;
 mod outcome;
 pub mod proto;
-#[cfg(feature = "tokio")]
 pub mod uri;
 
 pub use amqp_codec as codec;
 pub use amqp_codec::{short, table};
 #[cfg(feature = "tokio")]
 pub use api::{
-    Acker, Binding, Channel, Committed, Confirm, ConfirmChannel, Connection, Consume, Consumer,
-    DIRECT_REPLY_TO, DeadLetterStrategy, Delivery, Events, ExchangeDeclare, ExchangeDelete,
-    ExchangeKind, Got, HeadersMatch, LeaderLocator, Missed, NoWait, Publish, QueueDeclare,
-    QueueDelete, QueueInfo, QueueOverflow, QueueType, Returns, StreamOffset, TxChannel,
+    Acker, Channel, Committed, Confirm, ConfirmChannel, Connection, Consume, Consumer,
+    DIRECT_REPLY_TO, Delivery, Events, Got, Missed, NoWait, Publish, Returns, TxChannel,
 };
 /// The modes of a [`Channel`].
 #[cfg(feature = "tokio")]
@@ -140,6 +139,10 @@ pub use codec::connection::TuneOk;
 pub use codec::content::Property;
 pub use config::{ConfirmOptions, ConnectOptions, Limits};
 pub use counts::Counts;
+pub use declare::{
+    Binding, DeadLetterStrategy, ExchangeDeclare, ExchangeDelete, ExchangeKind, HeadersMatch,
+    LeaderLocator, QueueDeclare, QueueDelete, QueueInfo, QueueOverflow, QueueType, StreamOffset,
+};
 #[cfg(feature = "tokio")]
 pub use driver::{Event, Overflow};
 #[cfg(feature = "tokio")]
@@ -151,5 +154,4 @@ pub use proto::Death;
 /// [`Tls::from_rustls`](config::Tls::from_rustls).
 #[cfg(feature = "rustls")]
 pub use tokio_rustls::rustls;
-#[cfg(feature = "tokio")]
 pub use uri::{Uri, UriError};

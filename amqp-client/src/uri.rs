@@ -9,9 +9,11 @@
 //!
 //! A text may also be a list of URIs that differ only in their hosts and ports, separated by commas, semicolons or white
 //! space. A byte order mark, white space and quotation marks around the text are ignored.
+//!
+//! A host name that is not ASCII needs the feature `tokio`. Without it, write the name in its `xn--` form.
 
-// The `url` crate parses only hosts and ports, because it follows the rules of web browsers. It does not distinguish an
-// empty user name or password from an absent one, and it removes a virtual host called `.` or `..`.
+// The `url` crate only converts international host names, because it follows the rules of web browsers. It does not
+// distinguish an empty user name or password from an absent one, and it removes a virtual host called `.` or `..`.
 
 use std::ops::Range;
 use std::str::FromStr;
@@ -382,5 +384,6 @@ fn decode(text: &str, part: Part) -> Result<String, UriError> {
     }
 }
 
+#[cfg(feature = "tokio")]
 #[cfg(test)]
 mod tests;

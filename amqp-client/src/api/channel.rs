@@ -187,11 +187,12 @@ impl Channel {
         self,
         options: ConfirmOptions,
     ) -> Result<ConfirmChannel, Error> {
-        let wait = options.wait;
+        let (wait, timeout) = (options.wait, options.timeout);
+        // Even if it is the default, this timeout replaces the connection's.
+        let options: ConfirmOptions = options.timeout(timeout);
         let select = |view: &mut View<'_>, request| view.select_confirms(request, options);
         let call = self.core.send(select)?;
-        call.reply::<confirm::Select>(self.core.deadlines().rpc)
-            .await?;
+        call.reply::<confirm::Select>().await?;
         Ok(Channel {
             core: self.core,
             mode: Confirms {
@@ -211,7 +212,7 @@ impl Channel {
     pub async fn tx_select(self) -> Result<TxChannel, Error> {
         let select = |view: &mut View<'_>, request| view.select_tx(request);
         let call = self.core.send(select)?;
-        call.reply::<tx::Select>(self.core.deadlines().rpc).await?;
+        call.reply::<tx::Select>().await?;
         Ok(Channel {
             core: self.core,
             mode: Tx(()),

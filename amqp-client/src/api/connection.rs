@@ -6,12 +6,12 @@ use amqp_codec::connection::{TuneOk, UpdateSecret};
 use amqp_codec::{MethodId, ReplyCode, ShortStr, TooLong};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::names::short;
 use super::{Channel, Events};
 use crate::auth::Secret;
 use crate::config::ConnectOptions;
 use crate::driver::{self, ConnectionCore, close_result};
 use crate::error::{Closed, Error, UsageError};
+use crate::names::short;
 use crate::proto::ServerInfo;
 
 /// An open connection to a broker.
@@ -98,10 +98,8 @@ impl Connection {
         &self,
     ) -> Result<impl Future<Output = Result<Channel, Error>> + use<>, UsageError> {
         let (channel, call) = self.core.open_channel()?;
-        let deadline = self.core.deadlines().rpc;
         Ok(async move {
-            call.reply_or_timeout(deadline, MethodId::CHANNEL_OPEN)
-                .await?;
+            call.answer(MethodId::CHANNEL_OPEN).await?;
             Ok(Channel::new(channel))
         })
     }
@@ -125,8 +123,7 @@ impl Connection {
     ) -> Result<(), Error> {
         let (secret, reason) = (secret.into(), short("reason", reason)?);
         let call = self.core.update_secret(secret.reveal(), reason)?;
-        call.reply::<UpdateSecret>(self.core.deadlines().rpc)
-            .await?;
+        call.reply::<UpdateSecret>().await?;
         Ok(())
     }
 

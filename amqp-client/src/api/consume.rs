@@ -11,9 +11,10 @@ use amqp_codec::{ShortStr, TooLong, basic, short};
 use futures_core::Stream;
 
 use super::Delivery;
-use super::checked::check_finite;
-use super::declare::{FirstError, StreamOffset, argument_setters};
 use super::delivery::OnDrop;
+use crate::declare::StreamOffset;
+use crate::declare::builder::{FirstError, argument_setters};
+use crate::declare::checked::check_finite;
 use crate::driver::{
     Bounds, Call, ChannelCore, ConsumerEnd, DeliveryBatch, Overflow, View, process_span,
 };
@@ -235,7 +236,7 @@ impl Consumer {
             on_drop: consume.on_drop(),
         };
         // If the call fails or this future is dropped, `Consumer::drop` cancels the consumer on the server.
-        let ok = call.reply::<basic::Consume>(core.deadlines().rpc).await?;
+        let ok = call.reply::<basic::Consume>().await?;
         consumer.tag = ok.consumer_tag;
         Ok(consumer)
     }
@@ -300,8 +301,7 @@ impl Consumer {
         let Some(call) = self.start_cancel()? else {
             return Ok(());
         };
-        call.reply::<basic::Cancel>(self.core.deadlines().rpc)
-            .await?;
+        call.reply::<basic::Cancel>().await?;
         Ok(())
     }
 

@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use amqp_codec::{ReplyCode, ShortStr, TooLong, basic};
 
-use super::checked;
-use super::declare::Destination;
 use super::delivery::OnDrop;
-use super::names::short;
-use super::{
-    Acker, Binding, Channel, Consume, Consumer, Delivery, ExchangeDeclare, ExchangeDelete, Got,
-    NoWait, QueueDeclare, QueueDelete, QueueInfo, Returns,
+use super::{Acker, Channel, Consume, Consumer, Delivery, Got, NoWait, Returns};
+use crate::declare::Destination;
+use crate::declare::checked;
+use crate::declare::{
+    Binding, ExchangeDeclare, ExchangeDelete, QueueDeclare, QueueDelete, QueueInfo,
 };
 use crate::driver::View;
 use crate::error::{Closed, Error};
+use crate::names::short;
 use crate::proto::{ChannelId, DeliveryTag};
 
 impl<M> Channel<M> {
@@ -270,7 +270,7 @@ impl<M> Channel<M> {
     pub async fn shared_prefetch(&self, deliveries: u16) -> Result<(), Error> {
         let send = |view: &mut View<'_>, request| view.set_shared_prefetch(request, deliveries);
         let call = self.core.send(send)?;
-        call.reply::<basic::Qos>(self.core.deadlines().rpc).await?;
+        call.reply::<basic::Qos>().await?;
         Ok(())
     }
 

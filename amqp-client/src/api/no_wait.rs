@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use amqp_codec::{MethodFields, MethodId, ShortStr, TooLong, exchange, queue};
 
-use super::declare::Destination;
-use super::{
-    Binding, Consume, Consumer, ExchangeDeclare, ExchangeDelete, QueueDeclare, QueueDelete, checked,
+use super::{Consume, Consumer};
+use crate::declare::Destination;
+use crate::declare::{
+    Binding, ExchangeDeclare, ExchangeDelete, QueueDeclare, QueueDelete, checked,
 };
 use crate::driver::ChannelCore;
 use crate::error::UsageError;

@@ -6,10 +6,10 @@ use std::task::{Context, Poll, Waker};
 use amqp_codec::{ShortStr, TooLong};
 
 use super::channel::{Channel, Mode};
-use super::names::{owned, placeholder_error};
 use crate::driver::PublishSpan;
 use crate::error::{NotSent, PublishError};
 use crate::message::{Message, Publication, Unsent};
+use crate::names::{owned, placeholder_error};
 use crate::proto::PublishSeq;
 
 impl<M: Mode> Channel<M> {

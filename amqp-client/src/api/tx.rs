@@ -4,7 +4,7 @@ use amqp_codec::MethodId;
 
 use super::TxChannel;
 use crate::driver::View;
-use crate::error::{CommitError, Error, Operation, UsageError};
+use crate::error::{CommitError, Error, UsageError};
 use crate::outcome::Returned;
 use crate::proto::Reply;
 
@@ -34,14 +34,11 @@ impl TxChannel {
     pub async fn commit(&mut self) -> Result<Committed, CommitError> {
         let send = |view: &mut View<'_>, request| view.commit(request);
         let call = self.core.send(send).map_err(CommitError::NotCommitted)?;
-        let deadline = self.core.deadlines().rpc;
-        let operation = Operation::Reply(MethodId::TX_COMMIT);
-        match call.answer_within(deadline, operation).await {
-            Some(Ok(Reply::Committed(returned))) => Ok(Committed { returned }),
+        match call.answer(MethodId::TX_COMMIT).await {
+            Ok(Reply::Committed(returned)) => Ok(Committed { returned }),
             // Cannot happen: `proto` checks that a reply matches its request.
-            Some(Ok(_)) => Err(CommitError::unknown(UsageError::WrongMode)),
-            Some(Err(error)) => Err(CommitError::from_request(error)),
-            None => Err(CommitError::unknown(Error::timeout(operation, deadline))),
+            Ok(_) => Err(CommitError::unknown(UsageError::WrongMode)),
+            Err(error) => Err(CommitError::from_request(error)),
         }
     }
 
@@ -58,11 +55,7 @@ impl TxChannel {
     pub async fn rollback(&mut self) -> Result<Vec<Returned>, Error> {
         let send = |view: &mut View<'_>, request| view.rollback(request);
         let call = self.core.send(send)?;
-        let deadline = self.core.deadlines().rpc;
-        match call
-            .reply_or_timeout(deadline, MethodId::TX_ROLLBACK)
-            .await?
-        {
+        match call.answer(MethodId::TX_ROLLBACK).await? {
             Reply::RolledBack(returned) => Ok(returned),
             _ => Ok(Vec::new()),
         }

@@ -10,6 +10,8 @@ pub struct ConfirmOptions {
     pub(crate) max_in_flight: usize,
     pub(crate) max_bytes: usize,
     pub(crate) timeout: Option<Duration>,
+    /// Whether the setter has chosen `timeout`.
+    pub(crate) has_own_timeout: bool,
     pub(crate) wait: Duration,
     pub(crate) adds_return_number: bool,
     pub(crate) return_wait: Option<Duration>,
@@ -24,6 +26,7 @@ impl Default for ConfirmOptions {
             max_in_flight: 1024,
             max_bytes: 64 << 20,
             timeout: Some(Duration::from_secs(30)),
+            has_own_timeout: false,
             wait: DEFAULT_WAIT,
             adds_return_number: true,
             return_wait: None,
@@ -48,16 +51,18 @@ impl ConfirmOptions {
     }
 
     /// How long a publish waits for its confirm before its outcome is [`Unknown`](Outcome::Unknown). With `None`, the
-    /// publish waits until the channel closes. Default: 30 seconds.
+    /// publish waits until the channel closes. Default: 30 seconds, and in [`proto`](crate::proto) the connection's
+    /// [`confirm_deadline`](crate::ConnectOptions::confirm_deadline).
     #[must_use]
     pub fn timeout(mut self, timeout: impl Into<Option<Duration>>) -> Self {
         self.timeout = timeout.into();
+        self.has_own_timeout = true;
         self
     }
 
     /// How long a publish may wait to be sent while an in-flight limit is reached, the outgoing buffer is full, or the
     /// broker blocks the connection. After this time the publish fails, and the error contains the unsent message.
-    /// Default: 30 seconds.
+    /// Default: 30 seconds. In [`proto`](crate::proto), where no call waits, the publish fails at once.
     #[must_use]
     pub fn wait(mut self, wait: Duration) -> Self {
         self.wait = wait;

@@ -4,10 +4,8 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use amqp_codec::{MethodId, Request};
-use tokio::time::Instant;
 use tracing::Instrument;
 
 use super::state::Shared;
@@ -51,8 +49,8 @@ impl Call {
     }
 
     /// Waits for the reply to the method `M`, and converts it to `M::Reply`.
-    pub(crate) async fn reply<M: Request>(self, deadline: Duration) -> Result<M::Reply, Error> {
-        let method = match self.reply_or_timeout(deadline, M::ID).await? {
+    pub(crate) async fn reply<M: Request>(self) -> Result<M::Reply, Error> {
+        let method = match self.answer(M::ID).await? {
             Reply::Method(method) => method.try_into().ok(),
             _ => None,
         };
@@ -60,51 +58,30 @@ impl Call {
         method.ok_or_else(|| UsageError::WrongMode.into())
     }
 
-    /// Waits for the reply. Returns a timeout error if the deadline passes first.
-    pub(crate) async fn reply_or_timeout(
-        self,
-        deadline: Duration,
-        method: MethodId,
-    ) -> Result<Reply, Error> {
-        let operation = Operation::Reply(method);
-        match self.answer_within(deadline, operation).await {
-            Some(answer) => Ok(answer?),
-            None => Err(Error::timeout(operation, deadline)),
-        }
-    }
-
-    /// Waits until the request is answered or fails. Returns `None` if the deadline passes first.
-    pub(crate) async fn answer_within(
-        self,
-        deadline: Duration,
-        operation: Operation,
-    ) -> Option<Result<Reply, RequestError>> {
-        let span = rpc_span(self.channel, operation);
-        let until = Instant::now() + deadline;
-        self.shared
-            .with(|state| state.set_request_deadline(self.request, until.into_std()));
+    /// Waits until the request is answered, fails or times out.
+    pub(crate) async fn answer(self, method: MethodId) -> Result<Reply, RequestError> {
+        let span = rpc_span(self.channel, Operation::Reply(method));
         let answer = self.instrument(span.clone()).await;
         match &answer {
-            Some(Ok(_)) => {}
-            Some(Err(RequestError::ChannelClosed { .. })) => fail(&span, "ChannelClosed"),
-            Some(Err(RequestError::ConnectionClosed { .. })) => fail(&span, "ConnectionClosed"),
-            Some(Err(RequestError::Usage(_))) => fail(&span, "Usage"),
-            None => fail(&span, "Timeout"),
+            Ok(_) => {}
+            Err(RequestError::ChannelClosed { .. }) => fail(&span, "ChannelClosed"),
+            Err(RequestError::ConnectionClosed { .. }) => fail(&span, "ConnectionClosed"),
+            Err(RequestError::Usage(_)) => fail(&span, "Usage"),
+            Err(RequestError::TimedOut { .. }) => fail(&span, "Timeout"),
         }
         answer
     }
 }
 
 impl Future for Call {
-    /// The result of the request, or `None` if the deadline has passed.
-    type Output = Option<Result<Reply, RequestError>>;
+    type Output = Result<Reply, RequestError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let request = self.request;
         let answer = self
             .shared
             .poll(cx, |state, wakeup| state.poll_request(request, wakeup));
-        self.done = matches!(answer, Poll::Ready(Some(_)));
+        self.done = answer.is_ready();
         answer
     }
 }

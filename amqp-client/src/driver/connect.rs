@@ -128,6 +128,7 @@ fn is_final(error: &AttemptError) -> bool {
         | HandshakeError::VirtualHostRefused(_)
         | HandshakeError::Authentication(_)
         | HandshakeError::Tune(_)
+        | HandshakeError::Config(_)
         | HandshakeError::LoginTooLarge { .. } => true,
         HandshakeError::Closed { closed, .. } => {
             matches!(
@@ -364,7 +365,7 @@ where
     let share_expires_first = left.is_some_and(|left| left < deadlines.handshake);
     options.deadlines.handshake = left.unwrap_or(Duration::MAX).min(deadlines.handshake);
     let authenticator = proto::Authenticator::new(&options);
-    let shared = Arc::new(Shared::new(proto::Connection::new(
+    let shared = Arc::new(Shared::new(proto::Connection::with_valid_options(
         id,
         options,
         now.into_std(),

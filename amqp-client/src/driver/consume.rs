@@ -20,8 +20,7 @@ impl ChannelCore {
         let span = trace::receive_span(self.id(), &get.queue);
         let reply = async {
             let call = self.send(|view, request| view.get(request, get))?;
-            call.reply_or_timeout(self.deadlines().rpc, MethodId::BASIC_GET)
-                .await
+            Ok::<Reply, Error>(call.answer(MethodId::BASIC_GET).await?)
         };
         match reply.instrument(span.clone()).await {
             Ok(Reply::Got(Some(got))) => {

@@ -43,10 +43,6 @@ impl ConnectionCore {
         &self.shared
     }
 
-    pub(crate) fn deadlines(&self) -> &Deadlines {
-        &self.deadlines
-    }
-
     pub(crate) fn start_close(&self, code: ReplyCode, text: ShortStr<'static>) {
         let now = tokio::time::Instant::now().into_std();
         self.shared.with(|state| {
@@ -197,7 +193,7 @@ impl ChannelCore {
     /// Sends a synchronous method and waits for its reply.
     pub(crate) async fn call<M: Request>(&self, method: &M) -> Result<M::Reply, Error> {
         let call = self.send(|view, request| view.call(request, method))?;
-        call.reply::<M>(self.deadlines().rpc).await
+        call.reply::<M>().await
     }
 
     /// Sends a synchronous method.
@@ -255,8 +251,7 @@ impl ChannelCore {
         // The server may send many deliveries before its close-ok. Raise the limits of the consumers' buffers, so that
         // the client keeps reading until the close-ok.
         let call = self.start_call(send, |state, _| state.raise_consumer_budgets(self.slot))?;
-        call.reply_or_timeout(self.deadlines().close, MethodId::CHANNEL_CLOSE)
-            .await?;
+        call.answer(MethodId::CHANNEL_CLOSE).await?;
         Ok(())
     }
 

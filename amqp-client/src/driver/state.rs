@@ -14,10 +14,9 @@ mod waiting;
 #[cfg(feature = "client")]
 mod watch;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
-use std::time::Instant;
 
 use parking_lot::{Mutex, MutexGuard};
 use slab::Slab;
@@ -196,8 +195,6 @@ pub(super) struct State {
     /// A scratch buffer for passing deliveries to their consumers. It is kept to reuse its allocation.
     delivered: VecDeque<(ConsumerId, Delivery)>,
     requests: IdMap<RequestId, RequestSlot>,
-    /// The deadlines of requests.
-    request_deadlines: BTreeSet<(Instant, RequestId)>,
     /// The basic.cancel requests that have no reply yet. A cancel takes effect even if its caller has stopped waiting.
     cancels: IdMap<RequestId, ConsumerId>,
     channels: Slab<ChannelSlot>,
@@ -246,7 +243,6 @@ impl State {
             settled: VecDeque::new(),
             delivered: VecDeque::new(),
             requests: IdMap::default(),
-            request_deadlines: BTreeSet::new(),
             cancels: IdMap::default(),
             channels: Slab::new(),
             by_number: IdMap::default(),
@@ -343,6 +339,7 @@ impl State {
                     self.later.wake(waker);
                 }
             }
+            LateCancelOk(consumer) => self.end_consumer(consumer, ConsumerEnd::Cancelled),
             Returned(id, returned) => self.returned(id, *returned),
             Recovering(channel, tags) => self.drop_unread(channel, &tags),
             ConsumerCancelled(channel, consumer, consumer_tag) => {

@@ -1,6 +1,7 @@
 //! Errors of individual calls, such as a publish or a request.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use amqp_codec::content::Property;
 use amqp_codec::{DecodeError, EncodeError, MethodId, ShortStr, TooLong};
@@ -87,6 +88,14 @@ pub enum UsageError {
     /// The queue is a stream, and streams do not support this method.
     #[error("a stream does not support {0}")]
     NotForStreams(MethodId),
+    /// This function of [`ChannelView`](crate::proto::ChannelView) cannot send the method.
+    #[error("{method} cannot be sent with this function: {advice}")]
+    WrongFunction {
+        /// The method that was not sent.
+        method: MethodId,
+        /// What to do instead.
+        advice: &'static str,
+    },
 }
 
 /// Converts the error that a caller gets when it builds a `ShortStr` itself. `TooLong` does not name a field, so
@@ -163,7 +172,6 @@ impl NotSent {
     }
 }
 
-#[cfg(feature = "tokio")]
 impl PublishError {
     #[cold]
     pub(crate) fn new(reason: NotSent, publication: Publication) -> Self {
@@ -199,4 +207,13 @@ pub enum RequestError {
     /// The request is invalid, and was not sent.
     #[error(transparent)]
     Usage(#[from] UsageError),
+    /// No reply came within the RPC deadline, or within the close deadline for a close. The method may still take
+    /// effect. The request is [abandoned](crate::proto::ChannelView::abandon).
+    #[error("{method} was not answered within {after:?}")]
+    TimedOut {
+        /// The request's method.
+        method: MethodId,
+        /// The deadline that has passed.
+        after: Duration,
+    },
 }

@@ -162,6 +162,9 @@ pub enum CloseCause {
     /// The channel ended because its connection ended.
     #[error("the connection ended: {0}")]
     Connection(Arc<Closed>),
+    /// The program used the [`Permit`](crate::proto::Permit) of one message for another, which cannot be sent.
+    #[error("the permit of one message was used for another, which cannot be sent")]
+    WrongPermit,
 }
 
 /// An I/O error that can be cloned.

@@ -8,6 +8,7 @@ use amqp_codec::{DecodeError, ProtocolHeader};
 
 use super::Closed;
 use crate::auth::AuthError;
+use crate::config::ConfigError;
 
 /// A step of the handshake. Errors use it to report where the handshake stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,6 +118,9 @@ pub enum HandshakeError {
         #[source]
         closed: Arc<Closed>,
     },
+    /// The options given to [`proto::Connection::new`](crate::proto::Connection::new) are invalid. Nothing was sent.
+    #[error(transparent)]
+    Config(ConfigError),
 }
 
 /// Explains the empty virtual host, which people name by mistake. The two texts are those of RabbitMQ.
@@ -151,6 +155,7 @@ impl HandshakeError {
             | HandshakeError::Version { .. }
             | HandshakeError::Authentication(_)
             | HandshakeError::Tune(_)
+            | HandshakeError::Config(_)
             | HandshakeError::LoginTooLarge { .. } => None,
         }
     }

@@ -12,7 +12,7 @@ use std::time::Instant;
 
 use amqp_codec::content::Assembler;
 use amqp_codec::link::{Backlog, Outgoing};
-use amqp_codec::{MethodFields, MethodId, ReplyCode, ShortStr, channel, confirm, frame, tx};
+use amqp_codec::{MethodFields, MethodId, ReplyCode, ShortStr, basic, channel, confirm, frame, tx};
 
 use super::acks::Acks;
 use super::consumers::Consumers;
@@ -21,10 +21,10 @@ use super::event::{Event, Events};
 use super::ids::{ChannelId, PublishSeq, RequestId};
 use super::publication;
 use super::publishes::{ConfirmStatus, PublishData, Publishes, Report};
-use super::rpc::{Abandoned, Rpc, RpcQueue, ToSend};
+use super::rpc::{Abandoned, Deadline, Rpc, RpcQueue, ToSend};
 use super::settlements::Settlements;
 use super::transaction::Transaction;
-use crate::config::{ConfirmOptions, Limits};
+use crate::config::{ConfirmOptions, Deadlines, Limits};
 use crate::counts::Counts;
 use crate::error::{Closed, UsageError};
 use crate::message::Unsent;
@@ -32,6 +32,7 @@ use crate::message::Unsent;
 mod closing;
 mod consuming;
 mod content;
+mod deadlines;
 mod recv;
 
 /// The parts of a connection that its channels use.
@@ -39,9 +40,10 @@ pub(super) struct Shared<P> {
     pub(super) outgoing: Outgoing,
     pub(super) events: Events<P>,
     pub(super) bounds: Bounds,
-    /// The time at which the connection last received input.
+    pub(super) deadlines: Deadlines,
+    /// The latest time that the owner has passed in.
     pub(super) now: Instant,
-    /// The numbers of the channels that have publishes or a deferred close whose timeout has not started yet.
+    /// The numbers of the channels that have publishes, requests or a deferred close whose timeout has not started yet.
     pub(super) needs_deadlines: Vec<u16>,
     /// The numbers of the channels that may have acks for the next write.
     pub(super) has_acks: Vec<u16>,
@@ -97,7 +99,7 @@ pub(super) struct Channel<P> {
     /// When the deferred close stops waiting for settlements to take effect.
     close_by: Option<Instant>,
     /// The requests that wait for the channel to be closed.
-    close_requests: Vec<RequestId>,
+    close_requests: Vec<(RequestId, Deadline)>,
     /// The deadline under which this channel is registered in the connection's `timers`, if any.
     pub(super) timer: Option<Instant>,
     /// Whether this channel is in [`Shared::needs_deadlines`].
@@ -275,9 +277,18 @@ impl<P: PublishData> Channel<P> {
         method: &impl MethodFields,
         shared: &mut Shared<P>,
     ) {
-        let rpc = self.rpc(Some(request), method, false);
+        self.queue(self.rpc(Some(request), method, false), shared);
+    }
+
+    fn queue(&mut self, rpc: Rpc, shared: &mut Shared<P>) {
         self.rpcs.push(rpc);
+        self.ask_for_deadlines(shared);
         self.send_next_rpc(shared);
+    }
+
+    /// Requeues all unsettled deliveries, and reports no reply.
+    pub(super) fn recover(&mut self, recover: &basic::Recover, shared: &mut Shared<P>) {
+        self.queue(self.rpc(None, recover, false), shared);
     }
 
     pub(super) fn select(&mut self, request: RequestId, select: Select, shared: &mut Shared<P>) {
@@ -292,12 +303,8 @@ impl<P: PublishData> Channel<P> {
         let mut frame = Vec::new();
         encode(self.id.number, method, &mut frame);
         Rpc {
-            request,
-            method: M::ID,
             no_ack,
-            prefetch: None,
-            consumer_tag: ShortStr::EMPTY,
-            frame,
+            ..Rpc::new(request, M::ID, frame)
         }
     }
 
@@ -314,6 +321,7 @@ impl<P: PublishData> Channel<P> {
         self.settlements.method_sent(method);
         match prefetch {
             Some(count) if method == MethodId::BASIC_QOS => self.shared_prefetch = count,
+            None if method == MethodId::BASIC_QOS => self.prefetch = None,
             _ => self.set_prefetch(prefetch, shared),
         }
         shared
@@ -332,19 +340,30 @@ impl<P: PublishData> Channel<P> {
 
     /// Abandons a request whose caller no longer waits for the reply.
     pub(super) fn abandon(&mut self, request: RequestId, shared: &mut Shared<P>) {
-        self.close_requests.retain(|waiting| *waiting != request);
-        match self.rpcs.abandon(request) {
-            Some(Abandoned::Unsent(MethodId::CONFIRM_SELECT | MethodId::TX_SELECT)) => {
-                self.mode = Mode::Plain;
+        self.close_requests
+            .retain(|(waiting, _)| *waiting != request);
+        if let Some(abandoned) = self.rpcs.abandon(request) {
+            self.undo(&abandoned, shared);
+        }
+    }
+
+    fn undo(&mut self, abandoned: &Abandoned, shared: &mut Shared<P>) {
+        match abandoned {
+            Abandoned::Unsent(MethodId::CONFIRM_SELECT | MethodId::TX_SELECT) => {
+                if let Mode::Selecting(_) = self.mode {
+                    self.mode = Mode::Plain;
+                }
             }
             // Closes the channel, because no caller would learn the channel's new mode or the transaction's result.
-            Some(Abandoned::Unanswered(
+            Abandoned::Unanswered(
                 MethodId::CONFIRM_SELECT
                 | MethodId::TX_SELECT
                 | MethodId::TX_COMMIT
                 | MethodId::TX_ROLLBACK,
-            )) => self.start_close(ReplyCode::REPLY_SUCCESS, ShortStr::default(), shared),
-            Some(Abandoned::Unsent(_) | Abandoned::Unanswered(_)) | None => {}
+            ) if matches!(self.state, State::Open) => {
+                self.start_close(ReplyCode::REPLY_SUCCESS, ShortStr::default(), shared);
+            }
+            Abandoned::Unsent(_) | Abandoned::Unanswered(_) => {}
         }
     }
 

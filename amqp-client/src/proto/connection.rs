@@ -7,7 +7,9 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use amqp_codec::connection::TuneOk;
@@ -18,18 +20,19 @@ use super::after;
 use super::channel::{Bounds, Channel, Mode, Shared};
 use super::event::Events;
 use super::handshake::{Handshake, ServerInfo};
-use super::ids::{ChannelId, PublishId, PublishSeq, RequestId};
-use super::publishes::{ConfirmStatus, PublishData, PublishState, Publishes};
+use super::ids::{ChannelId, RequestId};
+use super::publishes::{ConfirmStatus, PublishData, Publishes};
 use super::rpc::{Rpc, RpcQueue};
 use super::view::{ChannelView, Refusal, frame_max};
 use crate::config::{ConnectOptions, Limits};
-use crate::error::{Closed, UsageError};
+use crate::error::{Closed, HandshakeError, UsageError};
 
 mod closing;
 mod opening;
 mod output;
 mod recv;
 mod time;
+mod tuning;
 
 /// Freed channel numbers are reused only when this many are free, or when all numbers up to `channel_max` have been
 /// used. Reuse is delayed because the server may repeat channel.close until it receives close-ok. A repeated close
@@ -38,12 +41,9 @@ const MIN_FREE_NUMBERS: usize = 64;
 
 /// One connection as a state machine without a clock, a socket or a lock.
 ///
-/// The code that drives the state machine is called its *owner*. The owner passes in received bytes
-/// ([`handle_input`](Self::handle_input)) and the current time. The owner polls for bytes to send
-/// ([`poll_transmit`](Self::poll_transmit)), events ([`poll_event`](Self::poll_event)) and the next deadline
-/// ([`poll_timeout`](Self::poll_timeout)). The owner attaches a value of type `P` to each publish in confirm mode, and
-/// gets the value back with the outcome.
-pub struct Connection<P> {
+/// The [module's page](super) shows how to drive it. The owner attaches a value of type `P` to each publish in confirm
+/// mode, and gets the value back with the outcome.
+pub struct Connection<P = ()> {
     id: u64,
     options: ConnectOptions,
     state: State,
@@ -62,11 +62,24 @@ pub struct Connection<P> {
     rpcs: RpcQueue,
     blocked: Option<ShortStr<'static>>,
     heartbeat: Heartbeat,
-    /// The next publish deadline of each channel, paired with the channel number.
+    /// The number of bytes that had been received at the last input.
+    received: u64,
+    /// The next deadline of each channel, paired with the channel number.
     timers: BTreeSet<(Instant, u16)>,
     /// The publishes of closed channels, kept until the owner has taken their outcomes. The key is
     /// [`ChannelId::incarnation`].
     ended: BTreeMap<u64, Publishes<P>>,
+    /// Whether the owner has asked for spent bodies. It is atomic because a call with `&self` sets it.
+    owner_drops_bodies: AtomicBool,
+}
+
+impl<P> fmt::Debug for Connection<P> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Connection")
+            .field("id", &self.id)
+            .field("is_open", &matches!(self.state, State::Open))
+            .finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug)]
@@ -93,11 +106,26 @@ enum State {
 }
 
 impl<P: PublishData> Connection<P> {
-    /// Creates a connection that starts its handshake at `now`. `id` must be unique among the connections of the
-    /// process.
+    /// Creates a connection that starts its handshake at `now`. Give each connection of a process another `id`: by
+    /// that number, a connection recognises the channels and delivery tags of others.
     ///
-    /// The options must have passed [`ConnectOptions::validate`].
+    /// If the options are [invalid](ConnectOptions::validate), nothing is sent, and the first event is
+    /// [`Event::HandshakeFailed`](super::Event::HandshakeFailed). A warning is logged for each option that is
+    /// [left to the owner](super#options).
     pub fn new(id: u64, options: ConnectOptions, now: Instant) -> Self {
+        for option in options.for_the_driver() {
+            tracing::warn!(option, "proto::Connection leaves this option to its owner");
+        }
+        let validity = options.validate();
+        let mut connection = Connection::with_valid_options(id, options, now);
+        if let Err(error) = validity {
+            connection.shared.outgoing.discard();
+            connection.fail_handshake(HandshakeError::Config(error));
+        }
+        connection
+    }
+
+    pub(crate) fn with_valid_options(id: u64, options: ConnectOptions, now: Instant) -> Self {
         let mut outgoing = Outgoing::new(
             options.limits.outgoing_bytes,
             options.limits.control_frame_bytes,
@@ -120,6 +148,7 @@ impl<P: PublishData> Connection<P> {
                     decoding: options.limits.before_tune(),
                     assembling: 0,
                 },
+                deadlines: options.deadlines,
                 now,
                 needs_deadlines: Vec::new(),
                 has_acks: Vec::new(),
@@ -133,8 +162,10 @@ impl<P: PublishData> Connection<P> {
             rpcs: RpcQueue::default(),
             blocked: None,
             heartbeat: Heartbeat::off(now),
+            received: 0,
             timers: BTreeSet::new(),
             ended: BTreeMap::new(),
+            owner_drops_bodies: AtomicBool::new(false),
             options,
         }
     }
@@ -188,51 +219,10 @@ impl<P: PublishData> Connection<P> {
         self.any_channel(id)?.confirm_status()
     }
 
-    /// Whether all publishes of the channel up to and including `seq` have an outcome. Also works while the connection
-    /// closes.
-    pub fn settled_through(&self, id: ChannelId, seq: PublishSeq) -> bool {
-        self.any_channel(id)
-            .is_none_or(|channel| channel.settled_through(seq))
-    }
-
     /// Returns the channel with this id, even if the channel is not open.
     fn any_channel(&self, id: ChannelId) -> Option<&Channel<P>> {
         let slot = self.channels.get(index(id.number))?;
         slot.as_deref().filter(|channel| channel.id == id)
-    }
-
-    /// Takes the outcome of an acked publish, as a fast path. Returns `true` only if the publish is acked and its
-    /// channel has not ended. If this method returns `false`, call [`publish_state`](Self::publish_state) to get the
-    /// state of the publish.
-    #[inline]
-    pub fn take_acked(&mut self, id: &ChannelId, seq: PublishSeq) -> bool {
-        find_publishes(&mut self.channels, id).is_some_and(|publishes| publishes.take_acked(seq))
-    }
-
-    /// Returns the state of a publish in confirm mode. An outcome is returned only once. Later calls for the same
-    /// publish return [`PublishState::Missing`].
-    pub fn publish_state(&mut self, id: &ChannelId, seq: PublishSeq) -> PublishState<'_, P> {
-        match find_publishes(&mut self.channels, id) {
-            Some(publishes) => publishes.publish_state(seq),
-            None => take_ended_outcome(&mut self.ended, id, seq),
-        }
-    }
-
-    /// Discards the outcome of a publish, and returns the `P` that the owner attached. If the broker returns the
-    /// message, the return is reported as an [`Event::Returned`](super::Event::Returned).
-    pub fn forget(&mut self, id: PublishId) -> P {
-        let PublishId { channel, seq } = id;
-        let report = &mut self.shared.report(channel);
-        if let Some(publishes) = find_publishes(&mut self.channels, &channel) {
-            return publishes.forget(seq, report);
-        }
-        if let Some(publishes) = self.ended.get_mut(&channel.incarnation) {
-            publishes.forget(seq, report);
-            if publishes.is_empty() {
-                self.ended.remove(&channel.incarnation);
-            }
-        }
-        P::default()
     }
 
     /// Stores the publish outcomes of a closed channel, so that the owner can still take them.
@@ -359,14 +349,9 @@ impl<P: PublishData> Connection<P> {
         }
         let mut bytes = Vec::new();
         frame::encode_method(0, &update, &mut bytes)?;
-        self.rpcs.push(Rpc {
-            request: Some(request),
-            method: connection::UpdateSecret::ID,
-            no_ack: false,
-            prefetch: None,
-            consumer_tag: ShortStr::EMPTY,
-            frame: bytes,
-        });
+        self.rpcs
+            .push(Rpc::new(Some(request), connection::UpdateSecret::ID, bytes));
+        self.shared.needs_deadlines.push(0);
         self.send_next_rpc();
         Ok(())
     }
@@ -410,37 +395,6 @@ fn find_channel<'a, P>(
     let is_same =
         channel.id.incarnation == id.incarnation && channel.id.connection == id.connection;
     is_same.then_some(channel)
-}
-
-/// Returns the publishes of the channel with this id, if the channel is in confirm mode.
-#[inline]
-fn find_publishes<'a, P>(
-    channels: &'a mut [Option<Box<Channel<P>>>],
-    id: &ChannelId,
-) -> Option<&'a mut Publishes<P>> {
-    match &mut find_channel(channels, id)?.mode {
-        Mode::Confirm(publishes) => Some(publishes),
-        Mode::Plain | Mode::Selecting(_) | Mode::Tx(_) => None,
-    }
-}
-
-/// Removes and returns the outcome of a publish whose channel has ended.
-#[cold]
-fn take_ended_outcome<'a, P: PublishData>(
-    ended: &mut BTreeMap<u64, Publishes<P>>,
-    id: &ChannelId,
-    seq: PublishSeq,
-) -> PublishState<'a, P> {
-    let Some(publishes) = ended.get_mut(&id.incarnation) else {
-        return PublishState::Missing;
-    };
-    let PublishState::Settled(outcome) = publishes.publish_state(seq) else {
-        return PublishState::Missing;
-    };
-    if publishes.is_empty() {
-        ended.remove(&id.incarnation);
-    }
-    PublishState::Settled(outcome)
 }
 
 /// Returns the index of a channel in [`Connection::channels`]. For channel 0, the index is out of bounds.

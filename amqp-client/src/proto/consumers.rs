@@ -118,7 +118,6 @@ impl Consumers {
     }
 
     /// The tags of the unsettled deliveries, lowest first.
-    #[cfg(feature = "tokio")]
     pub(super) fn unsettled(&self) -> impl Iterator<Item = u64> {
         self.unsettled.iter_after(0).map(|(tag, ())| tag)
     }

@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
-use amqp_codec::{Method, ShortStr};
+use amqp_codec::{Method, MethodId, ShortStr};
 
 use super::delivery::Delivery;
 use super::ids::{ChannelId, ConsumerId, PublishId, RequestId};
@@ -45,6 +46,9 @@ pub enum Event<P> {
     Recovering(ChannelId, Vec<u64>),
     /// The server cancelled the consumer with this tag, for example because its queue was deleted.
     ConsumerCancelled(ChannelId, ConsumerId, ShortStr<'static>),
+    /// The server has answered the cancel of this consumer after the request had
+    /// [timed out](RequestError::TimedOut). No more messages arrive for the consumer.
+    LateCancelOk(ConsumerId),
 }
 
 /// Events that the owner has not polled yet.
@@ -82,6 +86,11 @@ impl<P> Events<P> {
         self.other.push_back(event);
     }
 
+    pub(super) fn timed_out(&mut self, request: RequestId, method: MethodId, after: Duration) {
+        let error = RequestError::TimedOut { method, after };
+        self.push_back(Event::Reply(request, Err(error)));
+    }
+
     pub(super) fn extend(&mut self, events: impl IntoIterator<Item = Event<P>>) {
         self.other.extend(events);
     }
@@ -91,13 +100,9 @@ impl<P> Events<P> {
         self.settled.is_empty() && self.delivered.is_empty() && self.other.is_empty()
     }
 
-    /// Moves the settled publishes into `taken`, which must be empty.
+    /// Moves the settled publishes to the end of `taken`.
     pub(super) fn take_settled(&mut self, taken: &mut VecDeque<(PublishId, P)>) {
-        debug_assert!(
-            taken.is_empty(),
-            "the owner must empty `taken` before it takes more publishes"
-        );
-        std::mem::swap(&mut self.settled, taken);
+        move_all(&mut self.settled, taken);
     }
 
     /// Removes and returns the next settled publish.
@@ -105,13 +110,9 @@ impl<P> Events<P> {
         self.settled.pop_front()
     }
 
-    /// Moves the deliveries into `taken`, which must be empty.
+    /// Moves the deliveries to the end of `taken`.
     pub(super) fn take_delivered(&mut self, taken: &mut VecDeque<(ConsumerId, Delivery)>) {
-        debug_assert!(
-            taken.is_empty(),
-            "the owner must empty `taken` before it takes more deliveries"
-        );
-        std::mem::swap(&mut self.delivered, taken);
+        move_all(&mut self.delivered, taken);
     }
 
     /// Removes and returns the next event other than [`Event::Settled`].
@@ -126,6 +127,14 @@ impl<P> Events<P> {
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.settled.len() + self.delivered.len() + self.other.len()
+    }
+}
+
+#[inline]
+fn move_all<T>(from: &mut VecDeque<T>, to: &mut VecDeque<T>) {
+    match to.is_empty() {
+        true => std::mem::swap(from, to),
+        false => to.append(from),
     }
 }
 

@@ -1,9 +1,122 @@
-//! One AMQP connection as a pure state machine. The code that drives a [`Connection`] is called its owner. The owner
-//! passes in received bytes and the current time, and polls the connection for output, events and the next deadline.
-//! This module uses no clock, socket, lock or runtime, and also builds with `--no-default-features`.
+//! One AMQP connection as a pure state machine, for a client on any runtime or on none. It uses no clock, socket or
+//! lock, and builds with `default-features = false`. So do [URIs](crate::uri), [`Message`](crate::Message) and builders
+//! such as [`QueueDeclare`](crate::QueueDeclare).
 //!
-//! A protocol error by the peer is reported as a [`Violation`](crate::error::Violation). A mistake by the caller is
-//! reported as a [`UsageError`](crate::error::UsageError).
+//! # The run loop
+//!
+//! The code that drives a [`Connection`] is called its *owner*. This is a whole owner, on a blocking socket. It opens a
+//! channel in confirm mode, publishes a message, and closes when it knows the outcome.
+//!
+//! ```
+//! use std::io::{ErrorKind, Read};
+//! use std::net::TcpStream;
+//! use std::time::{Duration, Instant};
+//!
+//! use amqp_client::codec::{Method, ReplyCode, short};
+//! use amqp_client::error::CloseCause;
+//! use amqp_client::proto::{Authenticator, Batch, Connection, Event, Input, Reply};
+//! use amqp_client::{ConfirmOptions, ConnectOptions, Message, Publication};
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let runtime = tokio::runtime::Runtime::new()?;
+//! # let broker = runtime.block_on(amqp_broker::Broker::start())?;
+//! # let url = broker.url();
+//! let options = ConnectOptions::try_from(url)?;
+//! let mut socket = TcpStream::connect(&options.addresses_or_default()[0])?;
+//! socket.set_write_timeout(Some(Duration::from_secs(30)))?;
+//! let mut authenticator = Authenticator::new(&options);
+//! let mut connection = Connection::<()>::new(1, options, Instant::now());
+//! let mut input = Input::new(connection.limits());
+//! let (mut batch, mut channel, mut bytes) = (Batch::new(), None, [0; 16_384]);
+//! let failed = |error: std::io::Error| CloseCause::Io(error.into());
+//! # let mut returned = false;
+//!
+//! loop {
+//!     // 1. Write. Even a connection that has ended can have a last frame to send.
+//!     while connection.poll_transmit(Instant::now(), &mut batch) {
+//!         if let Err(error) = batch.write_to(&mut socket) {
+//!             batch = Batch::new();
+//!             connection.handle_transport_end(u64::MAX, failed(error));
+//!         }
+//!     }
+//!     // 2. Handle an event. That can give more to write.
+//!     if let Some(event) = connection.poll_event() {
+//!         let request = connection.next_request();
+//!         match event {
+//!             Event::Opened => channel = Some(connection.open_channel(request)?),
+//!             Event::Reply(_, Ok(Reply::Channel(id))) => {
+//!                 connection.channel(id)?.select_confirms(request, ConfirmOptions::default())?;
+//!             }
+//!             Event::Reply(_, Ok(Reply::Method(Method::ConfirmSelectOk(_)))) => {
+//!                 let order = Publication::new("", "orders", Message::new("tea").mandatory())?;
+//!                 connection.channel(channel.unwrap())?.publish(order, ())?;
+//!             }
+//!             Event::Settled(_, (), outcome) => {
+//!                 println!("{outcome:?}");
+//! #               returned = matches!(outcome, amqp_client::Outcome::Returned(_));
+//!                 connection.close(Instant::now(), ReplyCode::REPLY_SUCCESS, short!("done"));
+//!             }
+//!             Event::Reply(_, Err(error)) => return Err(error.into()),
+//!             Event::HandshakeFailed(error) => return Err(error.into()),
+//!             Event::Closed(how) => break println!("the connection is {how}"),
+//!             _ => {}
+//!         }
+//!         continue;
+//!     }
+//!     // 3. Read, but only until the next deadline. A socket takes no timeout of zero.
+//!     let left = connection.poll_timeout().map(|at| at.saturating_duration_since(Instant::now()));
+//!     socket.set_read_timeout(left.map(|left| left.max(Duration::from_millis(1))))?;
+//!     match socket.read(&mut bytes) {
+//!         Ok(0) => connection.handle_transport_end(u64::MAX, CloseCause::EndOfStream),
+//!         Ok(count) => input.buffer().extend_from_slice(&bytes[..count]),
+//!         Err(error) => match error.kind() {
+//!             ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted => {}
+//!             _ => connection.handle_transport_end(u64::MAX, failed(error)),
+//!         },
+//!     }
+//!     // 4. Pass in the bytes, and then the time. This also keeps the heartbeats going.
+//!     connection.handle_input(Instant::now(), &mut input, &mut authenticator);
+//!     connection.handle_timeout(Instant::now());
+//! }
+//! # assert!(returned);
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! `amqp-client/examples/blocking.rs` wraps this loop in calls that wait, and adds a transaction and a consumer.
+//!
+//! # The calls of every owner
+//!
+//! | when | call |
+//! |---|---|
+//! | the transport takes bytes | [`poll_transmit`](Connection::poll_transmit), and write the [`Batch`] |
+//! | bytes have arrived | append them to the [`Input`], then [`handle_input`](Connection::handle_input) |
+//! | the transport has ended or failed | [`handle_transport_end`](Connection::handle_transport_end) |
+//! | the time from [`poll_timeout`](Connection::poll_timeout) has come | [`handle_timeout`](Connection::handle_timeout) |
+//! | after any other call | [`poll_event`](Connection::poll_event), until it returns `None` |
+//!
+//! An owner that reads while it cannot write also stops reading while
+//! [`has_too_many_replies`](Connection::has_too_many_replies) is true. The loop has to keep running while the program
+//! is idle or busy, or the broker misses the heartbeats and ends the connection.
+//!
+//! The program acts through [`open_channel`](Connection::open_channel), the [`ChannelView`] that
+//! [`channel`](Connection::channel) returns, and [`close`](Connection::close). No call waits. Each request, which has an
+//! id from [`next_request`](Connection::next_request), ends with one [`Event::Reply`], at the latest at its deadline.
+//! Each publish in confirm mode ends with one [`Event::Settled`]. A mistake of the program is a
+//! [`UsageError`](crate::error::UsageError), and one of the broker a [`Violation`](crate::error::Violation).
+//!
+//! You can ignore the calls [for a tuned driver](Connection#for-a-tuned-driver), and with them [`Permit`],
+//! [`PublishState`], [`Challenge`] and [`Answer`].
+//!
+//! # Options
+//!
+//! The connection heeds all [`ConnectOptions`](crate::ConnectOptions) but those below. [`Connection::new`] logs a
+//! warning for each of them that is set, except for the addresses.
+//!
+//! | option | why not |
+//! |---|---|
+//! | addresses, `connect_deadline`, `tls` | The owner makes the transport. Check [`uses_tls`](crate::ConnectOptions::uses_tls) before you open a plain socket. To bring your own TLS, use an `amqp` URI with the TLS port. |
+//! | the limits `undelivered_bytes`, `returned_messages`, `returned_bytes` and `events` | They bound the buffers of the tokio driver. Here the owner takes every event. Give each consumer a prefetch limit. |
 
 use std::time::{Duration, Instant};
 

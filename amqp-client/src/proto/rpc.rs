@@ -6,6 +6,7 @@
 )]
 
 use std::collections::VecDeque;
+use std::time::Instant;
 
 use amqp_codec::{MethodId, ShortStr};
 
@@ -29,6 +30,47 @@ pub(super) struct Rpc {
     pub(super) consumer_tag: ShortStr<'static>,
     /// The encoded method frame. Empty once it is sent.
     pub(super) frame: Vec<u8>,
+    pub(super) deadline: Deadline,
+}
+
+impl Rpc {
+    pub(super) fn new(request: Option<RequestId>, method: MethodId, frame: Vec<u8>) -> Self {
+        Rpc {
+            request,
+            method,
+            no_ack: false,
+            prefetch: None,
+            consumer_tag: ShortStr::EMPTY,
+            frame,
+            deadline: Deadline::NotStarted,
+        }
+    }
+}
+
+/// When a request times out. The calls that make requests take no time, so the deadline starts afterwards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Deadline {
+    NotStarted,
+    At(Instant),
+    Missed,
+}
+
+impl Deadline {
+    /// Returns `false` if the deadline has started before.
+    pub(super) fn start(&mut self, at: Instant) -> bool {
+        let is_new: bool = *self == Deadline::NotStarted;
+        if is_new {
+            *self = Deadline::At(at);
+        }
+        is_new
+    }
+
+    pub(super) fn at(self) -> Option<Instant> {
+        match self {
+            Deadline::At(at) => Some(at),
+            Deadline::NotStarted | Deadline::Missed => None,
+        }
+    }
 }
 
 /// The method to send next.
@@ -47,6 +89,13 @@ pub(super) enum Abandoned {
     Unsent(MethodId),
     /// The method has been sent, or is a basic.cancel that will still be sent. No caller will receive the reply.
     Unanswered(MethodId),
+}
+
+impl Abandoned {
+    pub(super) fn method(&self) -> MethodId {
+        let (Abandoned::Unsent(method) | Abandoned::Unanswered(method)) = self;
+        *method
+    }
 }
 
 /// The queue of synchronous methods. Each method is sent only after the previous method has been answered, because
@@ -144,6 +193,10 @@ impl RpcQueue {
             .queue
             .iter()
             .position(|rpc| rpc.request == Some(request))?;
+        self.abandon_at(index)
+    }
+
+    fn abandon_at(&mut self, index: usize) -> Option<Abandoned> {
         let rpc = self.queue.get_mut(index)?;
         // A basic.cancel stays queued even if it is unsent. The client may rely on this cancel to stop a dropped
         // consumer, or to free the tag for a later basic.consume.
@@ -153,6 +206,32 @@ impl RpcQueue {
         }
         let rpc = self.queue.remove(index)?;
         Some(Abandoned::Unsent(rpc.method))
+    }
+
+    /// Gives the deadline `at` to the methods that were added since the last call.
+    #[inline]
+    pub(super) fn start_deadlines(&mut self, at: impl Fn() -> Instant) {
+        for rpc in self.queue.iter_mut().rev() {
+            if !rpc.deadline.start(at()) {
+                break;
+            }
+        }
+    }
+
+    /// The earliest deadline of a request. It is that of the oldest, because all wait equally long.
+    #[inline]
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        let oldest: &Rpc = self.queue.iter().find(|rpc| rpc.request.is_some())?;
+        oldest.deadline.at()
+    }
+
+    /// Abandons the oldest request if its deadline has passed.
+    pub(super) fn expire_one(&mut self, now: Instant) -> Option<(RequestId, Abandoned)> {
+        self.next_deadline().filter(|at| *at <= now)?;
+        let mut rpcs = self.queue.iter_mut().enumerate();
+        let (index, rpc) = rpcs.find(|(_, rpc)| rpc.request.is_some())?;
+        rpc.deadline = Deadline::Missed;
+        Some((rpc.request?, self.abandon_at(index)?))
     }
 
     /// Removes all methods. Returns the requests that wait for a reply, with their methods.

@@ -3,23 +3,21 @@
 use std::sync::Arc;
 
 use amqp_codec::connection::TuneOk;
-use amqp_codec::content::Property;
-use amqp_codec::frame::{FRAME_MIN_SIZE, FRAME_OVERHEAD, method_frame_len};
+use amqp_codec::frame::{FRAME_MIN_SIZE, method_frame_len};
 use amqp_codec::{EncodeError, MethodFields, ReplyCode, ShortStr, basic, tx};
 
 use super::channel::{Channel, Mode, Select, Shared};
 use super::delivery::{Delivery, DeliveryTag, Settle};
-use super::ids::{ChannelId, ConsumerId, PublishSeq, RequestId};
-use super::publication::RETURN_HEADER_LEN;
-use super::publishes::{ConfirmStatus, PublishData, RoomNeeded};
+use super::ids::{ChannelId, ConsumerId, RequestId};
+use super::publishes::PublishData;
 use crate::config::ConfirmOptions;
-use crate::error::{CloseCause, Closed, NotSent, UsageError};
-use crate::message::{Message, Unsent};
+use crate::error::{CloseCause, Closed, UsageError};
 
-/// The size of the fields that precede the properties in a content header: class, weight and body size.
-const CONTENT_HEADER_FIXED: usize = 12;
-/// The size of a table's length field.
-const TABLE_PREFIX_LEN: usize = 4;
+mod declaring;
+mod methods;
+mod publishing;
+
+pub use publishing::Permit;
 
 /// One channel, borrowed from its [`Connection`](super::Connection). A call that returns an error sends nothing.
 pub struct ChannelView<'a, P> {
@@ -30,26 +28,8 @@ pub struct ChannelView<'a, P> {
     pub(super) refusal: Refusal<'a>,
 }
 
-/// Permission to publish one message. [`ChannelView::permit`] returns it when the message has passed all checks.
-pub struct Permit<'a, P> {
-    channel: &'a mut Channel<P>,
-    shared: &'a mut Shared<P>,
-}
-
-impl<P: PublishData> Permit<'_, P> {
-    /// Encodes the message into the outgoing buffer. In confirm mode this call also registers the publish, so that the
-    /// client can match the broker's confirm to it. `data` is the caller's own data for this publish.
-    /// [`Event::Settled`](super::Event::Settled) returns `data` with the outcome. Outside confirm mode `data` is
-    /// dropped.
-    ///
-    /// Returns the sequence number of the publish, or `None` outside confirm mode.
-    #[inline]
-    pub fn publish(self, unsent: &mut Unsent, data: P) -> Option<PublishSeq> {
-        self.channel.publish(unsent, data, self.shared)
-    }
-}
-
 /// The reason why the connection refuses publishes, if it does.
+#[derive(Clone, Copy)]
 pub(super) enum Refusal<'a> {
     /// The connection accepts publishes.
     None,
@@ -57,30 +37,9 @@ pub(super) enum Refusal<'a> {
     Closing(&'a Arc<Closed>),
 }
 
-/// The error for a message with an invalid property.
-#[cold]
-fn invalid_property_error(message: &Message, property: Property) -> UsageError {
-    match message.headers_checked() {
-        Err(error) if property == Property::Headers => UsageError::InvalidHeaders(error),
-        Ok(_) | Err(_) => UsageError::InvalidProperty(property),
-    }
-}
-
 /// The largest frame that the server accepts.
 pub(super) fn frame_max(negotiated: &Option<TuneOk>) -> u32 {
     negotiated.map_or(FRAME_MIN_SIZE, |negotiated| negotiated.frame_max)
-}
-
-/// Returns the error for a message that the channel cannot accept now.
-#[cold]
-fn channel_full_error<P: PublishData>(mode: &Mode<P>, need: RoomNeeded) -> NotSent {
-    match mode {
-        Mode::Confirm(publishes) if publishes.is_blocked_by_timeouts(need) => {
-            let timed_out = publishes.timed_out();
-            NotSent::Unconfirmed { timed_out }
-        }
-        Mode::Plain | Mode::Selecting(_) | Mode::Confirm(_) | Mode::Tx(_) => NotSent::Full,
-    }
 }
 
 impl<P: PublishData> ChannelView<'_, P> {
@@ -115,117 +74,7 @@ impl<P: PublishData> ChannelView<'_, P> {
         self.check_fits(method_frame_len(method))
     }
 
-    // ----- publishing -----
-
-    /// Checks whether this message can be published now.
-    ///
-    /// # Errors
-    /// Returns the reason why the message cannot be published. A permanent error takes precedence over a temporary
-    /// error.
-    #[inline]
-    pub fn permit(&mut self, message: &Message) -> Result<Permit<'_, P>, NotSent> {
-        self.check_open()?;
-        if let Some(property) = message.invalid_property() {
-            return Err(invalid_property_error(message, property).into());
-        }
-        if !message.encoded_properties().is_empty() {
-            self.check_header(message)?;
-        }
-        self.room_for(message.into())?;
-        Ok(Permit {
-            channel: self.channel,
-            shared: self.shared,
-        })
-    }
-
-    /// Checks that the content header fits in a frame. Counts the `x-return-number` header if the channel may add it.
-    #[expect(
-        clippy::arithmetic_side_effects,
-        reason = "adds a few bytes to the length of a message that is in memory"
-    )]
-    fn check_header(&self, message: &Message) -> Result<(), UsageError> {
-        let properties = message.encoded_properties();
-        let numbered = matches!(
-            &self.channel.mode,
-            Mode::Confirm(publishes) if publishes.may_number(message)
-        );
-        let return_header_len = match properties.has(Property::Headers) {
-            _ if !numbered => 0,
-            true => RETURN_HEADER_LEN,
-            false => TABLE_PREFIX_LEN + RETURN_HEADER_LEN,
-        };
-        let header = CONTENT_HEADER_FIXED + properties.encoded_len() + return_header_len;
-        self.check_fits(FRAME_OVERHEAD + header)
-    }
-
-    /// Checks whether flow control, the in-flight limits and the outgoing buffer allow a publish now. `need` has the
-    /// body length and the mandatory flag of the message.
-    ///
-    /// # Errors
-    /// If [`NotSent::is_temporary`] is true for the error, the caller can try again later. Any other error means that
-    /// the connection is closing.
-    // Without `always`, each publish takes 30 more instructions.
-    #[inline(always)]
-    pub fn room_for(&self, need: RoomNeeded) -> Result<(), NotSent> {
-        match self.refusal {
-            Refusal::None => {}
-            Refusal::Blocked => return Err(NotSent::Blocked),
-            Refusal::Closing(closed) => {
-                return Err(UsageError::ConnectionClosed(closed.clone()).into());
-            }
-        }
-        let room_in_channel = if let Mode::Confirm(publishes) = &self.channel.mode {
-            publishes.has_room(need)
-        } else {
-            self.channel.can_publish_without_confirms()
-        };
-        let outgoing = &self.shared.outgoing;
-        if !room_in_channel
-            || !self.channel.flow
-            || !outgoing.has_room(&self.channel.backlog, need.body_len)
-        {
-            return Err(channel_full_error(&self.channel.mode, need));
-        }
-        Ok(())
-    }
-
-    /// Returns the state of the channel's publishes, or `None` if the channel is not in confirm mode.
-    pub fn confirm_status(&self) -> Option<ConfirmStatus> {
-        self.channel.confirm_status()
-    }
-
-    /// The number of entries in memory for tracking confirms. Tests check that this number stays bounded.
-    #[cfg(test)]
-    pub(super) fn tracker_footprint(&self) -> usize {
-        match &self.channel.mode {
-            Mode::Confirm(publishes) => publishes.footprint(),
-            Mode::Plain | Mode::Selecting(_) | Mode::Tx(_) => 0,
-        }
-    }
-
     // ----- synchronous methods -----
-
-    /// Sends a synchronous method as soon as all earlier synchronous methods on the channel have been answered. The
-    /// reply arrives as [`Event::Reply`](super::Event::Reply). Use [`send`](Self::send) for methods with `no_wait`,
-    /// because they have no reply.
-    ///
-    /// Use the dedicated functions for consume, cancel, get, select, commit, rollback and close.
-    ///
-    /// [`consume`](Self::consume) and [`consume_no_wait`](Self::consume_no_wait) remember the last prefetch that they
-    /// sent, and skip basic.qos if the prefetch is unchanged. A basic.qos sent with `call` does not update the
-    /// remembered prefetch.
-    ///
-    /// # Errors
-    /// Fails if the channel is not open, or if the method does not fit in a frame.
-    pub fn call(
-        &mut self,
-        request: RequestId,
-        method: &impl MethodFields,
-    ) -> Result<(), UsageError> {
-        self.check(method)?;
-        self.channel.call(request, method, self.shared);
-        Ok(())
-    }
 
     /// Limits the number of unsettled deliveries on the whole channel (basic.qos with `global`). 0 means no limit.
     /// RabbitMQ drops the channel's limit when it receives a basic.qos for a consumer. The client therefore sends the
@@ -244,23 +93,13 @@ impl<P: PublishData> ChannelView<'_, P> {
         Ok(())
     }
 
-    /// Sends a method that has no reply, such as a method with `no_wait` set.
-    ///
-    /// # Errors
-    /// Fails in the same cases as [`call`](Self::call).
-    pub fn send(&mut self, method: &impl MethodFields) -> Result<(), UsageError> {
-        self.check(method)?;
-        self.channel.send(method, self.shared);
-        Ok(())
-    }
-
     /// Starts a consumer with the id `ConsumerId(request)`. Clears the `no_wait` flag, so the server always replies.
     ///
     /// `prefetch` limits the number of unsettled deliveries for this consumer. 0 means no limit. The client sends the
     /// prefetch in a basic.qos before basic.consume. If `prefetch` is `None`, the channel's last basic.qos applies.
     ///
     /// # Errors
-    /// Fails in the same cases as [`call`](Self::call), or if the channel already has a consumer with this tag.
+    /// Fails if the channel is not open, if the method does not fit in a frame, or if the channel already has a consumer with this tag.
     pub fn consume(
         &mut self,
         request: RequestId,
@@ -282,7 +121,7 @@ impl<P: PublishData> ChannelView<'_, P> {
     /// arrive at any time after this call. The server closes the channel if it refuses the consumer.
     ///
     /// # Errors
-    /// Fails in the same cases as [`call`](Self::call). Also fails if the consumer tag is empty, or if a consumer with
+    /// Fails in the same cases as [`consume`](Self::consume). Also fails if the consumer tag is empty, or if a consumer with
     /// this tag exists or is being started or cancelled.
     pub fn consume_no_wait(
         &mut self,
@@ -330,14 +169,15 @@ impl<P: PublishData> ChannelView<'_, P> {
         consumer_tag: ShortStr<'static>,
     ) -> Result<(), UsageError> {
         self.check_open()?;
-        self.channel.cancel(request, consumer_tag, self.shared);
+        self.channel
+            .cancel(Some(request), consumer_tag, self.shared);
         Ok(())
     }
 
     /// Gets one message. The reply is [`Reply::Got`](super::Reply::Got).
     ///
     /// # Errors
-    /// Fails in the same cases as [`call`](Self::call).
+    /// Fails if the channel is not open, or if the method does not fit in a frame.
     pub fn get(&mut self, request: RequestId, get: &basic::Get<'_>) -> Result<(), UsageError> {
         self.check(get)?;
         self.channel.get(request, get, self.shared);
@@ -351,8 +191,11 @@ impl<P: PublishData> ChannelView<'_, P> {
     pub fn select_confirms(
         &mut self,
         request: RequestId,
-        options: ConfirmOptions,
+        mut options: ConfirmOptions,
     ) -> Result<(), UsageError> {
+        if !options.has_own_timeout {
+            options = options.timeout(self.shared.deadlines.confirm);
+        }
         self.select(request, Select::Confirm(options))
     }
 
@@ -383,7 +226,8 @@ impl<P: PublishData> ChannelView<'_, P> {
         let Mode::Tx(_) = self.channel.mode else {
             return Err(UsageError::WrongMode);
         };
-        self.call(request, &tx::Commit {})
+        self.channel.call(request, &tx::Commit {}, self.shared);
+        Ok(())
     }
 
     /// Rolls back all publishes and acks since the last commit or rollback.
@@ -395,13 +239,14 @@ impl<P: PublishData> ChannelView<'_, P> {
         let Mode::Tx(_) = self.channel.mode else {
             return Err(UsageError::WrongMode);
         };
-        self.call(request, &tx::Rollback {})
+        self.channel.call(request, &tx::Rollback {}, self.shared);
+        Ok(())
     }
 
     /// Abandons a request, so that its reply causes no event. When the reply arrives, the client undoes the request: it
     /// closes the channel after channel.open, cancels the consumer after basic.consume, or requeues the unsettled
     /// message after basic.get. If the request is a select, commit or rollback that was already sent, the client closes
-    /// the channel.
+    /// the channel. Messages that arrive without acks for an abandoned consume or get are lost.
     pub fn abandon(&mut self, request: RequestId) {
         self.channel.abandon(request, self.shared);
     }

@@ -1,8 +1,8 @@
 //! The hosts and ports of a URI.
 
 use std::fmt;
-
-use url::Url;
+use std::net::Ipv6Addr;
+use std::num::NonZeroU16;
 
 use super::{Part, UriError, decode, encode};
 
@@ -26,28 +26,19 @@ impl Address {
     }
 
     fn parse(text: &str) -> Result<Address, UriError> {
-        // The `url` crate would silently remove tabs and line breaks.
         if text.contains(|char: char| char.is_ascii_whitespace()) {
             return Err(UriError::Host);
         }
-        // It accepts a port only together with a host.
-        let has_host: bool = !text.is_empty() && !text.starts_with(':');
-        let placeholder: &str = if has_host { "" } else { "placeholder" };
-        let url: Url =
-            Url::parse(&format!("amqp://{placeholder}{text}")).map_err(|error| match error {
-                url::ParseError::InvalidPort => UriError::Port,
-                _ => UriError::Host,
-            })?;
-        let host: Option<&str> = url.host_str().filter(|_| has_host);
-        let host: Option<String> = host.map(parse_host).transpose()?;
-        // It does not reject a backslash after the port, but treats it as the start of the path.
-        if url.port() == Some(0) || text.contains('\\') {
-            return Err(UriError::Port);
-        }
-        Ok(Address {
-            host,
-            port: url.port(),
-        })
+        // The colons of an IPv6 address are in brackets.
+        let host_len: Option<usize> = match text.strip_prefix('[') {
+            Some(rest) => rest.find("]:").map(|at| at.saturating_add(2)),
+            None => text.find(':'),
+        };
+        let (host, port) = text.split_at(host_len.unwrap_or(text.len()));
+        let port: &str = port.strip_prefix(':').unwrap_or_default();
+        let host = (!host.is_empty()).then(|| parse_host(host)).transpose()?;
+        let port = (!port.is_empty()).then(|| parse_port(port)).transpose()?;
+        Ok(Address { host, port })
     }
 
     pub(super) fn host_or_default(&self) -> &str {
@@ -66,21 +57,30 @@ impl fmt::Display for Address {
     }
 }
 
-/// Decodes a host from the `url` crate, which is either an IPv6 address in brackets or a percent-encoded name.
-fn parse_host(host: &str) -> Result<String, UriError> {
-    if let Some(address) = host
-        .strip_prefix('[')
-        .and_then(|host| host.strip_suffix(']'))
-    {
-        return Ok(address.to_owned());
+fn parse_port(text: &str) -> Result<u16, UriError> {
+    match text.parse::<NonZeroU16>() {
+        Ok(port) if !text.starts_with('+') => Ok(port.get()),
+        _ => Err(UriError::Port),
     }
-    let name = decode(host, Part::Host)?;
-    let name = if name.is_ascii() {
-        name
-    } else {
-        url::Host::parse(&name)
+}
+
+/// Parses an IPv6 address in brackets, or a percent-encoded name.
+fn parse_host(host: &str) -> Result<String, UriError> {
+    if let Some(address) = host.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
+        let address: Ipv6Addr = address.parse().map_err(|_| UriError::Host)?;
+        return Ok(match address.segments() {
+            // As in other URLs, an IPv4 address inside is written in hexadecimal too.
+            [0, 0, 0, 0, 0, 0xffff, high, low] => format!("::ffff:{high:x}:{low:x}"),
+            _ => address.to_string(),
+        });
+    }
+    let name: String = decode(host, Part::Host)?;
+    #[cfg(feature = "tokio")]
+    let name: String = match name.is_ascii() {
+        true => name,
+        false => url::Host::parse(&name)
             .map_err(|_| UriError::Host)?
-            .to_string()
+            .to_string(),
     };
     // Allows only the characters of `reg-name` in RFC 3986: unreserved characters and sub-delims. With other
     // characters, such as `:`, a part of the name could later be mistaken for a port or an address.

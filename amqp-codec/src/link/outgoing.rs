@@ -10,7 +10,7 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::io::IoSlice;
+use std::io::{self, IoSlice};
 use std::vec::Vec;
 
 use bytes::{Buf, Bytes};
@@ -48,6 +48,24 @@ impl Batch {
     /// Whether all of the batch has been written.
     pub fn is_empty(&self) -> bool {
         !self.has_remaining()
+    }
+
+    /// Writes the rest of the batch to a blocking or non-blocking transport, and flushes it.
+    ///
+    /// # Errors
+    /// The transport's error, such as [`WouldBlock`](io::ErrorKind::WouldBlock). What was not written stays in the batch.
+    pub fn write_to(&mut self, mut transport: impl io::Write) -> io::Result<()> {
+        while self.has_remaining() {
+            let mut slices = [IoSlice::new(&[]); 16];
+            let used: usize = self.chunks_vectored(&mut slices);
+            match transport.write_vectored(slices.get(..used).unwrap_or_default()) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(count) => self.advance(count),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        transport.flush()
     }
 
     /// Returns the frame buffer, and each large body with its offset in that buffer. Used for tracing.

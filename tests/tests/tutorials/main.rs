@@ -86,6 +86,26 @@ fn tutorials(url: Option<&str>) {
     );
 }
 
+#[tokio::test]
+async fn blocking_client_on_v4_3() {
+    let source = include_str!("../../../amqp-client/examples/blocking.rs");
+    assert!(source.lines().count() <= 120);
+    let broker = Broker::shared(Version::V4_3).await;
+    let vhost = broker.vhost("blocking").await;
+    assert_eq!(
+        run("blocking", Some(&vhost.uri)),
+        [
+            "orders: the broker has the message",
+            "nowhere: the broker returned the message: 312 NO_ROUTE",
+            "received tea",
+            "received cake",
+        ]
+    );
+    // A message without an ack would be back in the queue.
+    let left = amqp_tests::drain(broker.address(), &vhost.name, "orders").await;
+    assert!(left.is_empty());
+}
+
 #[test]
 fn in_memory() {
     tutorials(None);

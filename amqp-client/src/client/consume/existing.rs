@@ -5,12 +5,12 @@ use std::sync::Arc;
 use amqp_codec::{MethodId, ShortStr};
 
 use super::stream;
-use crate::api::QueueDeclare;
 use crate::client::Client;
 use crate::client::session::errors::Verdict;
 use crate::client::session::pool::Pool;
 use crate::client::topology::description::Topology;
 use crate::client::topology::undeclared::{NotDeclared, TopologyError};
+use crate::declare::QueueDeclare;
 use crate::error::Error;
 
 /// What became of a declaration.

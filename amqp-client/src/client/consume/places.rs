@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use super::existing::{self, Presence};
-use crate::api::{DeadLetterStrategy, QueueDeclare, QueueOverflow, QueueType};
 use crate::client::Client;
 use crate::client::topology::description::Topology;
 use crate::client::topology::undeclared::NotDeclared;
+use crate::declare::{DeadLetterStrategy, QueueDeclare, QueueOverflow, QueueType};
 use crate::error::Error;
 use crate::message::MAX_TTL;
 

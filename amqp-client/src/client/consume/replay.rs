@@ -8,11 +8,12 @@ use parking_lot::Mutex;
 
 use super::retries::{ERROR, HEADERS_DROPPED, RETRIES, copy};
 use super::{existing, places, route};
-use crate::api::{self, Channel, Consume, QueueDeclare};
+use crate::api::{self, Channel, Consume};
 use crate::client::publish::failure::PublishFailure;
 use crate::client::session::pool::Pool;
 use crate::client::session::shared::Route;
 use crate::client::{Client, Publisher};
+use crate::declare::QueueDeclare;
 use crate::error::Error;
 use crate::message::Message;
 use crate::proto;

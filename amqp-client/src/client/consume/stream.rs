@@ -13,11 +13,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::position::{Cursor, Mark, Position};
 use super::source::Source;
-use crate::api::{Consume, Consumer, StreamOffset};
+use crate::api::{Consume, Consumer};
 use crate::client::event::ClientEvent;
 use crate::client::session::errors::Verdict;
 use crate::client::session::pool::Pool;
 use crate::client::session::shared::Shared;
+use crate::declare::StreamOffset;
 use crate::error::{Error, ErrorKind};
 use crate::proto::STREAM_OFFSET;
 

@@ -15,8 +15,9 @@ use super::places::{Places, Schedule};
 use super::retries::Failures;
 use super::turns::{KeyOf, Turns};
 use super::{existing, route};
-use crate::api::{Consume, QueueDeclare};
+use crate::api::Consume;
 use crate::client::Client;
+use crate::declare::QueueDeclare;
 use crate::error::{Error, ErrorKind};
 use crate::proto::STREAM_OFFSET;
 

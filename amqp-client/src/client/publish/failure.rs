@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use amqp_codec::{ReplyCode, ShortStr, TooLong};
 
-use crate::api::{Connection, owned};
+use crate::api::Connection;
 use crate::client::session::errors::Verdict;
 use crate::error::{Chain, Error, NotSent, OneLine, UsageError};
 use crate::message::{Message, Publication};
+use crate::names::owned;
 use crate::outcome::{Outcome, UnknownReason};
 
 /// The result of a confirmed publish. If the message was mandatory, which is the default, it has reached a queue.

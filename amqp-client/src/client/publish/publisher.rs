@@ -20,7 +20,7 @@ use super::failure::{
     publication,
 };
 use super::prepare::Defaults;
-use crate::api::{Confirm, owned, placeholder_error};
+use crate::api::Confirm;
 use crate::client::observe::trace::PublishRecord;
 use crate::client::session::lazy::Opened;
 use crate::client::session::pool::{Lease, Pool};
@@ -28,6 +28,7 @@ use crate::client::session::shared::{Handle, Route};
 use crate::config::{ConfirmOptions, NEVER};
 use crate::error::{NotSent, UsageError};
 use crate::message::{Message, Publication, Unsent};
+use crate::names::{owned, placeholder_error};
 use crate::outcome::Outcome;
 
 /// Publishes messages. Retries after temporary failures, until a queue has the message or the deadline passes.

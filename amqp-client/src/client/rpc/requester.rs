@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::accepted::Accepted;
-use crate::api::{self, ConfirmChannel, Consume, Consumer, DIRECT_REPLY_TO, owned};
+use crate::api::{self, ConfirmChannel, Consume, Consumer, DIRECT_REPLY_TO};
 use crate::client::observe::trace::PublishRecord;
 use crate::client::publish::failure::{FailureReason, NotSentReason, needs_new_channel};
 use crate::client::publish::prepare::Defaults;
@@ -23,6 +23,7 @@ use crate::client::session::pool::{Pool, Seat};
 use crate::client::session::shared::{Handle, Route, Shared};
 use crate::error::{Chain, Closed, Error, OneLine, Operation, UsageError, short_text};
 use crate::message::{MAX_TTL, Message, Publication};
+use crate::names::owned;
 use crate::outcome::{Outcome, UnknownReason};
 
 /// The name of the header that marks an error reply. If the header is true, the body of the reply is the error text.

@@ -9,13 +9,14 @@ use parking_lot::Mutex;
 use tracing::Instrument;
 
 use super::requester::REQUEST_FAILED;
-use crate::api::{Consume, QueueDeclare};
+use crate::api::Consume;
 use crate::client::consume::delivery::Delivery;
 use crate::client::consume::existing::{self, Presence};
 use crate::client::consume::handling::{self, Handling};
 use crate::client::observe::obstacles::Obstacle;
 use crate::client::publish::failure::FailureReason;
 use crate::client::{Client, Publisher};
+use crate::declare::QueueDeclare;
 use crate::error::{Chain, Error, UsageError};
 use crate::message::Message;
 

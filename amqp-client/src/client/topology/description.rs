@@ -10,7 +10,7 @@ use std::sync::Arc;
 use amqp_codec::ShortStr;
 
 use super::key::Key;
-use crate::api::{Binding, ExchangeDeclare, QueueDeclare};
+use crate::declare::{Binding, ExchangeDeclare, QueueDeclare};
 use crate::error::OneLine;
 #[cfg(feature = "serde")]
 pub use definitions::DefinitionsError;

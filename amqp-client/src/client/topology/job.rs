@@ -8,8 +8,9 @@ use tokio::time::timeout;
 
 use super::description::Item;
 use super::order::Id;
-use crate::api::{Channel, ExchangeDelete, QueueDelete};
+use crate::api::Channel;
 use crate::client::session::links::Session;
+use crate::declare::{ExchangeDelete, QueueDelete};
 use crate::error::{Error, Operation};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

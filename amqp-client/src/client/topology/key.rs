@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use amqp_codec::{ShortStr, Table};
 
-use crate::api::Binding;
+use crate::declare::Binding;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(in crate::client) enum Key {

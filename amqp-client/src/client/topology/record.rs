@@ -121,8 +121,8 @@ impl Record {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{Binding, ExchangeDeclare, ExchangeKind};
     use crate::client::topology::description::Topology;
+    use crate::declare::{Binding, ExchangeDeclare, ExchangeKind};
 
     #[test]
     fn only_an_auto_delete_exchange_goes_with_its_last_binding() {

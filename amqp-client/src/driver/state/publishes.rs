@@ -33,8 +33,8 @@ impl State {
         unsent: &mut Unsent,
     ) -> Result<Option<PublishSeq>, NotSent> {
         let reason = match self.conn.channel(*id) {
-            Ok(mut view) => match view.permit(&unsent.publication().message) {
-                Ok(permit) => return Ok(permit.publish(unsent, OutcomeWaker::default())),
+            Ok(mut view) => match view.publish_unsent(unsent, OutcomeWaker::default) {
+                Ok(seq) => return Ok(seq),
                 Err(reason) => reason,
             },
             Err(error) => error.into(),

@@ -1,7 +1,6 @@
 //! Synchronous methods that wait for their replies.
 
 use std::task::{Poll, Waker};
-use std::time::Instant;
 
 use amqp_codec::MethodId;
 
@@ -15,10 +14,6 @@ use crate::proto::{ChannelId, ConsumerId, Reply, RequestError, RequestId};
 pub(super) struct RequestSlot {
     answer: Option<Result<Reply, RequestError>>,
     waker: Option<Waker>,
-    /// The time at which the request times out.
-    deadline: Option<Instant>,
-    /// Whether the request has timed out.
-    expired: bool,
 }
 
 impl RequestSlot {
@@ -44,66 +39,21 @@ impl State {
         sent.map(|sent| (request, sent))
     }
 
-    /// Sets the deadline of a request. The connection's task enforces the deadline, because only that task knows
-    /// whether a reply has arrived but is still unread.
-    pub(in crate::driver) fn set_request_deadline(
-        &mut self,
-        request: RequestId,
-        deadline: Instant,
-    ) {
-        if let Some(slot) = self.requests.get_mut(&request) {
-            slot.deadline = Some(deadline);
-            self.request_deadlines.insert((deadline, request));
-        }
-    }
-
-    /// Polls for the reply to a request. Returns `Ready(None)` if the request has timed out.
+    /// Polls for the reply to a request.
     pub(in crate::driver) fn poll_request(
         &mut self,
         request: RequestId,
         wakeup: &mut Wakeup<'_>,
-    ) -> Poll<Option<Result<Reply, RequestError>>> {
+    ) -> Poll<Result<Reply, RequestError>> {
         let Some(slot) = self.requests.get_mut(&request) else {
             return Poll::Pending;
         };
-        if slot.answer.is_some() {
-            let slot = self.take_request(request);
-            return Poll::Ready(slot.and_then(|slot| slot.answer));
-        }
-        if slot.expired {
-            return Poll::Ready(None);
+        if let Some(answer) = slot.answer.take() {
+            self.requests.remove(&request);
+            return Poll::Ready(answer);
         }
         wakeup.store(&mut slot.waker, &mut self.later);
         Poll::Pending
-    }
-
-    fn take_request(&mut self, request: RequestId) -> Option<RequestSlot> {
-        let slot = self.requests.remove(&request)?;
-        if let Some(deadline) = slot.deadline {
-            self.request_deadlines.remove(&(deadline, request));
-        }
-        Some(slot)
-    }
-
-    /// Returns the earliest deadline among the connection's own timers and all requests.
-    pub(in crate::driver) fn poll_timeout(&self) -> Option<Instant> {
-        let request_deadline = self.request_deadlines.first().map(|(at, _)| *at);
-        let deadlines = [self.conn.poll_timeout(), request_deadline];
-        deadlines.into_iter().flatten().min()
-    }
-
-    /// Handles deadlines up to `now`. Wakes the callers of requests that were not answered in time.
-    pub(in crate::driver) fn handle_timeout(&mut self, now: Instant) {
-        self.conn.handle_timeout(now);
-        while let Some(&(at, request)) = self.request_deadlines.first()
-            && at <= now
-        {
-            self.request_deadlines.pop_first();
-            if let Some(slot) = self.requests.get_mut(&request) {
-                slot.expired = true;
-                self.later.wake(slot.waker.take());
-            }
-        }
     }
 
     /// Registers a request that cancels a consumer.
@@ -115,7 +65,7 @@ impl State {
     /// Abandons a request whose caller no longer waits, even if the reply has arrived. Releases what the caller would
     /// have received: requeues the delivery, cancels the consumer, or closes the channel.
     pub(in crate::driver) fn abandon_request(&mut self, request: RequestId, channel: ChannelId) {
-        let Some(mut slot) = self.take_request(request) else {
+        let Some(mut slot) = self.requests.remove(&request) else {
             return;
         };
         self.later.drop(slot.waker.take());

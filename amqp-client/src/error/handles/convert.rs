@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use amqp_codec::TooLong;
 
-use super::{CommitError, Error, NotAcked, Repr};
+use super::{CommitError, Error, NotAcked, Operation, Repr};
 use crate::config::ConfigError;
 use crate::error::{Closed, HandshakeError, PublishError, RequestError, UsageError};
 use crate::outcome::Outcome;
@@ -131,6 +131,9 @@ impl From<RequestError> for Error {
             RequestError::ConnectionClosed { closed, .. } => Repr::ConnectionClosed(closed).into(),
             RequestError::ChannelClosed { closed, .. } => Repr::ChannelClosed(closed).into(),
             RequestError::Usage(error) => error.into(),
+            RequestError::TimedOut { method, after } => {
+                Error::timeout(Operation::Reply(method), after)
+            }
         }
     }
 }

@@ -120,6 +120,7 @@ pub(super) fn handshake(error: &HandshakeError) -> Label {
         }
         HandshakeError::VirtualHostRefused(_) => "virtual host refused",
         HandshakeError::TooManyConnections(_) => "too many connections",
+        HandshakeError::Config(error) => config(error),
         HandshakeError::Tune(_) => "limits not agreed",
         HandshakeError::LoginTooLarge { .. } => "login too large",
         HandshakeError::LoginProbablyTooLarge { .. } => "login probably too large",
@@ -139,6 +140,7 @@ pub(super) fn closed(end: &Closed) -> Label {
         (Some(CloseCause::EndOfStream | CloseCause::Io(_)), _) => "connection lost",
         (Some(CloseCause::Violation(_)), _) => "protocol violation",
         (Some(CloseCause::ConsumerOverflow { .. }), _) => "consumer too slow",
+        (Some(CloseCause::WrongPermit), _) => "wrong permit",
         (Some(CloseCause::Abandoned), _) => "runtime stopped",
         (None, Initiator::Client) if end.code == ReplyCode::REPLY_SUCCESS => "ended on request",
         (None, _) => return format!("code {}", end.code.0).into(),
@@ -165,6 +167,7 @@ impl UsageError {
             UsageError::DefaultExchange => "not for the default exchange",
             UsageError::NeedsAnswer(_) => "no-wait impossible",
             UsageError::ConsumerTagInUse(_) => "consumer tag in use",
+            UsageError::WrongFunction { .. } => "wrong function",
             UsageError::NoConsumerTag => "consumer tag missing",
             UsageError::ReplyToWithAcks => "no_ack missing",
             UsageError::ForeignDeliveryTag => "foreign delivery tag",

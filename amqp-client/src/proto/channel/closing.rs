@@ -1,7 +1,7 @@
 //! Closes a channel, and fails its pending requests and publishes.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use amqp_codec::{Method, MethodId, ReplyCode, ShortStr, channel};
 
@@ -12,6 +12,7 @@ use crate::proto::after;
 use crate::proto::event::{Event, Reply};
 use crate::proto::ids::RequestId;
 use crate::proto::publishes::PublishData;
+use crate::proto::rpc::Deadline;
 use crate::proto::settlements::Wait;
 
 impl<P: PublishData> Channel<P> {
@@ -26,7 +27,10 @@ impl<P: PublishData> Channel<P> {
         text: ShortStr<'static>,
         shared: &mut Shared<P>,
     ) {
-        self.close_requests.extend(request);
+        if let Some(request) = request {
+            self.close_requests.push((request, Deadline::NotStarted));
+            self.ask_for_deadlines(shared);
+        }
         match self.state {
             State::Open if at_once => self.start_close(code, text, shared),
             State::Opening | State::Open => {
@@ -51,8 +55,8 @@ impl<P: PublishData> Channel<P> {
         }
         if self.wait_before_close(shared).is_none() {
             self.send_deferred_close(shared);
-        } else if !std::mem::replace(&mut self.needs_deadlines, true) {
-            shared.needs_deadlines.push(self.id.number);
+        } else {
+            self.ask_for_deadlines(shared);
         }
     }
 
@@ -74,30 +78,16 @@ impl<P: PublishData> Channel<P> {
 
     /// Starts or shortens the time for which a deferred close waits for settlements.
     #[inline]
-    pub(in crate::proto) fn start_close_timeout(
-        &mut self,
-        now: Instant,
-        close_deadline: Duration,
-        shared: &Shared<P>,
-    ) {
+    pub(super) fn start_close_timeout(&mut self, now: Instant, shared: &Shared<P>) {
         if self.is_ready_to_close()
             && let Some(wait) = self.wait_before_close(shared)
         {
-            let at = after(now, wait.limit(close_deadline));
+            let at = after(now, wait.limit(shared.deadlines.close));
             self.close_by = Some(self.close_by.unwrap_or(at).min(at));
         }
     }
 
-    /// The time at which a publish or a deferred close times out.
-    #[inline]
-    pub(in crate::proto) fn next_deadline(&self) -> Option<Instant> {
-        self.close_by.or_else(|| match &self.mode {
-            Mode::Confirm(publishes) => publishes.next_deadline(),
-            Mode::Plain | Mode::Selecting(_) | Mode::Tx(_) => None,
-        })
-    }
-
-    pub(in crate::proto) fn close_if_overdue(&mut self, now: Instant, shared: &mut Shared<P>) {
+    pub(super) fn close_if_overdue(&mut self, now: Instant, shared: &mut Shared<P>) {
         if self.close_by.take_if(|at| *at <= now).is_some() && self.is_ready_to_close() {
             self.send_deferred_close(shared);
         }
@@ -167,7 +157,7 @@ impl<P: PublishData> Channel<P> {
     }
 
     pub(super) fn reply_to_close(&mut self, shared: &mut Shared<P>) {
-        for request in self.close_requests.drain(..) {
+        for (request, _) in self.close_requests.drain(..) {
             let ok = Reply::Method(Method::from(channel::CloseOk {}));
             shared.events.push_back(Event::Reply(request, Ok(ok)));
         }
@@ -217,7 +207,7 @@ impl<P: PublishData> Channel<P> {
             );
         }
         let closes = self.close_requests.drain(..);
-        let closes = closes.map(|request| (request, MethodId::CHANNEL_CLOSE));
+        let closes = closes.map(|(request, _)| (request, MethodId::CHANNEL_CLOSE));
         for (request, method) in self.rpcs.fail_all().chain(closes) {
             let error = RequestError::ConnectionClosed {
                 method,

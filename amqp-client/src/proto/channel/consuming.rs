@@ -23,8 +23,7 @@ impl<P: PublishData> Channel<P> {
         let mut rpc = self.rpc(Some(request), consume, consume.no_ack);
         rpc.consumer_tag = consume.consumer_tag.clone().into_owned();
         rpc.prefetch = prefetch;
-        self.rpcs.push(rpc);
-        self.send_next_rpc(shared);
+        self.queue(rpc, shared);
     }
 
     /// Starts a consumer with no-wait. The server sends no consume-ok, so the consumer is registered immediately.
@@ -50,8 +49,7 @@ impl<P: PublishData> Channel<P> {
     ) {
         let mut rpc = self.rpc(Some(request), &basic_qos(deliveries, true), false);
         rpc.prefetch = Some(deliveries);
-        self.rpcs.push(rpc);
-        self.send_next_rpc(shared);
+        self.queue(rpc, shared);
     }
 
     /// Sends basic.qos for the next consumer, unless the server already has this prefetch count. A per-consumer
@@ -91,13 +89,12 @@ impl<P: PublishData> Channel<P> {
 
     pub(in crate::proto) fn cancel(
         &mut self,
-        request: RequestId,
+        request: Option<RequestId>,
         tag: ShortStr<'static>,
         shared: &mut Shared<P>,
     ) {
-        let cancel = self.cancel_rpc(Some(request), tag);
-        self.rpcs.push(cancel);
-        self.send_next_rpc(shared);
+        let cancel = self.cancel_rpc(request, tag);
+        self.queue(cancel, shared);
     }
 
     pub(in crate::proto) fn get(
@@ -107,8 +104,7 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) {
         let rpc = self.rpc(Some(request), get, get.no_ack);
-        self.rpcs.push(rpc);
-        self.send_next_rpc(shared);
+        self.queue(rpc, shared);
     }
 
     /// Cancels a consumer that the program has dropped. Deliveries that arrive before the cancel-ok are requeued.
@@ -120,9 +116,7 @@ impl<P: PublishData> Channel<P> {
         // Does not queue a second cancel for the same tag. A new consumer with that tag may be queued behind the first
         // cancel, and a second cancel would end the new consumer.
         if let Some(tag) = tag.filter(|tag| !self.rpcs.cancels(tag)) {
-            let cancel = self.cancel_rpc(None, tag);
-            self.rpcs.push(cancel);
-            self.send_next_rpc(shared);
+            self.cancel(None, tag, shared);
         }
     }
 

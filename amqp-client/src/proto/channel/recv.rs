@@ -15,7 +15,7 @@ use crate::proto::event::{Event, Reply};
 use crate::proto::ids::ConsumerId;
 use crate::proto::methods::{connection_methods, plain_replies, sent_by_clients};
 use crate::proto::publishes::{PublishData, Publishes, Verdict};
-use crate::proto::rpc::Rpc;
+use crate::proto::rpc::{Deadline, Rpc};
 use crate::proto::transaction::{Ended, Transaction};
 
 impl<P: PublishData> Channel<P> {
@@ -342,7 +342,10 @@ impl<P: PublishData> Channel<P> {
             return Err(self.unexpected(method.id()));
         }
         let rpc = self.take_answered_rpc(method)?;
-        self.consumers.end(ok.consumer_tag.as_bytes());
+        let ended: Option<ConsumerId> = self.consumers.end(ok.consumer_tag.as_bytes());
+        if let (Some(consumer), Deadline::Missed) = (ended, rpc.deadline) {
+            shared.events.push_back(Event::LateCancelOk(consumer));
+        }
         self.reply_as_is(&rpc, method, shared);
         self.close_if_settled(shared);
         Ok(())

@@ -120,6 +120,7 @@ impl<P: PublishData> Connection<P> {
             self.keep_outcomes(*channel);
         }
         self.timers.clear();
+        self.shared.needs_deadlines.clear();
         for (request, method) in self.rpcs.fail_all() {
             let closed = closed.clone();
             let error = RequestError::ConnectionClosed { method, closed };
@@ -137,6 +138,7 @@ impl<P: PublishData> Connection<P> {
     /// Ends the connection and discards all buffered output. Only the first `written` bytes of the outgoing stream
     /// count as written.
     pub(super) fn terminate_after(&mut self, written: u64, closed: Arc<Closed>) {
+        let written: u64 = written.min(self.shared.outgoing.handed_out());
         self.shared.outgoing.discard();
         match &self.state {
             State::Closed(_) => {}

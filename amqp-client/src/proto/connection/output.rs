@@ -1,22 +1,29 @@
-//! The output of a connection: bytes to send, events, and *spent* message bodies (bodies that are no longer needed).
+//! The output of a connection: bytes to send, and events.
 
-use std::collections::VecDeque;
 use std::time::Instant;
 
 use amqp_codec::link::Batch;
-use bytes::Bytes;
 
 use super::{Connection, State, index};
 use crate::proto::channel::{Channel, Mode};
-use crate::proto::delivery::Delivery;
 use crate::proto::event::Event;
-use crate::proto::ids::{ConsumerId, PublishId, PublishSeq};
+use crate::proto::ids::PublishSeq;
 use crate::proto::publishes::{PublishData, PublishState};
 
 impl<P: PublishData> Connection<P> {
-    /// Swaps the bytes to send into `batch`, which must be empty. Returns `false` if there is nothing to send.
+    /// Fills `batch` with the next bytes to send. Returns `false` if there is nothing to send. A batch that has not been
+    /// written completely stays as it is.
     pub fn poll_transmit(&mut self, now: Instant, batch: &mut Batch) -> bool {
-        self.start_confirm_timeouts(now);
+        self.start_deadlines(now);
+        let has_bytes: bool = !batch.is_empty() || self.fill(now, batch);
+        if !*self.owner_drops_bodies.get_mut() {
+            self.shared.outgoing.bodies_to_drop().clear();
+        }
+        has_bytes
+    }
+
+    #[inline]
+    fn fill(&mut self, now: Instant, batch: &mut Batch) -> bool {
         self.send_acks();
         self.pump();
         if let State::Closing {
@@ -42,18 +49,6 @@ impl<P: PublishData> Connection<P> {
         self.heartbeat.sent(now);
         self.shared.outgoing.hand_out(batch);
         true
-    }
-
-    /// Stops producing output. Call this method when the transport can no longer be written to. The connection still
-    /// handles input, which may reveal why the server closed the connection, but sends no replies.
-    pub fn stop_sending(&mut self) {
-        self.shared.outgoing.seal();
-    }
-
-    /// Whether the connection has ended but still has a frame to send. That frame is either a close-ok for the peer's
-    /// close, or a connection.close for which the client awaits no reply.
-    pub fn has_final_frames(&self) -> bool {
-        self.closed().is_some() && !self.shared.outgoing.is_empty()
     }
 
     fn send_acks(&mut self) {
@@ -86,8 +81,7 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// Returns the next event. An [`Event::Settled`] moves the outcome out of the connection, so later calls to
-    /// [`publish_state`](Self::publish_state) return [`PublishState::Missing`] for that publish.
+    /// Returns the next event. Events wait in memory until they are taken, so call this until it returns `None`.
     pub fn poll_event(&mut self) -> Option<Event<P>> {
         while let Some((id, data)) = self.shared.events.next_settled() {
             if let PublishState::Settled(outcome) = self.publish_state(&id.channel, id.seq) {
@@ -95,50 +89,5 @@ impl<P: PublishData> Connection<P> {
             }
         }
         self.poll_other_event()
-    }
-
-    /// Returns the next event other than [`Event::Settled`]. Use [`take_settled`](Self::take_settled) to get the
-    /// settled publishes.
-    #[inline]
-    pub fn poll_other_event(&mut self) -> Option<Event<P>> {
-        self.shared.events.pop_front()
-    }
-
-    /// Whether [`poll_event`](Self::poll_event) would return an event.
-    pub fn has_events(&self) -> bool {
-        !self.shared.events.is_empty()
-    }
-
-    /// Moves the settled publishes (the publishes that have an outcome) into `taken`, which must be empty. Get each
-    /// outcome from [`publish_state`](Self::publish_state). Alternatively, [`poll_event`](Self::poll_event) returns
-    /// each publish with its outcome.
-    pub fn take_settled(&mut self, taken: &mut VecDeque<(PublishId, P)>) {
-        self.shared.events.take_settled(taken);
-    }
-
-    /// Whether [`take_spent_bodies`](Self::take_spent_bodies) would return a body.
-    #[inline]
-    pub fn has_spent_bodies(&self) -> bool {
-        self.shared.outgoing.has_spent_bodies()
-    }
-
-    /// Moves the message bodies that are no longer needed into `taken`, which must be empty. Do not hold a lock while
-    /// dropping the bodies, because dropping a body can run application code.
-    #[inline]
-    pub fn take_spent_bodies(&mut self, taken: &mut Vec<Bytes>) {
-        debug_assert!(taken.is_empty(), "`taken` must be empty");
-        std::mem::swap(self.shared.outgoing.bodies_to_drop(), taken);
-    }
-
-    /// Stores a body that the caller no longer needs, so that the body can be dropped later without holding a lock.
-    /// [`take_spent_bodies`](Self::take_spent_bodies) returns the stored bodies.
-    pub fn defer_drop(&mut self, body: Bytes) {
-        self.shared.outgoing.bodies_to_drop().push(body);
-    }
-
-    /// Moves the pending deliveries into `taken`, which must be empty. This method is faster than getting each delivery
-    /// from [`poll_event`](Self::poll_event) as an [`Event::Delivered`].
-    pub fn take_delivered(&mut self, taken: &mut VecDeque<(ConsumerId, Delivery)>) {
-        self.shared.events.take_delivered(taken);
     }
 }

@@ -18,7 +18,8 @@ use crate::proto::methods::{plain_replies, sent_by_clients, sent_by_servers};
 use crate::proto::publishes::PublishData;
 
 impl<P: PublishData> Connection<P> {
-    /// Handles all input that was received up to `now`. Any input resets the heartbeat timeout, even a partial frame.
+    /// Handles all input that was received up to `now`. Any new byte resets the heartbeat timeout, even in a partial
+    /// frame. It does no harm to call this without new bytes.
     pub fn handle_input(
         &mut self,
         now: Instant,
@@ -32,16 +33,20 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// Like [`handle_input`](Self::handle_input), but handles at most `frames` frames, so that a caller that holds a
+    /// For a tuned driver: like [`handle_input`](Self::handle_input), but
+    /// handles at most `frames` frames, so that a caller that holds a
     /// lock can release it between calls. The method, header and body frames of a small delivery may count as one frame
     /// toward this limit if all three have arrived.
     ///
     /// Returns whether more frames may be waiting. Before the next call, the caller must answer any pending
     /// authentication [challenge](Self::take_challenge).
     pub fn handle_some_input(&mut self, now: Instant, input: &mut Input, frames: usize) -> bool {
-        self.heartbeat.received(now);
-        self.shared.now = now;
         let input = &mut input.0;
+        // A call without new bytes, as after a read that timed out, is no sign of life.
+        if std::mem::replace(&mut self.received, input.received()) != self.received {
+            self.heartbeat.received(now);
+        }
+        self.shared.now = now;
         let frames = match self.state {
             // Handles one frame at a time, because the caller must answer a challenge before the next frame.
             State::Handshake { .. } => frames.min(1),
@@ -111,7 +116,8 @@ impl<P: PublishData> Connection<P> {
     }
 
     /// Ends the connection because the peer ended the stream or the transport failed. `written` is the total number of
-    /// bytes that the transport accepted.
+    /// bytes that the transport accepted. It tells which publishes cannot have reached the broker. An owner that does
+    /// not count passes `u64::MAX`.
     pub fn handle_transport_end(&mut self, written: u64, cause: CloseCause) {
         let is_clean =
             cause == CloseCause::EndOfStream && written >= self.shared.outgoing.handed_out();

@@ -1,26 +1,23 @@
-//! Handles heartbeats, and the deadlines for the handshake, for confirms and for closing.
+//! Handles heartbeats, and the deadlines for the handshake, for requests, for confirms and for closing.
 
 use std::sync::Arc;
 use std::time::Instant;
 
-use amqp_codec::frame;
-
 use super::{Connection, State, index};
 use crate::error::{CloseCause, Closed};
-use crate::proto::channel::Mode;
+use crate::proto::after;
 use crate::proto::publishes::PublishData;
 
 impl<P: PublishData> Connection<P> {
-    /// Starts the confirm timeout for every publish made since the last call. [`poll_transmit`](Self::poll_transmit)
-    /// calls this method, so a direct call is needed only while the transport is not writable.
-    pub fn start_confirm_timeouts(&mut self, now: Instant) {
+    /// Starts the deadlines of the publishes and requests that were made since the last call.
+    pub(super) fn start_deadlines(&mut self, now: Instant) {
+        self.shared.now = now;
         while let Some(number) = self.shared.needs_deadlines.pop() {
             if let Some(Some(channel)) = self.channels.get_mut(index(number)) {
-                channel.needs_deadlines = false;
-                if let Mode::Confirm(publishes) = &mut channel.mode {
-                    publishes.start_confirm_timeouts(now);
-                }
-                channel.start_close_timeout(now, self.options.deadlines.close, &self.shared);
+                channel.start_deadlines(now, &self.shared);
+            } else if number == 0 {
+                self.rpcs
+                    .start_deadlines(|| after(now, self.shared.deadlines.rpc));
             }
             self.set_timer(number);
         }
@@ -39,7 +36,8 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// Returns the time at which [`handle_timeout`](Self::handle_timeout) must be called next.
+    /// Returns the time at which [`handle_timeout`](Self::handle_timeout) must be called next. It can be in the
+    /// past. Ask again after every other call. `None` means that nothing can time out.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let state_deadline = match &self.state {
             State::Handshake { deadline, .. } | State::Closing { deadline, .. } => Some(*deadline),
@@ -47,14 +45,25 @@ impl<P: PublishData> Connection<P> {
             State::Open => None,
             State::Closed(_) => return None,
         };
-        let confirm_deadline = self.timers.first().map(|(at, _)| *at);
-        [state_deadline, confirm_deadline, self.heartbeat.next()]
-            .into_iter()
-            .flatten()
-            .min()
+        // New deadlines have to start even if the transport takes nothing, so that `poll_transmit` is not called.
+        if !self.shared.needs_deadlines.is_empty() {
+            return Some(self.shared.now);
+        }
+        let channel_deadline = self.timers.first().map(|(at, _)| *at);
+        [
+            state_deadline,
+            channel_deadline,
+            self.rpcs.next_deadline(),
+            self.heartbeat.next(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
-    /// Handles all deadlines that have expired by `now`.
+    /// Handles all deadlines that have expired by `now`. It does no harm to call this early.
+    ///
+    /// Pass in all input that has arrived first. It may hold a reply or a heartbeat that came in time.
     pub fn handle_timeout(&mut self, now: Instant) {
         if let State::Closed(_) = self.state {
             return;
@@ -63,7 +72,11 @@ impl<P: PublishData> Connection<P> {
             return self.terminate(self.closed_by_timeout(CloseCause::HeartbeatTimeout(silence)));
         }
         self.send_heartbeat(now);
+        self.start_deadlines(now);
         self.expire_channel_timers(now);
+        while let Some((request, abandoned)) = self.rpcs.expire_one(now) {
+            (self.shared.events).timed_out(request, abandoned.method(), self.shared.deadlines.rpc);
+        }
         self.close_if_drained(now);
         match &self.state {
             State::Handshake { deadline, .. } if now >= *deadline => {
@@ -79,23 +92,6 @@ impl<P: PublishData> Connection<P> {
             | State::Closing { .. }
             | State::Closed(_) => {}
         }
-    }
-
-    /// Sends a heartbeat if one is due. This method does not check whether the peer has been silent for too long, so it
-    /// is safe to call while received input is still waiting to be handled.
-    pub fn send_heartbeat(&mut self, now: Instant) {
-        if !self.heartbeat.is_due(now) {
-            return;
-        }
-        // If other bytes are waiting to be sent, no heartbeat frame is needed, because any traffic counts as a
-        // heartbeat.
-        if self.shared.outgoing.is_empty() {
-            #[expect(clippy::expect_used, reason = "writing to a `Vec` cannot fail")]
-            self.shared.outgoing.write_even_if_sealed(|buf| {
-                frame::encode_heartbeat(buf).expect("a vector has room");
-            });
-        }
-        self.heartbeat.sent(now);
     }
 
     /// Returns the [`Closed`] for a timeout. A connection that was already closing keeps its original reason.
@@ -120,11 +116,7 @@ impl<P: PublishData> Connection<P> {
                 continue;
             };
             channel.timer = None;
-            if let Mode::Confirm(publishes) = &mut channel.mode {
-                publishes.expire(now, &mut self.shared.report(channel.id));
-                channel.close_if_settled(&mut self.shared);
-            }
-            channel.close_if_overdue(now, &mut self.shared);
+            channel.expire(now, &mut self.shared);
             self.set_timer(number);
         }
     }

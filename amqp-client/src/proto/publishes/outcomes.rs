@@ -15,6 +15,8 @@ use crate::proto::numbers::Numbers;
 
 /// Data that the owner of a connection (the code that drives it) attaches to a publish in confirm mode. The connection
 /// stores the data until the publish has an outcome.
+///
+/// Use `()`, a number, a `String`, a `Vec`, or an `Option` of any type. For a type of your own, an empty `impl` is enough.
 pub trait PublishData: Default {
     /// Whether the owner wants an [`Event::Settled`] for the outcome. With or without the event, the connection stores
     /// the outcome until the owner takes it.
@@ -22,6 +24,28 @@ pub trait PublishData: Default {
         true
     }
 }
+
+macro_rules! publish_data {
+    ($($type:ty),*) => { $(impl PublishData for $type {})* };
+}
+publish_data!(
+    (),
+    u8,
+    u16,
+    u32,
+    u64,
+    u128,
+    usize,
+    i8,
+    i16,
+    i32,
+    i64,
+    i128,
+    isize,
+    String
+);
+impl<T> PublishData for Option<T> {}
+impl<T> PublishData for Vec<T> {}
 
 /// The broker's answer to a publish.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -19,6 +19,7 @@ fn each_option_is_kept() {
         max_in_flight: 5,
         max_bytes: 6,
         timeout: Some(seconds(7)),
+        has_own_timeout: true,
         wait: seconds(8),
         adds_return_number: false,
         return_wait: Some(seconds(9)),

@@ -131,9 +131,9 @@ fn a_blocked_connection_refuses_only_publishes() {
     assert_eq!(session.try_publish(id, plain("x")), Err(NotSent::Blocked));
     session
         .view(id)
-        .send(&basic::Qos::default())
+        .send(&purge())
         .expect("only publishes are blocked");
-    assert_eq!(session.sent(), ["1 basic.qos"]);
+    assert_eq!(session.sent(), ["1 queue.purge"]);
     session.feed(wire().method(0, connection::Unblocked {}));
     assert!(matches!(session.events()[..], [Event::Unblocked]));
     session.publish(id, plain("x"));
@@ -230,10 +230,7 @@ fn large_bodies_of_several_channels_take_turns() {
     session.publish(one, plain("behind it"));
     session.publish(two, plain(vec![2; 5000]));
     session.publish(two, plain(""));
-    session
-        .view(one)
-        .send(&basic::Qos::default())
-        .expect("open");
+    session.view(one).send(&purge()).expect("open");
     assert_eq!(
         session.sent(),
         [
@@ -251,7 +248,7 @@ fn large_bodies_of_several_channels_take_turns() {
             "1 basic.publish",
             "1 header 9",
             "1 body 9",
-            "1 basic.qos",
+            "1 queue.purge",
         ]
     );
     session.feed(wire().ack(1, 2, true));
@@ -267,7 +264,7 @@ fn only_publishes_wait_for_room_in_the_buffer() {
     assert_eq!(session.try_publish(id, plain("x")), Err(NotSent::Full));
     session
         .view(id)
-        .send(&basic::Qos::default())
+        .send(&purge())
         .expect("only publishes wait");
     assert!(
         !session.conn.has_too_many_replies(),
@@ -410,5 +407,13 @@ fn the_return_number_header_must_fit_the_frame_too() {
             rest = &rest[len..];
         }
         assert_eq!(largest, 4096);
+    }
+}
+
+/// A method without a reply.
+fn purge() -> amqp_codec::queue::Purge<'static> {
+    amqp_codec::queue::Purge {
+        no_wait: true,
+        ..Default::default()
     }
 }

@@ -29,14 +29,12 @@ mod cuts;
 mod flow;
 mod handshake;
 mod hostile;
+mod owner;
 mod properties;
 mod publishes;
 mod returns;
 mod rpcs;
 mod transactions;
-
-/// Tests attach a number to each publish. `Event::Settled` returns that number with the outcome.
-impl PublishData for u64 {}
 
 /// A client connection under test. The test acts as its transport, server and clock.
 struct Session {
@@ -309,8 +307,7 @@ impl Session {
     fn send(&mut self, id: ChannelId, mut unsent: Unsent) -> Result<u64, NotSent> {
         let publish_number = self.published + 1;
         let mut view = self.conn.channel(id)?;
-        view.permit(&unsent.publication().message)?
-            .publish(&mut unsent, publish_number);
+        view.publish_unsent(&mut unsent, || publish_number)?;
         self.published = publish_number;
         Ok(publish_number)
     }

@@ -3,9 +3,9 @@
 use amqp_codec::{ShortStr, TooLong};
 
 use super::{Delivery, Fate, Origin, Progress};
-use crate::api::owned;
 use crate::error::UsageError;
 use crate::message::{Message, Publication};
+use crate::names::owned;
 use crate::proto;
 
 /// Builds a [`Delivery`] for the unit test of a handler. Returned by [`Delivery::builder`].

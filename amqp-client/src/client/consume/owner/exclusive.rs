@@ -3,7 +3,7 @@
 use amqp_codec::ShortStr;
 
 use super::Owner;
-use crate::api::QueueDeclare;
+use crate::declare::QueueDeclare;
 use crate::error::{Error, OneLine};
 
 impl Owner {

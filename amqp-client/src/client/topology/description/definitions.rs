@@ -7,7 +7,7 @@ use amqp_codec::{Table, Value, short};
 use serde::Deserialize;
 
 use super::{Item, Topology};
-use crate::api::{Binding, ExchangeDeclare, QueueDeclare};
+use crate::declare::{Binding, ExchangeDeclare, QueueDeclare};
 
 /// The size of the largest file, in bytes.
 const MAX_LEN: usize = 32 << 20;

@@ -6,12 +6,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Action, Care, FIRST_CALL, Phase, Plan, Running};
-use crate::api::QueueDeclare;
 use crate::client::topology::description::Item;
 use crate::client::topology::job::Job;
 use crate::client::topology::key::Key;
 use crate::client::topology::order::Id;
 use crate::client::topology::undeclared::unnamed_queue_error;
+use crate::declare::QueueDeclare;
 
 /// The number of steps in one job. A queue has a job of its own, because its process may keep the channel waiting.
 const BATCH: usize = 128;

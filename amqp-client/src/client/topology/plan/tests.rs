@@ -1,9 +1,9 @@
 use amqp_codec::{MethodId, ReplyCode};
 
 use super::*;
-use crate::api::{Binding, ExchangeDeclare, ExchangeKind, QueueDeclare};
 use crate::client::topology::description::Topology;
 use crate::client::topology::job::{Ending, Job};
+use crate::declare::{Binding, ExchangeDeclare, ExchangeKind, QueueDeclare};
 use crate::error::{Closed, UsageError};
 
 const DEADLINE: Duration = Duration::from_secs(40);

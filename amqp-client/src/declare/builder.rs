@@ -1,26 +1,12 @@
-//! The exchanges, queues and bindings to declare or delete, and their arguments.
-
-mod binding;
-mod exchange;
-mod kinds;
-mod queue;
-
-pub use binding::Binding;
-pub(super) use binding::Destination;
-pub use exchange::{ExchangeDeclare, ExchangeDelete};
-pub use kinds::{
-    DeadLetterStrategy, ExchangeKind, HeadersMatch, LeaderLocator, QueueOverflow, QueueType,
-    StreamOffset,
-};
-pub use queue::{QueueDeclare, QueueDelete, QueueInfo};
+//! What the builders share: setters for arguments, and the record of an invalid value.
 
 use std::time::Duration;
 
 use amqp_codec::{ShortStr, Table, TooLong, Value};
 
-use super::names::{owned, short};
 use crate::error::UsageError;
 use crate::message::MAX_TTL;
+use crate::names::{owned, short};
 
 /// Defines the argument setters of a builder. The builder must have the fields `method` and `first_error`.
 macro_rules! argument_setters {
@@ -43,15 +29,15 @@ macro_rules! argument_setters {
         }
     };
 }
-pub(super) use argument_setters;
+pub(crate) use argument_setters;
 
 /// The error for the first invalid value that a builder was given. The call that uses the builder returns this error.
 #[derive(Debug, Clone, Default)]
-pub(super) struct FirstError(Option<Box<UsageError>>);
+pub(crate) struct FirstError(Option<Box<UsageError>>);
 
 impl FirstError {
     /// Converts a name to a `ShortStr`. If the name is too long, records an error and returns a placeholder.
-    pub(super) fn name<'a>(
+    pub(crate) fn name<'a>(
         &mut self,
         field: &'static str,
         name: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>,
@@ -60,7 +46,7 @@ impl FirstError {
     }
 
     /// Sets an argument, replacing any argument with the same name. Records an error if the argument is invalid.
-    pub(super) fn set<'a, 'v>(
+    pub(crate) fn set<'a, 'v>(
         &mut self,
         arguments: &mut Table<'static>,
         name: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>,
@@ -75,7 +61,7 @@ impl FirstError {
 
     /// Sets an argument, or records an error if `value` is `None`. Callers pass `None` for a value that brokers would
     /// refuse.
-    pub(super) fn set_checked<'v>(
+    pub(crate) fn set_checked<'v>(
         &mut self,
         arguments: &mut Table<'static>,
         name: ShortStr<'static>,
@@ -92,7 +78,7 @@ impl FirstError {
     }
 
     /// Fails if the builder was given an invalid value.
-    pub(super) fn check(&self) -> Result<(), UsageError> {
+    pub(crate) fn check(&self) -> Result<(), UsageError> {
         match &self.0 {
             Some(error) => Err((**error).clone()),
             None => Ok(()),
@@ -101,12 +87,12 @@ impl FirstError {
 }
 
 /// Returns the duration in whole milliseconds, or `None` if it is longer than brokers accept.
-fn millis(duration: Duration) -> Option<i64> {
-    let millis = duration.as_millis();
-    (duration <= MAX_TTL).then_some(millis as i64)
+pub(super) fn millis(duration: Duration) -> Option<i64> {
+    let millis: Option<i64> = duration.as_millis().try_into().ok();
+    millis.filter(|_| duration <= MAX_TTL)
 }
 
 /// Converts a count, size or offset to the signed integer used on the wire. Returns `None` if the value is too large.
-fn length(length: u64) -> Option<i64> {
+pub(super) fn length(length: u64) -> Option<i64> {
     i64::try_from(length).ok()
 }

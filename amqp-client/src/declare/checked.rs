@@ -1,14 +1,15 @@
-//! Validates methods before they are sent, and refuses the methods that every broker would refuse.
-//! [`proto`](crate::proto) and the codec do not have these checks.
+//! Turns builders into methods, and refuses the methods that every broker would refuse.
 
-use amqp_codec::{ShortStr, Table, TooLong, basic, exchange, queue, short};
+use amqp_codec::{ShortStr, Table, exchange, queue, short};
+#[cfg(feature = "tokio")]
+use amqp_codec::{TooLong, basic};
 
-use super::declare::Destination;
-use super::names::short;
-use super::{Binding, ExchangeDeclare, ExchangeDelete, QueueDeclare};
+use super::{Binding, Destination, ExchangeDeclare, ExchangeDelete, QueueDeclare};
 use crate::error::{OneLine, UsageError};
+#[cfg(feature = "tokio")]
+use crate::names::short;
 
-pub(super) fn exchange_declare(
+pub(crate) fn exchange_declare(
     declare: &ExchangeDeclare,
 ) -> Result<exchange::Declare<'_>, UsageError> {
     let method = declare.method()?;
@@ -21,7 +22,7 @@ pub(super) fn exchange_declare(
     Ok(method.clone())
 }
 
-pub(super) fn exchange_delete(
+pub(crate) fn exchange_delete(
     delete: &ExchangeDelete,
 ) -> Result<&exchange::Delete<'static>, UsageError> {
     let method = delete.method()?;
@@ -31,7 +32,7 @@ pub(super) fn exchange_delete(
 }
 
 /// Checks a binding. Returns its fields as an `exchange::Bind`, even if the destination is a queue.
-pub(super) fn binding(
+pub(crate) fn binding(
     binding: Binding,
 ) -> Result<(Destination, exchange::Bind<'static>), UsageError> {
     let (destination, method) = binding.method()?;
@@ -43,7 +44,7 @@ pub(super) fn binding(
     Ok((destination, method))
 }
 
-pub(super) fn queue_bind(binding: exchange::Bind<'static>) -> queue::Bind<'static> {
+pub(crate) fn queue_bind(binding: exchange::Bind<'static>) -> queue::Bind<'static> {
     queue::Bind {
         queue: binding.destination,
         exchange: binding.source,
@@ -53,7 +54,7 @@ pub(super) fn queue_bind(binding: exchange::Bind<'static>) -> queue::Bind<'stati
     }
 }
 
-pub(super) fn queue_unbind(binding: exchange::Bind<'static>) -> queue::Unbind<'static> {
+pub(crate) fn queue_unbind(binding: exchange::Bind<'static>) -> queue::Unbind<'static> {
     queue::Unbind {
         queue: binding.destination,
         exchange: binding.source,
@@ -63,7 +64,7 @@ pub(super) fn queue_unbind(binding: exchange::Bind<'static>) -> queue::Unbind<'s
     }
 }
 
-pub(super) fn exchange_unbind(binding: exchange::Bind<'static>) -> exchange::Unbind<'static> {
+pub(crate) fn exchange_unbind(binding: exchange::Bind<'static>) -> exchange::Unbind<'static> {
     exchange::Unbind {
         destination: binding.destination,
         source: binding.source,
@@ -73,7 +74,7 @@ pub(super) fn exchange_unbind(binding: exchange::Bind<'static>) -> exchange::Unb
     }
 }
 
-pub(super) fn queue_declare(declare: &QueueDeclare) -> Result<queue::Declare<'_>, UsageError> {
+pub(crate) fn queue_declare(declare: &QueueDeclare) -> Result<queue::Declare<'_>, UsageError> {
     let method = declare.method()?;
     if !method.passive {
         check_not_reserved(&method.queue)?;
@@ -101,7 +102,8 @@ fn ignored_argument(arguments: &Table<'_>) -> Option<&'static str> {
     }
 }
 
-pub(super) fn queue_purge<'a>(
+#[cfg(feature = "tokio")]
+pub(crate) fn queue_purge<'a>(
     queue: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>,
 ) -> Result<queue::Purge<'a>, UsageError> {
     Ok(queue::Purge {
@@ -110,7 +112,8 @@ pub(super) fn queue_purge<'a>(
     })
 }
 
-pub(super) fn get<'a>(
+#[cfg(feature = "tokio")]
+pub(crate) fn get<'a>(
     queue: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>,
 ) -> Result<basic::Get<'a>, UsageError> {
     Ok(basic::Get {
@@ -148,7 +151,7 @@ fn is_predefined(exchange: &ShortStr<'_>) -> bool {
 }
 
 /// Refuses infinite floats and NaN, because RabbitMQ ends the connection when it receives them.
-pub(super) fn check_finite(arguments: &Table<'_>) -> Result<(), UsageError> {
+pub(crate) fn check_finite(arguments: &Table<'_>) -> Result<(), UsageError> {
     if !arguments.has_non_finite() {
         return Ok(());
     }

@@ -1,6 +1,6 @@
 use amqp_codec::{ShortStr, TooLong, exchange};
 
-use super::{FirstError, argument_setters};
+use super::builder::{FirstError, argument_setters};
 use crate::error::UsageError;
 
 /// A binding, which routes messages from an exchange to a queue or to another exchange.
@@ -30,7 +30,7 @@ pub struct Binding {
 
 /// The type of the destination.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::api) enum Destination {
+pub(crate) enum Destination {
     Queue,
     Exchange,
 }
@@ -104,9 +104,7 @@ impl Binding {
 
     /// Returns the destination's type and the binding as an exchange.bind method. Fails if the builder was given an
     /// invalid value.
-    pub(in crate::api) fn method(
-        self,
-    ) -> Result<(Destination, exchange::Bind<'static>), UsageError> {
+    pub(crate) fn method(self) -> Result<(Destination, exchange::Bind<'static>), UsageError> {
         self.first_error.check()?;
         Ok((self.destination, self.method))
     }

@@ -149,12 +149,13 @@ pub enum StreamOffset {
 }
 
 impl StreamOffset {
-    pub(in crate::api) fn value(self) -> Option<Value<'static>> {
+    #[cfg(feature = "tokio")]
+    pub(crate) fn value(self) -> Option<Value<'static>> {
         Some(match self {
             StreamOffset::First => "first".into(),
             StreamOffset::Last => "last".into(),
             StreamOffset::Next => "next".into(),
-            StreamOffset::Offset(offset) => super::length(offset)?.into(),
+            StreamOffset::Offset(offset) => super::builder::length(offset)?.into(),
             StreamOffset::Timestamp(time) => {
                 let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH).ok()?;
                 Value::Timestamp(since_epoch.as_secs())

@@ -1,6 +1,6 @@
 use amqp_codec::{ShortStr, TooLong, exchange, short};
 
-use super::{FirstError, argument_setters};
+use super::builder::{FirstError, argument_setters};
 use crate::error::UsageError;
 
 /// An exchange to declare (exchange.declare). By default it is not durable, not deleted automatically, and not
@@ -118,7 +118,7 @@ impl ExchangeDelete {
     }
 
     /// Returns the exchange.delete method. Fails if the builder was given an invalid value.
-    pub(in crate::api) fn method(&self) -> Result<&exchange::Delete<'static>, UsageError> {
+    pub(crate) fn method(&self) -> Result<&exchange::Delete<'static>, UsageError> {
         self.first_error.check()?;
         Ok(&self.method)
     }

@@ -2,10 +2,8 @@ use std::time::Duration;
 
 use amqp_codec::{ShortStr, TooLong, Value, queue, short};
 
-use super::{
-    DeadLetterStrategy, FirstError, LeaderLocator, QueueOverflow, QueueType, argument_setters,
-    length, millis,
-};
+use super::builder::{FirstError, argument_setters, length, millis};
+use super::{DeadLetterStrategy, LeaderLocator, QueueOverflow, QueueType};
 use crate::error::UsageError;
 
 /// A queue to declare (queue.declare). By default it is not durable, not exclusive, and not deleted automatically.
@@ -293,7 +291,7 @@ impl QueueDelete {
     }
 
     /// Returns the queue.delete method. Fails if the builder was given an invalid value.
-    pub(in crate::api) fn method(&self) -> Result<&queue::Delete<'static>, UsageError> {
+    pub(crate) fn method(&self) -> Result<&queue::Delete<'static>, UsageError> {
         self.first_error.check()?;
         Ok(&self.method)
     }

@@ -3,6 +3,7 @@
 use amqp_codec::{ShortStr, TooLong};
 
 use crate::error::UsageError;
+#[cfg(feature = "tokio")]
 use crate::message::Publication;
 
 /// Replaces a name that is too long. The empty name would be wrong here, because it is a valid destination.
@@ -10,7 +11,7 @@ const PLACEHOLDER: ShortStr<'static> = ShortStr::from_static("amq.name-too-long"
 
 /// Converts a name to a short string. If the name is too long, the error mentions `field`, for example "queue".
 #[inline]
-pub(super) fn short<'a>(
+pub(crate) fn short<'a>(
     field: &'static str,
     name: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>,
 ) -> Result<ShortStr<'a>, UsageError> {
@@ -40,6 +41,7 @@ pub(crate) fn owned<'a>(
 }
 
 /// Returns an error if [`owned`] has replaced the exchange or the routing key of the publication.
+#[cfg(feature = "tokio")]
 #[inline]
 pub(crate) fn placeholder_error(publication: &Publication) -> Option<UsageError> {
     let is_replaced = publication.exchange == PLACEHOLDER || publication.routing_key == PLACEHOLDER;

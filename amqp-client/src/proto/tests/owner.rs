@@ -1,0 +1,346 @@
+//! What a simple owner gets, who makes only the calls of the module's page.
+
+use amqp_codec::{EncodeError, queue, short, tx};
+
+use super::*;
+use crate::error::HandshakeError;
+use crate::{Binding, QueueDeclare};
+
+/// A body, and a count that is above 1 as long as the body is alive.
+fn watched(count: &Arc<[u8]>) -> Publication {
+    plain(Bytes::from_owner(count.clone()))
+}
+
+#[test]
+fn bodies_are_dropped_unless_the_owner_asks_for_them() {
+    for asks in [false, true] {
+        let mut session = Session::open();
+        let (plain, confirmed) = (
+            session.channel(),
+            session.confirm_channel(Default::default()),
+        );
+        let (count, mut taken) = (Arc::<[u8]>::from([0; 10]), Vec::new());
+        assert!(!(asks && session.conn.has_spent_bodies()));
+        for _ in 0..500 {
+            session.publish(plain, watched(&count));
+            session.publish(confirmed, watched(&count));
+        }
+        session.transmit();
+        session.feed(wire().ack(confirmed.number, 500, true));
+        session.transmit();
+        assert_eq!(Arc::strong_count(&count) - 1, if asks { 1000 } else { 0 });
+        session.conn.take_spent_bodies(&mut taken);
+        session.conn.take_spent_bodies(&mut taken);
+        assert_eq!(taken.len(), Arc::strong_count(&count) - 1);
+    }
+}
+
+type Request = fn(&mut Connection<u64>, ChannelId, RequestId);
+
+#[test]
+fn each_request_ends_at_its_deadline() {
+    let requests: [(Request, MethodId, u64); 6] = [
+        (
+            |it, _, r| _ = it.open_channel(r).unwrap(),
+            MethodId::CHANNEL_OPEN,
+            1,
+        ),
+        (
+            |it, _, r| it.update_secret(r, b"new", short!("")).unwrap(),
+            MethodId::CONNECTION_UPDATE_SECRET,
+            1,
+        ),
+        (
+            |it, id, r| {
+                it.channel(id)
+                    .unwrap()
+                    .queue_declare(r, QueueDeclare::new("q"))
+                    .unwrap()
+            },
+            MethodId::QUEUE_DECLARE,
+            1,
+        ),
+        (
+            |it, id, r| it.channel(id).unwrap().get(r, &Default::default()).unwrap(),
+            MethodId::BASIC_GET,
+            1,
+        ),
+        (
+            |it, id, r| it.channel(id).unwrap().select_tx(r).unwrap(),
+            MethodId::TX_SELECT,
+            1,
+        ),
+        (
+            |it, id, r| it.channel(id).unwrap().close_when_settled(Some(r)),
+            MethodId::CHANNEL_CLOSE,
+            5,
+        ),
+    ];
+    for (send, method, after) in requests {
+        let options = options()
+            .rpc_deadline(seconds(1))
+            .close_deadline(seconds(5));
+        let mut session = Session::open_with(options, tune());
+        let id = session.channel();
+        session.advance(seconds(100));
+        send(&mut session.conn, id, RequestId(99));
+        let mut replies_within = |time| {
+            session.advance(time);
+            let replies = session
+                .events()
+                .into_iter()
+                .filter_map(|event| match event {
+                    Event::Reply(request, result) => Some((request, result.err())),
+                    _ => None,
+                });
+            replies.collect::<Vec<_>>()
+        };
+        let (after, tick) = (seconds(after), Duration::from_millis(1));
+        assert_eq!(replies_within(after - tick), [], "{method}");
+        let error = RequestError::TimedOut { method, after };
+        assert_eq!(replies_within(tick), [(RequestId(99), Some(error))]);
+        assert_eq!(replies_within(seconds(3600)), [], "{method}");
+    }
+}
+
+#[test]
+fn late_replies_reach_no_request_and_a_late_cancel_ok_is_reported() {
+    let mut session = Session::open();
+    let id = session.channel();
+    let consume = basic::Consume {
+        consumer_tag: text("c"),
+        ..Default::default()
+    };
+    let consumer = ConsumerId(RequestId(7));
+    session
+        .view(id)
+        .consume_no_wait(consumer, &consume, None)
+        .unwrap();
+    session
+        .view(id)
+        .get(RequestId(8), &Default::default())
+        .unwrap();
+    session.view(id).cancel(RequestId(9), text("c")).unwrap();
+    session.advance(seconds(30));
+    assert!(matches!(
+        session.events()[..],
+        [
+            Event::Reply(RequestId(8), Err(_)),
+            Event::Reply(RequestId(9), Err(_))
+        ]
+    ));
+    session.feed(wire().method(1, basic::GetEmpty::default()));
+    session.feed(wire().method(
+        1,
+        basic::CancelOk {
+            consumer_tag: text("c"),
+        },
+    ));
+    assert!(matches!(session.events()[..], [Event::LateCancelOk(it)] if it == consumer));
+}
+
+#[test]
+fn deadlines_run_while_the_transport_takes_nothing() {
+    let mut session = Session::open_with(options().confirm_deadline(seconds(2)), tune());
+    let id = session.confirm_channel(ConfirmOptions::default());
+    session.publish(id, plain("a"));
+    let end = session.now + seconds(2);
+    while let Some(at) = session.conn.poll_timeout().filter(|at| *at <= end) {
+        session.conn.handle_timeout(at);
+    }
+    assert_eq!(session.outcomes(), [(1, "unknown")]);
+}
+
+#[test]
+fn input_without_bytes_is_no_heartbeat() {
+    let mut session = Session::open_with(
+        options(),
+        connection::Tune {
+            heartbeat: 1,
+            ..tune()
+        },
+    );
+    for _ in 0..10 {
+        session.advance(seconds(1));
+        session.feed_bytes(&[]);
+    }
+    assert!(matches!(
+        closed(&session.events()).cause,
+        Some(CloseCause::HeartbeatTimeout(_))
+    ));
+}
+
+#[test]
+fn a_batch_that_is_not_written_is_kept() {
+    let mut session = Session::open();
+    let (id, mut batch, mut socket) = (session.channel(), Batch::new(), [0; 10]);
+    session.publish(id, plain(vec![0; 5000]));
+    assert!(session.conn.poll_transmit(session.now, &mut batch));
+    assert!(batch.write_to(&mut socket[..]).is_err());
+    session.client_bytes.extend(socket);
+    session.publish(id, plain("b"));
+    while session.conn.poll_transmit(session.now, &mut batch) {
+        batch.write_to(&mut session.client_bytes).unwrap();
+    }
+    assert_eq!(session.sent().len(), 6);
+}
+
+#[test]
+fn plain_types_are_publish_data() {
+    let now = Instant::now();
+    assert!(!Connection::<()>::new(1, options(), now).is_open());
+    assert!(!Connection::<Option<Instant>>::new(2, options(), now).is_open());
+}
+
+#[test]
+fn invalid_options_fail_the_handshake() {
+    let mut session = Session::new(options().virtual_host("v".repeat(256)));
+    assert!(session.sent().is_empty());
+    assert!(matches!(
+        session.events()[..],
+        [Event::HandshakeFailed(HandshakeError::Config(_))]
+    ));
+}
+
+/// The stage `compat-full` runs this without features.
+#[test]
+fn uris_and_builders_need_no_runtime() {
+    let options =
+        ConnectOptions::try_from("amqp://app:secret@[::1]:5673/v?connection_timeout=5").unwrap();
+    assert_eq!(options.addresses_or_default(), [("::1".to_owned(), 5673)]);
+    assert_eq!(
+        Vec::from_iter(options.for_the_driver()),
+        ["connect_deadline"]
+    );
+    let mut session = Session::open_with(options, tune());
+    let (id, request) = (session.channel(), RequestId(9));
+    let refused = session
+        .view(id)
+        .queue_declare(request, QueueDeclare::new("amq.q"));
+    assert_eq!(refused, Err(UsageError::ReservedName(text("amq.q"))));
+    session
+        .view(id)
+        .bind(request, Binding::queue("q").to("x"))
+        .unwrap();
+    assert_eq!(session.sent(), ["1 queue.bind"]);
+}
+
+#[test]
+fn confirm_select_works_through_call() {
+    let mut session = Session::open();
+    let id = session.channel();
+    session
+        .view(id)
+        .call(RequestId(9), &confirm::Select::default())
+        .unwrap();
+    session.feed(wire().method(1, confirm::SelectOk {}));
+    session.events();
+    session.publish(id, plain("a"));
+    session.feed(wire().ack(1, 1, false));
+    assert_eq!(session.outcomes(), [(1, "acked")]);
+    let other_mode = session.view(id).call(RequestId(10), &tx::Select {});
+    assert_eq!(other_mode, Err(UsageError::WrongMode));
+}
+
+#[test]
+fn consuming_and_closing_work_through_call_and_send() {
+    let mut session = Session::open();
+    let id = session.channel();
+    let consume = basic::Consume {
+        consumer_tag: text("c"),
+        ..Default::default()
+    };
+    session.view(id).call(RequestId(9), &consume).unwrap();
+    let ok = basic::ConsumeOk {
+        consumer_tag: text("c"),
+    };
+    session.feed(wire().method(1, ok).deliver(1, "c", 1).deliver(1, "c", 2));
+    assert_eq!((session.events().len(), session.sent().len()), (3, 1));
+    let ack = |delivery_tag, multiple| basic::Ack {
+        delivery_tag,
+        multiple,
+        ..Default::default()
+    };
+    session.view(id).send(&ack(0, true)).unwrap();
+    assert_eq!(
+        session.view(id).send(&ack(1, false)),
+        Err(UsageError::UnknownDeliveryTag(1))
+    );
+    let close = channel::Close {
+        reply_code: ReplyCode::REPLY_SUCCESS,
+        ..Default::default()
+    };
+    session.view(id).call(RequestId(10), &close).unwrap();
+    assert_eq!(
+        session.sent(),
+        ["1 basic.ack 2 multiple", "1 channel.close 200"]
+    );
+    session.feed(wire().method(1, channel::CloseOk {}));
+    assert!(matches!(
+        session.events()[..],
+        [Event::ChannelClosed(..), Event::Reply(RequestId(10), Ok(_))]
+    ));
+}
+
+#[test]
+fn call_and_send_refuse_what_would_break_the_channel() {
+    let mut session = Session::open();
+    let (id, request) = (session.channel(), RequestId(9));
+    let view = &mut session.view(id);
+    let no_wait = queue::Declare {
+        no_wait: true,
+        ..Default::default()
+    };
+    let results = [
+        view.call(request, &no_wait),
+        view.call(request, &basic::Publish::default()),
+        view.call(request, &basic::Ack::default()),
+        view.call(request, &channel::Open::default()),
+        view.call(request, &connection::Close::default()),
+        view.send(&queue::Declare::default()),
+        view.send(&basic::Publish::default()),
+        view.send(&basic::Consume {
+            no_wait: true,
+            ..Default::default()
+        }),
+        view.send(&confirm::Select {
+            no_wait: true,
+            ..Default::default()
+        }),
+        view.send(&channel::CloseOk {}),
+        view.send(&queue::BindOk {}),
+    ];
+    for (row, result) in results.iter().enumerate() {
+        assert!(
+            matches!(result, Err(UsageError::WrongFunction { .. })),
+            "{row}: {result:?}"
+        );
+    }
+    assert!(session.sent().is_empty());
+}
+
+#[test]
+fn an_oversized_header_is_a_usage_error_with_any_permit() {
+    let mut session = Session::open();
+    let id = session.channel();
+    let large = publication(Message::new("").header("h", "x".repeat(200_000).as_str()));
+    let error = session.view(id).publish(large.clone(), 1).unwrap_err();
+    assert!(matches!(
+        error.reason,
+        NotSent::Usage(UsageError::Encode(EncodeError::FrameTooLarge { .. }))
+    ));
+    assert_eq!(*error.publication, large);
+
+    let (mut view, mut unsent) = (session.view(id), Unsent::new(large.clone()));
+    assert_eq!(
+        view.permit(&Message::new(""))
+            .unwrap()
+            .publish(&mut unsent, 1),
+        None
+    );
+    assert_eq!(unsent.take(), large);
+    let error = view.publish(plain("a"), 2).unwrap_err().reason;
+    assert_eq!(error.closed().unwrap().cause, Some(CloseCause::WrongPermit));
+    assert_eq!(session.sent(), ["1 channel.close 406"]);
+    assert!(session.conn.is_open());
+}
