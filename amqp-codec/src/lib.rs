@@ -28,7 +28,7 @@
 //! - [`content`]: assembles messages from frames, and splits messages into frames.
 //! - [`Limits`]: the largest frames, tables and bodies to accept from a peer. [`DecodeError`] and [`ContentError`]
 //!   return the reply code to close the connection with.
-//! - [`link`]: input and output buffers, heartbeat timing and limit negotiation, for both clients and servers.
+//! - [`link`]: the handshake of each side, input and output buffers, and heartbeat timing.
 //!
 //! # Where to start
 //!
