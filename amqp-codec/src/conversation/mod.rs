@@ -1,1 +1,77 @@
 //! Generates whole conversations, for fuzzing a client or a broker.
+//!
+//! A [`Peer`] plays one end of a connection, and your code is the other end. [`Peer::client`] opens channels, declares
+//! queues, publishes, consumes and acks. [`Peer::server`] answers requests, and delivers, confirms and returns messages.
+//! The peer takes its choices from a fuzzer's bytes, or from a [`seed`]. It keeps to the protocol, unless you give it
+//! one [`Violation`] to commit.
+//!
+//! 1. Send the bytes from [`take_output`](Peer::take_output) to your code.
+//! 2. Pass the answer to [`handle_input`](Peer::handle_input), and repeat until the conversation
+//!    [`is_over`](Peer::is_over).
+//! 3. Ask for the [`verdict`](Peer::verdict). A [`Failure`] shows the frames of both sides.
+//!
+//! # A broker, with cargo-fuzz
+//! ```no_run
+//! # macro_rules! fuzz_target { (|$input:ident: $type:ty| $body:block) => { let _ = |$input: $type| $body; } }
+//! # #[derive(Default)] struct MyBroker;
+//! # impl MyBroker { fn answer(&mut self, _: &[u8]) -> Vec<u8> { Vec::new() } }
+//! use amqp_codec::conversation::{Peer, Violation};
+//!
+//! fuzz_target!(|input: (u8, &[u8])| {
+//!     // A number beyond the list gives a valid conversation.
+//!     let violation = Violation::OF_CLIENTS.get(usize::from(input.0)).copied();
+//!     let mut client = Peer::client(input.1).login("me", "secret").violation(violation);
+//!     let mut broker = MyBroker::default();
+//!     while !client.is_over() {
+//!         match broker.answer(&client.take_output()).as_slice() {
+//!             [] => client.handle_end_of_stream(),
+//!             answer => client.handle_input(answer),
+//!         }
+//!     }
+//!     client.verdict().unwrap();
+//! });
+//! ```
+//!
+//! # A client, with proptest
+//! ```no_run
+//! # #[derive(Default)] struct MyClient;
+//! # impl MyClient { fn work(&mut self, _: &[u8]) -> Vec<u8> { Vec::new() } }
+//! use amqp_codec::conversation::{Peer, Violation};
+//! use proptest::{collection::vec, option, prelude::*, sample::select};
+//!
+//! let violations = option::of(select(Violation::OF_SERVERS));
+//! proptest!(|(choices in vec(any::<u8>(), 0..1024), violation in violations)| {
+//!     let mut server = Peer::server(&choices).violation(violation);
+//!     // It publishes and consumes for a while, and then closes its connection.
+//!     let mut client = MyClient::default();
+//!     while !server.is_over() {
+//!         match client.work(&server.take_output()).as_slice() {
+//!             [] => server.handle_end_of_stream(),
+//!             requests => server.handle_input(requests),
+//!         }
+//!     }
+//!     server.verdict()?;
+//! });
+//! ```
+//!
+//! The same choices give the same conversation if your code sends the same bytes in the same pieces. The peer checks
+//! that your frames are well formed, and when and how you close. It does not check where a broker routes a message.
+
+#![expect(
+    clippy::arithmetic_side_effects,
+    reason = "the limits on steps and on input keep all counters small"
+)]
+
+mod choices;
+mod client;
+mod message;
+mod peer;
+mod referee;
+mod server;
+mod violation;
+mod wire;
+
+pub use choices::seed;
+pub use peer::Peer;
+pub use referee::Failure;
+pub use violation::{Scope, Violation};

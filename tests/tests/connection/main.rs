@@ -90,6 +90,7 @@ mod acknowledgements;
 mod blocked;
 mod channel_errors;
 mod concurrent;
+mod conversations;
 mod cuts;
 mod flow;
 mod handshake;

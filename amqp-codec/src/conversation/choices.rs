@@ -1,0 +1,53 @@
+//! Turns a fuzzer's bytes into decisions.
+
+use alloc::vec::{IntoIter, Vec};
+
+/// Expands a number into the choices for a [`Peer`](super::Peer): 1,024 pseudo-random bytes.
+pub fn seed(seed: u64) -> Vec<u8> {
+    (0..128)
+        .flat_map(|index| mix(mix(seed).wrapping_add(index)).to_le_bytes())
+        .collect()
+}
+
+/// One step of the generator SplitMix64.
+pub(super) fn mix(state: u64) -> u64 {
+    let bits = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    bits ^ (bits >> 31)
+}
+
+/// Each decision takes one byte. When the bytes are used up, each decision is the plainest one.
+pub(super) struct Choices(IntoIter<u8>);
+
+impl Choices {
+    pub(super) fn new(bytes: &[u8]) -> Self {
+        Self(Vec::from(bytes).into_iter())
+    }
+
+    pub(super) fn are_used_up(&self) -> bool {
+        self.0.as_slice().is_empty()
+    }
+
+    pub(super) fn byte(&mut self) -> u8 {
+        self.0.next().unwrap_or(0)
+    }
+
+    pub(super) fn below(&mut self, count: usize) -> usize {
+        usize::from(self.byte()) % count.max(1)
+    }
+
+    pub(super) fn one_in(&mut self, count: usize) -> bool {
+        self.below(count) == count - 1
+    }
+
+    pub(super) fn pick<T>(&mut self, items: impl IntoIterator<Item = T>) -> Option<T> {
+        let items: Vec<T> = items.into_iter().collect();
+        let index = self.below(items.len());
+        items.into_iter().nth(index)
+    }
+
+    pub(super) fn of<T: Default, const N: usize>(&mut self, items: [T; N]) -> T {
+        self.pick(items).unwrap_or_default()
+    }
+}

@@ -1,0 +1,141 @@
+//! The client's violations. Each ends with a request, so that a broker that ignores it is noticed without a clock.
+
+use super::{Channel, Client, Mode};
+use crate::conversation::message::Message;
+use crate::conversation::violation::{Violation, flow};
+use crate::conversation::wire::{Wire, name};
+use crate::{basic, channel, confirm, exchange, queue, short, tx};
+
+impl Client {
+    /// Returns a channel that is ready for the violation, or takes a step towards one.
+    pub(super) fn prepare(&mut self, violation: Violation, wire: &mut Wire) -> Option<u16> {
+        let needed = match violation {
+            Violation::ConfirmsAndTransaction if !self.may_use("publisher_confirms") => {
+                return None;
+            }
+            Violation::ConfirmsAndTransaction => Some(Mode::Transaction),
+            // In a transaction, a broker may report these errors at the commit.
+            Violation::UnknownDeliveryTag
+            | Violation::AckedTwice
+            | Violation::MissingExchange
+            | Violation::CommitWithoutTransaction => Some(Mode::Plain),
+            _ => None,
+        };
+        let fits = |it: &Channel| !it.is_paused && needed.is_none_or(|mode| mode == it.mode);
+        let fitting = self.numbers(fits).first().copied();
+        let Some(number) = fitting.filter(|_| violation != Violation::ChannelNotOpen) else {
+            match self.free_number() {
+                Some(free) if violation == Violation::ChannelNotOpen => return Some(free),
+                Some(free) => self.open(free, needed.unwrap_or_default()),
+                None => self.close_channel(1),
+            }
+            return None;
+        };
+        let channel = self.channels.get(&number)?;
+        let queue = self.topology.queues.first().cloned();
+        match (violation, queue) {
+            (Violation::AckedTwice, _) if channel.unsettled.is_empty() => {
+                // A new queue has no consumer that could take the message first.
+                let queue = self.new_name();
+                let declare = queue::Declare {
+                    queue: queue.clone(),
+                    durable: true,
+                    no_wait: true,
+                    ..Default::default()
+                };
+                wire.method(number, declare);
+                self.topology.queues.insert(queue.clone());
+                self.fetch(number, queue, false, wire);
+            }
+            (Violation::ConsumerTagInUse, None) => self.declare_queue(number),
+            _ => return Some(number),
+        }
+        None
+    }
+
+    pub(super) fn commit(&mut self, violation: Violation, number: u16, wire: &mut Wire) {
+        let unused = self.new_name();
+        let ack = |delivery_tag| basic::Ack {
+            delivery_tag,
+            ..Default::default()
+        };
+        match violation {
+            Violation::ChannelNotOpen => {
+                wire.method(number, flow());
+                self.send(number, channel::Open::default());
+            }
+            Violation::ChannelOpenedTwice => self.send(number, channel::Open::default()),
+            Violation::CommitWithoutTransaction => self.send(number, tx::Commit {}),
+            Violation::ConfirmsAndTransaction => self.send(number, confirm::Select::default()),
+            Violation::MissingQueue => self.send(
+                number,
+                basic::Get {
+                    queue: unused,
+                    ..Default::default()
+                },
+            ),
+            Violation::ReservedName => {
+                let queue = name(format_args!("amq.{unused}"));
+                self.send(
+                    number,
+                    queue::Declare {
+                        queue,
+                        durable: true,
+                        ..Default::default()
+                    },
+                );
+            }
+            Violation::UnknownExchangeType => {
+                let (exchange, kind) = (unused, short!("unknown"));
+                self.send(
+                    number,
+                    exchange::Declare {
+                        exchange,
+                        kind,
+                        ..Default::default()
+                    },
+                );
+            }
+            Violation::ConsumerTagInUse => {
+                let queue = self.topology.queues.first().cloned().unwrap_or_default();
+                let consume = basic::Consume {
+                    queue,
+                    consumer_tag: unused,
+                    ..Default::default()
+                };
+                wire.method(
+                    number,
+                    basic::Consume {
+                        no_wait: true,
+                        ..consume.clone()
+                    },
+                );
+                self.send(number, consume);
+            }
+            Violation::UnknownDeliveryTag => wire.method(number, ack(1 << 40)),
+            Violation::AckedTwice => {
+                let channel = self.channels.get_mut(&number);
+                let tag = channel
+                    .and_then(|it| it.unsettled.pop_first())
+                    .unwrap_or_default();
+                wire.method(number, ack(tag));
+                wire.method(number, ack(tag));
+            }
+            Violation::MissingExchange => {
+                let publish = basic::Publish {
+                    exchange: unused,
+                    ..Default::default()
+                };
+                Message::new(publish.into(), wire, &mut self.choices).send(
+                    number,
+                    wire,
+                    &mut self.choices,
+                );
+            }
+            shared => shared.write(number, basic::Publish::default().into(), wire),
+        }
+        if self.plan.is_empty() {
+            self.synchronise(number);
+        }
+    }
+}

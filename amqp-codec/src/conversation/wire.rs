@@ -1,0 +1,98 @@
+//! The peer's output, and the transcript of both directions.
+
+use alloc::collections::VecDeque;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt::Display;
+
+use crate::frame::FRAME_OVERHEAD;
+use crate::{Frame, Method, MethodId, ShortStr, Table};
+
+/// The largest frame that a peer proposes, accepts as a proposal, or fills.
+pub(super) const FRAME_MAX: u32 = 131_072;
+/// The transcript keeps this many lines, each of at most `LINE_MAX` characters.
+const LINES: usize = 4096;
+const LINE_MAX: usize = 300;
+
+pub(super) struct Wire {
+    pub(super) output: Vec<u8>,
+    pub(super) frame_max: u32,
+    /// The peer has sent connection.close, so it may only send close-ok.
+    pub(super) is_closing: bool,
+    /// The names of the peer's side and of the other side.
+    pub(super) names: [&'static str; 2],
+    lines: VecDeque<String>,
+}
+
+impl Wire {
+    pub(super) fn new(names: [&'static str; 2]) -> Self {
+        Self {
+            output: Vec::new(),
+            frame_max: FRAME_MAX,
+            is_closing: false,
+            names,
+            lines: VecDeque::new(),
+        }
+    }
+
+    /// The most bytes that the peer puts into a body frame.
+    pub(super) fn body_max(&self) -> usize {
+        self.frame_max.min(FRAME_MAX) as usize - FRAME_OVERHEAD
+    }
+
+    pub(super) fn method<'a>(&mut self, channel: u16, method: impl Into<Method<'a>>) {
+        let method = method.into();
+        let id = method.id();
+        if id == MethodId::CONNECTION_CLOSE_OK {
+            self.is_closing = false;
+        }
+        self.frame(&Frame::Method { channel, method });
+        self.is_closing |=
+            id == MethodId::CONNECTION_CLOSE_OK || (channel, id) == (0, MethodId::CONNECTION_CLOSE);
+    }
+
+    pub(super) fn frame(&mut self, frame: &Frame<'_>) {
+        if !self.is_closing {
+            self.bytes(&encoded(frame), format_args!("{frame:#}"));
+        }
+    }
+
+    pub(super) fn bytes(&mut self, bytes: &[u8], meaning: impl Display) {
+        self.output.extend_from_slice(bytes);
+        self.note(self.names[0], meaning);
+    }
+
+    pub(super) fn heard(&mut self, what: impl Display) {
+        self.note(self.names[1], what);
+    }
+
+    pub(super) fn note(&mut self, who: &str, what: impl Display) {
+        if self.lines.len() == LINES {
+            self.lines.pop_front();
+        }
+        let line = format!("{who}: {what}");
+        self.lines.push_back(line.chars().take(LINE_MAX).collect());
+    }
+
+    pub(super) fn transcript(&self) -> String {
+        self.lines.iter().flat_map(|line| [line, "\n"]).collect()
+    }
+}
+
+pub(super) fn encoded(frame: &Frame<'_>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    // This cannot fail: a vector has room, and no frame comes near 4 GiB.
+    let _ = frame.encode(&mut bytes);
+    bytes
+}
+
+pub(super) fn name(text: impl Display) -> ShortStr<'static> {
+    ShortStr::cut(&format!("{text}")).into_owned()
+}
+
+/// Whether the properties of a client or a server announce an extension.
+pub(super) fn is_capable(properties: &Table<'_>, extension: &str) -> bool {
+    let capabilities = properties.get_table("capabilities");
+    capabilities.is_some_and(|table| table.get_bool(extension) == Some(true))
+}

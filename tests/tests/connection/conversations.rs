@@ -1,0 +1,175 @@
+//! Brokers accept the generated conversations of a client, and answer each violation with its reply code.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use amqp_codec::ReplyCode;
+use amqp_codec::conversation::{Peer, Scope, Violation, seed};
+use amqp_tests::Version;
+use futures_util::{StreamExt as _, stream};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use crate::broker::Broker;
+use crate::support::{run, soon};
+
+type Close = Option<(Scope, ReplyCode)>;
+
+/// Where RabbitMQ 4.3 answers otherwise, and the check in docs/conformance.md that lists its answer. `None` is the end
+/// of the stream.
+const DIFFERENCES: [(Violation, Close, &str); 5] = [
+    (
+        Violation::HeartbeatOnChannel,
+        Some((Scope::Connection, ReplyCode(505))),
+        "framing/heartbeat-on-channel-1",
+    ),
+    (
+        Violation::ContentOnChannelZero,
+        Some((Scope::Connection, ReplyCode(505))),
+        "framing/header-on-channel-0",
+    ),
+    (
+        Violation::TruncatedMethod,
+        Some((Scope::Connection, ReplyCode(501))),
+        "framing/truncated-arguments",
+    ),
+    (Violation::UnknownMethod, None, "framing/unknown-method"),
+    (
+        Violation::UnknownExchangeType,
+        Some((Scope::Channel, ReplyCode(406))),
+        "exchange.declare/unknown-type-refused",
+    ),
+];
+
+#[tokio::test]
+async fn valid_ones_on_v4_3() {
+    run(Broker::shared(Version::V4_3), valid_ones).await;
+}
+
+#[tokio::test]
+async fn valid_ones_in_memory() {
+    run(Broker::in_memory(), valid_ones).await;
+}
+
+#[tokio::test]
+async fn violations_on_v4_3() {
+    run(Broker::shared(Version::V4_3), |it| {
+        violations(it, &DIFFERENCES)
+    })
+    .await;
+}
+
+/// The broker in memory refuses an unknown type of exchange as RabbitMQ does.
+#[tokio::test]
+async fn violations_in_memory() {
+    run(Broker::in_memory(), |it| violations(it, &DIFFERENCES[4..])).await;
+}
+
+#[test]
+fn the_differences_are_documented() {
+    let document = include_str!("../../../docs/conformance.md");
+    for (_, close, check) in DIFFERENCES {
+        let (_, rest) = document.split_once(&format!("### {check}\n\n")).unwrap();
+        let lines = rest.lines().take_while(|line| !line.is_empty());
+        let answers =
+            lines.filter(|it| it.starts_with("- Expects") || it.starts_with("- rabbitmq-4.3"));
+        let answer = match close {
+            Some((scope, code)) => format!("{scope:?}.close {}", code.0).to_lowercase(),
+            None => "end of stream".to_owned(),
+        };
+        assert!(answers.last().unwrap().contains(&answer), "{check}");
+    }
+}
+
+/// `AMQP_CONVERSATIONS=1000` selects the full size.
+fn count() -> u64 {
+    std::env::var("AMQP_CONVERSATIONS").map_or(60, |count| count.parse().unwrap())
+}
+
+async fn converse(address: SocketAddr, mut client: Peer) -> Peer {
+    let mut socket = TcpStream::connect(address).await.unwrap();
+    socket.set_nodelay(true).unwrap();
+    let mut buffer = vec![0; 1 << 16];
+    loop {
+        // After a fatal error the broker may not read any more. Its last frames still count.
+        let _ = socket.write_all(&client.take_output()).await;
+        if client.is_over() {
+            return client;
+        }
+        match soon("an answer", socket.read(&mut buffer)).await {
+            Ok(0) | Err(_) => client.handle_end_of_stream(),
+            Ok(len) => client.handle_input(&buffer[..len]),
+        }
+    }
+}
+
+async fn valid_ones(broker: &'static Broker) {
+    const DEPTHS: [&str; 12] = [
+        "client basic.publish",
+        "client basic.ack",
+        "client basic.nack",
+        "client basic.reject",
+        "client queue.bind",
+        "server basic.deliver",
+        "server basic.get-ok",
+        "server basic.ack",
+        "server basic.return",
+        "server tx.commit-ok",
+        "server tx.rollback-ok",
+        "server channel.close-ok",
+    ];
+    let vhost = broker.vhost("conversations").await;
+    let start = |number| {
+        let client = Peer::client(&seed(number)).virtual_host(&vhost.name);
+        async move { (number, converse(broker.address(), client).await) }
+    };
+    let mut ended = stream::iter(0..count()).map(start).buffer_unordered(8);
+    let mut reached = BTreeMap::from(DEPTHS.map(|depth| (depth, 0)));
+    while let Some((number, client)) = ended.next().await {
+        assert!(
+            matches!(client.verdict(), Ok(None)),
+            "seed {number}: {:?}",
+            client.verdict()
+        );
+        let transcript = client.transcript();
+        for (depth, count) in &mut reached {
+            let (side, method) = depth.split_once(' ').unwrap();
+            let mut lines = transcript.lines();
+            *count += u64::from(lines.any(|it| it.starts_with(side) && it.contains(method)));
+        }
+    }
+    println!("of {}: {reached:#?}", count());
+    assert!(reached.values().all(|it| it * 10 >= count()), "{reached:?}");
+}
+
+async fn violations(broker: &'static Broker, differences: &[(Violation, Close, &str)]) {
+    let vhost = broker.vhost("violations").await;
+    let each = 2 + count() / 50;
+    let cases = Violation::OF_CLIENTS
+        .iter()
+        .flat_map(|it| (0..each).map(move |_| *it));
+    let start = |(violation, number)| {
+        let client = Peer::client(&seed(number))
+            .virtual_host(&vhost.name)
+            .violation(violation);
+        async move {
+            (
+                violation,
+                number,
+                converse(broker.address(), client).await.verdict(),
+            )
+        }
+    };
+    let mut ended = stream::iter(cases.zip(0..)).map(start).buffer_unordered(16);
+    while let Some((violation, number, verdict)) = ended.next().await {
+        let is_right = match (differences.iter().find(|it| it.0 == violation), &verdict) {
+            (None, Ok(answered)) => *answered == Some(violation),
+            (Some((_, None, _)), Err(failure)) => {
+                failure.to_string().starts_with("the stream ended")
+            }
+            (Some((_, close, _)), Err(failure)) => failure.close() == *close,
+            _ => false,
+        };
+        assert!(is_right, "{violation:?}, seed {number}: {verdict:?}");
+    }
+}
