@@ -104,3 +104,90 @@ fn arbitrary_take_rest_uses_all_bytes_for_a_long_string() {
     let rest = LongStr::arbitrary_take_rest(Unstructured::new(b"\xffrest"));
     assert_eq!(rest.unwrap(), LongStr::from(b"\xffrest"));
 }
+
+mod conversations {
+    use amqp_codec::conversation::{Peer, Violation, seed};
+
+    fn converse(mut client: Peer, mut server: Peer) -> (Peer, Peer) {
+        loop {
+            let requests = client.take_output();
+            requests.chunks(1000).for_each(|it| server.handle_input(it));
+            let answers = server.take_output();
+            client.handle_input(&answers);
+            if requests.is_empty() && answers.is_empty() {
+                return (client, server);
+            }
+        }
+    }
+
+    #[test]
+    fn the_same_choices_give_the_same_conversation() {
+        let run = |number| {
+            let (client, server) = converse(Peer::client(&seed(number)), Peer::server(&[]));
+            assert_eq!(
+                (client.verdict().unwrap(), server.verdict().unwrap()),
+                (None, None)
+            );
+            client.transcript()
+        };
+        assert_eq!(run(1), run(1));
+        assert_ne!(run(1), run(2));
+    }
+
+    /// The generated server agrees to everything.
+    #[test]
+    fn an_ignored_violation_is_a_failure_with_a_transcript() {
+        let client = Peer::client(&[])
+            .login("me", "hidden")
+            .violation(Violation::MissingExchange);
+        let text = converse(client, Peer::server(&[]))
+            .0
+            .verdict()
+            .unwrap_err()
+            .to_string();
+        assert!(
+            text.starts_with("the other side carried on, but MissingExchange"),
+            "{text}"
+        );
+        assert!(
+            text.contains("client: channel 1: basic.publish") && !text.contains("hidden"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn a_server_checks_the_login_and_the_virtual_host() {
+        let is_accepted = |password, host| {
+            let client = Peer::client(&[]).login("me", password).virtual_host(host);
+            let server = Peer::server(&[]).login("me", "right").virtual_host("right");
+            converse(client, server).1.verdict().is_ok()
+        };
+        assert!(is_accepted("right", "right"));
+        assert!(!is_accepted("wrong", "right") && !is_accepted("right", "wrong"));
+    }
+
+    #[test]
+    fn bad_settings_and_bad_input_end_the_conversation_with_a_failure() {
+        let fed = |bytes: &[u8]| {
+            let mut client = Peer::client(&[]);
+            client.handle_input(bytes);
+            client
+        };
+        for (peer, reason) in [
+            (
+                Peer::server(&[]).violation(Violation::MissingQueue),
+                "cannot commit",
+            ),
+            (
+                Peer::client(&[]).virtual_host(&"x".repeat(256)),
+                "255 bytes",
+            ),
+            (fed(b"HTTP/1.1 400"), "invalid frame"),
+            (fed(&vec![0; 65 << 20]), "64 MiB"),
+        ] {
+            assert!(peer.is_over());
+            assert!(peer.verdict().unwrap_err().to_string().contains(reason));
+        }
+        assert!(Peer::client(&[]).verdict().is_err());
+    }
+}

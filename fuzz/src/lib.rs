@@ -3,6 +3,7 @@
 
 mod connection;
 mod content;
+mod conversation;
 mod differential;
 mod frames;
 mod memory;
@@ -13,8 +14,9 @@ mod server;
 mod tables;
 mod uri;
 
-pub use connection::connection;
+pub use connection::{connection, connection_with};
 pub use content::content;
+pub use conversation::SEPARATOR;
 pub use differential::{Difference, EXPLAINED, Explained, differential, explain};
 pub use frames::frames;
 pub use methods::methods;

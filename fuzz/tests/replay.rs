@@ -6,6 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
+use amqp_codec::conversation::{Peer, Violation, seed};
 use amqp_fuzz::{Difference, EXPLAINED, TARGETS, explain};
 
 /// As much as a main thread has, where libFuzzer runs the targets.
@@ -85,6 +86,61 @@ fn names(folder: &str) -> BTreeSet<OsString> {
     paths
         .filter_map(|path| path.file_stem().map(OsString::from))
         .collect()
+}
+
+/// The client's state machine with a generated server, and a user whose calls the seed chooses too.
+fn converse(number: u64, violation: Option<Violation>) -> (Option<Violation>, String) {
+    let server = amqp_fuzz::connection_with(
+        Peer::server(&seed(number)),
+        violation,
+        &seed(!number)[..400],
+    );
+    let answered = server
+        .verdict()
+        .unwrap_or_else(|failure| panic!("seed {number}: {failure}"));
+    (answered, server.transcript())
+}
+
+#[test]
+fn the_client_accepts_valid_conversations() {
+    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut reached = [
+        "deliver",
+        "get-ok",
+        "ack",
+        "nack",
+        "return",
+        "cancel",
+        "commit-ok",
+        "rollback-ok",
+    ]
+    .map(|it| (it, 0));
+    for number in 0..1000 {
+        let (answered, transcript) = converse(number, None);
+        assert_eq!(answered, None);
+        for (method, count) in &mut reached {
+            let name = format!(".{method}");
+            let mut lines = transcript.lines().filter(|line| line.starts_with("server"));
+            *count += usize::from(
+                lines.any(|line| line.split(' ').nth(3).is_some_and(|it| it.ends_with(&name))),
+            );
+        }
+    }
+    println!("of 1,000: {reached:?}");
+    assert!(reached.iter().all(|(_, count)| *count >= 50), "{reached:?}");
+}
+
+/// A server does not always get the chance to commit its violation.
+#[test]
+fn the_client_answers_violations_with_their_codes() {
+    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    for (violation, first) in Violation::OF_SERVERS.iter().zip((0..).step_by(20)) {
+        let answered =
+            (first..first + 20).filter_map(|number| converse(number, Some(*violation)).0);
+        let count = answered.filter(|it| it == violation).count();
+        println!("{violation:?}: {count} of 20");
+        assert!(count >= 5, "{violation:?}: {count}");
+    }
 }
 
 /// What explains nothing any more is to go.

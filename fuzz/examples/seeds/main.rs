@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use amqp_codec::conversation::{self, Violation};
 use amqp_codec::{
     Frame, Limits, Method, MethodFields, ProtocolHeader, RawFrame, basic, channel, connection,
     frame, short,
@@ -33,6 +34,7 @@ fn main() -> Done {
         seed("frames", name, &[&[0, 7, 30, 255], &stream[..]])?;
     }
     payloads(&streams)?;
+    conversations()?;
     for (name, input) in differences::all()? {
         seed("differential", &name.replace(' ', "-"), &[&input])?;
     }
@@ -48,6 +50,25 @@ fn seed(target: &str, name: &str, parts: &[&[u8]]) -> Done {
         .join(target);
     fs::create_dir_all(&folder)?;
     fs::write(folder.join(name), parts.concat())?;
+    Ok(())
+}
+
+/// A conversation for each violation, and a few valid ones.
+fn conversations() -> Done {
+    // The first bytes choose the setup. Those of `connection` open channels, and then start a consumer and publish.
+    let consume = [0, 0, 0, 0, 2, 0, 0, 0, 0x50, 0, 0, 0];
+    let publish = [0, 0, 0, 0, 2, 0, 0, 0, 0x28, 1, 9, 0, 0, 0, 0];
+    let user = [&[0xff; 4][..], &[0; 11], &consume, &publish].concat();
+    for (target, steps, violations) in [
+        ("connection", &user[..], Violation::OF_SERVERS),
+        ("server", &[0; 8], Violation::OF_CLIENTS),
+    ] {
+        for pick in 0..u8::try_from(violations.len())? + 4 {
+            let choices = conversation::seed(pick.into());
+            let parts = [steps, amqp_fuzz::SEPARATOR, &[pick], &choices[..256]];
+            seed(target, &format!("conversation-{pick}"), &parts)?;
+        }
+    }
     Ok(())
 }
 

@@ -173,7 +173,7 @@ impl Accounts {
             Event::Returned(id, returned) => {
                 assert!(!self.channel(id).closed);
                 assert_eq!(returned.followed_by, FollowedBy::Nothing);
-                assert!(!self.honest);
+                assert!(!self.honest || self.words.returned(id.number, 0..self.words.len()));
             }
             Event::Delivered(consumer, delivery) => self.delivered(consumer, delivery),
             Event::Recovering(id, tags) => {

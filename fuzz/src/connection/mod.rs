@@ -9,22 +9,26 @@ mod wire;
 
 use std::time::{Duration, Instant};
 
-use amqp_client::ConnectOptions;
 use amqp_client::error::CloseCause;
 use amqp_client::proto::{Authenticator, Batch, ChannelId, Connection, Event, Input, PublishState};
+use amqp_client::{ConnectOptions, Limits};
 use amqp_codec::basic::{self, Properties};
+use amqp_codec::conversation::{Peer, Violation};
 use amqp_codec::{ContentHeader, Frame, ReplyCode, ShortStr, channel, connection, frame, short};
 use arbitrary::Unstructured;
 
 use self::accounts::{Accounts, Kept};
 use self::server::{Server, message, method};
-use self::steps::{Ask, Begin, Number, Say, Setup, Step};
+use self::steps::{Ask, Begin, FrameMax, Number, Say, Setup, Step};
 use self::wire::ClientStream;
+use crate::conversation;
 use crate::memory::Memory;
 
 /// Whatever user and server do, each publish has one outcome, each request its own answer, and each channel one end.
 /// Frames are in a valid order, nothing loops forever, and memory is limited by the bytes that were sent.
+/// If nothing disturbs a generated conversation, the client accepts it, or answers its violation with the right code.
 pub fn connection(data: &[u8]) {
+    let (data, conversation) = conversation::split(data, Violation::OF_SERVERS);
     let mut u = Unstructured::new(data);
     let Ok(setup) = u.arbitrary::<Setup>() else {
         return;
@@ -34,7 +38,10 @@ pub fn connection(data: &[u8]) {
     if shown {
         eprintln!("{setup:?}");
     }
-    let mut session = Session::new(&setup);
+    let violation = conversation.as_ref().and_then(|it| it.violation);
+    let peer = conversation.map(|it| Peer::server(it.choices));
+    let mut session = Session::new(&setup, peer, violation);
+    let mut is_undisturbed = session.server.converses && setup.limits() == Limits::default();
     session.begin(setup.begin);
     while !u.is_empty() {
         let Ok(step) = u.arbitrary::<Step<'_>>() else {
@@ -43,10 +50,68 @@ pub fn connection(data: &[u8]) {
         if shown {
             eprintln!("{step:?}");
         }
+        is_undisturbed &= !step.disturbs();
         session.take(step);
         session.check_memory();
     }
+    if is_undisturbed {
+        session.close();
+        session.server.peer.verdict().unwrap();
+    }
+    if shown {
+        eprintln!("{}", session.server.peer.transcript());
+    }
     session.end();
+}
+
+/// Like [`connection`], but nothing disturbs the conversation. The bytes of `user` choose the calls on four channels.
+/// Returns the server, for its verdict.
+pub fn connection_with(server: Peer, violation: Option<Violation>, user: &[u8]) -> Peer {
+    let setup = Setup {
+        begin: Begin::Channels,
+        channel_max: 0,
+        frame_max: FrameMax::Usual,
+        heartbeat: 0,
+        message_bytes: None,
+        assembly_bytes: None,
+        outgoing_bytes: None,
+        control_frame_bytes: None,
+        held_reply_bytes: None,
+    };
+    let mut session = Session::new(&setup, Some(server), violation);
+    session.begin(setup.begin);
+    let mut u = Unstructured::new(user);
+    while let (false, Ok((number, ask, dice))) = (u.is_empty(), u.arbitrary::<(Number, Ask, u8)>())
+    {
+        // Closes are rare, and a publish follows each call, so that the conversation gets deep.
+        let steps = match ask {
+            Ask::CloseConnection | Ask::CloseForOverflow => continue,
+            // `Step::disturbs` says why.
+            Ask::UpdateSecret if violation.is_some() => continue,
+            Ask::Close | Ask::CloseWhenSettled if dice > 32 => continue,
+            ask => [
+                ask,
+                Ask::Publish {
+                    mandatory: dice % 2 == 0,
+                    size: dice.into(),
+                    alike: false,
+                    headers: dice > 200,
+                    quiet: false,
+                },
+            ],
+        };
+        for ask in steps {
+            session.take(Step::Ask(number, ask));
+        }
+        session.take(if dice % 3 == 0 {
+            Step::Answer
+        } else {
+            Step::AnswerAll
+        });
+    }
+    session.close();
+    session.end();
+    session.server.peer
 }
 
 /// More rounds than any number of steps needs.
@@ -81,12 +146,14 @@ struct Session {
 }
 
 impl Session {
-    fn new(setup: &Setup) -> Self {
+    fn new(setup: &Setup, peer: Option<Peer>, violation: Option<Violation>) -> Self {
         let memory = Memory::now();
         let limits = setup.limits();
         let options = ConnectOptions::new().limits(limits);
         assert_eq!(options.validate(), Ok(()));
         let now = Instant::now();
+        let mut accounts = Accounts::new();
+        accounts.honest = violation.is_none();
         Session {
             input: Input::new(&limits),
             authenticator: Authenticator::new(&options),
@@ -95,10 +162,10 @@ impl Session {
             cut_off: false,
             written: 0,
             client: ClientStream::default(),
-            server: Server::new(setup),
+            server: Server::new(setup, peer.map(|peer| peer.violation(violation))),
             on_the_way: Vec::new(),
             hold_back: 0,
-            accounts: Accounts::new(),
+            accounts,
             memory,
             steps: 0,
             received: 0,
@@ -165,10 +232,19 @@ impl Session {
     }
 
     fn answer(&mut self) -> bool {
-        let Some(request) = self.client.requests.pop_front() else {
+        let mut heard = Vec::new();
+        while let Some(frame) = self.client.unheard.pop_front() {
+            if frame.is_request || self.server.converses {
+                heard.extend(frame.bytes);
+            }
+            if frame.is_request {
+                break;
+            }
+        }
+        if heard.is_empty() {
             return false;
-        };
-        let answer = self.server.answer(&request);
+        }
+        let answer = self.server.answer(&heard);
         self.arrive(&answer);
         true
     }
@@ -417,6 +493,13 @@ impl Session {
         assert!(grown <= most, "{grown} bytes where {most} are enough");
     }
 
+    /// The user closes the connection when all is answered.
+    fn close(&mut self) {
+        self.answer_all();
+        self.ask(Number(0), Ask::CloseConnection);
+        self.answer_all();
+    }
+
     /// Time passes, the stream ends, and the connection is closed.
     fn end(&mut self) {
         self.pass(Duration::from_secs(100));
@@ -446,6 +529,6 @@ fn name(number: Number) -> ShortStr<'static> {
     match names.get(usize::from(number.0)) {
         Some(name) => name.clone(),
         // One that the server makes.
-        None => short!("made-1"),
+        None => short!("amq.ctag-1"),
     }
 }

@@ -1,30 +1,28 @@
-//! The server: correct answers, and a record of its answers to publishes.
-//!
-//! `amqp_broker::protocol` cannot take its place: a session mixes these answers with frames that no server may send, and
-//! answers late or after the end. A state machine that keeps the rules would refuse to go on after the first of them.
+//! The server: a generated conversation, and a record of its answers to publishes.
 
-use amqp_codec::basic::{self, Properties};
-use amqp_codec::{
-    Limits, LongStr, Method, MethodFields, RawFrame, ShortStr, channel, confirm, connection,
-    content, frame, queue, short, table, tx,
-};
+use amqp_codec::basic::Properties;
+use amqp_codec::conversation::Peer;
+use amqp_codec::{Limits, Method, MethodFields, RawFrame, connection, content, frame};
 
 use super::steps::{FrameMax, Setup};
-use super::wire::Request;
 
 /// A frame size that is enough for all of these frames.
 const WHOLE: u32 = 1 << 20;
 
-/// A server that answers correctly.
+/// A server that answers correctly, whatever the steps make it say in between.
 pub(super) struct Server {
+    pub(super) peer: Peer,
+    /// Without a conversation, the peer hears only requests. The steps then decide all confirms and deliveries.
+    pub(super) converses: bool,
     tune: connection::Tune,
     next_delivery: u64,
-    next_consumer: u64,
 }
 
 impl Server {
-    pub(super) fn new(setup: &Setup) -> Self {
+    pub(super) fn new(setup: &Setup, peer: Option<Peer>) -> Self {
         Server {
+            converses: peer.is_some(),
+            peer: peer.unwrap_or_else(|| Peer::server(&[])),
             tune: connection::Tune {
                 channel_max: setup.channel_max.into(),
                 frame_max: match setup.frame_max {
@@ -36,7 +34,6 @@ impl Server {
                 heartbeat: setup.heartbeat.into(),
             },
             next_delivery: 0,
-            next_consumer: 0,
         }
     }
 
@@ -46,75 +43,26 @@ impl Server {
         self.next_delivery
     }
 
-    /// The answer to a method; `None` if it needs none.
-    pub(super) fn answer(&mut self, request: &Request) -> Vec<u8> {
-        let (number, method) = match request {
-            Request::Header => return method(0, &start()),
-            Request::Method(number, method) => (*number, method),
+    /// The peer's answer. Without a conversation, it has the limits of the setup, and tags that fit those of the steps.
+    pub(super) fn answer(&mut self, heard: &[u8]) -> Vec<u8> {
+        self.peer.handle_input(heard);
+        let answer = self.peer.take_output();
+        let limits = Limits::UNLIMITED;
+        let first = RawFrame::parse(&answer, &limits).ok().flatten();
+        let Some((first, len)) =
+            first.filter(|(raw, _)| raw.kind == frame::METHOD && !self.converses)
+        else {
+            return answer;
         };
-        match method {
-            Method::ConnectionStartOk(_) => self::method(0, &self.tune),
-            Method::ConnectionOpen(_) => self::method(0, &connection::OpenOk::default()),
-            Method::ConnectionClose(_) => self::method(0, &connection::CloseOk {}),
-            Method::ConnectionUpdateSecret(_) => self::method(0, &connection::UpdateSecretOk {}),
-            Method::ChannelOpen(_) => self::method(number, &channel::OpenOk::default()),
-            Method::ChannelClose(_) => self::method(number, &channel::CloseOk {}),
-            Method::QueueDeclare(declare) => {
-                let ok = queue::DeclareOk {
-                    queue: declare.queue.as_borrowed(),
-                    ..Default::default()
-                };
-                self::method(number, &ok)
+        let changed = match Method::decode(first.payload, &limits) {
+            Ok(Method::ConnectionTune(_)) => method(0, &self.tune),
+            Ok(Method::BasicGetOk(mut ok)) => {
+                ok.delivery_tag = self.next_delivery();
+                method(first.channel, &ok)
             }
-            Method::BasicQos(_) => self::method(number, &basic::QosOk {}),
-            Method::BasicConsume(consume) => {
-                let consumer_tag = match consume.consumer_tag.is_empty() {
-                    true => self.make_consumer_tag(),
-                    false => consume.consumer_tag.as_borrowed(),
-                };
-                self::method(number, &basic::ConsumeOk { consumer_tag })
-            }
-            Method::BasicCancel(cancel) => {
-                let consumer_tag = cancel.consumer_tag.as_borrowed();
-                self::method(number, &basic::CancelOk { consumer_tag })
-            }
-            Method::BasicGet(_) => self.get(number),
-            Method::BasicRecover(_) => self::method(number, &basic::RecoverOk {}),
-            Method::ConfirmSelect(_) => self::method(number, &confirm::SelectOk {}),
-            Method::TxSelect(_) => self::method(number, &tx::SelectOk {}),
-            Method::TxCommit(_) => self::method(number, &tx::CommitOk {}),
-            Method::TxRollback(_) => self::method(number, &tx::RollbackOk {}),
-            _ => Vec::new(),
-        }
-    }
-
-    fn make_consumer_tag(&mut self) -> ShortStr<'static> {
-        self.next_consumer += 1;
-        ShortStr::try_from(format!("made-{}", self.next_consumer)).expect("short")
-    }
-
-    /// Every second time there is a message.
-    fn get(&mut self, number: u16) -> Vec<u8> {
-        let delivery_tag = self.next_delivery();
-        if delivery_tag.is_multiple_of(2) {
-            return method(number, &basic::GetEmpty::default());
-        }
-        let ok = basic::GetOk {
-            delivery_tag,
-            routing_key: short!("q"),
-            ..Default::default()
+            _ => return answer,
         };
-        message(number, &ok, &Properties::EMPTY, b"got")
-    }
-}
-
-fn start() -> connection::Start<'static> {
-    connection::Start {
-        version_major: 0,
-        version_minor: 9,
-        server_properties: table! { "capabilities" => table! { "basic.nack" => true } },
-        mechanisms: LongStr::from("PLAIN"),
-        locales: LongStr::from("en_US"),
+        [&changed, &answer[len..]].concat()
     }
 }
 

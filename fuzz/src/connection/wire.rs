@@ -19,17 +19,20 @@ pub(super) struct ClientStream {
     closing: bool,
     closed: bool,
     channels: BTreeMap<u16, WireChannel>,
-    /// The methods that the server must answer, in their order.
-    pub(super) requests: VecDeque<Request>,
+    /// What the server has not heard yet.
+    pub(super) unheard: VecDeque<Unheard>,
     /// Complete messages.
     pub(super) received: Vec<Received>,
 }
 
-/// What the server must answer.
+/// The protocol header or a frame.
 #[derive(Debug)]
-pub(super) enum Request {
-    Header,
-    Method(u16, Method<'static>),
+pub(super) struct Unheard {
+    pub(super) bytes: Vec<u8>,
+    /// The server must answer it, or it belongs to the connection.
+    pub(super) is_request: bool,
+    channel: u16,
+    method: Option<MethodId>,
 }
 
 /// A message that came whole.
@@ -72,7 +75,12 @@ impl ClientStream {
             };
             assert_eq!(header, ProtocolHeader::AMQP_0_9_1);
             self.header_seen = true;
-            self.requests.push_back(Request::Header);
+            self.unheard.push_back(Unheard {
+                bytes: rest[..8].to_vec(),
+                is_request: true,
+                channel: 0,
+                method: None,
+            });
             rest = &rest[8..];
         }
         // All frames fit the negotiated size, headers and methods included.
@@ -84,6 +92,14 @@ impl ClientStream {
         {
             let frame = raw.decode(&limits).expect("that are valid");
             self.take_frame(&frame, raw.payload, &limits);
+            let is_request = matches!(&frame, Frame::Method { channel, method }
+                if *channel == 0 || !(method.id().replies().is_empty() || method.no_wait()));
+            self.unheard.push_back(Unheard {
+                bytes: rest[..len].to_vec(),
+                is_request,
+                channel: raw.channel,
+                method: raw.method_id(),
+            });
             rest = &rest[len..];
         }
         self.rest = rest.to_vec();
@@ -93,11 +109,15 @@ impl ClientStream {
     /// besides a close. basic.qos is answered at once, and is sent together with the consume that it is for.
     pub(super) fn check_turns(&self) {
         let mut waiting = BTreeSet::new();
-        for request in &self.requests {
-            if let Request::Method(number @ 1.., method) = request
-                && !matches!(method.id(), MethodId::CHANNEL_CLOSE | MethodId::BASIC_QOS)
-            {
-                assert!(waiting.insert(number), "{method:?} out of turn");
+        for frame in self.unheard.iter().filter(|frame| frame.channel != 0) {
+            match frame.method {
+                // The server has closed the channel, and answers none of its requests.
+                Some(MethodId::CHANNEL_CLOSE_OK) => drop(waiting.remove(&frame.channel)),
+                None | Some(MethodId::CHANNEL_CLOSE | MethodId::BASIC_QOS) => {}
+                Some(id) => assert!(
+                    !frame.is_request || waiting.insert(frame.channel),
+                    "{id} out of turn"
+                ),
             }
         }
     }
@@ -114,13 +134,6 @@ impl ClientStream {
                 if let Some(message) = channel.take(number, frame, payload, limits) {
                     self.received.push(message);
                 }
-                if let Frame::Method { method, .. } = frame
-                    && !method.id().replies().is_empty()
-                    && !is_no_wait(method)
-                {
-                    let request = Request::Method(number, method.clone().into_owned());
-                    self.requests.push_back(request);
-                }
             }
         }
     }
@@ -135,8 +148,6 @@ impl ClientStream {
             method => assert!(!self.closing, "{method:?} after connection.close"),
         }
         assert!(!method.id().carries_content());
-        self.requests
-            .push_back(Request::Method(0, method.clone().into_owned()));
     }
 }
 
@@ -208,15 +219,6 @@ impl WireChannel {
             properties,
             body,
         })
-    }
-}
-
-fn is_no_wait(method: &Method<'_>) -> bool {
-    match method {
-        Method::QueueDeclare(declare) => declare.no_wait,
-        Method::BasicConsume(consume) => consume.no_wait,
-        Method::BasicCancel(cancel) => cancel.no_wait,
-        _ => false,
     }
 }
 

@@ -12,6 +12,7 @@ use amqp_broker::protocol::{
     Redelivered,
 };
 use amqp_codec::basic::Properties;
+use amqp_codec::conversation::{Peer, Violation};
 use amqp_codec::{
     Method, MethodFields, ReplyCode, ShortStr, basic, channel, confirm, connection, content,
     exchange, frame, queue, short, tx,
@@ -21,12 +22,16 @@ use bytes::{Buf, Bytes};
 
 use self::client::ServerStream;
 use self::steps::{Act, How, Number, Send, Setup, Step};
+use crate::conversation;
 use crate::memory::Memory;
 
 /// Whatever client and broker do: each delivery comes back to the broker once, each channel ends once, an ack covers only
 /// what the broker has confirmed, the server sends valid frames in a valid order, nothing goes on for ever, and memory
 /// stays below what was sent calls for.
+///
+/// If the input has a generated conversation, that client takes a turn before each step, and finishes after the last.
 pub fn server(data: &[u8]) {
+    let (data, conversation) = conversation::split(data, Violation::OF_CLIENTS);
     let mut u = Unstructured::new(data);
     let Ok(setup) = u.arbitrary::<Setup>() else {
         return;
@@ -37,7 +42,8 @@ pub fn server(data: &[u8]) {
         eprintln!("{setup:?}");
     }
     let mut session = Session::new(&setup);
-    if setup.open {
+    session.peer = conversation.map(|it| Peer::client(it.choices).violation(it.violation));
+    if setup.open && session.peer.is_none() {
         session.open();
     }
     while !u.is_empty() {
@@ -47,9 +53,14 @@ pub fn server(data: &[u8]) {
         if shown {
             eprintln!("{step:?}");
         }
+        session.converse();
         session.take(step);
         session.run();
         session.check_memory();
+    }
+    while session.converse() {}
+    if let Some(peer) = session.peer.as_ref().filter(|_| shown) {
+        eprintln!("{}", peer.transcript());
     }
     session.connection.disconnected();
     session.reads = true;
@@ -70,6 +81,7 @@ struct Session {
     input: Input,
     now: Instant,
     client: ServerStream,
+    peer: Option<Peer>,
     reads: bool,
     frame_max: u32,
     answers_later: bool,
@@ -112,6 +124,7 @@ impl Session {
             input,
             now,
             client: ServerStream::default(),
+            peer: None,
             reads: true,
             frame_max: 131_072,
             answers_later: false,
@@ -155,6 +168,23 @@ impl Session {
         self.run();
     }
 
+    /// The generated client sends what it can. Returns whether there was anything.
+    fn converse(&mut self) -> bool {
+        let output = self
+            .peer
+            .as_mut()
+            .map(Peer::take_output)
+            .unwrap_or_default();
+        if output.is_empty() {
+            return false;
+        }
+        self.allowed += MEMORY_A_STEP;
+        self.bytes(&output);
+        self.run();
+        self.check_memory();
+        true
+    }
+
     fn bytes(&mut self, bytes: &[u8]) {
         self.allowed += bytes.len() * MEMORY_A_BYTE;
         if self.connection.wants_input() {
@@ -191,6 +221,9 @@ impl Session {
             while batch.has_remaining() {
                 bytes.extend_from_slice(batch.chunk());
                 batch.advance(batch.chunk().len());
+            }
+            if let Some(peer) = &mut self.peer {
+                peer.handle_input(&bytes);
             }
             let publishes = &self.publishes;
             self.client.take(&bytes, self.frame_max, |number, method| {

@@ -135,7 +135,9 @@ async fn valid_ones(broker: &'static Broker) {
         for (depth, count) in &mut reached {
             let (side, method) = depth.split_once(' ').unwrap();
             let mut lines = transcript.lines();
-            *count += u64::from(lines.any(|it| it.starts_with(side) && it.contains(method)));
+            *count += u64::from(
+                lines.any(|it| it.starts_with(side) && it.split(' ').nth(3) == Some(method)),
+            );
         }
     }
     println!("of {}: {reached:#?}", count());

@@ -22,6 +22,8 @@ impl Client {
             return self.declare_exchange(number);
         };
         let no_wait = self.choices.one_in(4);
+        // A publish must not find its exchange gone. RabbitMQ 4.3 also fails a commit whose queue is gone, with 506.
+        let is_quiet = self.numbers(|it| it.is_publishing).is_empty();
         match self.choices.below(12) {
             0..=2 => self.bind(number, exchange, queue),
             3 => self.unbind(number),
@@ -43,7 +45,7 @@ impl Client {
                     ..Default::default()
                 },
             ),
-            8 => {
+            8 if is_quiet => {
                 self.topology.queues.remove(&queue);
                 self.forget_bindings(&queue);
                 self.send(
@@ -55,8 +57,7 @@ impl Client {
                     },
                 );
             }
-            // A publish on another channel could otherwise find its exchange gone.
-            9 if self.numbers(|it| it.is_publishing).is_empty() => {
+            9 if is_quiet => {
                 self.topology.exchanges.remove(&exchange);
                 self.forget_bindings(&exchange);
                 self.send(

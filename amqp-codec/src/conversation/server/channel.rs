@@ -1,6 +1,7 @@
 //! One channel of the server.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -106,7 +107,7 @@ impl Channel {
             Method::ExchangeBind(_) => exchange::BindOk {}.into(),
             Method::ExchangeUnbind(_) => exchange::UnbindOk {}.into(),
             Method::QueueDeclare(declare) => {
-                let queue = self.name(&declare.queue, "gen");
+                let queue = self.name(&declare.queue, &format!("gen-{}", self.number));
                 queue::DeclareOk {
                     queue,
                     ..Default::default()
@@ -141,8 +142,13 @@ impl Channel {
         if !given.is_empty() {
             return given.clone().into_owned();
         }
-        self.names += 1;
-        name(format_args!("amq.{kind}-{}-{}", self.number, self.names))
+        loop {
+            self.names += 1;
+            let new = name(format_args!("amq.{kind}-{}", self.names));
+            if !self.consumers.contains_key(&new) {
+                return new;
+            }
+        }
     }
 
     fn settle(&mut self, tag: u64, multiple: bool) {
