@@ -41,7 +41,10 @@ pub fn connection(data: &[u8]) {
     let violation = conversation.as_ref().and_then(|it| it.violation);
     let peer = conversation.map(|it| Peer::server(it.choices));
     let mut session = Session::new(&setup, peer, violation);
-    let mut is_undisturbed = session.server.converses && setup.limits() == Limits::default();
+    // A user who closes during the handshake sends no connection.close.
+    let mut is_undisturbed = session.server.converses
+        && setup.begin != Begin::Nothing
+        && setup.limits() == Limits::default();
     session.begin(setup.begin);
     while !u.is_empty() {
         let Ok(step) = u.arbitrary::<Step<'_>>() else {
