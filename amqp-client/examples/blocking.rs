@@ -29,8 +29,9 @@ impl Client {
             match connection.poll_event() {
                 Some(Event::Delivered(_, delivery)) => {
                     println!("received {}", delivery.body().escape_ascii());
-                    let mut channel = connection.channel(delivery.tag().channel())?;
-                    channel.settle(delivery.tag(), Settle::Ack)?;
+                    // This fails if the channel has ended. The broker then requeues the message.
+                    let channel = connection.channel(delivery.tag().channel());
+                    _ = channel.and_then(|mut it| it.settle(delivery.tag(), Settle::Ack));
                     continue;
                 }
                 Some(Event::HandshakeFailed(error)) => return Err(error.into()),
@@ -79,6 +80,7 @@ fn main() -> Result<()> {
     let socket = TcpStream::connect(&options.addresses_or_default()[0])?;
     socket.set_write_timeout(Some(Duration::from_secs(30)))?;
     let authenticator = Authenticator::new(&options);
+    // Each connection of a process needs its own number.
     let connection: Connection = Connection::new(1, options, Instant::now());
     let input = Input::new(connection.limits());
     let mut client = Client(connection, socket, input, authenticator);

@@ -1,10 +1,9 @@
 //! A proxy that pools channels: many short client connections share one connection to the broker.
-//! `cargo run -p amqp-codec --features tokio-util --example proxy` starts it. The calls of `var`
-//! name its environment variables. Clients must use the proxy's user, password and virtual host.
-//!
+//! `cargo run -p amqp-codec --features tokio-util --example proxy` starts it, with the variables
+//! `LISTEN`, `BROKER`, `VHOST`, `LOGIN` and `PASSWORD`. Clients must use the last three too.
 //! The broker sees one connection. So exclusive queues are open to all clients and outlive their
 //! creator, and a connection error ends the proxy and all clients, even if one client caused it.
-//! A slow client delays the others. It is disconnected if it takes no frame for five seconds.
+//! A slow client delays the others. Five seconds of that, or a body above 16 MiB, disconnect it.
 use amqp_codec::link::{Wanted, WantedHeartbeat, handshake::*};
 use amqp_codec::{MethodId as Id, connection::TuneOk, framed::FrameCodec, *};
 use futures_util::{SinkExt, StreamExt};
@@ -51,9 +50,10 @@ async fn log_in(stream: &mut TcpStream) -> Result<Negotiated> {
     stream.set_nodelay(true)?;
     let mut socket = Framed::new(stream, FrameCodec::new(Limits::default()));
     socket.send(ProtocolHeader::AMQP_0_9_1).await?;
+    let ours = table! { "consumer_cancel_notify" => true, "authentication_failure_close" => true };
     let mut handshake = ClientHandshake::new()
         .virtual_host(&var("VHOST").unwrap_or("/".into()))
-        .properties(table! { "capabilities" => table! { "consumer_cancel_notify" => true } })
+        .properties(table! { "capabilities" => ours })
         .wanted(Wanted::default().heartbeat(WantedHeartbeat::Off));
     let [user, password] = ["LOGIN", "PASSWORD"].map(|name| var(name).unwrap_or("guest".into()));
     loop {

@@ -19,7 +19,7 @@ pub enum UsageError {
     /// The connection is not open any more.
     #[error("the connection is {0}")]
     ConnectionClosed(Arc<Closed>),
-    /// The channel is closing, or it closed so long ago that the client no longer has the reason.
+    /// The channel is not open yet, is closing, or closed so long ago that the client no longer has the reason.
     #[error("the channel is not open")]
     NoChannel,
     /// The channel is not open any more.
@@ -114,7 +114,7 @@ impl From<TooLong> for UsageError {
 #[non_exhaustive]
 pub enum NotSent {
     /// The channel has reached its limit on publishes or bytes in flight, the outgoing buffer is full, or the broker
-    /// has paused the channel (channel.flow).
+    /// has paused the channel (channel.flow). Or the message has to wait for a request of the channel, such as a commit.
     #[error("there is no room for the message now")]
     Full,
     /// The channel is at its in-flight limit because of timed-out publishes. A timed-out publish counts as in flight

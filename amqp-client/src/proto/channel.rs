@@ -299,6 +299,39 @@ impl<P: PublishData> Channel<P> {
         self.mode = Mode::Selecting(select);
     }
 
+    /// Commits or rolls back. The transaction ends here, even if the method has to wait for earlier ones.
+    pub(super) fn commit_or_rollback(
+        &mut self,
+        request: RequestId,
+        method: &impl MethodFields,
+        shared: &mut Shared<P>,
+    ) {
+        self.send_acks(shared);
+        self.call(request, method, shared);
+        self.hold_for_next_commit_or_rollback();
+    }
+
+    fn hold_for_next_commit_or_rollback(&mut self) {
+        if let Mode::Tx(transaction) = &mut self.mode
+            && !transaction.is_ending()
+            && self.rpcs.commits_and_rollbacks() > 0
+        {
+            transaction.start_ending();
+        }
+    }
+
+    /// Whether a frame that is added now would fall into a transaction that the program has already ended. Frames are
+    /// held back for one commit or rollback only.
+    #[inline]
+    pub(super) fn is_two_transactions_ahead(&self) -> bool {
+        matches!(self.mode, Mode::Tx(_)) && self.rpcs.commits_and_rollbacks() > 1
+    }
+
+    /// Whether a publish would overtake a request.
+    pub(super) fn has_unsent_request(&self) -> bool {
+        self.rpcs.has_unsent_request()
+    }
+
     fn rpc<M: MethodFields>(&self, request: Option<RequestId>, method: &M, no_ack: bool) -> Rpc {
         let mut frame = Vec::new();
         encode(self.id.number, method, &mut frame);
@@ -322,16 +355,17 @@ impl<P: PublishData> Channel<P> {
         match prefetch {
             Some(count) if method == MethodId::BASIC_QOS => self.shared_prefetch = count,
             None if method == MethodId::BASIC_QOS => self.prefetch = None,
-            _ => self.set_prefetch(prefetch, shared),
+            // This basic.qos belongs to the method, so a later commit does not hold it back.
+            _ => {
+                let number: u16 = self.id.number;
+                for qos in self.qos_for(prefetch) {
+                    (shared.outgoing).frames(&mut self.backlog, |buf| encode(number, &qos, buf));
+                }
+            }
         }
         shared
             .outgoing
             .frames(&mut self.backlog, |buf| buf.extend_from_slice(&frame));
-        if let MethodId::TX_COMMIT | MethodId::TX_ROLLBACK = method
-            && let Mode::Tx(transaction) = &mut self.mode
-        {
-            transaction.commit_or_rollback_sent();
-        }
         if method == MethodId::BASIC_RECOVER {
             let tags = self.consumers.start_recover();
             shared.events.push_back(Event::Recovering(self.id, tags));
@@ -355,7 +389,8 @@ impl<P: PublishData> Channel<P> {
                 }
             }
             // Closes the channel, because no caller would learn the channel's new mode or the transaction's result.
-            Abandoned::Unanswered(
+            Abandoned::Unsent(MethodId::TX_COMMIT | MethodId::TX_ROLLBACK)
+            | Abandoned::Unanswered(
                 MethodId::CONFIRM_SELECT
                 | MethodId::TX_SELECT
                 | MethodId::TX_COMMIT

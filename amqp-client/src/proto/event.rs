@@ -18,7 +18,7 @@ use crate::outcome::{Outcome, Returned};
 pub enum Event<P> {
     /// The handshake is complete: the connection is open.
     Opened,
-    /// The handshake failed, and the connection has ended.
+    /// The handshake failed, and the connection has ended. No [`Event::Closed`] follows.
     HandshakeFailed(HandshakeError),
     /// The connection has ended. This event comes after the events of all its publishes, requests and channels.
     Closed(Arc<Closed>),

@@ -22,9 +22,11 @@
 //! # let broker = runtime.block_on(amqp_broker::Broker::start())?;
 //! # let url = broker.url();
 //! let options = ConnectOptions::try_from(url)?;
+//! assert!(!options.uses_tls(), "this owner has no TLS");
 //! let mut socket = TcpStream::connect(&options.addresses_or_default()[0])?;
 //! socket.set_write_timeout(Some(Duration::from_secs(30)))?;
 //! let mut authenticator = Authenticator::new(&options);
+//! // The next connection of this process needs another number, also after a reconnect.
 //! let mut connection = Connection::<()>::new(1, options, Instant::now());
 //! let mut input = Input::new(connection.limits());
 //! let (mut batch, mut channel, mut bytes) = (Batch::new(), None, [0; 16_384]);
@@ -39,8 +41,9 @@
 //!             connection.handle_transport_end(u64::MAX, failed(error));
 //!         }
 //!     }
-//!     // 2. Handle an event. That can give more to write.
-//!     if let Some(event) = connection.poll_event() {
+//!     // 2. Handle the events. That can give more to write.
+//!     let has_events = connection.has_events();
+//!     while let Some(event) = connection.poll_event() {
 //!         let request = connection.next_request();
 //!         match event {
 //!             Event::Opened => channel = Some(connection.open_channel(request)?),
@@ -58,10 +61,14 @@
 //!             }
 //!             Event::Reply(_, Err(error)) => return Err(error.into()),
 //!             Event::HandshakeFailed(error) => return Err(error.into()),
-//!             Event::Closed(how) => break println!("the connection is {how}"),
+//!             Event::Closed(how) => println!("the connection is {how}"),
 //!             _ => {}
 //!         }
+//!     }
+//!     if has_events {
 //!         continue;
+//!     } else if connection.closed().is_some() {
+//!         break;
 //!     }
 //!     // 3. Read, but only until the next deadline. A socket takes no timeout of zero.
 //!     let left = connection.poll_timeout().map(|at| at.saturating_duration_since(Instant::now()));
@@ -103,7 +110,8 @@
 //! [`channel`](Connection::channel) returns, and [`close`](Connection::close). No call waits. Each request, which has an
 //! id from [`next_request`](Connection::next_request), ends with one [`Event::Reply`], at the latest at its deadline.
 //! Each publish in confirm mode ends with one [`Event::Settled`]. A mistake of the program is a
-//! [`UsageError`](crate::error::UsageError), and one of the broker a [`Violation`](crate::error::Violation).
+//! [`UsageError`](crate::error::UsageError), and one of the broker a [`Violation`](crate::error::Violation). Many errors
+//! have the broker's reason as their [`source`](std::error::Error::source), so print the whole chain.
 //!
 //! You can ignore the calls [for a tuned driver](Connection#for-a-tuned-driver), and with them [`Permit`],
 //! [`PublishState`], [`Challenge`] and [`Answer`].

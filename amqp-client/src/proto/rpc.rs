@@ -137,9 +137,9 @@ impl RpcQueue {
         })
     }
 
-    /// Records that the client has sent a basic.qos to set a consumer's prefetch.
-    pub(super) fn prefetch_sent(&mut self) {
-        self.prefetches += 1;
+    /// Records that the client sends `count` basic.qos methods to set a consumer's prefetch.
+    pub(super) fn prefetches_sent(&mut self, count: usize) {
+        self.prefetches += count;
     }
 
     /// Handles basic.qos-ok. Returns `true` if it answers a basic.qos that the client sent for a consumer. No caller
@@ -175,6 +175,17 @@ impl RpcQueue {
     /// Whether any basic.cancel has no reply yet.
     pub(super) fn has_cancel(&self) -> bool {
         (self.queue.iter()).any(|rpc| rpc.method == MethodId::BASIC_CANCEL)
+    }
+
+    /// The number of commits and rollbacks without a reply.
+    pub(super) fn commits_and_rollbacks(&self) -> usize {
+        let ends = |rpc: &&Rpc| matches!(rpc.method, MethodId::TX_COMMIT | MethodId::TX_ROLLBACK);
+        self.queue.iter().filter(ends).count()
+    }
+
+    /// Whether a caller's method waits for the reply to an earlier one.
+    pub(super) fn has_unsent_request(&self) -> bool {
+        self.queue.iter().skip(1).any(|rpc| rpc.request.is_some())
     }
 
     /// Removes and returns the method that `reply` answers. Returns `None` if the reply is unexpected.

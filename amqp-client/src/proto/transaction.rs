@@ -22,7 +22,7 @@ pub(super) struct Transaction {
     /// Deliveries that the client requeued in the transaction because the program dropped them. A rollback undoes the
     /// requeues.
     requeued: Vec<u64>,
-    /// The commit or rollback that has been sent and not yet answered, if any.
+    /// The commit or rollback that has been asked for and not yet answered, if any.
     ending: Option<Ending>,
 }
 
@@ -111,9 +111,9 @@ impl Transaction {
         self.ending.is_some()
     }
 
-    /// Records that a commit or rollback was sent. Deliveries that are settled from now on belong to the next
+    /// Records that the program has asked for a commit or rollback. Deliveries that are settled from now on belong to the next
     /// transaction.
-    pub(super) fn commit_or_rollback_sent(&mut self) {
+    pub(super) fn start_ending(&mut self) {
         self.ending = Some(Ending {
             settled: std::mem::take(&mut self.settled),
             requeued: std::mem::take(&mut self.requeued),

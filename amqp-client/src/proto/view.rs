@@ -216,8 +216,9 @@ impl<P: PublishData> ChannelView<'_, P> {
         Ok(())
     }
 
-    /// Commits all publishes and acks since the last commit or rollback. The client holds back all other frames on the
-    /// channel until the reply arrives.
+    /// Commits all publishes and acks since the last commit or rollback. Until the reply arrives, the
+    /// channel refuses publishes as temporary, and holds back acks for the next transaction. If the request times out,
+    /// the channel closes, and it is unknown whether the transaction was committed.
     ///
     /// # Errors
     /// Fails if the channel is not open or not in transaction mode.
@@ -226,7 +227,8 @@ impl<P: PublishData> ChannelView<'_, P> {
         let Mode::Tx(_) = self.channel.mode else {
             return Err(UsageError::WrongMode);
         };
-        self.channel.call(request, &tx::Commit {}, self.shared);
+        self.channel
+            .commit_or_rollback(request, &tx::Commit {}, self.shared);
         Ok(())
     }
 
@@ -239,14 +241,15 @@ impl<P: PublishData> ChannelView<'_, P> {
         let Mode::Tx(_) = self.channel.mode else {
             return Err(UsageError::WrongMode);
         };
-        self.channel.call(request, &tx::Rollback {}, self.shared);
+        self.channel
+            .commit_or_rollback(request, &tx::Rollback {}, self.shared);
         Ok(())
     }
 
     /// Abandons a request, so that its reply causes no event. When the reply arrives, the client undoes the request: it
     /// closes the channel after channel.open, cancels the consumer after basic.consume, or requeues the unsettled
-    /// message after basic.get. If the request is a select, commit or rollback that was already sent, the client closes
-    /// the channel. Messages that arrive without acks for an abandoned consume or get are lost.
+    /// message after basic.get. If the request is a commit, a rollback, or a select that was already sent, the client
+    /// closes the channel. Messages that arrive without acks for an abandoned consume or get are lost.
     pub fn abandon(&mut self, request: RequestId) {
         self.channel.abandon(request, self.shared);
     }
@@ -259,8 +262,9 @@ impl<P: PublishData> ChannelView<'_, P> {
     /// the first delivery that is still unsettled.
     ///
     /// # Errors
-    /// Fails without sending anything if the tag belongs to another channel, the delivery is already settled, or the
-    /// channel is not open.
+    /// Fails without sending anything if the tag belongs to another channel, the delivery is already settled, the channel
+    /// is not open, or two commits or rollbacks wait for their replies. The broker requeues the unsettled deliveries of a
+    /// channel that has ended, so those that you still get from it need nothing more.
     pub fn settle(&mut self, tag: DeliveryTag, how: Settle) -> Result<(), UsageError> {
         self.settle_up_to(tag, false, how)
     }
@@ -283,6 +287,9 @@ impl<P: PublishData> ChannelView<'_, P> {
         self.check_open()?;
         if tag.channel != self.channel.id {
             return Err(UsageError::ForeignDeliveryTag);
+        }
+        if self.channel.is_two_transactions_ahead() {
+            return Err(UsageError::WrongMode);
         }
         let DeliveryTag { tag, .. } = tag;
         if !self.channel.consumers.is_unsettled(tag) {

@@ -51,7 +51,7 @@ pub(crate) fn method_fields(
             if_set(f, "reserved_1", &it.reserved_1)?;
         }
         Method::ConnectionClose(it) => {
-            field(f, "reply_code", &it.reply_code)?;
+            field(f, "reply_code", &it.reply_code.0)?;
             field(f, "reply_text", &it.reply_text)?;
             field(f, "class_id", &it.class_id)?;
             field(f, "method_id", &it.method_id)?;
@@ -81,7 +81,7 @@ pub(crate) fn method_fields(
             if_set(f, "undefined_bits", &it.undefined_bits)?;
         }
         Method::ChannelClose(it) => {
-            field(f, "reply_code", &it.reply_code)?;
+            field(f, "reply_code", &it.reply_code.0)?;
             field(f, "reply_text", &it.reply_text)?;
             field(f, "class_id", &it.class_id)?;
             field(f, "method_id", &it.method_id)?;
@@ -220,7 +220,7 @@ pub(crate) fn method_fields(
             if_set(f, "undefined_bits", &it.undefined_bits)?;
         }
         Method::BasicReturn(it) => {
-            field(f, "reply_code", &it.reply_code)?;
+            field(f, "reply_code", &it.reply_code.0)?;
             field(f, "reply_text", &it.reply_text)?;
             field(f, "exchange", &it.exchange)?;
             field(f, "routing_key", &it.routing_key)?;

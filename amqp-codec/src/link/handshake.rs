@@ -85,6 +85,9 @@
 //! With tokio, the loops are the same. A `Framed` with the crate's `FrameCodec` reads and writes the frames, as in
 //! `examples/proxy.rs`.
 //!
+//! A client names its virtual host only after its login was accepted. So a proxy that lets the broker check the login
+//! accepts it at first, connects to the broker at [`ServerStep::VirtualHost`], and passes on a refusal there.
+//!
 //! These parts are left to you:
 //! - **The protocol header** is not a frame. A client writes it before the first step, and a server reads it.
 //! - **A deadline.** The handshake has no clock, so limit how long the whole loop may take.

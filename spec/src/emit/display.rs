@@ -65,6 +65,8 @@ fn arm(spec: &Specification, class: &Class, method: &Method) -> TokenStream {
             quote!(secret(f, #name)?;)
         } else if field.field.reserved || field.is_bit() {
             quote!(if_set(f, #name, &it.#ident)?;)
+        } else if name == "reply_code" {
+            quote!(field(f, #name, &it.#ident.0)?;)
         } else {
             quote!(field(f, #name, &it.#ident)?;)
         }

@@ -217,6 +217,24 @@ fn goes_on_after_a_violation() {
 }
 
 #[test]
+fn keeps_the_frames_after_a_wrong_end_or_a_large_frame() {
+    let mut wrong_end = publish(b"hi");
+    *wrong_end.last_mut().unwrap() = 0;
+    for (invalid, skipped) in [(wrong_end, 10), (publish(&[0; 5000]), 5008)] {
+        let stream = [&invalid[..], &invalid, &publish(b"hi")].concat();
+        let capture = pcap(101, &segments(&stream, 20));
+        let (printed, _) = decode(&capture, &["--frame-max", "4096"]);
+        let count = |text: &str| printed.matches(text).count();
+        assert_eq!(
+            (count("basic.publish"), count(" error ")),
+            (3, 2),
+            "{printed}"
+        );
+        assert_eq!(count(&format!("skipped bytes={skipped} ")), 2, "{printed}");
+    }
+}
+
+#[test]
 fn names_tls_and_ignores_other_traffic() {
     let hello = b"\x16\x03\x01\x00\x04\x01\x00\x00\x00";
     let tls = r#"1 client tls text="the connection is encrypted with TLS""#;

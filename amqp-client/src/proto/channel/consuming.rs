@@ -36,7 +36,9 @@ impl<P: PublishData> Channel<P> {
     ) {
         let tag = consume.consumer_tag.clone().into_owned();
         self.consumers.start(tag, Some(id), consume.no_ack);
-        self.set_prefetch(prefetch, shared);
+        for qos in self.qos_for(prefetch) {
+            self.send(&qos, shared);
+        }
         self.send(consume, shared);
     }
 
@@ -52,22 +54,19 @@ impl<P: PublishData> Channel<P> {
         self.queue(rpc, shared);
     }
 
-    /// Sends basic.qos for the next consumer, unless the server already has this prefetch count. A per-consumer
-    /// basic.qos makes RabbitMQ drop the channel-wide limit, so this function also resends the channel-wide limit.
-    pub(super) fn set_prefetch(&mut self, prefetch: Option<u16>, shared: &mut Shared<P>) {
+    /// Returns the basic.qos to send for the next consumer, unless the server already has this prefetch count. A
+    /// per-consumer basic.qos makes RabbitMQ drop the channel-wide limit, so that limit follows again.
+    pub(super) fn qos_for(&mut self, prefetch: Option<u16>) -> Vec<basic::Qos> {
         let Some(prefetch) = prefetch.filter(|_| prefetch != self.prefetch) else {
-            return;
+            return Vec::new();
         };
         self.prefetch = Some(prefetch);
-        let channel_limit = self.shared_prefetch;
-        let channel_limit = (channel_limit > 0).then(|| basic_qos(channel_limit, true));
-        for qos in [basic_qos(prefetch, false)]
-            .into_iter()
-            .chain(channel_limit)
-        {
-            self.rpcs.prefetch_sent();
-            self.send(&qos, shared);
+        let mut methods: Vec<basic::Qos> = vec![basic_qos(prefetch, false)];
+        if self.shared_prefetch > 0 {
+            methods.push(basic_qos(self.shared_prefetch, true));
         }
+        self.rpcs.prefetches_sent(methods.len());
+        methods
     }
 
     /// Whether `tag` will still be in use when the server receives a new basic.consume. `after_queued_methods` is true

@@ -301,6 +301,7 @@ impl<P: PublishData> Channel<P> {
         shared
             .outgoing
             .frames(&mut self.backlog, |buf| buf.extend_from_slice(held));
+        self.hold_for_next_commit_or_rollback();
     }
 
     fn recv_consume_ok(

@@ -18,6 +18,9 @@ impl<P: PublishData> Connection<P> {
     /// take effect, for at most half of the close deadline. It then sends connection.close, and the server has the
     /// remaining time to reply.
     /// [`Event::Closed`] reports that the close is complete. A second call has no effect.
+    ///
+    /// The close does not wait for requests, so get the reply to a commit first. Deliveries can be settled only until
+    /// the connection has stopped waiting, which may be at once.
     pub fn close(&mut self, now: Instant, code: ReplyCode, text: ShortStr<'static>) {
         let closed = Arc::new(Closed::by_client(code, text));
         let (drain_deadline, deadline) = (

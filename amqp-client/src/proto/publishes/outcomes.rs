@@ -18,8 +18,8 @@ use crate::proto::numbers::Numbers;
 ///
 /// Use `()`, a number, a `String`, a `Vec`, or an `Option` of any type. For a type of your own, an empty `impl` is enough.
 pub trait PublishData: Default {
-    /// Whether the owner wants an [`Event::Settled`] for the outcome. With or without the event, the connection stores
-    /// the outcome until the owner takes it.
+    /// Whether the owner wants an [`Event::Settled`] for the outcome. Only a tuned driver returns `false`. It then has to
+    /// take the outcome with [`publish_state`](crate::proto::Connection::publish_state), or the outcome stays in memory.
     fn wants_event(&self) -> bool {
         true
     }

@@ -344,3 +344,40 @@ fn an_oversized_header_is_a_usage_error_with_any_permit() {
     assert_eq!(session.sent(), ["1 channel.close 406"]);
     assert!(session.conn.is_open());
 }
+
+#[test]
+fn nothing_overtakes_a_request_that_waits_for_its_turn() {
+    let (mut session, id) = transactions::tx_channel();
+    let tags = session.deliver_to_consumer(id, 1..=3);
+    let (view, request) = (&mut session.view(id), RequestId(9));
+    view.queue_declare(request, QueueDeclare::new("q")).unwrap();
+    view.consume(request, &Default::default(), Some(5)).unwrap();
+    assert_eq!(
+        view.publish(plain("a"), 1).unwrap_err().reason,
+        NotSent::Full
+    );
+    view.settle(tags[0], Settle::Ack).unwrap();
+    view.commit(request).unwrap();
+    assert!(view.permit(&Message::new("a")).is_err());
+    view.settle(tags[1], Settle::Ack).unwrap();
+    view.rollback(request).unwrap();
+    assert_eq!(
+        view.settle(tags[2], Settle::Ack),
+        Err(UsageError::WrongMode)
+    );
+    assert_eq!(session.sent(), ["1 queue.declare", "1 basic.ack 1"]);
+    session.feed(wire().method(1, queue::DeclareOk::default()));
+    assert_eq!(session.sent(), ["1 basic.qos", "1 basic.consume"]);
+    session.feed(wire().method(1, basic::QosOk {}).method(
+        1,
+        basic::ConsumeOk {
+            consumer_tag: text("d"),
+        },
+    ));
+    assert_eq!(session.sent(), ["1 tx.commit"]);
+    session.feed(wire().method(1, tx::CommitOk {}));
+    session.view(id).settle(tags[2], Settle::Ack).unwrap();
+    assert_eq!(session.sent(), ["1 basic.ack 2", "1 tx.rollback"]);
+    session.feed(wire().method(1, tx::RollbackOk {}));
+    assert_eq!(session.sent(), ["1 basic.ack 3"]);
+}

@@ -22,6 +22,9 @@ impl<P: PublishData> ChannelView<'_, P> {
     /// [`Event::Settled`](crate::proto::Event::Settled) later reports the outcome with `data`. In the other modes,
     /// returns `None` and drops `data`.
     ///
+    /// A publish never overtakes an earlier request of its channel, such as a binding. While a request waits for its
+    /// turn, the publish fails with [`NotSent::Full`].
+    ///
     /// # Errors
     /// The error has the reason and the message. If the reason [is temporary](NotSent::is_temporary), try again after
     /// the next write, input or timeout; no event says that there is room again. A permanent reason takes precedence.
@@ -30,12 +33,20 @@ impl<P: PublishData> ChannelView<'_, P> {
         publication: Publication,
         data: P,
     ) -> Result<Option<PublishSeq>, PublishError> {
+        if self.channel.has_unsent_request() {
+            let invalid: Option<UsageError> = self.check_message(&publication.message).err();
+            return Err(PublishError::new(
+                invalid.map_or(NotSent::Full, NotSent::Usage),
+                publication,
+            ));
+        }
         let mut unsent = Unsent::new(publication);
         let published = self.publish_unsent(&mut unsent, || data);
         published.map_err(|reason| PublishError::new(reason, unsent.take()))
     }
 
-    /// Like [`publish`](Self::publish), but moves the publication only once.
+    /// Like [`publish`](Self::publish), but moves the publication only once, and does not wait for the requests of
+    /// other tasks that share the channel.
     #[inline]
     pub(crate) fn publish_unsent(
         &mut self,
@@ -49,7 +60,8 @@ impl<P: PublishData> ChannelView<'_, P> {
     }
 
     /// Checks whether this message can be published now. This is the first half of [`publish`](Self::publish), for a
-    /// tuned driver that makes `P` only for a message that is sent.
+    /// tuned driver that makes `P` only for a message that is sent. Such a publish can overtake a request that waits
+    /// for its turn.
     ///
     /// # Errors
     /// Returns the reason why the message cannot be published. A permanent error takes precedence over a temporary

@@ -2,9 +2,12 @@
 
 use std::mem;
 
-use amqp_codec::{Limits, ProtocolHeader, RawFrame, frame};
+use amqp_codec::{DecodeError, DecodeErrorKind, Limits, ProtocolHeader, RawFrame, frame};
 
 use crate::Kind;
+
+/// A size field above this is more likely damaged than true.
+const LARGEST_BELIEVED: usize = 16 << 20;
 
 #[derive(Debug, Default)]
 pub(crate) struct Framer {
@@ -65,6 +68,7 @@ impl Framer {
         buffer.extend_from_slice(&bytes[skip as usize..]);
         let mut rest = buffer.as_slice();
         while self.state == State::Frames {
+            let mut invalid: usize = 0;
             let (kind, length) = match ProtocolHeader::parse(rest) {
                 Some(header) => {
                     if (header.major, header.minor) == (1, 0) {
@@ -77,14 +81,20 @@ impl Framer {
                     Ok(Some((frame, length))) => (Kind::Frame(frame), length),
                     Ok(None) => break,
                     Err(error) => {
-                        self.state = State::Lost;
+                        match trusted_length(rest, &error, limits) {
+                            Some(length) => invalid = length,
+                            None => self.state = State::Lost,
+                        }
                         (Kind::Invalid(error), 0)
                     }
                 },
             };
             self.take_skipped().map(&mut emit);
             emit(kind);
-            rest = &rest[length..];
+            let passed: usize = invalid.min(rest.len());
+            self.skipped += passed as u64;
+            self.skip += (invalid - passed) as u64;
+            rest = &rest[length + passed..];
         }
         // A copy gives back the memory of a large frame.
         if rest.len() < buffer.len() {
@@ -128,4 +138,16 @@ impl Framer {
         let (bytes, missing) = (mem::take(&mut self.skipped), mem::take(&mut self.missing));
         (bytes > 0).then_some(Kind::Skipped { bytes, missing })
     }
+}
+
+/// The length of the invalid frame at the start of `bytes`, if its size field looks right, so that no search is needed.
+fn trusted_length(bytes: &[u8], error: &DecodeError, limits: &Limits) -> Option<usize> {
+    let prefix: &[u8] = bytes.get(..frame::FRAME_OVERHEAD - 1)?;
+    let length: usize = frame::needed(prefix).saturating_add(prefix.len());
+    let looks_right: bool = match error.kind {
+        DecodeErrorKind::FrameTooLarge { .. } => length <= LARGEST_BELIEVED,
+        DecodeErrorKind::BadFrameEnd(_) => RawFrame::parse(bytes.get(length..)?, limits).is_ok(),
+        _ => false,
+    };
+    looks_right.then_some(length)
 }

@@ -141,7 +141,7 @@ impl<W: Write> Printer<'_, W> {
 
     fn end(mut self) -> Result<(), Failure> {
         if self.connections == 0 {
-            eprintln!("the capture holds no AMQP frames");
+            eprintln!("the capture holds no AMQP frames, or only parts of them");
         } else if self.arguments.reencode && !self.arguments.json {
             let frames = self.frames;
             writeln!(self.output, "re-encoded {frames} frames: the same bytes")?;

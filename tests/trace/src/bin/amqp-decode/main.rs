@@ -19,7 +19,7 @@ use clap::Parser;
 use thiserror::Error;
 
 /// Prints the AMQP 0-9-1 frames in a capture (pcap or pcapng) or in a recorded byte stream of one direction, a line a
-/// frame.
+/// frame. Passwords are hidden, but header values and the beginning of each body are shown.
 #[derive(Parser)]
 #[command(
     name = "amqp-decode",
