@@ -1,6 +1,7 @@
 //! What the fuzz targets do with a fuzzer's bytes. Each is a function that panics when something is not as it should be:
 //! libFuzzer calls it without end (`fuzz_targets/`), and the tests with all that is in `corpus/` and `regressions/`.
 
+mod capture;
 mod connection;
 mod content;
 mod conversation;
@@ -14,6 +15,7 @@ mod server;
 mod tables;
 mod uri;
 
+pub use capture::capture;
 pub use connection::{connection, connection_with};
 pub use content::content;
 pub use conversation::SEPARATOR;
@@ -30,7 +32,7 @@ pub use uri::uri;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All of them.
-pub const TARGETS: [Target; 10] = [
+pub const TARGETS: [Target; 11] = [
     ("frames", frames),
     ("methods", methods),
     ("properties", properties),
@@ -41,6 +43,7 @@ pub const TARGETS: [Target; 10] = [
     ("connection", connection),
     ("server", server),
     ("differential", differential),
+    ("capture", capture),
 ];
 
 /// What `encode` writes.

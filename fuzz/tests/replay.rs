@@ -76,7 +76,7 @@ macro_rules! replay {
 }
 
 replay! {
-    frames methods properties tables content round_trip uri connection server differential
+    frames methods properties tables content round_trip uri connection server differential capture
 }
 
 /// The files and folders in a folder, without what follows the point.
