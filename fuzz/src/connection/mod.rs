@@ -89,8 +89,6 @@ pub fn connection_with(server: Peer, violation: Option<Violation>, user: &[u8]) 
         // Closes are rare, and a publish follows each call, so that the conversation gets deep.
         let steps = match ask {
             Ask::CloseConnection | Ask::CloseForOverflow => continue,
-            // `Step::disturbs` says why.
-            Ask::UpdateSecret if violation.is_some() => continue,
             Ask::Close | Ask::CloseWhenSettled if dice > 32 => continue,
             ask => [
                 ask,

@@ -83,10 +83,7 @@ impl Step<'_> {
     /// Whether the step may give the client a reason to close with an error, or keep it from closing.
     pub(super) fn disturbs(&self) -> bool {
         match self {
-            // If update-secret-ok follows a violation, the client ends without sending its connection.close.
-            Step::Ask(_, ask) | Step::AskAgain(_, ask) => {
-                matches!(ask, Ask::CloseForOverflow | Ask::UpdateSecret)
-            }
+            Step::Ask(_, ask) | Step::AskAgain(_, ask) => matches!(ask, Ask::CloseForOverflow),
             Step::Answer | Step::AnswerAll | Step::Transmit => false,
             Step::Say(..)
             | Step::SayAgain(..)

@@ -171,6 +171,10 @@ impl<P: PublishData> Connection<P> {
                 self.blocked = None;
                 self.shared.events.push_back(Event::Unblocked);
             }
+            // A close after a violation has already failed the request.
+            Method::ConnectionUpdateSecretOk(_)
+                if matches!(self.state, State::Closing { .. }) && self.rpcs.awaited().is_none() => {
+            }
             Method::ConnectionUpdateSecretOk(ok) => {
                 let rpc = self.rpcs.recv_reply(method.id());
                 let rpc = rpc.ok_or_else(|| unexpected(method.id()))?;
