@@ -191,3 +191,32 @@ mod conversations {
         assert!(Peer::client(&[]).verdict().is_err());
     }
 }
+
+/// The failure that a server finds with a client that opens channel 1, sends `method`, and closes.
+fn failure_of(channel: u16, method: amqp_codec::Method<'_>) -> String {
+    use amqp_codec::{ProtocolHeader, channel, connection, conversation::Peer};
+    let mut wire = ProtocolHeader::AMQP_0_9_1.to_bytes().to_vec();
+    let methods = [
+        (1, channel::Open::default().into()),
+        (channel, method),
+        (0, connection::Close::default().into()),
+    ];
+    for (channel, method) in methods {
+        method.encode_frame(channel, &mut wire).unwrap();
+    }
+    let mut server = Peer::server(&[]);
+    server.handle_input(&wire);
+    server.verdict().unwrap_err().to_string()
+}
+
+#[test]
+fn a_server_reports_unknown_tags_and_channels() {
+    let ack = amqp_codec::basic::Ack {
+        delivery_tag: 1,
+        ..Default::default()
+    };
+    assert!(failure_of(1, ack.into()).starts_with("the client settled"));
+    assert!(
+        failure_of(2, amqp_codec::tx::Select {}.into()).starts_with("the client used a channel")
+    );
+}

@@ -54,8 +54,12 @@
 //! });
 //! ```
 //!
+//! Both examples take silence for the end of the stream, so the client under test has to close when it has no more work.
+//! On a socket, call [`handle_end_of_stream`](Peer::handle_end_of_stream) when a read ends, fails or times out.
+//!
 //! The same choices give the same conversation if your code sends the same bytes in the same pieces. The peer checks
-//! that your frames are well formed, and when and how you close. It does not check where a broker routes a message.
+//! that your frames are well formed, and when and how you close. A server also checks that the client uses only open
+//! channels and outstanding delivery tags. A client does not check where a broker routes a message.
 
 #![expect(
     clippy::arithmetic_side_effects,

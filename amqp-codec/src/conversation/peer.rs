@@ -52,6 +52,9 @@ impl Peer {
 
     /// A server, to test a client. It answers each request, and makes up messages for consumers. Now and then it
     /// cancels a consumer, or closes a channel or the connection. Once `choices` are used up, it only answers.
+    ///
+    /// After a violation, it sends channel.flow, and answers nothing but a close on that channel. A client that ignores
+    /// the violation fails when it answers the channel.flow, or else it waits in vain.
     pub fn server(choices: &[u8]) -> Self {
         Self::new(
             Side::Server(Server::new(choices)),
@@ -163,7 +166,8 @@ impl Peer {
     }
 
     /// Returns the violation that the peer committed and the other side answered correctly, or `None` if there was none
-    /// to answer. A server can only commit a violation if the client gives it the chance, for example by consuming.
+    /// to answer. A server can only commit a violation if the client gives it the chance, for example by consuming. And a
+    /// client's ordinary close may cross it. So count the results with `Some`, to see that your test reaches them all.
     ///
     /// # Errors
     /// The other side closed with an error that it had no reason for, answered the violation wrongly or not at all, or

@@ -122,7 +122,7 @@ impl Referee {
             Progress::Committed(it @ (Violation::UnknownFrameType | Violation::BadFrameEnd), _) => {
                 self.progress = Progress::Answered(it);
             }
-            _ => self.fail("the stream ended without connection.close"),
+            _ => self.fail("the stream ended without connection.close and its close-ok"),
         }
     }
 }

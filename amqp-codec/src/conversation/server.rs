@@ -2,7 +2,7 @@
 
 mod channel;
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use core::mem;
 
 use self::channel::Channel;
@@ -21,6 +21,8 @@ pub(super) struct Server {
     client: Table<'static>,
     /// The open channels, without those that the server is closing.
     channels: BTreeMap<u16, Channel>,
+    /// The channels that the server has closed, until the client answers.
+    closing: BTreeSet<u16>,
     is_blocked: bool,
 }
 
@@ -32,6 +34,7 @@ impl Server {
             choices: Choices::new(choices),
             client: Table::default(),
             channels: BTreeMap::new(),
+            closing: BTreeSet::new(),
             is_blocked: false,
         }
     }
@@ -84,13 +87,28 @@ impl Server {
                 self.channels.remove(&number);
                 wire.method(number, CloseOk {});
             }
-            Received::Method(Method::ChannelCloseOk(_)) => drop(self.channels.remove(&number)),
+            Received::Method(Method::ChannelCloseOk(_)) => {
+                self.closing.remove(&number);
+                self.channels.remove(&number);
+            }
             Received::Method(Method::ChannelFlowOk(_)) => referee.reply(number),
             received => {
                 // A client that waits for a reply is unlikely to close before it sees the violation.
                 self.violate(wire, referee);
-                if let Some(channel) = self.channels.get_mut(&number) {
-                    channel.handle(received, wire, &mut self.choices);
+                let is_valid: bool =
+                    matches!(referee.progress, Progress::Valid | Progress::Planned(_));
+                match self.channels.get_mut(&number) {
+                    // Without a reply, a client that ignores the violation cannot get to an ordinary close.
+                    _ if matches!(referee.progress, Progress::Committed(_, on) if on == number) => {
+                    }
+                    Some(channel) if is_valid && channel.settles_unknown_tag(&received) => {
+                        referee.fail("the client settled a delivery that is not outstanding");
+                    }
+                    Some(channel) => channel.handle(received, wire, &mut self.choices),
+                    None if is_valid && !self.closing.contains(&number) => {
+                        referee.fail("the client used a channel that is not open");
+                    }
+                    None => {}
                 }
             }
         }
@@ -109,7 +127,8 @@ impl Server {
                 self.client = ok.client_properties.clone().into_owned();
                 let tune = connection::Tune {
                     channel_max: self.choices.of([2047, 100]),
-                    frame_max: self.choices.of([FRAME_MAX, FRAME_MIN_SIZE, 10_000]),
+                    // The protocol allows 4096, but some clients refuse less than 8192, as RabbitMQ does.
+                    frame_max: self.choices.of([FRAME_MAX, 8192, 10_000]),
                     heartbeat: self.choices.of([0, 60]),
                 };
                 wire.method(0, tune);
@@ -160,6 +179,7 @@ impl Server {
             252..255 if is_valid => {
                 let (number, reply_code) = (channel.number, ReplyCode::PRECONDITION_FAILED);
                 self.channels.remove(&number);
+                self.closing.insert(number);
                 wire.method(
                     number,
                     Close {

@@ -27,6 +27,8 @@ macro_rules! violations {
         ///
         /// The reply codes are those of the specification. Where it names none or several, they are those of RabbitMQ
         /// or of this crate's decoder. To accept another answer, look at [`Failure::close`](super::Failure::close).
+        /// RabbitMQ 4.3 itself answers five of them otherwise: `HeartbeatOnChannel` and `ContentOnChannelZero` with 505,
+        /// `TruncatedMethod` with 501, `UnknownExchangeType` with 406, and `UnknownMethod` by ending the stream.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         #[non_exhaustive]
         pub enum Violation {

@@ -67,6 +67,19 @@ impl Channel {
         }
     }
 
+    /// Whether this is an ack, nack or reject for a delivery that never happened, or is settled.
+    pub(super) fn settles_unknown_tag(&self, received: &Received<'_>) -> bool {
+        let (tag, multiple): (u64, bool) = match received {
+            Received::Method(Method::BasicAck(it)) => (it.delivery_tag, it.multiple),
+            Received::Method(Method::BasicNack(it)) => (it.delivery_tag, it.multiple),
+            Received::Method(Method::BasicReject(it)) => (it.delivery_tag, false),
+            _ => return false,
+        };
+        // Brokers differ on what is outstanding after a recover in a transaction.
+        let must_be_unsettled: bool = !multiple && self.transaction.is_none();
+        tag > self.last_tag || (must_be_unsettled && !self.unsettled.contains(&tag))
+    }
+
     fn apply(&mut self, method: &Method<'_>, wire: &mut Wire, choices: &mut Choices) {
         match method {
             Method::BasicAck(it) => self.settle(it.delivery_tag, it.multiple),
