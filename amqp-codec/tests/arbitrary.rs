@@ -220,3 +220,18 @@ fn a_server_reports_unknown_tags_and_channels() {
         failure_of(2, amqp_codec::tx::Select {}.into()).starts_with("the client used a channel")
     );
 }
+
+#[test]
+fn a_server_does_not_let_a_client_work_on_after_a_violation() {
+    use amqp_codec::conversation::{Peer, Violation};
+    use amqp_codec::{ProtocolHeader, channel, frame, tx};
+    let mut wire = ProtocolHeader::AMQP_0_9_1.to_bytes().to_vec();
+    frame::encode_method(1, &channel::Open::default(), &mut wire).unwrap();
+    frame::encode_method(1, &tx::Select {}, &mut wire).unwrap();
+    for violation in [None, Some(Violation::HeartbeatOnChannel)] {
+        let mut server = Peer::server(&[]).violation(violation);
+        server.handle_input(&wire);
+        let is_answered = server.transcript().contains("tx.select-ok");
+        assert_eq!(is_answered, violation.is_none());
+    }
+}

@@ -96,7 +96,7 @@ async fn blocking_client_on_v4_3() {
         run("blocking", Some(&vhost.uri)),
         [
             "orders: the broker has the message",
-            "nowhere: the broker returned the message: 312 NO_ROUTE",
+            "nowhere: no queue took the message: 312 NO_ROUTE",
             "received tea",
             "received cake",
         ]
