@@ -67,7 +67,7 @@ pub fn connection(data: &[u8]) {
     session.end();
 }
 
-/// Like [`connection`], but nothing disturbs the conversation. The bytes of `user` choose the calls on four channels.
+/// Like [`connection()`], but nothing disturbs the conversation. The bytes of `user` choose the calls on four channels.
 /// Returns the server, for its verdict.
 pub fn connection_with(server: Peer, violation: Option<Violation>, user: &[u8]) -> Peer {
     let setup = Setup {
