@@ -20,6 +20,7 @@ impl<'a> Method<'a> {
     /// # Errors
     /// The method is unknown, a field is incomplete, bytes follow the last field, or a table is malformed or
     /// exceeds a limit.
+    #[inline]
     pub fn decode(payload: &'a [u8], limits: &Limits) -> Result<Self, DecodeError> {
         finish(payload, method(payload, limits))
     }

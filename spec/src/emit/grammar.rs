@@ -81,6 +81,7 @@ fn any_method(spec: &Specification) -> [TokenStream; 2] {
             /// # Errors
             /// The method is unknown, a field is incomplete, bytes follow the last field, or a table is malformed or
             /// exceeds a limit.
+            #[inline]
             pub fn decode(payload: &'a [u8], limits: &Limits) -> Result<Self, DecodeError> {
                 finish(payload, method(payload, limits))
             }
