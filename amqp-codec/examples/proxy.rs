@@ -3,7 +3,7 @@
 //! `LISTEN`, `BROKER`, `VHOST`, `LOGIN` and `PASSWORD`. Clients must use the last three too.
 //! The broker sees one connection. So exclusive queues are open to all clients and outlive their
 //! creator, and a connection error ends the proxy and all clients, even if one client caused it.
-//! A slow client delays the others. Five seconds of that, or a body above 16 MiB, disconnect it.
+//! A client is disconnected if it stalls the others for 5 seconds, or sends a body above 16 MiB.
 use amqp_codec::link::{Wanted, WantedHeartbeat, handshake::*};
 use amqp_codec::{MethodId as Id, connection::TuneOk, framed::FrameCodec, *};
 use futures_util::{SinkExt, StreamExt};

@@ -44,6 +44,7 @@ pub(super) struct Shared<P> {
     /// The latest time that the owner has passed in.
     pub(super) now: Instant,
     /// The numbers of the channels that have publishes, requests or a deferred close whose timeout has not started yet.
+    /// 0 stands for the connection's own requests.
     pub(super) needs_deadlines: Vec<u16>,
     /// The numbers of the channels that may have acks for the next write.
     pub(super) has_acks: Vec<u16>,

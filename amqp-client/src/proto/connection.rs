@@ -13,13 +13,14 @@ use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use amqp_codec::connection::TuneOk;
+use amqp_codec::link::handshake::ClientHandshake;
 use amqp_codec::link::{Heartbeat, Outgoing};
 use amqp_codec::{EncodeError, LongStr, MethodFields, ProtocolHeader, ShortStr, connection, frame};
 
 use super::after;
 use super::channel::{Bounds, Channel, Mode, Shared};
 use super::event::Events;
-use super::handshake::{Handshake, ServerInfo};
+use super::handshake::{self, Handshake, ServerInfo};
 use super::ids::{ChannelId, RequestId};
 use super::publishes::{ConfirmStatus, PublishData, Publishes};
 use super::rpc::{Rpc, RpcQueue};
@@ -45,7 +46,6 @@ const MIN_FREE_NUMBERS: usize = 64;
 /// mode, and gets the value back with the outcome.
 pub struct Connection<P = ()> {
     id: u64,
-    options: ConnectOptions,
     state: State,
     server: ServerInfo,
     negotiated: Option<TuneOk>,
@@ -85,6 +85,7 @@ impl<P> fmt::Debug for Connection<P> {
 #[derive(Debug)]
 enum State {
     Handshake {
+        machine: Box<ClientHandshake>,
         step: Handshake,
         deadline: Instant,
     },
@@ -135,6 +136,7 @@ impl<P: PublishData> Connection<P> {
         Connection {
             id,
             state: State::Handshake {
+                machine: Box::new(handshake::machine(&options)),
                 step: Handshake::Start,
                 deadline,
             },
@@ -166,7 +168,6 @@ impl<P: PublishData> Connection<P> {
             timers: BTreeSet::new(),
             ended: BTreeMap::new(),
             owner_drops_bodies: AtomicBool::new(false),
-            options,
         }
     }
 

@@ -23,18 +23,15 @@ pub(super) enum Handshake {
     /// Waits for the authenticator to answer the server's challenge. `challenge` is `None` once the code that drives
     /// the connection has taken the challenge.
     Answer {
-        machine: Box<ClientHandshake>,
         challenge: Option<Challenge>,
         /// The size of the largest frame sent for the login.
         size: usize,
     },
     /// Waits for connection.secure or connection.tune.
     Tune {
-        machine: Box<ClientHandshake>,
         size: usize,
     },
     OpenOk {
-        machine: Box<ClientHandshake>,
         frame_max: u32,
     },
 }
@@ -81,26 +78,16 @@ impl ServerInfo {
     }
 }
 
-impl Handshake {
-    /// Returns a copy of the codec's handshake, and the size of the largest frame sent for the login. `self` stays as
-    /// it is, so that it can explain a failure of the next step.
-    pub(super) fn resume(&self, options: &ConnectOptions) -> (Box<ClientHandshake>, usize) {
-        match self {
-            Handshake::Start => {
-                let machine = ClientHandshake::new()
-                    .virtual_host(&options.virtual_host)
-                    .properties(options.start_ok_properties())
-                    .locale(&options.locale)
-                    .wanted(options.wanted());
-                (Box::new(machine), 0)
-            }
-            Handshake::Answer { machine, size, .. } | Handshake::Tune { machine, size } => {
-                (machine.clone(), *size)
-            }
-            Handshake::OpenOk { machine, .. } => (machine.clone(), 0),
-        }
-    }
+/// Sets up the codec's handshake from the options.
+pub(super) fn machine(options: &ConnectOptions) -> ClientHandshake {
+    ClientHandshake::new()
+        .virtual_host(&options.virtual_host)
+        .properties(options.start_ok_properties())
+        .locale(&options.locale)
+        .wanted(options.wanted())
+}
 
+impl Handshake {
     pub(super) fn step(&self) -> Step {
         match self {
             Handshake::Start => Step::Start,
@@ -119,7 +106,7 @@ impl Handshake {
             Handshake::Tune { .. } if closed.code == ReplyCode::ACCESS_REFUSED => {
                 HandshakeError::CredentialsRefused(closed)
             }
-            Handshake::Tune { size, .. } if stream_ended && *size > FRAME_MIN_SIZE as usize => {
+            Handshake::Tune { size } if stream_ended && *size > FRAME_MIN_SIZE as usize => {
                 HandshakeError::LoginProbablyTooLarge {
                     size: *size,
                     closed,
@@ -136,7 +123,7 @@ impl Handshake {
                     false => HandshakeError::VirtualHostRefused(closed),
                 }
             }
-            Handshake::OpenOk { frame_max, .. } if stream_ended && *frame_max < MIN_FRAME_MAX => {
+            Handshake::OpenOk { frame_max } if stream_ended && *frame_max < MIN_FRAME_MAX => {
                 HandshakeError::FrameMaxProbablyRefused {
                     frame_max: *frame_max,
                     closed,

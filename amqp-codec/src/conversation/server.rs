@@ -180,23 +180,11 @@ impl Server {
                 let (number, reply_code) = (channel.number, ReplyCode::PRECONDITION_FAILED);
                 self.channels.remove(&number);
                 self.closing.insert(number);
-                wire.method(
-                    number,
-                    Close {
-                        reply_code,
-                        ..Default::default()
-                    },
-                );
+                wire.method(number, Close::new(reply_code, ""));
             }
             255 if is_valid && choices.one_in(3) => {
                 let reply_code = ReplyCode::CONNECTION_FORCED;
-                wire.method(
-                    0,
-                    connection::Close {
-                        reply_code,
-                        ..Default::default()
-                    },
-                );
+                wire.method(0, connection::Close::new(reply_code, ""));
             }
             _ => {}
         }

@@ -24,8 +24,8 @@ impl<P: PublishData> Connection<P> {
     pub fn close(&mut self, now: Instant, code: ReplyCode, text: ShortStr<'static>) {
         let closed = Arc::new(Closed::by_client(code, text));
         let (drain_deadline, deadline) = (
-            after(now, Wait::Reply.limit(self.options.deadlines.close)),
-            after(now, self.options.deadlines.close),
+            after(now, Wait::Reply.limit(self.shared.deadlines.close)),
+            after(now, self.shared.deadlines.close),
         );
         match self.state {
             State::Handshake { .. } => self.terminate(closed),
@@ -56,7 +56,7 @@ impl<P: PublishData> Connection<P> {
             .max();
         if let Some(wait) = wait {
             *drain_deadline =
-                after(now, wait.limit(self.options.deadlines.close)).min(*drain_deadline);
+                after(now, wait.limit(self.shared.deadlines.close)).min(*drain_deadline);
         }
         if wait.is_none() || now >= *drain_deadline {
             let (closed, deadline) = (closed.clone(), *deadline);
@@ -91,7 +91,7 @@ impl<P: PublishData> Connection<P> {
                 let deadline = match self.state {
                     State::Draining { deadline, .. } | State::Closing { deadline, .. } => deadline,
                     State::Handshake { .. } | State::Open | State::Closed(_) => {
-                        after(now, self.options.deadlines.close)
+                        after(now, self.shared.deadlines.close)
                     }
                 };
                 self.state = State::Closing {

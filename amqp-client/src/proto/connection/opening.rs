@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use amqp_codec::link::InputFrame;
-use amqp_codec::link::handshake::{self, ClientHandshake, ClientStep};
+use amqp_codec::link::handshake::{self, ClientStep};
 use amqp_codec::{Frame, Method, ReplyCode, connection};
 
 use super::recv::unexpected;
@@ -18,7 +18,7 @@ use crate::proto::publishes::PublishData;
 
 impl<P: PublishData> Connection<P> {
     pub(super) fn handle_handshake(&mut self, now: Instant, frame: InputFrame<'_>) {
-        let State::Handshake { step, .. } = &self.state else {
+        let State::Handshake { machine, .. } = &mut self.state else {
             return;
         };
         let InputFrame::Method { channel: 0, method } = frame else {
@@ -27,12 +27,11 @@ impl<P: PublishData> Connection<P> {
         if let Method::ConnectionClose(close) = method {
             return self.recv_close(close);
         }
-        let (mut machine, size) = step.resume(&self.options);
         machine.receive(&Frame::Method {
             channel: 0,
             method: method.clone(),
         });
-        self.run_handshake(now, machine, size);
+        self.run_handshake(now);
     }
 
     /// Takes the server's pending authentication challenge, if any. The caller must answer the challenge with
@@ -54,9 +53,10 @@ impl<P: PublishData> Connection<P> {
     /// Sends the answer to the last challenge. If `answer` is an error, the handshake fails.
     pub fn log_in(&mut self, answer: Result<Answer, AuthError>) {
         let State::Handshake {
-            step: step @ Handshake::Answer { .. },
+            machine,
+            step: Handshake::Answer { .. },
             ..
-        } = &self.state
+        } = &mut self.state
         else {
             return;
         };
@@ -67,18 +67,27 @@ impl<P: PublishData> Connection<P> {
             Ok(answer) => answer,
             Err(error) => return self.fail_handshake(error.into()),
         };
-        let (mut machine, size) = step.resume(&self.options);
         match mechanism {
             Some(name) => machine.log_in(&name.to_string_lossy(), response.reveal()),
             None => machine.respond(response.reveal()),
         }
-        self.run_handshake(self.shared.now, machine, size);
+        self.run_handshake(self.shared.now);
     }
 
-    /// Takes the steps of the handshake until it needs the server or the authenticator. `size` is the size of the
-    /// largest frame sent for the login.
-    fn run_handshake(&mut self, now: Instant, mut machine: Box<ClientHandshake>, mut size: usize) {
+    /// Takes the steps of the handshake until it needs the server or the authenticator.
+    fn run_handshake(&mut self, now: Instant) {
+        // The size of the largest frame sent for the login.
+        let mut size: usize = match self.state {
+            State::Handshake {
+                step: Handshake::Answer { size, .. } | Handshake::Tune { size },
+                ..
+            } => size,
+            _ => 0,
+        };
         let challenge = loop {
+            let State::Handshake { machine, .. } = &mut self.state else {
+                return;
+            };
             match machine.step() {
                 Ok(ClientStep::Send(frame)) => match self.send_in_handshake(&frame) {
                     Ok(sent) => size = size.max(sent),
@@ -97,15 +106,9 @@ impl<P: PublishData> Connection<P> {
         };
         if let State::Handshake { step, .. } = &mut self.state {
             *step = match (self.negotiated, &challenge) {
-                (Some(connection::TuneOk { frame_max, .. }), _) => {
-                    Handshake::OpenOk { machine, frame_max }
-                }
-                (None, Some(_)) => Handshake::Answer {
-                    machine,
-                    challenge,
-                    size,
-                },
-                (None, None) => Handshake::Tune { machine, size },
+                (Some(connection::TuneOk { frame_max, .. }), _) => Handshake::OpenOk { frame_max },
+                (None, Some(_)) => Handshake::Answer { challenge, size },
+                (None, None) => Handshake::Tune { size },
             };
         }
     }

@@ -80,7 +80,7 @@ impl<P: PublishData> Connection<P> {
         self.close_if_drained(now);
         match &self.state {
             State::Handshake { deadline, .. } if now >= *deadline => {
-                let cause = CloseCause::HandshakeTimeout(self.options.deadlines.handshake);
+                let cause = CloseCause::HandshakeTimeout(self.shared.deadlines.handshake);
                 self.terminate(self.closed_by_timeout(cause));
             }
             State::Closing { deadline, .. } if now >= *deadline => {

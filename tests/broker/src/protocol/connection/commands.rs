@@ -1,6 +1,5 @@
 //! The commands of the broker to the connection.
 
-use amqp_codec::frame::Frame;
 use amqp_codec::link::Outgoing;
 use amqp_codec::{
     Method, MethodFields, MethodId, ReplyCode, ShortStr, Table, basic, channel, connection, content,
@@ -405,6 +404,7 @@ fn send(
     reason = "strings and tables of the server's methods have less than 4 GiB"
 )]
 pub(super) fn put_any(channel: u16, method: Method<'_>, buf: &mut Vec<u8>) {
-    let frame = Frame::Method { channel, method };
-    frame.encode(buf).expect("a vector has room");
+    method
+        .encode_frame(channel, buf)
+        .expect("a vector has room");
 }
