@@ -1,10 +1,9 @@
 //! The command line.
 
+mod common;
 mod progress;
 mod text;
 
-use std::cell::Cell;
-use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -12,18 +11,17 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use clap::{Args, Parser, Subcommand};
-use globset::{Glob, GlobSet, GlobSetBuilder};
 
-use crate::check::{Check, Level};
+use crate::check::Check;
 use crate::checks;
 use crate::control::Control;
 use crate::escape;
 use crate::preflight::preflight;
-use crate::profile::Profile;
 use crate::report::{self, CheckResult, Report};
 use crate::runner::{self, BROKER_GONE, Options, UNDER_WAY};
 use crate::target::{Target, TargetError};
 
+use common::{Common, Plan, interrupt, prepare_files, write_files};
 use progress::Progress;
 
 /// The environment variable with the password for a URL that has none.
@@ -80,26 +78,8 @@ struct RunArguments {
         default_value = "amqp://guest:guest@localhost:5672/%2f"
     )]
     url: String,
-    /// Known deviations: rabbitmq-3.10, rabbitmq-4.0, rabbitmq-4.3, or the path of a file. Without a profile the
-    /// specification alone decides: what is missing of RabbitMQ's extensions is told and does not count.
-    #[arg(long, value_name = "NAME|PATH")]
-    profile: Option<String>,
-    /// Only checks whose names match one of these: `basic.*`, `*/empty*`. `basic.get` is all checks of that group.
-    #[arg(long, value_name = "GLOB", num_args = 1.., value_parser = names)]
-    filter: Vec<Glob>,
-    /// No checks whose names match one of these.
-    #[arg(long, value_name = "GLOB", num_args = 1.., value_parser = names)]
-    exclude: Vec<Glob>,
-    /// Only checks of these levels: must, should, rabbitmq, silent.
-    #[arg(long, value_name = "LEVEL", num_args = 1..)]
-    level: Vec<Level>,
-    /// Lists the checks, with those that hurt marked, and runs none.
-    #[arg(long)]
-    list: bool,
-    /// Everything counts: what the specification recommends, the extensions of RabbitMQ, and what the broker says it does
-    /// not do.
-    #[arg(long)]
-    strict: bool,
+    #[command(flatten)]
+    common: Common,
     /// Runs each check a second time with its messages sent in pieces.
     #[arg(long)]
     chop: bool,
@@ -116,47 +96,6 @@ struct RunArguments {
     /// shown.
     #[arg(long, value_name = "COMMAND")]
     restart: Option<String>,
-    /// How many checks run side by side.
-    #[arg(long, value_name = "NUMBER", default_value_t = 16, value_parser = jobs)]
-    jobs: usize,
-    /// Multiplies every deadline, for brokers that are slow or far away.
-    #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = factor)]
-    timeout_factor: f64,
-    /// Writes the results as JSON.
-    #[arg(long, value_name = "FILE")]
-    json: Option<PathBuf>,
-    /// Writes the results as JUnit's XML.
-    #[arg(long, value_name = "FILE")]
-    junit: Option<PathBuf>,
-    /// Writes all that was sent and received, a file for each check: DIRECTORY/group/name.txt. Of failures the end is
-    /// shown anyway.
-    #[arg(long, value_name = "DIRECTORY")]
-    transcripts: Option<PathBuf>,
-    /// Shows each deviation too, not only what counts.
-    #[arg(long)]
-    verbose: bool,
-}
-
-/// Every name has a slash: what has none, and no wildcard, is a group.
-fn names(text: &str) -> Result<Glob, globset::Error> {
-    match text.contains(['/', '*', '?', '[', '{']) {
-        true => Glob::new(text),
-        false => Glob::new(&format!("{text}/*")),
-    }
-}
-
-fn jobs(text: &str) -> Result<usize, String> {
-    match text.parse::<usize>() {
-        Ok(jobs) if (1..=1000).contains(&jobs) => Ok(jobs),
-        _ => Err("a number from 1 to 1000".to_owned()),
-    }
-}
-
-fn factor(text: &str) -> Result<f64, String> {
-    match text.parse::<f64>() {
-        Ok(factor) if (0.01..=1000.0).contains(&factor) => Ok(factor),
-        _ => Err("a number from 0.01 to 1000".to_owned()),
-    }
 }
 
 /// Wrong arguments, or files that cannot be read or written.
@@ -275,15 +214,15 @@ async fn check(
     out: &mut impl Write,
 ) -> Result<ExitCode, Complaint> {
     let all = checks::all();
-    let plan = Plan::new(arguments, &all)?;
+    let plan = Plan::new(&arguments.common, &all)?;
     let (checks, left_out): (Vec<Check>, Vec<Check>) = all
         .into_iter()
         .filter(|check| plan.wants(check))
-        .partition(|check| arguments.list || arguments.hurt || !check.hurts);
+        .partition(|check| arguments.common.list || arguments.hurt || !check.hurts);
     if checks.is_empty() && left_out.is_empty() {
         return Err(Complaint::usage("no check is left"));
     }
-    if arguments.list {
+    if arguments.common.list {
         let lines = checks.iter().map(|check| {
             let hurts = if check.hurts { "hurts" } else { "" };
             let (name, level, rule) = (check.name, check.level, check.rule);
@@ -304,13 +243,13 @@ async fn check(
                 error => Complaint::usage(error),
             }
         })?;
-    prepare_files(arguments, &checks)?;
-    let broker = preflight(&target, arguments.timeout_factor)
+    prepare_files(&arguments.common, &checks)?;
+    let broker = preflight(&target, arguments.common.timeout_factor)
         .await
         .map_err(|unfit| Complaint::unfit(format_args!("{target} cannot be checked: {unfit}")))?;
     let options = Options {
-        jobs: arguments.jobs,
-        timeout_factor: arguments.timeout_factor,
+        jobs: arguments.common.jobs,
+        timeout_factor: arguments.common.timeout_factor,
         chop: arguments.chop,
         hurt: arguments.hurt,
         control: arguments.control.clone().map(Control::program).or(control),
@@ -320,7 +259,7 @@ async fn check(
     let checks = checks.into_iter().map(Rc::new).collect();
     let report = run(arguments, &plan, &target, checks, broker.name, &options).await?;
     // A disk may be full: that costs the file, not the report.
-    let written = write_files(arguments, &report);
+    let written = write_files(&arguments.common, &report);
     say(
         out,
         &text::text(arguments, &target, &report, left_out.len()),
@@ -346,94 +285,6 @@ fn lost_without_cause(report: &Report) -> bool {
     report.incidents.iter().any(|it| it.culprits.is_empty())
 }
 
-/// Whether the files can be written is known before the run, not after it.
-fn prepare_files(arguments: &RunArguments, checks: &[Check]) -> Result<(), Complaint> {
-    for path in [&arguments.json, &arguments.junit].into_iter().flatten() {
-        // What an earlier run wrote stays until there is something new, and no empty file stays behind.
-        let is_new = !path.exists();
-        let opened = OpenOptions::new().append(true).create(true).open(path);
-        let opened = opened.and_then(|_| match is_new {
-            true => std::fs::remove_file(path),
-            false => Ok(()),
-        });
-        opened.map_err(|error| Complaint::file(path, error))?;
-    }
-    if let Some(directory) = &arguments.transcripts {
-        for check in checks {
-            let path = directory.join(check.group());
-            std::fs::create_dir_all(&path).map_err(|error| Complaint::file(&path, error))?;
-        }
-    }
-    Ok(())
-}
-
-/// A file that cannot be written does not cost the others.
-fn write_files(arguments: &RunArguments, report: &Report) -> Result<(), Complaint> {
-    let json = arguments.json.as_deref().map(|path| {
-        let json = serde_json::to_string_pretty(report).map(|it| escape::json(&it));
-        write(path, json.map_err(|error| Complaint::file(path, error))?)
-    });
-    let junit = arguments.junit.as_deref().map(|path| {
-        let xml = report::junit(report);
-        write(path, xml.map_err(|error| Complaint::file(path, error))?)
-    });
-    let transcripts = arguments.transcripts.as_deref().map(|directory| {
-        report.results.iter().try_for_each(|result| {
-            let chopped = if result.chopped { ".chopped" } else { "" };
-            let path = directory.join(format!("{}{chopped}.txt", result.check));
-            // The cause of a failure can be in a group that was not selected.
-            let group = directory.join(result.group());
-            std::fs::create_dir_all(&group).map_err(|error| Complaint::file(&group, error))?;
-            write(&path, report::failure(result))
-        })
-    });
-    [json, junit, transcripts].into_iter().flatten().collect()
-}
-
-/// The arguments, checked.
-struct Plan {
-    profile: Option<Profile>,
-    filter: GlobSet,
-    exclude: GlobSet,
-    levels: Vec<Level>,
-}
-
-impl Plan {
-    fn new(arguments: &RunArguments, checks: &[Check]) -> Result<Self, Complaint> {
-        let profile = arguments.profile.as_deref();
-        Ok(Self {
-            profile: profile
-                .map(|it| Profile::load(it, checks))
-                .transpose()
-                .map_err(Complaint::usage)?,
-            filter: globs(&arguments.filter, checks)?,
-            exclude: globs(&arguments.exclude, checks)?,
-            levels: arguments.level.clone(),
-        })
-    }
-
-    fn wants(&self, check: &Check) -> bool {
-        (self.filter.is_empty() || self.filter.is_match(check.name))
-            && !self.exclude.is_match(check.name)
-            && (self.levels.is_empty() || self.levels.contains(&check.level))
-    }
-}
-
-/// Each of them has to match a check: a name that is spelt wrong is not passed over.
-fn globs(globs: &[Glob], checks: &[Check]) -> Result<GlobSet, Complaint> {
-    let mut set = GlobSetBuilder::new();
-    for glob in globs {
-        let matcher = glob.compile_matcher();
-        if !checks.iter().any(|check| matcher.is_match(check.name)) {
-            return Err(Complaint::usage(format_args!(
-                "no check has such a name: {glob}"
-            )));
-        }
-        set.add(glob.clone());
-    }
-    set.build().map_err(Complaint::usage)
-}
-
 async fn run(
     arguments: &RunArguments,
     plan: &Plan,
@@ -442,7 +293,7 @@ async fn run(
     broker: String,
     options: &Options,
 ) -> Result<Report, Complaint> {
-    let strict = arguments.strict;
+    let strict = arguments.common.strict;
     let progress = Progress::new(runner::count(&checks, options), strict);
     let began = Instant::now();
     let profile = plan.profile.as_ref();
@@ -457,40 +308,10 @@ async fn run(
     Ok(Report {
         broker,
         target: target.to_string(),
-        profile: arguments.profile.clone(),
+        profile: arguments.common.profile.clone(),
         strict,
         seconds: began.elapsed().as_secs_f64(),
         results: found.results,
         incidents: found.incidents,
     })
-}
-
-/// Begins no further check once the user asks for the end: those that run clean up after themselves. Whoever asks again
-/// does not want to wait for that.
-async fn interrupt(interrupted: &Cell<bool>) -> Complaint {
-    if let Err(error) = asked_for_the_end().await {
-        eprintln!("Ctrl-C will not be heard: {error}");
-        return std::future::pending().await;
-    }
-    interrupted.set(true);
-    eprintln!("interrupted: what runs cleans up; once more to end at once");
-    match asked_for_the_end().await {
-        Ok(()) => Complaint::new(1, "interrupted twice: not everything was cleaned up"),
-        Err(_) => std::future::pending().await,
-    }
-}
-
-/// Ctrl-C, or SIGTERM.
-async fn asked_for_the_end() -> io::Result<()> {
-    #[cfg(unix)]
-    {
-        use tokio::signal::unix::{SignalKind, signal};
-        let mut terminate = signal(SignalKind::terminate())?;
-        tokio::select! {
-            pressed = tokio::signal::ctrl_c() => pressed,
-            _ = terminate.recv() => Ok(()),
-        }
-    }
-    #[cfg(not(unix))]
-    tokio::signal::ctrl_c().await
 }

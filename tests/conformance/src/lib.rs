@@ -25,6 +25,7 @@ mod record;
 pub mod report;
 pub mod runner;
 pub mod target;
+mod transcript;
 pub mod verdict;
 pub mod verify;
 mod wire;

@@ -1,11 +1,10 @@
 //! What a check leaves to the runner, however it ends: transcripts, endings, names to delete, open connections.
 
 use std::cell::{Cell, RefCell};
-use std::fmt::Write as _;
 use std::rc::Rc;
 use std::time::Instant;
 
-use amqp_codec::{Method, ProtocolHeader, ShortStr};
+use amqp_codec::{Method, ShortStr};
 use amqp_wire::frames;
 use bytes::Bytes;
 
@@ -13,15 +12,15 @@ use crate::basics::Usage;
 use crate::ending::{Ended, Ending};
 use crate::event::Event;
 use crate::failure::Failure;
+use crate::transcript::Transcript;
 use crate::wire::Wire;
 
 /// What the context and the connections of one check write down while it runs. The runner has it too, so that it
 /// survives a check that fails, panics or runs out of time.
 #[derive(Debug)]
 pub(crate) struct Record {
-    began: Instant,
     life: Rc<Life>,
-    lines: RefCell<Lines>,
+    transcript: Transcript,
     connections: Cell<usize>,
     /// The broker accepted a connection of the check: it can have done something to the broker.
     reached: Cell<bool>,
@@ -60,23 +59,11 @@ pub(crate) enum Leftover {
     Exchange(ShortStr<'static>),
 }
 
-#[derive(Debug, Default)]
-struct Lines {
-    text: Vec<String>,
-    dropped: usize,
-}
-
-/// How many lines of a transcript are kept: the first and the last of them.
-const KEPT: usize = 200;
-/// How many characters of a line are kept.
-const LINE: usize = 1000;
-
 impl Record {
     pub(crate) fn new(life: Rc<Life>) -> Self {
         Self {
-            began: Instant::now(),
             life,
-            lines: RefCell::default(),
+            transcript: Transcript::new(),
             connections: Cell::new(0),
             reached: Cell::new(false),
             endings: RefCell::default(),
@@ -104,24 +91,12 @@ impl Record {
 
     /// These bytes are about to be sent. Fails if the broker is known not to survive them.
     pub(crate) fn sent(&self, connection: usize, bytes: &Bytes) -> Result<(), Failure> {
-        let (frames, rest) = frames(bytes);
-        for frame in &frames {
+        for frame in frames(bytes).0 {
             if let Some(method) = frame.method() {
                 self.usage.sends(connection, frame.channel, &method)?;
             }
         }
-        for frame in frames {
-            self.line(connection, '>', &Event::Frame(frame));
-        }
-        match ProtocolHeader::parse(&rest).filter(|_| rest.len() == 8) {
-            Some(header) => self.line(connection, '>', &Event::Protocol(header)),
-            None if rest.is_empty() => {}
-            None => {
-                let shown = &rest[..rest.len().min(64)];
-                let text = format!("{} bytes \"{}\"", rest.len(), shown.escape_ascii());
-                self.line(connection, '>', &text);
-            }
-        }
+        self.transcript.bytes(&connection, '>', bytes);
         Ok(())
     }
 
@@ -135,39 +110,16 @@ impl Record {
                 None => {}
             }
         }
-        self.line(connection, '<', event);
+        self.transcript.line(&connection, '<', event);
     }
 
     pub(crate) fn note(&self, connection: usize, note: &str) {
-        self.line(connection, ' ', &note);
-    }
-
-    fn line(&self, connection: usize, direction: char, what: &dyn std::fmt::Display) {
-        let mut lines = self.lines.borrow_mut();
-        if lines.text.len() == KEPT {
-            lines.text.remove(KEPT / 2);
-            lines.dropped += 1;
-        }
-        let at = self.began.elapsed().as_secs_f64();
-        let mut line = format!("{at:8.4} {connection} {direction} {what}");
-        if let Some((end, _)) = line.char_indices().nth(LINE) {
-            line.truncate(end);
-            line.push_str("...");
-        }
-        lines.text.push(line);
+        self.transcript.line(&connection, ' ', &note);
     }
 
     /// The frames of all connections in their order: seconds, connection, `>` sent or `<` received, what.
     pub(crate) fn transcript(&self) -> String {
-        let lines = self.lines.borrow();
-        let mut out = String::new();
-        for (at, line) in lines.text.iter().enumerate() {
-            if lines.dropped > 0 && at == KEPT / 2 {
-                let _ = writeln!(out, "         {} lines left out", lines.dropped);
-            }
-            let _ = writeln!(out, "{line}");
-        }
-        out
+        self.transcript.to_string()
     }
 
     /// How a connection, or a channel of it, ended. A channel can end several times, a connection once.
@@ -212,63 +164,5 @@ impl Record {
 
     pub(crate) fn observed(&self) -> Option<String> {
         self.observed.borrow().clone()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn record(lines: usize) -> String {
-        let record = Record::new(Life::new());
-        for at in 0..lines {
-            record.note(1, &format!("line {at}."));
-        }
-        record.transcript()
-    }
-
-    #[test]
-    fn a_long_transcript_keeps_both_ends() {
-        assert!(!record(KEPT).contains("left out"));
-        let transcript = record(KEPT + 50);
-        assert_eq!(transcript.lines().count(), KEPT + 1);
-        assert!(transcript.contains("50 lines left out"));
-        for line in [0, KEPT / 2 - 1, KEPT / 2 + 50, KEPT + 49] {
-            assert!(transcript.contains(&format!("line {line}.")), "{line}");
-        }
-        for line in [KEPT / 2, KEPT / 2 + 49] {
-            assert!(!transcript.contains(&format!("line {line}.")), "{line}");
-        }
-    }
-
-    #[test]
-    fn a_long_line_is_cut() {
-        let record = Record::new(Life::new());
-        record.note(1, &"ä".repeat(10 * LINE));
-        let transcript = record.transcript();
-        assert_eq!(transcript.trim_end().chars().count(), LINE + 3);
-    }
-
-    #[test]
-    fn frames_are_told_apart_and_the_rest_is_shown() {
-        let record = Record::new(Life::new());
-        for bytes in [
-            &b"AMQP\0\0\x09\x01"[..],
-            b"\x08\0\0\0\0\0\0\xce\x08\0\0\0\0\0\0\xcenothing",
-        ] {
-            assert_eq!(record.sent(1, &Bytes::from_static(bytes)), Ok(()));
-        }
-        let transcript = record.transcript();
-        let lines: Vec<&str> = transcript
-            .lines()
-            .filter_map(|line| line.split_once("1 > ").map(|(_, what)| what))
-            .collect();
-        let expected = [
-            "protocol header 0 0 9 1",
-            "heartbeat",
-            "heartbeat",
-            "7 bytes \"nothing\"",
-        ];
-        assert_eq!(lines, expected);
     }
 }

@@ -37,7 +37,7 @@ impl Progress {
     }
 
     pub(super) fn add(&self, result: &CheckResult) {
-        let fails = result.verdict.fails(self.strict) && result.needs().is_none();
+        let fails = result.fails(self.strict) && result.needs().is_none();
         self.failed.set(self.failed.get() + usize::from(fails));
         if let Some(bar) = self.bar.as_ref().filter(|_| fails) {
             bar.println(format!("{}: {}", result.verdict, result.check));

@@ -1,6 +1,6 @@
 //! The report for people: the causes on one screen, their details, the table, and the sum.
 
-use super::{PASSWORD, RunArguments, lost_without_cause};
+use super::{Common, PASSWORD, RunArguments, lost_without_cause};
 use crate::check::Level;
 use crate::checks;
 use crate::incident::Incident;
@@ -14,12 +14,6 @@ pub(super) fn text(
     report: &Report,
     left_out: usize,
 ) -> String {
-    let shown = |it: &&CheckResult| match it.verdict {
-        Verdict::Passed => false,
-        Verdict::NotRun => it.needs().is_some(),
-        verdict => arguments.verbose || verdict.fails(report.strict),
-    };
-    let results = || report.results.iter().filter(shown);
     let repeat = |result: &CheckResult| repeat(arguments, target, result);
     let unexplained = report
         .incidents
@@ -34,28 +28,58 @@ pub(super) fn text(
                 repeat_one_by_one(arguments, target),
             ]
         });
-    let mut overview = text::overview(unexplained, results(), repeat);
+    let common = &arguments.common;
+    let mut overview = text::overview(unexplained, shown(common, report), repeat);
     if !overview.is_empty() && !target.has_default_password() {
         overview.push_str(&format!(
             "These commands take the password from the variable {PASSWORD}.\n"
         ));
     }
-    let title = text::cut(&format!("{} at {}", report.broker, report.target), 120);
-    let mut parts = vec![format!("{title}\n{overview}")];
-    parts.extend(text::causes_with(results(), |it| Some(repeat(it))));
+    let title = format!("{} at {}", report.broker, report.target);
+    let notes = notes(arguments, report, left_out);
+    page(common, report, &title, &overview, repeat, &notes)
+}
+
+/// The results that the report shows one by one.
+pub(super) fn shown<'a>(
+    common: &Common,
+    report: &'a Report,
+) -> impl Iterator<Item = &'a CheckResult> {
+    report.results.iter().filter(|it| is_shown(common, it))
+}
+
+fn is_shown(common: &Common, result: &CheckResult) -> bool {
+    match result.verdict {
+        Verdict::Passed => false,
+        // Only an adapter's mistake has an expectation.
+        Verdict::NotRun => result.needs().is_some() || result.expected.is_some(),
+        _ => common.verbose || result.fails(common.strict),
+    }
+}
+
+/// The whole report, from its first screen to its last notes.
+pub(super) fn page(
+    common: &Common,
+    report: &Report,
+    title: &str,
+    overview: &str,
+    repeat: impl Fn(&CheckResult) -> String,
+    notes: &[String],
+) -> String {
+    let mut parts = vec![format!("{}\n{overview}", text::cut(title, 120))];
+    parts.extend(text::causes_with(shown(common, report), |it| {
+        Some(repeat(it))
+    }));
     parts.push(format!("{}\n", report::table(report)));
-    let deviates = |it: &&CheckResult| it.expected.is_some() && !shown(it);
+    let deviates = |it: &&CheckResult| it.expected.is_some() && !is_shown(common, it);
     let hidden = report.results.iter().filter(deviates).count();
     if hidden > 0 {
         parts.push(format!(
             "not shown: {hidden} deviations that do not count; --verbose shows them"
         ));
     }
-    parts.extend(
-        notes(arguments, report, left_out)
-            .iter()
-            .map(|line| text::wrapped(line)),
-    );
+    parts.extend(notes.iter().map(|line| text::wrapped(line)));
+    parts.push(text::wrapped(&sum(report)));
     parts.join("\n") + "\n"
 }
 
@@ -66,7 +90,7 @@ fn notes(arguments: &RunArguments, report: &Report, left_out: usize) -> Vec<Stri
         if arguments.restart.is_none() {
             lines.push("--restart COMMAND finds out which check it was".to_owned());
         }
-        if arguments.jobs > 1 {
+        if arguments.common.jobs > 1 {
             lines.push("--jobs 1 leaves fewer checks that can have done it".to_owned());
         }
     }
@@ -83,7 +107,6 @@ fn notes(arguments: &RunArguments, report: &Report, left_out: usize) -> Vec<Stri
         "connections and channels ended: {}",
         report.closings()
     ));
-    lines.push(sum(report));
     lines
 }
 
@@ -126,18 +149,21 @@ fn repeat_one_by_one(arguments: &RunArguments, target: &Target) -> String {
     let mut words = vec!["--jobs=1".to_owned()];
     words.extend(
         arguments
+            .common
             .filter
             .iter()
             .map(|glob| format!("--filter={glob}")),
     );
     words.extend(
         arguments
+            .common
             .exclude
             .iter()
             .map(|glob| format!("--exclude={glob}")),
     );
     words.extend(
         arguments
+            .common
             .level
             .iter()
             .map(|level: &Level| format!("--level={level}")),
@@ -152,13 +178,15 @@ fn hurting(arguments: &RunArguments) -> impl Iterator<Item = String> {
     std::iter::once("--hurt").chain(control).map(str::to_owned)
 }
 
-/// With the options that verdicts depend on. `--restart` is left out, because its command may have secrets.
+/// `--restart` is left out, because its command may have secrets.
 fn command(arguments: &RunArguments, target: &Target, further: Vec<String>) -> String {
-    let mut words = vec![
-        "amqp-conformance".to_owned(),
-        "--url".to_owned(),
-        target.url(),
-    ];
+    command_line(&["--url", &target.url()], &arguments.common, further)
+}
+
+/// A command of this program, with the options that verdicts depend on between `first` and `further`.
+pub(super) fn command_line(first: &[&str], arguments: &Common, further: Vec<String>) -> String {
+    let mut words = vec!["amqp-conformance".to_owned()];
+    words.extend(first.iter().map(|&word| word.to_owned()));
     words.extend(
         arguments
             .profile

@@ -52,21 +52,23 @@ section:target { display: block; position: fixed; top: 0; right: 0; bottom: 0; w
 pre { white-space: pre-wrap; overflow-wrap: anywhere; font-size: 12px; }
 ";
 
-/// A line for each broker.
+/// A line for each broker or client.
 fn brokers(reports: &[Report]) -> Markup {
+    let client = reports.first().filter(|it| it.is_of_client());
+    let heading = |verdict: Verdict| client.map_or(verdict.to_string(), |it| it.heading(verdict));
     html! {
         table {
             thead { tr {
-                th { "broker" } th { "profile" } th { "checks" }
-                @for verdict in Verdict::ALL { th { (verdict) } }
-                th { "closings" }
+                th { (client.map_or("broker", |_| "client")) } th { "profile" } th { "checks" }
+                @for verdict in Verdict::ALL { th { (heading(verdict)) } }
+                @if client.is_none() { th { "closings" } }
             } }
             tbody { @for report in reports { tr {
                 td { (report.broker) }
                 td { (report.profile.as_deref().unwrap_or("none")) }
                 td class="number" { (report.results.len()) }
                 @for verdict in Verdict::ALL { td class="number" { (report.count(verdict)) } }
-                td { (report.closings()) }
+                @if client.is_none() { td { (report.closings()) } }
             } } }
         }
     }
@@ -120,7 +122,7 @@ fn cell(column: usize, name: &str, results: Option<&Vec<&CheckResult>>) -> Marku
         @match worst {
             None => td {},
             Some(result) => td class=(class(result.verdict)) {
-                a href=(format!("#{}", anchor(column, name))) title=(result.summary()) { (result.verdict) }
+                a href=(format!("#{}", anchor(column, name))) title=(result.summary()) { (result.word()) }
             },
         }
     }

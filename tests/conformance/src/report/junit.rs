@@ -34,11 +34,11 @@ fn case(result: &CheckResult, strict: bool) -> TestCase {
         // Its cause has a failure of its own.
         _ if result.needs().is_some() => TestCaseStatus::skipped(),
         Verdict::NotRun => TestCaseStatus::non_success(NonSuccessKind::Error),
-        verdict if verdict.fails(strict) => TestCaseStatus::non_success(NonSuccessKind::Failure),
+        _ if result.fails(strict) => TestCaseStatus::non_success(NonSuccessKind::Failure),
         Verdict::Passed | Verdict::Informational => TestCaseStatus::success(),
         _ => TestCaseStatus::skipped(),
     };
-    if result.verdict.fails(strict) {
+    if result.fails(strict) {
         status.set_type(result.verdict.to_string());
         status.set_description(failure(result));
     }

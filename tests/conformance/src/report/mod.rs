@@ -10,9 +10,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::check::Level;
+use crate::check::{Check, Level};
 use crate::ending::{Ended, Ending};
+use crate::failure::Failure;
 use crate::incident::Incident;
+use crate::profile::Profile;
 use crate::verdict::Verdict;
 
 pub use document::{document, summary};
@@ -25,6 +27,10 @@ pub use text::{causes, failure, table};
 const NEEDS: &str = "needs ";
 /// What is observed of a fault in teardown begins with this. The label of the check follows.
 pub(crate) const AFTER: &str = "in the teardown of ";
+/// What is found of a check that needs what a client does not offer begins with this.
+pub(crate) const UNSUPPORTED: &str = "unsupported";
+/// The target of a run with a client.
+pub(crate) const ADAPTER: &str = "adapter";
 
 /// What became of a check.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -65,6 +71,63 @@ pub struct CheckResult {
 }
 
 impl CheckResult {
+    /// What is known of a check that was not run, and why it was not.
+    pub(crate) fn not_run(order: usize, check: &Check, why: &str) -> Self {
+        Self {
+            verdict: Verdict::NotRun,
+            found: Some(why.to_owned()),
+            ..Self::judge(order, check, None, None, None)
+        }
+    }
+
+    /// The result of a check that has run, without what the runner knows: endings, time and transcript.
+    pub(crate) fn judge(
+        order: usize,
+        check: &Check,
+        failure: Option<Failure>,
+        observed: Option<String>,
+        profile: Option<&Profile>,
+    ) -> Self {
+        let deviation = profile.and_then(|profile| profile.deviation(check.name));
+        Self {
+            order,
+            check: check.name.to_owned(),
+            chopped: false,
+            level: check.level,
+            source: check.source.to_string(),
+            rule: check.rule.to_owned(),
+            verdict: Verdict::of(check, failure.as_ref(), observed.is_some(), profile),
+            expected: failure.as_ref().map(|it| it.expected.clone()),
+            found: failure.as_ref().map(|it| it.found.clone()),
+            detail: failure.and_then(|it| it.detail),
+            observed,
+            reason: deviation.map(|it| it.reason.clone()),
+            instead: deviation.map(|it| it.instead.clone()),
+            endings: Vec::new(),
+            seconds: 0.0,
+            transcript: String::new(),
+        }
+    }
+
+    /// Whether it makes the run fail.
+    pub(crate) fn fails(&self, strict: bool) -> bool {
+        self.verdict.fails(strict) && !self.is_unsupported()
+    }
+
+    /// The check is about something that a client does not offer.
+    pub(crate) fn is_unsupported(&self) -> bool {
+        let found = self.found.as_deref().unwrap_or_default();
+        self.verdict == Verdict::Unimplemented && found.starts_with(UNSUPPORTED)
+    }
+
+    /// The verdict, for people.
+    pub(crate) fn word(&self) -> String {
+        match self.is_unsupported() {
+            true => UNSUPPORTED.to_owned(),
+            false => self.verdict.to_string(),
+        }
+    }
+
     /// The part of the check's name before the slash.
     pub fn group(&self) -> &str {
         self.check.split('/').next().unwrap_or(&self.check)
@@ -134,9 +197,9 @@ pub(crate) fn label(check: &str, chopped: bool) -> String {
 /// A whole run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Report {
-    /// What the broker calls itself: product and version.
+    /// What the broker, or the client, calls itself: product and version.
     pub broker: String,
-    /// Where it is, without the password.
+    /// Where the broker is, without the password. For a client it is `adapter`.
     pub target: String,
     /// The profile it was held against.
     pub profile: Option<String>,
@@ -152,6 +215,19 @@ pub struct Report {
 }
 
 impl Report {
+    /// Whether a client was checked, and not a broker.
+    pub(crate) fn is_of_client(&self) -> bool {
+        self.target == ADAPTER
+    }
+
+    /// The heading of the column with this verdict.
+    pub(crate) fn heading(&self, verdict: Verdict) -> String {
+        match verdict == Verdict::Unimplemented && self.is_of_client() {
+            true => UNSUPPORTED.to_owned(),
+            false => verdict.to_string(),
+        }
+    }
+
     /// How many checks have this verdict.
     pub fn count(&self, verdict: Verdict) -> usize {
         let has = |result: &&CheckResult| result.verdict == verdict;
@@ -163,7 +239,7 @@ impl Report {
         let strict = self.strict;
         self.results
             .iter()
-            .filter(move |result| result.verdict.fails(strict))
+            .filter(move |result| result.fails(strict))
     }
 
     /// The checks that were not run; what is found says why.

@@ -27,7 +27,8 @@ pub fn first_profile(report: &Report) -> Result<String, toml::ser::Error> {
 }
 
 fn deviates(result: &CheckResult) -> bool {
-    result.found.is_some() && result.verdict != Verdict::NotRun && result.needs().is_none()
+    let was_run = result.verdict != Verdict::NotRun && !result.is_unsupported();
+    result.found.is_some() && was_run && result.needs().is_none()
 }
 
 fn deviation(results: &[&CheckResult]) -> Deviation {

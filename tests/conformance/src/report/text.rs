@@ -14,7 +14,7 @@ pub fn table(report: &Report) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     let mut header = vec!["group".to_owned(), "checks".to_owned()];
-    header.extend(Verdict::ALL.map(|verdict| verdict.to_string()));
+    header.extend(Verdict::ALL.map(|verdict| report.heading(verdict)));
     table.set_header(header);
     for name in report.groups() {
         let of_group = |result: &CheckResult| result.group() == name;
@@ -97,7 +97,7 @@ fn by_cause<'a>(results: impl Iterator<Item = &'a CheckResult>) -> Vec<Cause<'a>
         Reverse((
             is_fatal(first),
             it.blocked.len(),
-            first.verdict.fails(false),
+            first.fails(false),
             it.results.len(),
         ))
     });
@@ -146,7 +146,7 @@ pub(crate) fn overview<'a>(
 ) -> String {
     let entries = by_cause(results).into_iter().map(|it| {
         let first = it.results[0];
-        let mut title = format!("{}: {}", first.verdict, first.label());
+        let mut title = format!("{}: {}", first.word(), first.label());
         if it.results.len() > 1 {
             let _ = write!(title, " and {} more", it.results.len() - 1);
         }
@@ -209,7 +209,7 @@ fn one_cause(Cause { results, blocked }: &Cause<'_>, command: Option<String>) ->
         if results.iter().any(|it| cause(it) != cause(first)) {
             what.push_str(", or the same with other numbers");
         }
-        let (verdict, count, names) = (first.verdict, results.len(), labels(results));
+        let (verdict, count, names) = (first.word(), results.len(), labels(results));
         lines.push(format!("{verdict}: {count} checks{what}: {names}"));
     }
     lines.extend(facts(first));
@@ -280,7 +280,7 @@ pub fn failure(result: &CheckResult) -> String {
 
 fn facts(result: &CheckResult) -> Vec<String> {
     let mut lines = vec![
-        format!("{}: {}", result.verdict, result.label()),
+        format!("{}: {}", result.word(), result.label()),
         format!(
             "  rule      {} [{}; {}]",
             result.rule, result.level, result.source

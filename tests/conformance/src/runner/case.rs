@@ -17,7 +17,6 @@ use crate::incident::Lost;
 use crate::profile::Profile;
 use crate::record::{Leftover, Record};
 use crate::report::{AFTER, CheckResult, label};
-use crate::verdict::Verdict;
 use crate::wire::Chop;
 
 /// Whether the broker is asked if it still serves, after the check and after each part of its teardown. The answers
@@ -45,24 +44,9 @@ impl Case {
 
     /// What is known of a case that was not run, and why it was not.
     pub(super) fn not_run(self, why: &str) -> CheckResult {
-        let check = &self.check;
         CheckResult {
-            order: self.order,
-            check: check.name.to_owned(),
             chopped: self.chop,
-            level: check.level,
-            source: check.source.to_string(),
-            rule: check.rule.to_owned(),
-            verdict: Verdict::NotRun,
-            expected: None,
-            found: Some(why.to_owned()),
-            detail: None,
-            observed: None,
-            reason: None,
-            instead: None,
-            endings: Vec::new(),
-            seconds: 0.0,
-            transcript: String::new(),
+            ..CheckResult::not_run(self.order, &self.check, why)
         }
     }
 }
@@ -258,25 +242,12 @@ impl Ran {
             }
             (None, outcome) => outcome.err(),
         };
-        let observed = self.observed.is_some();
-        let verdict = Verdict::of(check, failure.as_ref(), observed, profile);
         CheckResult {
-            order: self.case.order,
-            check: check.name.to_owned(),
             chopped: self.case.chop,
-            level: check.level,
-            source: check.source.to_string(),
-            rule: check.rule.to_owned(),
-            verdict,
-            expected: failure.as_ref().map(|it| it.expected.clone()),
-            found: failure.as_ref().map(|it| it.found.clone()),
-            detail: failure.and_then(|it| it.detail),
-            observed: self.observed,
-            reason: deviation.map(|it| it.reason.clone()),
-            instead: deviation.map(|it| it.instead.clone()),
             endings: self.endings,
             seconds: self.took.as_secs_f64(),
             transcript: self.transcript,
+            ..CheckResult::judge(self.case.order, check, failure, self.observed, profile)
         }
     }
 }

@@ -1,0 +1,198 @@
+//! What a run with a broker and a run with a client have in common: options, files, and the way to interrupt them.
+
+use std::cell::Cell;
+use std::fs::OpenOptions;
+use std::io;
+use std::path::PathBuf;
+
+use clap::Args;
+use globset::{Glob, GlobSet, GlobSetBuilder};
+
+use super::{Complaint, write};
+use crate::check::{Check, Level};
+use crate::escape;
+use crate::profile::Profile;
+use crate::report::{self, Report};
+
+#[derive(Debug, Args)]
+pub(super) struct Common {
+    /// Known deviations: the path of a file; for a broker also rabbitmq-3.10, rabbitmq-4.0 or rabbitmq-4.3. Without a
+    /// profile, an extension of RabbitMQ that a broker lacks is reported and does not count.
+    #[arg(long, value_name = "NAME|PATH")]
+    pub(super) profile: Option<String>,
+    /// Only checks whose names match one of these: `basic.*`, `*/empty*`. `basic.get` is all checks of that group.
+    #[arg(long, value_name = "GLOB", num_args = 1.., value_parser = names)]
+    pub(super) filter: Vec<Glob>,
+    /// No checks whose names match one of these.
+    #[arg(long, value_name = "GLOB", num_args = 1.., value_parser = names)]
+    pub(super) exclude: Vec<Glob>,
+    /// Only checks of these levels: must, should, rabbitmq, silent.
+    #[arg(long, value_name = "LEVEL", num_args = 1..)]
+    pub(super) level: Vec<Level>,
+    /// Lists the checks, with those that hurt marked, and runs none.
+    #[arg(long)]
+    pub(super) list: bool,
+    /// Everything counts: what the specification recommends; for a broker also the extensions of RabbitMQ, and what it
+    /// says it does not do.
+    #[arg(long)]
+    pub(super) strict: bool,
+    /// How many checks run side by side.
+    #[arg(long, value_name = "NUMBER", default_value_t = 16, value_parser = jobs)]
+    pub(super) jobs: usize,
+    /// Multiplies every deadline, for brokers that are slow or far away.
+    #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = factor)]
+    pub(super) timeout_factor: f64,
+    /// Writes the results as JSON.
+    #[arg(long, value_name = "FILE")]
+    pub(super) json: Option<PathBuf>,
+    /// Writes the results as JUnit's XML.
+    #[arg(long, value_name = "FILE")]
+    pub(super) junit: Option<PathBuf>,
+    /// Writes all that was sent and received, a file for each check: DIRECTORY/group/name.txt. Of failures the end is
+    /// shown anyway.
+    #[arg(long, value_name = "DIRECTORY")]
+    pub(super) transcripts: Option<PathBuf>,
+    /// Shows each deviation too, not only what counts.
+    #[arg(long)]
+    pub(super) verbose: bool,
+}
+
+/// Every name has a slash: what has none, and no wildcard, is a group.
+fn names(text: &str) -> Result<Glob, globset::Error> {
+    match text.contains(['/', '*', '?', '[', '{']) {
+        true => Glob::new(text),
+        false => Glob::new(&format!("{text}/*")),
+    }
+}
+
+fn jobs(text: &str) -> Result<usize, String> {
+    match text.parse::<usize>() {
+        Ok(jobs) if (1..=1000).contains(&jobs) => Ok(jobs),
+        _ => Err("a number from 1 to 1000".to_owned()),
+    }
+}
+
+fn factor(text: &str) -> Result<f64, String> {
+    match text.parse::<f64>() {
+        Ok(factor) if (0.01..=1000.0).contains(&factor) => Ok(factor),
+        _ => Err("a number from 0.01 to 1000".to_owned()),
+    }
+}
+
+/// Whether the files can be written is known before the run, not after it.
+pub(super) fn prepare_files(arguments: &Common, checks: &[Check]) -> Result<(), Complaint> {
+    for path in [&arguments.json, &arguments.junit].into_iter().flatten() {
+        // What an earlier run wrote stays until there is something new, and no empty file stays behind.
+        let is_new = !path.exists();
+        let opened = OpenOptions::new().append(true).create(true).open(path);
+        let opened = opened.and_then(|_| match is_new {
+            true => std::fs::remove_file(path),
+            false => Ok(()),
+        });
+        opened.map_err(|error| Complaint::file(path, error))?;
+    }
+    if let Some(directory) = &arguments.transcripts {
+        for check in checks {
+            let path = directory.join(check.group());
+            std::fs::create_dir_all(&path).map_err(|error| Complaint::file(&path, error))?;
+        }
+    }
+    Ok(())
+}
+
+/// A file that cannot be written does not cost the others.
+pub(super) fn write_files(arguments: &Common, report: &Report) -> Result<(), Complaint> {
+    let json = arguments.json.as_deref().map(|path| {
+        let json = serde_json::to_string_pretty(report).map(|it| escape::json(&it));
+        write(path, json.map_err(|error| Complaint::file(path, error))?)
+    });
+    let junit = arguments.junit.as_deref().map(|path| {
+        let xml = report::junit(report);
+        write(path, xml.map_err(|error| Complaint::file(path, error))?)
+    });
+    let transcripts = arguments.transcripts.as_deref().map(|directory| {
+        report.results.iter().try_for_each(|result| {
+            let chopped = if result.chopped { ".chopped" } else { "" };
+            let path = directory.join(format!("{}{chopped}.txt", result.check));
+            // The cause of a failure can be in a group that was not selected.
+            let group = directory.join(result.group());
+            std::fs::create_dir_all(&group).map_err(|error| Complaint::file(&group, error))?;
+            write(&path, report::failure(result))
+        })
+    });
+    [json, junit, transcripts].into_iter().flatten().collect()
+}
+
+/// The arguments, checked.
+pub(super) struct Plan {
+    pub(super) profile: Option<Profile>,
+    filter: GlobSet,
+    exclude: GlobSet,
+    levels: Vec<Level>,
+}
+
+impl Plan {
+    pub(super) fn new(arguments: &Common, checks: &[Check]) -> Result<Self, Complaint> {
+        let profile = arguments.profile.as_deref();
+        Ok(Self {
+            profile: profile
+                .map(|it| Profile::load(it, checks))
+                .transpose()
+                .map_err(Complaint::usage)?,
+            filter: globs(&arguments.filter, checks)?,
+            exclude: globs(&arguments.exclude, checks)?,
+            levels: arguments.level.clone(),
+        })
+    }
+
+    pub(super) fn wants(&self, check: &Check) -> bool {
+        (self.filter.is_empty() || self.filter.is_match(check.name))
+            && !self.exclude.is_match(check.name)
+            && (self.levels.is_empty() || self.levels.contains(&check.level))
+    }
+}
+
+/// Each of them has to match a check: a name that is spelt wrong is not passed over.
+fn globs(globs: &[Glob], checks: &[Check]) -> Result<GlobSet, Complaint> {
+    let mut set = GlobSetBuilder::new();
+    for glob in globs {
+        let matcher = glob.compile_matcher();
+        if !checks.iter().any(|check| matcher.is_match(check.name)) {
+            return Err(Complaint::usage(format_args!(
+                "no check has such a name: {glob}"
+            )));
+        }
+        set.add(glob.clone());
+    }
+    set.build().map_err(Complaint::usage)
+}
+
+/// Begins no further check once the user asks for the end: those that run clean up after themselves. Whoever asks again
+/// does not want to wait for that.
+pub(super) async fn interrupt(interrupted: &Cell<bool>) -> Complaint {
+    if let Err(error) = asked_for_the_end().await {
+        eprintln!("Ctrl-C will not be heard: {error}");
+        return std::future::pending().await;
+    }
+    interrupted.set(true);
+    eprintln!("interrupted: what runs cleans up; once more to end at once");
+    match asked_for_the_end().await {
+        Ok(()) => Complaint::new(1, "interrupted twice: not everything was cleaned up"),
+        Err(_) => std::future::pending().await,
+    }
+}
+
+/// Ctrl-C, or SIGTERM.
+async fn asked_for_the_end() -> io::Result<()> {
+    #[cfg(unix)]
+    {
+        use tokio::signal::unix::{SignalKind, signal};
+        let mut terminate = signal(SignalKind::terminate())?;
+        tokio::select! {
+            pressed = tokio::signal::ctrl_c() => pressed,
+            _ = terminate.recv() => Ok(()),
+        }
+    }
+    #[cfg(not(unix))]
+    tokio::signal::ctrl_c().await
+}
