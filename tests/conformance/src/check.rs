@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 
+use crate::client::{Session, Stop};
 use crate::context::Context;
 use crate::failure::Failure;
 
@@ -28,7 +29,13 @@ pub struct Check {
     pub hurts: bool,
     /// How long it may take at most, cleaning up not counted.
     pub deadline: Duration,
-    run: Box<dyn Run>,
+    body: Body,
+}
+
+/// What a check does, to a broker or to a client.
+enum Body {
+    Broker(Box<dyn Run>),
+    Client(Box<dyn Play>),
 }
 
 /// How much a rule binds.
@@ -182,6 +189,18 @@ impl Builder {
     where
         F: AsyncFn(&mut Context) -> Result<(), Failure> + 'static,
     {
+        self.build(Body::Broker(Box::new(run)))
+    }
+
+    /// What it does to a client.
+    pub(crate) fn play<F>(self, play: F) -> Check
+    where
+        F: AsyncFn(&mut Session<'_>) -> Result<(), Stop> + 'static,
+    {
+        self.build(Body::Client(Box::new(play)))
+    }
+
+    fn build(self, body: Body) -> Check {
         Check {
             name: self.name,
             level: self.level,
@@ -191,7 +210,7 @@ impl Builder {
             expects: self.expects,
             hurts: self.hurts,
             deadline: self.deadline,
-            run: Box::new(run),
+            body,
         }
     }
 }
@@ -209,7 +228,17 @@ impl Check {
     }
 
     pub(crate) async fn run(&self, context: &mut Context) -> Result<(), Failure> {
-        self.run.run(context).await
+        match &self.body {
+            Body::Broker(it) => it.run(context).await,
+            Body::Client(_) => Err(Failure::new("a check of brokers", "a check of clients")),
+        }
+    }
+
+    pub(crate) async fn play(&self, session: &mut Session<'_>) -> Result<(), Stop> {
+        match &self.body {
+            Body::Client(it) => it.play(session).await,
+            Body::Broker(_) => Err(Failure::new("a check of clients", "a check of brokers").into()),
+        }
     }
 }
 
@@ -230,5 +259,16 @@ trait Run {
 impl<F: AsyncFn(&mut Context) -> Result<(), Failure>> Run for F {
     fn run<'a>(&'a self, context: &'a mut Context) -> LocalBoxFuture<'a, Result<(), Failure>> {
         Box::pin(self(context))
+    }
+}
+
+/// The same, for a client.
+trait Play {
+    fn play<'a>(&'a self, session: &'a mut Session<'_>) -> LocalBoxFuture<'a, Result<(), Stop>>;
+}
+
+impl<F: AsyncFn(&mut Session<'_>) -> Result<(), Stop>> Play for F {
+    fn play<'a>(&'a self, session: &'a mut Session<'_>) -> LocalBoxFuture<'a, Result<(), Stop>> {
+        Box::pin(self(session))
     }
 }

@@ -1,5 +1,6 @@
 //! The command line.
 
+mod client;
 mod common;
 mod progress;
 mod text;
@@ -44,6 +45,11 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Checks a client: plays the server, and drives the client through an adapter (docs/writing-an-adapter.md).
+    ///
+    /// Exit status: 0 if no check fails; 1 if one does, if the adapter makes a mistake, or if the run was interrupted; 2 for
+    /// wrong arguments and files; 3 if the adapter does not start, or the client does not connect.
+    Client(Box<client::ClientArguments>),
     /// Makes one HTML page of several results: brokers by checks.
     Matrix {
         /// What `--json` has written.
@@ -150,6 +156,7 @@ pub async fn main(
 ) -> ExitCode {
     let done = match arguments.command {
         None => check(&arguments.run, control, out).await,
+        Some(Command::Client(arguments)) => client::check(&arguments, out).await,
         Some(Command::Matrix { results, output }) => matrix(&results, &output),
         Some(Command::Profile { result, output }) => profile(&result, output.as_deref(), out),
         Some(Command::Document { output }) => document(output.as_deref(), out),

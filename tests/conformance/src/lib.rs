@@ -11,6 +11,7 @@ mod basics;
 pub mod check;
 pub mod checks;
 pub mod cli;
+mod client;
 pub mod connection;
 pub mod context;
 pub mod control;

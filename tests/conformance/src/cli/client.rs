@@ -1,0 +1,134 @@
+//! The command `client`.
+
+use std::cell::Cell;
+use std::ffi::OsString;
+use std::io::Write;
+use std::process::ExitCode;
+use std::time::Instant;
+
+use clap::Args;
+
+use super::common::{Common, Plan, interrupt, prepare_files, write_files};
+use super::progress::Progress;
+use super::{Complaint, say, status, text};
+use crate::check::Check;
+use crate::client::{self, Run};
+use crate::report::{self, ADAPTER, CheckResult, Report};
+
+#[derive(Debug, Args)]
+pub(super) struct ClientArguments {
+    #[command(flatten)]
+    common: Common,
+    /// The adapter, with its arguments. It is started once for each check.
+    #[arg(last = true, value_name = "COMMAND", required_unless_present = "list")]
+    command: Vec<OsString>,
+}
+
+pub(super) async fn check(
+    arguments: &ClientArguments,
+    out: &mut impl Write,
+) -> Result<ExitCode, Complaint> {
+    let common = &arguments.common;
+    let mut checks = client::all();
+    let plan = Plan::new(common, &checks)?;
+    checks.retain(|check| plan.wants(check));
+    if checks.is_empty() {
+        return Err(Complaint::usage("no check is left"));
+    }
+    if common.list {
+        let lines: String = checks.iter().map(|check| listed(check, common)).collect();
+        return say(out, &lines).map(|()| ExitCode::SUCCESS);
+    }
+    prepare_files(common, &checks)?;
+    let interrupted = Cell::new(false);
+    let run = Run {
+        command: &arguments.command,
+        profile: plan.profile.as_ref(),
+        jobs: common.jobs,
+        timeout_factor: common.timeout_factor,
+        interrupted: &interrupted,
+    };
+    let report = tokio::select! {
+        report = report(&run, &checks, common) => report?,
+        error = interrupt(&interrupted) => return Err(error),
+    };
+    // A disk may be full: that costs the file, not the report.
+    let written = write_files(common, &report);
+    say(out, &page(arguments, &report))?;
+    written.map(|()| status(&report))
+}
+
+fn listed(check: &Check, common: &Common) -> String {
+    let Check {
+        name,
+        level,
+        rule,
+        source,
+        sends,
+        expects,
+        ..
+    } = check;
+    match common.verbose {
+        true => format!(
+            "{name}\n  rule     {rule} [{level}; {source}]\n  server   {sends}\n  expects  {expects}\n"
+        ),
+        false => format!("{name:<48} {level:<8} {rule} [{source}]\n"),
+    }
+}
+
+async fn report(run: &Run<'_>, checks: &[Check], common: &Common) -> Result<Report, Complaint> {
+    let began = Instant::now();
+    let progress = Progress::new(checks.len(), common.strict);
+    let all = async {
+        let unfit = |why: String| {
+            Complaint::unfit(format_args!(
+                "the client cannot be checked: {}",
+                why.trim_end()
+            ))
+        };
+        let client = run.preflight().await.map_err(unfit)?;
+        Ok((client, run.all(checks, |result| progress.add(result)).await))
+    };
+    let (client, results) = tokio::select! {
+        all = all => all?,
+        never = progress.tick() => match never {},
+    };
+    Ok(Report {
+        broker: client,
+        target: ADAPTER.to_owned(),
+        profile: common.profile.clone(),
+        strict: common.strict,
+        seconds: began.elapsed().as_secs_f64(),
+        results,
+        incidents: Vec::new(),
+    })
+}
+
+fn page(arguments: &ClientArguments, report: &Report) -> String {
+    let common = &arguments.common;
+    let repeat = |result: &CheckResult| {
+        let mut words = vec!["--filter".to_owned(), result.check.clone(), "--".to_owned()];
+        words.extend(
+            arguments
+                .command
+                .iter()
+                .map(|it| it.to_string_lossy().into_owned()),
+        );
+        text::command_line(&["client"], common, words)
+    };
+    let overview = report::text::overview(None, text::shown(common, report), repeat);
+    let mut unsupported = std::collections::BTreeMap::<&str, usize>::new();
+    for result in report.results.iter().filter(|it| it.is_unsupported()) {
+        *unsupported
+            .entry(result.found.as_deref().unwrap_or_default())
+            .or_default() += 1;
+    }
+    let reasons = unsupported
+        .into_iter()
+        .map(|(what, checks)| format!("{what}, in {checks} checks"));
+    let not_run = report.not_run_by_reason().into_iter();
+    let not_run =
+        not_run.map(|(why, checks)| format!("not run: {checks} checks, for this reason: {why}"));
+    let notes: Vec<String> = reasons.chain(not_run).collect();
+    text::page(common, report, &report.broker, &overview, repeat, &notes)
+}

@@ -1,0 +1,370 @@
+//! Closed channels and lost connections: whatever waits is ended, and never as a success.
+
+use amqp_codec::{MethodId, ReplyCode, ShortStr, channel, connection};
+use serde_json::json;
+
+use super::CONFIRMS;
+use crate::check::Source::{RabbitMq, Spec, Text};
+use crate::check::{Builder, Check, Source, check};
+use crate::client::application::{Offer, Seen, Told};
+use crate::client::server::{encode, method};
+use crate::client::steps::{
+    ACKED, REFUSED, channel_close, connection_close, large, message, on, on_queue,
+};
+use crate::client::{Session, Stop};
+use crate::failure::{Failure, ensure};
+
+const EXCEPTIONS: Source = Text("4.8.1 Exceptions");
+const CLOSURE: Source = Text("4.5 Channel Closure");
+
+pub(super) fn checks() -> Vec<Check> {
+    [
+        of_confirms(),
+        of_calls(),
+        of_consumers(),
+        handshakes(),
+        afterwards(),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
+}
+
+/// A way for the server to end a channel.
+#[derive(Clone, Copy)]
+enum Ending {
+    ChannelClose,
+    ConnectionClose,
+    Cut,
+    Reset,
+}
+
+impl Ending {
+    fn words(self) -> &'static str {
+        match self {
+            Self::ChannelClose => "channel.close 404",
+            Self::ConnectionClose => "connection.close 320",
+            Self::Cut => "the end of the TCP stream",
+            Self::Reset => "a TCP reset",
+        }
+    }
+
+    async fn happen(self, s: &mut Session<'_>, channel: u16) -> Result<(), Stop> {
+        match self {
+            Self::ChannelClose => s.send([channel_close(channel)]).await?,
+            Self::ConnectionClose => s.send([connection_close()]).await?,
+            Self::Cut => s.server.cut(),
+            Self::Reset => s.server.reset(),
+        }
+        Ok(())
+    }
+}
+
+fn of_confirms() -> Vec<Check> {
+    let ends = |name: &'static str, ending: Ending| {
+        check(name)
+            .rabbitmq(
+                CONFIRMS,
+                "a publish whose channel ends before its confirm may be lost",
+            )
+            .sends(ending.words())
+            .expects("each open publish ends, and none is acked")
+            .play(async move |s| {
+                s.begin("confirm").await?;
+                s.require_an_end_of_confirms()?;
+                let several = s
+                    .application
+                    .require(&[Offer::ConcurrentCalls, Offer::ConfirmEvents]);
+                let (channel, publishes) = s.publishes(if several.is_ok() { 3 } else { 1 }).await?;
+                ending.happen(s, channel).await?;
+                s.outcomes(&publishes, &[REFUSED; 3]).await
+            })
+    };
+    vec![
+        ends("endings/channel-close-ends-confirms", Ending::ChannelClose),
+        ends("endings/connection-close-ends-confirms", Ending::ConnectionClose),
+        ends("endings/cut-ends-confirms", Ending::Cut),
+        check("endings/ack-before-a-close-counts")
+            .should(RabbitMq(CONFIRMS), "a message that was acked has arrived, whatever follows; calling it lost leads to a duplicate")
+            .sends("ack 1 and connection.close, in one write")
+            .expects("the publish is acked")
+            .play(async |s| {
+                s.begin("confirm").await?;
+                let publish = s.publish("a", "1").await?;
+                s.send([publish.ack(), connection_close()]).await?;
+                s.outcomes([&publish], &[ACKED]).await
+            }),
+    ]
+}
+
+fn of_calls() -> Vec<Check> {
+    let ends = |name: &'static str, ending: Ending| {
+        check(name)
+            .must(
+                EXCEPTIONS,
+                "a request whose channel ends before its answer has failed",
+            )
+            .sends(ending.words())
+            .expects("the open declaration ends with an error")
+            .play(async move |s| {
+                s.begin("plain").await?;
+                let (call, heard) = s
+                    .unanswered("declare", on_queue("a"), MethodId::QUEUE_DECLARE)
+                    .await?;
+                ending.happen(s, heard.channel).await?;
+                s.expect(call, Told::Error).await.map(drop)
+            })
+    };
+    let refused = async |s: &mut Session<'_>, reply_text: &[u8]| {
+        s.begin("plain").await?;
+        let (call, heard) = s
+            .unanswered("declare", on_queue("a"), MethodId::QUEUE_DECLARE)
+            .await?;
+        let close = channel::Close {
+            reply_code: ReplyCode::PRECONDITION_FAILED,
+            reply_text: ShortStr::try_from(reply_text)
+                .map_err(Failure::from)?
+                .into_owned(),
+            class_id: MethodId::QUEUE_DECLARE.class,
+            method_id: MethodId::QUEUE_DECLARE.method,
+        };
+        s.send([method(heard.channel, close)]).await?;
+        s.expect(call, Told::Error).await
+    };
+    vec![
+        ends("endings/channel-close-ends-a-call", Ending::ChannelClose),
+        ends(
+            "endings/connection-close-ends-a-call",
+            Ending::ConnectionClose,
+        ),
+        ends("endings/cut-ends-a-call", Ending::Cut),
+        ends("endings/reset-ends-a-call", Ending::Reset),
+        check("endings/reason-reaches-the-call")
+            .should(
+                Spec("channel.close"),
+                "the reply code and the text tell the application why its request failed",
+            )
+            .sends("channel.close 406 for queue.declare")
+            .expects("an error with that code or that text")
+            .play(async move |s| {
+                let answer = refused(s, b"PRECONDITION_FAILED - inequivalent arg").await?;
+                let text = answer.text.unwrap_or_default();
+                if answer.code == Some(406)
+                    || text.contains("406")
+                    || text.contains("inequivalent arg")
+                {
+                    return Ok(());
+                }
+                Err(
+                    Failure::new("an error with the reason", "an error without it")
+                        .detail(text)
+                        .into(),
+                )
+            }),
+        check("endings/reply-text-that-is-not-utf-8")
+            .rabbitmq(
+                "Channels",
+                "RabbitMQ 3.10 can cut a long reply text in the middle of a character",
+            )
+            .sends("channel.close 406 with such a text")
+            .expects("the call fails, and the connection goes on")
+            .play(async move |s| {
+                refused(s, b"PRECONDITION_FAILED - queue '\xe6\x97...").await?;
+                s.open("b", "plain").await?;
+                s.round_trip("b").await.map(drop)
+            }),
+    ]
+}
+
+fn of_consumers() -> Vec<Check> {
+    let is_told = async |s: &mut Session<'_>| {
+        let told = |it: &Seen| it.ends("a") || matches!(it, Seen::Cancelled { .. });
+        s.event("the event `closed` or `cancelled`", told)
+            .await
+            .map(drop)
+    };
+    let ends = |name: &'static str, ending: Ending| {
+        check(name)
+            .must(CLOSURE, "a consumer ends with its channel, and an application that is not told waits for ever")
+            .sends(ending.words())
+            .expects("the event `closed` or `cancelled`")
+            .play(async move |s| {
+                s.require(Offer::CloseEvents)?;
+                let consumer = s.begin_consuming().await?;
+                ending.happen(s, consumer.channel).await?;
+                is_told(s).await
+            })
+    };
+    vec![
+        ends("endings/channel-close-ends-a-consumer", Ending::ChannelClose),
+        ends("endings/cut-ends-a-consumer", Ending::Cut),
+        check("endings/cut-within-a-delivery")
+            .must(Text("4.2.6 Content Framing"), "a message is complete only with as many bytes as its header announces")
+            .sends("a delivery of 10,000 bytes without its last body frame, then the end of the TCP stream")
+            .expects("no delivery, and the next call fails")
+            .play(async |s| {
+                let consumer = s.begin_consuming().await?;
+                let frames = consumer.delivers(1, large(10_000));
+                s.server.send_bytes(&encode(&frames[..frames.len() - 1])?).await?;
+                s.server.cut();
+                let call = s.call("declare", on_queue("a"))?;
+                s.expect(call, Told::Error).await?;
+                // A delivery can be reported by another task than the result.
+                let delivered = s.watch(s.patience / 20, |it| consumer.take(&mut it.application.events)).await?;
+                Ok(ensure(delivered.is_none(), "no delivery", "a part of the message")?)
+            }),
+    ]
+}
+
+fn handshakes() -> Vec<Check> {
+    let crossing = |check: Builder| check.expects("close-ok, and the call ends");
+    vec![
+        check("endings/channel-close-ok")
+            .must(Spec("channel.close-ok"), "channel.close is answered with close-ok")
+            .sends("channel.close 404")
+            .expects("channel.close-ok")
+            .play(async |s| {
+                s.begin("plain").await?;
+                let channel = s.round_trip("a").await?;
+                s.close_channel(channel).await
+            }),
+        check("endings/connection-close-ok")
+            .must(Spec("connection.close-ok"), "connection.close is answered with close-ok")
+            .sends("connection.close 320")
+            .expects("connection.close-ok")
+            .play(async |s| {
+                s.begin("plain").await?;
+                s.send([connection_close()]).await?;
+                s.reply(0, MethodId::CONNECTION_CLOSE_OK).await.map(drop)
+            }),
+        crossing(check("endings/channel-closes-cross"))
+            .must(Spec("channel.close, rule stability"), "a close that arrives after one's own close is answered with close-ok")
+            .sends("channel.close after the client's, and close-ok after the client's close-ok")
+            .play(async |s| {
+                s.begin("plain").await?;
+                s.open("b", "plain").await?;
+                let (call, heard) = s.unanswered("close_channel", on("a"), MethodId::CHANNEL_CLOSE).await?;
+                s.close_channel(heard.channel).await?;
+                s.send([method(heard.channel, channel::CloseOk {})]).await?;
+                s.answer(call).await?;
+                s.round_trip("b").await.map(drop)
+            }),
+        crossing(check("endings/connection-closes-cross"))
+            .must(Spec("connection.close, rule stability"), "a close that arrives after one's own close is answered with close-ok")
+            .sends("connection.close after the client's, and the end of the TCP stream after the client's close-ok")
+            .play(async |s| {
+                s.connect().await?;
+                let (call, _) = s.unanswered("close", json!({}), MethodId::CONNECTION_CLOSE).await?;
+                s.send([connection_close()]).await?;
+                s.reply(0, MethodId::CONNECTION_CLOSE_OK).await?;
+                s.answer(call).await.map(drop)
+            }),
+        check("endings/close-sends-what-was-published")
+            .must(Spec("connection.close"), "a server discards what follows connection.close, so earlier publishes go before it")
+            .sends("close-ok")
+            .expects("20 messages of 20,000 bytes, published just before the call `close`, and then connection.close")
+            .play(async |s| {
+                s.begin("plain").await?;
+                for _ in 0..20 {
+                    s.ok("publish", message("a", large(20_000))).await?;
+                }
+                let call = s.call("close", json!({}))?;
+                let closes = |id: MethodId| [MethodId::CHANNEL_CLOSE, MethodId::CONNECTION_CLOSE].contains(&id);
+                let published = s.until(MethodId::CONNECTION_CLOSE, |it| {
+                    let ids = || it.server.heard.iter().map(|it| it.method.id());
+                    ids().find(|id| *id == MethodId::CONNECTION_CLOSE)?;
+                    Some(ids().take_while(|id| !closes(*id)).filter(|id| *id == MethodId::BASIC_PUBLISH).count())
+                });
+                ensure(published.await? == 20, "all messages before the close", "fewer")?;
+                s.expect(call, Told::Ok).await.map(drop)
+            }),
+        check("endings/cut-ends-a-close")
+            .must(Spec("connection.close-ok"), "a socket can end without close-ok")
+            .sends("the end of the TCP stream after the client's connection.close")
+            .expects("the call ends")
+            .play(async |s| {
+                s.connect().await?;
+                let (call, _) = s.unanswered("close", json!({}), MethodId::CONNECTION_CLOSE).await?;
+                s.server.cut();
+                s.answer(call).await.map(drop)
+            }),
+        check("endings/delivery-during-a-close")
+            .must(Spec("channel.close, rule stability"), "after its close, a client discards what still arrives on the channel")
+            .sends("a delivery between the client's channel.close and close-ok")
+            .expects("the call succeeds, and another channel goes on")
+            .play(async |s| {
+                let consumer = s.begin_consuming().await?;
+                s.open("b", "plain").await?;
+                let (call, heard) = s.unanswered("close_channel", on("a"), MethodId::CHANNEL_CLOSE).await?;
+                // A client may cancel its consumers first, and then nothing is under way.
+                if s.server.take(|it| it.method.id() == MethodId::BASIC_CANCEL && !it.method.no_wait()).is_none() {
+                    s.send(consumer.delivers(1, "late")).await?;
+                }
+                s.send([method(heard.channel, channel::CloseOk {})]).await?;
+                s.expect(call, Told::Ok).await?;
+                s.round_trip("b").await.map(drop)
+            }),
+    ]
+}
+
+fn afterwards() -> Vec<Check> {
+    vec![
+        check("endings/other-channels-go-on")
+            .must(EXCEPTIONS, "an error of a channel ends that channel alone")
+            .sends("channel.close 404 on one of two channels")
+            .expects("a declaration on the other succeeds")
+            .play(async |s| {
+                s.begin("plain").await?;
+                s.open("b", "plain").await?;
+                let channel = s.round_trip("a").await?;
+                s.send([channel_close(channel)]).await?;
+                s.round_trip("b").await.map(drop)
+            }),
+        check("endings/call-on-a-closed-channel")
+            .must(
+                Spec("channel.close"),
+                "a method on a closed channel would end the whole connection",
+            )
+            .sends("channel.close 404")
+            .expects("a later declaration on that channel fails, and is not sent")
+            .play(async |s| {
+                s.begin("plain").await?;
+                let channel = s.round_trip("a").await?;
+                s.close_channel(channel).await?;
+                let call = s.call("declare", on_queue("a"))?;
+                let sent = s.until("an end of declare", |it| {
+                    let sent = it
+                        .server
+                        .take(|it| it.method.id() == MethodId::QUEUE_DECLARE);
+                    sent.map(|_| true)
+                        .or(it.application.answer(call).map(|_| false))
+                });
+                ensure(
+                    !sent.await?,
+                    "nothing on the closed channel",
+                    MethodId::QUEUE_DECLARE,
+                )?;
+                s.expect(call, Told::Error).await.map(drop)
+            }),
+        check("endings/publish-on-a-closed-connection")
+            .should(
+                Spec("connection.close"),
+                "a message that is published after the close goes nowhere, which the client knows",
+            )
+            .sends("connection.close 320")
+            .expects("a publish on a plain channel fails, once a declaration has")
+            .play(async |s| {
+                s.begin("plain").await?;
+                let close = connection::Close::new(
+                    ReplyCode::CONNECTION_FORCED,
+                    "CONNECTION_FORCED - shutdown",
+                );
+                s.send([method(0, close)]).await?;
+                let call = s.call("declare", on_queue("a"))?;
+                s.expect(call, Told::Error).await?;
+                s.idle(s.patience / 20).await?;
+                let call = s.call("publish", message("a", "1"))?;
+                s.expect(call, Told::Error).await.map(drop)
+            }),
+    ]
+}

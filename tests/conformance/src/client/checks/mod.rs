@@ -1,0 +1,37 @@
+//! The checks of clients, one file a group.
+//!
+//! - The server does only what the specification allows, or a real broker does. A check in which it does anything else has
+//!   the level `silent`, and only records what happens.
+//! - A check waits for results, not for a while. To show that a publish is not told `acked` too early, nack it later.
+//! - A second call while one is open, and a channel with confirms, end the check as unsupported where the client lacks
+//!   them. Ask for the other offers with `require`.
+//! - Each check needs a client that it catches: a row in `tests/conformance/adapters/ours/tests`.
+
+mod confirms;
+mod connection;
+mod deliveries;
+mod endings;
+mod fields;
+mod frames;
+mod returns;
+mod transactions;
+
+use crate::check::Check;
+
+const CONFIRMS: &str = "Consumer Acknowledgements and Publisher Confirms";
+
+pub(crate) fn all() -> Vec<Check> {
+    [
+        confirms::checks(),
+        returns::checks(),
+        endings::checks(),
+        transactions::checks(),
+        deliveries::checks(),
+        frames::checks(),
+        fields::checks(),
+        connection::checks(),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
+}

@@ -1,0 +1,146 @@
+//! The suite for clients. It plays the server on loopback, and drives the client through an adapter: a program that takes
+//! calls, and reports what the application sees, as docs/writing-an-adapter.md describes.
+//!
+//! Each module uses only those after it: `checks`, `steps`, `session`, and then its two sides, `application` with `adapter`,
+//! and `server`.
+
+mod adapter;
+mod application;
+mod checks;
+mod server;
+mod session;
+mod steps;
+
+use std::cell::Cell;
+use std::cmp::Reverse;
+use std::ffi::OsString;
+use std::panic::AssertUnwindSafe;
+use std::time::Instant;
+
+use futures_util::{FutureExt as _, StreamExt as _, stream};
+use tokio::time::timeout;
+
+use crate::check::{Check, Level};
+use crate::failure::{Failure, FailureKind, TIMEOUT};
+use crate::profile::Profile;
+use crate::report::CheckResult;
+use crate::runner::{INTERRUPTED, PANIC};
+use crate::transcript::Transcript;
+use crate::verdict::Verdict;
+
+pub(crate) use checks::all;
+pub(crate) use session::{Session, Stop};
+
+/// What is found of a check in which the adapter did not keep to the dialogue.
+const MISTAKE: &str = "a mistake of the adapter";
+
+/// One run of the suite.
+pub(crate) struct Run<'a> {
+    /// The adapter, with its arguments.
+    pub(crate) command: &'a [OsString],
+    pub(crate) profile: Option<&'a Profile>,
+    pub(crate) jobs: usize,
+    pub(crate) timeout_factor: f64,
+    /// Once set, no further check is begun.
+    pub(crate) interrupted: &'a Cell<bool>,
+}
+
+impl Run<'_> {
+    /// The name of the client, if the adapter starts and connects. Otherwise what went wrong, with the transcript.
+    pub(crate) async fn preflight(&self) -> Result<String, String> {
+        let transcript = Transcript::new();
+        let named = self.attempt(&transcript, async |session| {
+            session.connect().await?;
+            Ok(session.application.client.clone())
+        });
+        named.await.map_err(|stop| format!("{stop}\n{transcript}"))
+    }
+
+    /// The results, in the order of the checks. `done` is told of each when it is known.
+    pub(crate) async fn all(
+        &self,
+        checks: &[Check],
+        done: impl Fn(&CheckResult),
+    ) -> Vec<CheckResult> {
+        let mut checks: Vec<(usize, &Check)> = checks.iter().enumerate().collect();
+        // Those that take long begin first: the others run while they wait.
+        checks.sort_by_key(|(_, check)| Reverse(check.deadline));
+        let results = stream::iter(checks)
+            .map(|(order, check)| self.one(order, check))
+            .buffer_unordered(self.jobs);
+        let mut results: Vec<CheckResult> = results.inspect(done).collect().await;
+        results.sort_by_key(|result| result.order);
+        results
+    }
+
+    async fn one(&self, order: usize, check: &Check) -> CheckResult {
+        if self.interrupted.get() {
+            return CheckResult::not_run(order, check, INTERRUPTED);
+        }
+        let (transcript, began) = (Transcript::new(), Instant::now());
+        let deadline = check.deadline.mul_f64(self.timeout_factor);
+        let played = self.attempt(&transcript, async |session| {
+            let late = || Failure::new(format_args!("an end within {deadline:?}"), TIMEOUT);
+            let played = timeout(deadline, check.play(session)).await;
+            played.map_err(|_| late())??;
+            Ok(session.observed.take())
+        });
+        let played = played.await;
+        CheckResult {
+            seconds: began.elapsed().as_secs_f64(),
+            transcript: transcript.to_string(),
+            ..self.judge(order, check, played)
+        }
+    }
+
+    /// Each attempt has a process of the adapter and a port to itself.
+    async fn attempt<T>(
+        &self,
+        transcript: &Transcript,
+        play: impl AsyncFnOnce(&mut Session<'_>) -> Result<T, Stop>,
+    ) -> Result<T, Stop> {
+        let mut session = Session::start(self.command, transcript, self.timeout_factor).await?;
+        let played = AssertUnwindSafe(play(&mut session)).catch_unwind().await;
+        played.unwrap_or_else(|_| Err(Failure::new("a check without faults", PANIC).into()))
+    }
+
+    fn judge(
+        &self,
+        order: usize,
+        check: &Check,
+        played: Result<Option<String>, Stop>,
+    ) -> CheckResult {
+        let (failure, observed) = match played {
+            Ok(observed) => (None, observed),
+            // The server has broken the rules itself, so nothing that follows is held against the client.
+            Err(Stop::Failed(failure)) if check.level == Level::Silent => {
+                (None, Some(failure.found))
+            }
+            Err(Stop::Failed(failure)) => (Some(failure), None),
+            Err(stop @ Stop::Unsupported(_)) => {
+                return CheckResult {
+                    verdict: Verdict::Unimplemented,
+                    ..CheckResult::not_run(order, check, &stop.to_string())
+                };
+            }
+            Err(Stop::Mistake(what)) => {
+                return CheckResult {
+                    expected: Some(
+                        "an adapter that keeps to docs/writing-an-adapter.md".to_owned(),
+                    ),
+                    detail: Some(what),
+                    ..CheckResult::not_run(order, check, MISTAKE)
+                };
+            }
+        };
+        let broken = failure
+            .as_ref()
+            .is_some_and(|it| it.kind == FailureKind::Broken);
+        let mut result = CheckResult::judge(order, check, failure, observed, self.profile);
+        // A client that lacks an extension says so. One that offers it has to get it right.
+        if broken && result.verdict == Verdict::Extension {
+            result.verdict = Verdict::Failed;
+        }
+        result
+    }
+}
