@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::Args;
+use tokio::sync::Semaphore;
 
 use super::common::{Common, Plan, interrupt, prepare_files, write_files};
 use super::progress::Progress;
@@ -47,6 +48,9 @@ pub(super) async fn check(
         jobs: common.jobs,
         timeout_factor: common.timeout_factor,
         interrupted: &interrupted,
+        starting: Semaphore::new(
+            std::thread::available_parallelism().map_or(2, |cores| 2 * cores.get()),
+        ),
     };
     let report = tokio::select! {
         report = report(&run, &checks, common) => report?,

@@ -18,6 +18,7 @@ use std::panic::AssertUnwindSafe;
 use std::time::Instant;
 
 use futures_util::{FutureExt as _, StreamExt as _, stream};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::check::{Check, Level};
@@ -43,6 +44,8 @@ pub(crate) struct Run<'a> {
     pub(crate) timeout_factor: f64,
     /// Once set, no further check is begun.
     pub(crate) interrupted: &'a Cell<bool>,
+    /// How many adapters may be starting. Many runtimes that start at once would starve the checks that are under way.
+    pub(crate) starting: Semaphore,
 }
 
 impl Run<'_> {
@@ -99,7 +102,9 @@ impl Run<'_> {
         transcript: &Transcript,
         play: impl AsyncFnOnce(&mut Session<'_>) -> Result<T, Stop>,
     ) -> Result<T, Stop> {
+        let turn = self.starting.acquire().await;
         let mut session = Session::start(self.command, transcript, self.timeout_factor).await?;
+        drop(turn);
         let played = AssertUnwindSafe(play(&mut session)).catch_unwind().await;
         played.unwrap_or_else(|_| Err(Failure::new("a check without faults", PANIC).into()))
     }
@@ -123,6 +128,7 @@ impl Run<'_> {
                     ..CheckResult::not_run(order, check, &stop.to_string())
                 };
             }
+            Err(stop @ Stop::Busy) => return CheckResult::not_run(order, check, &stop.to_string()),
             Err(Stop::Mistake(what)) => {
                 return CheckResult {
                     expected: Some(

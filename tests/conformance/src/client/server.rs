@@ -96,6 +96,7 @@ pub(super) struct Server<'a> {
     contents: BTreeMap<u16, Assembler<Method<'static>>>,
     bytes: usize,
     last_sent: Instant,
+    longest_pause: Duration,
     patience: Duration,
     transcript: &'a Transcript,
 }
@@ -133,6 +134,7 @@ impl<'a> Server<'a> {
             contents: BTreeMap::new(),
             bytes: 0,
             last_sent: Instant::now(),
+            longest_pause: Duration::ZERO,
             patience,
             transcript,
         })
@@ -148,6 +150,14 @@ impl<'a> Server<'a> {
     pub(super) fn is_over(&self) -> bool {
         let closes = |it: &Heard| it.method.id() == MethodId::CONNECTION_CLOSE;
         self.was_connected && self.socket.is_none() || self.heard.iter().any(closes)
+    }
+
+    /// The longest time without a write, from the agreement on heartbeats to the end of the connection.
+    pub(super) fn longest_pause(&self) -> Duration {
+        match self.tuned.heartbeat > 0 && self.socket.is_some() {
+            true => self.longest_pause.max(self.last_sent.elapsed()),
+            false => self.longest_pause,
+        }
     }
 
     /// The first method that is wanted and that no check has taken yet.
@@ -178,11 +188,11 @@ impl<'a> Server<'a> {
 
     /// Sends any bytes. That the client is gone is no failure here.
     pub(super) async fn send_bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+        (self.longest_pause, self.last_sent) = (self.longest_pause(), Instant::now());
         let Some(socket) = &mut self.socket else {
             return Ok(());
         };
         self.transcript.bytes(&CLIENT, '>', bytes);
-        self.last_sent = Instant::now();
         for piece in bytes.chunks(if self.trickles { 1 } else { usize::MAX }) {
             match timeout(self.patience, socket.stream.write_all(piece)).await {
                 Ok(Ok(())) if self.trickles => sleep(Duration::from_millis(1)).await,
@@ -247,7 +257,9 @@ impl<'a> Server<'a> {
                         return Err(Failure::new("protocol header 0 0 9 1", event));
                     }
                     Event::Malformed(error) => return Err(invalid(error)),
-                    Event::Eof | Event::Reset(_) => self.socket = None,
+                    Event::Eof | Event::Reset(_) => {
+                        (self.longest_pause, self.socket) = (self.longest_pause(), None)
+                    }
                     Event::Frame(_) | Event::Silence(_) => {}
                 }
             }

@@ -16,7 +16,10 @@ use crate::report::UNSUPPORTED;
 use crate::transcript::Transcript;
 
 /// How long a client may take for what it can do at once.
-const PATIENCE: Duration = Duration::from_secs(5);
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Waiting is counted in steps of this, however late they end. So time that the suite has spent on other checks is not
+/// held against a client.
+const STEP: Duration = Duration::from_millis(50);
 /// How long an adapter may take to start.
 const START: Duration = Duration::from_secs(30);
 /// What is found when the adapter's process ends during a check.
@@ -32,6 +35,9 @@ pub(crate) enum Stop {
     Unsupported(String),
     #[error("a mistake of the adapter: {0}")]
     Mistake(String),
+    /// The server was late with what keeps a connection alive, so a client was right to give up.
+    #[error("the machine was too busy to keep the heartbeat interval")]
+    Busy,
 }
 
 /// What a check of a client is given.
@@ -103,7 +109,9 @@ impl<'a> Session<'a> {
         let found = self.watch(time, look).await?;
         let detail = match self.server.is_over() {
             true => format!("nothing for {time:?}, and the connection has ended"),
-            false => format!("nothing for {time:?}"),
+            false => {
+                format!("nothing for {time:?}; --timeout-factor gives a slow machine more time")
+            }
         };
         found.ok_or_else(|| Failure::new(expected, SILENCE).detail(detail).into())
     }
@@ -119,13 +127,16 @@ impl<'a> Session<'a> {
         time: Duration,
         mut look: impl FnMut(&mut Self) -> Option<T>,
     ) -> Result<Option<T>, Stop> {
-        let deadline = Instant::now() + time;
+        let (mut waited, mut step) = (Duration::ZERO, Instant::now() + STEP);
         loop {
             if let Some(found) = look(self) {
                 return Ok(Some(found));
             }
+            if waited >= time {
+                return Ok(None);
+            }
             tokio::select! {
-                () = sleep_until(deadline) => return Ok(None),
+                () = sleep_until(step) => (waited, step) = (waited + STEP, Instant::now() + STEP),
                 happened = self.server.next() => self.server.handle(happened).await?,
                 line = self.adapter.next() => match line {
                     Some(line) if line.len() <= 2 && line.trim_ascii().is_empty() => {}

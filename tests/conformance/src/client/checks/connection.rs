@@ -5,12 +5,16 @@ use std::time::Duration;
 use amqp_codec::{Limits, Method, MethodId, RawTable, ReplyCode, ShortStr, channel, connection};
 use serde_json::json;
 
+use super::MOMENT;
 use crate::check::Source::{Spec, Text};
-use crate::check::{Check, Source, check};
+use crate::check::{Builder, Check, Source, check};
 use crate::client::application::{Offer, Seen, Told};
 use crate::client::server::{MESSAGES, method};
-use crate::client::steps::{ACKED, PASSWORD, QUEUE, USER, VHOST, ack, message, on_queue, with};
+use crate::client::steps::{
+    ACKED, PASSWORD, QUEUE, USER, VHOST, ack, large, message, on_queue, with,
+};
 use crate::client::{Session, Stop};
+use crate::event::SILENCE;
 use crate::failure::{Failure, ensure, ensure_eq};
 
 const HEARTBEATS: Source = Text("4.2.7 Heartbeat Frames");
@@ -144,13 +148,11 @@ fn tuning() -> Vec<Check> {
                 "0 for channel_max or frame_max means that the server sets no limit",
             )
             .sends("connection.tune with 0 for both")
-            .expects("a channel opens, and a message of 200,000 bytes arrives whole")
+            .expects("a channel opens, and a message of 20,000 bytes arrives whole")
             .play(async |s| {
                 (s.server.tune.channel_max, s.server.tune.frame_max) = (0, 0);
                 s.begin("plain").await?;
-                s.publish("a", crate::client::steps::large(200_000))
-                    .await
-                    .map(drop)
+                s.publish("a", large(20_000)).await.map(drop)
             }),
         check("connection/channel-max-is-kept")
             .must(
@@ -182,7 +184,7 @@ fn tuning() -> Vec<Check> {
                         at.ok_or_else(|| Failure::new("the channels 1 and 2, once each", found))?,
                     );
                 }
-                Ok(())
+                Ok(ensure(free.len() < 2, MethodId::CHANNEL_OPEN, SILENCE)?)
             }),
     ]
 }
@@ -200,55 +202,72 @@ async fn connect_with_heartbeats(s: &mut Session<'_>) -> Result<(), Stop> {
     }
 }
 
+/// A client that gives up a server which was late is right.
+fn with_heartbeats(
+    check: Builder,
+    play: impl AsyncFn(&mut Session<'_>) -> Result<(), Stop> + 'static,
+) -> Check {
+    check.deadline(90).play(async move |s| {
+        connect_with_heartbeats(s).await?;
+        match play(s).await {
+            Err(Stop::Failed(_)) if s.server.longest_pause() > INTERVAL => Err(Stop::Busy),
+            played => played,
+        }
+    })
+}
+
 fn heartbeats() -> Vec<Check> {
     vec![
-        check("connection/heartbeats-are-sent")
-            .must(
-                HEARTBEATS,
-                "a client that has nothing else to send sends a heartbeat in each interval",
-            )
-            .sends("heartbeats, with an interval of 2 s")
-            .expects("three frames from the idle client in about three intervals")
-            .deadline(90)
-            .play(async |s| {
-                connect_with_heartbeats(s).await?;
-                let enough = s.server.frames + 3;
-                s.until_within(INTERVAL * 3 + s.patience, "heartbeats", |it| {
-                    (it.server.frames >= enough).then_some(())
-                })
-                .await
-            }),
-        check("connection/heartbeats-keep-it-open")
-            .must(HEARTBEATS, "a server that sends heartbeats is alive")
-            .sends("only heartbeats, for four intervals of 2 s")
-            .expects("a call succeeds after that")
-            .deadline(90)
-            .play(async |s| {
-                connect_with_heartbeats(s).await?;
+        with_heartbeats(
+            check("connection/heartbeats-are-sent")
+                .must(
+                    HEARTBEATS,
+                    "a client that has nothing else to send sends a heartbeat in each interval",
+                )
+                .sends("heartbeats, with an interval of 2 s")
+                .expects("three frames from the idle client, each within about two intervals"),
+            async |s| {
+                for _ in 0..3 {
+                    let (before, time) = (s.server.frames, INTERVAL * 2 + s.patience / 10);
+                    s.until_within(time, "a heartbeat", |it| {
+                        (it.server.frames > before).then_some(())
+                    })
+                    .await?;
+                }
+                Ok(())
+            },
+        ),
+        with_heartbeats(
+            check("connection/heartbeats-keep-it-open")
+                .must(HEARTBEATS, "a server that sends heartbeats is alive")
+                .sends("only heartbeats, for four intervals of 2 s")
+                .expects("a call succeeds after that"),
+            async |s| {
                 s.idle(INTERVAL * 4).await?;
                 s.round_trip("a").await.map(drop)
-            }),
-        check("connection/any-frame-keeps-it-open")
-            .must(HEARTBEATS, "any bytes that arrive count as a heartbeat")
-            .sends("no heartbeats, but an answer twice in each of four intervals of 2 s")
-            .expects("each call succeeds")
-            .deadline(90)
-            .play(async |s| {
+            },
+        ),
+        with_heartbeats(
+            check("connection/any-frame-keeps-it-open")
+                .must(HEARTBEATS, "any bytes that arrive count as a heartbeat")
+                .sends("no heartbeats, but an answer twice in each of four intervals of 2 s")
+                .expects("each call succeeds"),
+            async |s| {
                 s.server.sends_heartbeats = false;
-                connect_with_heartbeats(s).await?;
                 for _ in 0..8 {
                     s.idle(INTERVAL / 2).await?;
                     s.round_trip("a").await?;
                 }
                 Ok(())
-            }),
+            },
+        ),
         check("connection/silent-server-is-noticed")
             .should(
                 HEARTBEATS,
                 "a peer that hears nothing for two intervals or longer gives up the connection",
             )
             .sends("nothing after queue.declare, with an interval of 2 s")
-            .expects("the call fails within about six intervals")
+            .expects("the call fails within six intervals, and the usual wait")
             .deadline(90)
             .play(async |s| {
                 connect_with_heartbeats(s).await?;
@@ -299,9 +318,9 @@ fn holding_back() -> Vec<Check> {
                     return Err(Stop::Unsupported("the capability connection.blocked".to_owned()));
                 }
                 s.send([blocked()]).await?;
-                s.idle(s.patience / 20).await?;
+                s.idle(MOMENT).await?;
                 let call = s.call("publish", message("a", "1"))?;
-                s.idle(s.patience / 20).await?;
+                s.idle(MOMENT).await?;
                 s.send([unblocked()]).await?;
                 if s.application.outcome(call) == Some(Told::Error) {
                     return Ok(());

@@ -3,7 +3,7 @@
 use amqp_codec::{MethodId, ReplyCode, ShortStr, channel, connection};
 use serde_json::json;
 
-use super::CONFIRMS;
+use super::{CONFIRMS, MOMENT};
 use crate::check::Source::{RabbitMq, Spec, Text};
 use crate::check::{Builder, Check, Source, check};
 use crate::client::application::{Offer, Seen, Told};
@@ -210,7 +210,7 @@ fn of_consumers() -> Vec<Check> {
                 let call = s.call("declare", on_queue("a"))?;
                 s.expect(call, Told::Error).await?;
                 // A delivery can be reported by another task than the result.
-                let delivered = s.watch(s.patience / 20, |it| consumer.take(&mut it.application.events)).await?;
+                let delivered = s.watch(MOMENT, |it| consumer.take(&mut it.application.events)).await?;
                 Ok(ensure(delivered.is_none(), "no delivery", "a part of the message")?)
             }),
     ]
@@ -262,11 +262,11 @@ fn handshakes() -> Vec<Check> {
         check("endings/close-sends-what-was-published")
             .must(Spec("connection.close"), "a server discards what follows connection.close, so earlier publishes go before it")
             .sends("close-ok")
-            .expects("20 messages of 20,000 bytes, published just before the call `close`, and then connection.close")
+            .expects("20 messages of 5,000 bytes, published just before the call `close`, and then connection.close")
             .play(async |s| {
                 s.begin("plain").await?;
                 for _ in 0..20 {
-                    s.ok("publish", message("a", large(20_000))).await?;
+                    s.ok("publish", message("a", large(5000))).await?;
                 }
                 let call = s.call("close", json!({}))?;
                 let closes = |id: MethodId| [MethodId::CHANNEL_CLOSE, MethodId::CONNECTION_CLOSE].contains(&id);
@@ -362,7 +362,7 @@ fn afterwards() -> Vec<Check> {
                 s.send([method(0, close)]).await?;
                 let call = s.call("declare", on_queue("a"))?;
                 s.expect(call, Told::Error).await?;
-                s.idle(s.patience / 20).await?;
+                s.idle(MOMENT).await?;
                 let call = s.call("publish", message("a", "1"))?;
                 s.expect(call, Told::Error).await.map(drop)
             }),

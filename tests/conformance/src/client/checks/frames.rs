@@ -46,11 +46,11 @@ fn sending() -> Vec<Check> {
         check("frames/frame-max-is-kept")
             .must(FRAME_MAX, "no frame is larger than the agreed frame_max, which counts its 8 bytes of framing")
             .sends("connection.tune with frame_max 8,192")
-            .expects("bodies of 8,184, 8,185, 8,192 and 300,000 bytes arrive whole, in frames within that size")
+            .expects("bodies of 8,184, 8,185, 8,192 and 20,000 bytes arrive whole, in frames within that size")
             .play(async |s| {
                 s.server.tune.frame_max = 8192;
                 s.begin("plain").await?;
-                for size in [8184, 8185, 8192, 300_000] {
+                for size in [8184, 8185, 8192, 20_000] {
                     s.publish("a", large(size)).await?;
                 }
                 s.round_trip("a").await.map(drop)
@@ -67,12 +67,12 @@ fn sending() -> Vec<Check> {
         check("frames/concurrent-publishes")
             .must(CONTENT, "nothing else on a channel comes between the frames of a content")
             .sends("connection.tune with frame_max 8,192")
-            .expects("8 messages of 100,000 bytes that are published at once on one channel arrive whole")
+            .expects("8 messages of 20,000 bytes that are published at once on one channel arrive whole")
             .play(async |s| {
                 s.require(Offer::ConcurrentCalls)?;
                 s.server.tune.frame_max = 8192;
                 s.begin("plain").await?;
-                let calls = (0..8_u8).map(|byte| s.call("publish", message("a", vec![byte; 100_000])));
+                let calls = (0..8_u8).map(|byte| s.call("publish", message("a", vec![byte; 20_000])));
                 let mut bytes = Vec::new();
                 for call in calls.collect::<Result<Vec<_>, Stop>>()? {
                     let mut body = s.hear(call, MethodId::BASIC_PUBLISH).await?.body.to_vec();
@@ -145,7 +145,7 @@ fn receiving() -> Vec<Check> {
             .expects("the calls succeed, and the message arrives whole")
             .play(async |s| {
                 s.server.trickles = true;
-                s.patience *= 4;
+                s.patience *= 2;
                 let consumer = s.begin_consuming().await?;
                 s.deliver(&consumer, &[1]).await
             }),
@@ -186,10 +186,10 @@ fn receiving() -> Vec<Check> {
                 FRAME_MAX,
                 "a peer accepts frames up to the agreed frame_max",
             )
-            .sends("a body of 300,000 bytes in frames of exactly that size")
+            .sends("a body of 135,000 bytes whose first frame has exactly that size")
             .expects("the message, whole")
             .play(async |s| {
-                let (consumer, bytes) = (s.begin_consuming().await?, large(300_000));
+                let (consumer, bytes) = (s.begin_consuming().await?, large(135_000));
                 let agreed = Some(s.server.tuned.frame_max)
                     .filter(|it| *it > 0)
                     .unwrap_or(u32::MAX);

@@ -21,9 +21,10 @@ async fn committing(s: &mut Session<'_>, fields: Value) -> Result<(Publish, Call
 
 /// Publishes, and ends the transaction with this call. The server must get the methods in that order.
 async fn in_order(s: &mut Session<'_>, name: &'static str, end: MethodId) -> Result<(), Stop> {
+    s.server.tune.frame_max = 8192;
     s.begin("tx").await?;
     for _ in 0..3 {
-        s.ok("publish", message("a", large(200_000))).await?;
+        s.ok("publish", message("a", large(20_000))).await?;
     }
     s.ok(name, on("a")).await?;
     let expected = [
@@ -52,12 +53,12 @@ pub(super) fn checks() -> Vec<Check> {
         check("transactions/commit")
             .must(Spec("tx.commit"), "a commit covers the publishes that were made before it")
             .sends("commit-ok")
-            .expects("tx.select, three large messages and tx.commit, in that order; the call succeeds")
+            .expects("tx.select, three messages of several frames and tx.commit, in that order; the call succeeds")
             .play(async |s| in_order(s, "commit", MethodId::TX_COMMIT).await),
         check("transactions/rollback")
             .must(Spec("tx.rollback"), "a rollback covers the publishes that were made before it")
             .sends("rollback-ok")
-            .expects("tx.select, three large messages and tx.rollback, in that order; the call succeeds")
+            .expects("tx.select, three messages of several frames and tx.rollback, in that order; the call succeeds")
             .play(async |s| in_order(s, "rollback", MethodId::TX_ROLLBACK).await),
         check("transactions/ack-before-commit")
             .must(Spec("tx.commit"), "a commit covers the acknowledgements that were made before it")
