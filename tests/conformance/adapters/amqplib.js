@@ -109,7 +109,10 @@ const calls = {
  */
 function listen(emitter, subject) {
   emitter.on('error', console.error);
-  emitter.on('handler-error', console.error);
+  emitter.on('handler-error', (error) => {
+    console.error(error);
+    if (!isFromAmqplib(error)) say({ event: 'mistake', text: error.stack });
+  });
   emitter.on('close', () => say({ event: 'closed', ...subject }));
 }
 
@@ -159,12 +162,20 @@ function find(map, key) {
 
 /**
  * Tells an error of the client from a mistake of this adapter, by where it was thrown.
+ * @param {Error} error
+ * @returns {boolean}
+ */
+function isFromAmqplib(error) {
+  const origin = error.stack.split('\n').find((line) => /^ +at /.test(line) && !line.includes('node:'));
+  return !origin?.includes(__filename);
+}
+
+/**
  * @param {Error & {code?: number | string}} error
  * @returns {Json}
  */
 function failure(error) {
-  const origin = error.stack.split('\n').find((line) => /^ +at /.test(line) && !line.includes('node:'));
-  if (origin?.includes(__filename)) return { result: 'mistake', text: error.stack };
+  if (!isFromAmqplib(error)) return { result: 'mistake', text: error.stack };
   // The code of a socket's error is a text, such as ECONNRESET.
   return { result: 'error', text: error.message, code: typeof error.code === 'number' ? error.code : undefined };
 }

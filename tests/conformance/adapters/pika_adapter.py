@@ -115,9 +115,9 @@ class Adapter:
             if self.connection.is_open:
                 self.connection.process_data_events()
         except Exception as error:
+            print(repr(error), file=sys.stderr)
             if not is_from_pika(error):
-                raise
-            traceback.print_exc()
+                say(event="mistake", text=traceback.format_exc())
         # The exception does not say which channel has ended. The flags do.
         for name, subject in [*self.channels.items(), (None, self.connection)]:
             if subject.is_closed and name not in self.reported_closed:
@@ -160,7 +160,7 @@ def is_from_pika(error: Exception) -> bool:
 
 def failure(error: Exception) -> Json:
     if not is_from_pika(error):
-        return {"result": "mistake", "text": "".join(traceback.format_exception(error))}
+        return {"result": "mistake", "text": traceback.format_exc()}
     code = {"code": error.reply_code} if hasattr(error, "reply_code") else {}
     return {"result": "error", "text": repr(error), **code}
 
