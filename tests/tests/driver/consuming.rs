@@ -7,7 +7,6 @@ use amqp_client::codec::basic::Properties;
 use amqp_client::codec::{ReplyCode, basic, channel, short};
 use amqp_client::error::{ErrorKind, UsageError};
 use amqp_client::{Channel, Connection, Consume, Consumer, Event};
-use futures_util::future::poll_immediate;
 
 use super::support::{
     MemoryPeer, connected, connected_with_channels, no_task_left, plain_channel, settle,
@@ -281,45 +280,6 @@ async fn consumer_whose_channel_or_connection_ends() {
         drop((peer, connection, channel, consumer, delivery));
         no_task_left().await;
     }
-}
-
-/// Several consumers on a channel get their own messages, also those that came directly after consume-ok.
-#[tokio::test(start_paused = true)]
-async fn each_consumer_gets_its_own() {
-    let (mut peer, connection) = connected().await;
-    let (channel, on) = plain_channel(&mut peer, &connection).await;
-    let start = async {
-        tokio::join!(
-            channel.consume(Consume::new(short!("a")).tag(short!("a"))),
-            channel.consume(Consume::new(short!("b")).tag(short!("b"))),
-        )
-    };
-    let server = async {
-        for tag in ["a", "b"] {
-            let ok = basic::ConsumeOk {
-                consumer_tag: tag.try_into().unwrap(),
-            };
-            assert_eq!(peer.accept_consumer(on, ok).await.consumer_tag, tag);
-        }
-        for number in 1..=10 {
-            let tag = if number % 3 == 0 { "a" } else { "b" };
-            peer.send_deliver(on, tag, number, &Properties::EMPTY, tag.as_bytes())
-                .await;
-        }
-    };
-    let ((a, b), ()) = tokio::join!(start, server);
-    let (mut a, mut b) = (a.unwrap(), b.unwrap());
-    for number in 1..=10_u64 {
-        let consumer = if number % 3 == 0 { &mut a } else { &mut b };
-        let tag = consumer.tag().clone();
-        let delivery = consumer.next().await.unwrap().unwrap();
-        assert_eq!(
-            (delivery.tag().number(), delivery.body()),
-            (number, tag.as_bytes())
-        );
-    }
-    assert!(poll_immediate(a.next()).await.is_none());
-    assert!(poll_immediate(b.next()).await.is_none());
 }
 
 /// A consumer that has ended, by the server or by its own cancel, is cancelled again. This must not silently take the

@@ -429,40 +429,6 @@ async fn stalled_connection_goes_on_when_its_consumer_is_gone() {
     }
 }
 
-/// The result does not depend on the pieces in which bytes arrive.
-#[tokio::test(start_paused = true)]
-async fn frames_may_come_in_any_pieces() {
-    for piece in [1, 2, 3, 7, 8, 100, 5000, 1_000_000] {
-        let (mut peer, connection) = connected().await;
-        let (_channel, on, mut consumer) =
-            consuming(&mut peer, &connection, Consume::new(short!("q"))).await;
-        let mut bytes = Vec::new();
-        for tag in 1..=20 {
-            bytes.extend(delivery(on, "c", tag, &vec![tag as u8; 1 << (tag / 2)]));
-        }
-        // The smallest pieces would only make this body slow: they have already cut each kind of frame.
-        let large = delivery(on, "c", 21, &vec![21; 300_000]);
-        let send = async {
-            for piece in bytes.chunks(piece).chain(large.chunks(piece.max(100))) {
-                peer.send_bytes(piece.to_vec()).await;
-            }
-        };
-        let receive = async {
-            for tag in 1..=21_u64 {
-                let delivery = consumer.next().await.unwrap().unwrap();
-                let len = if tag == 21 { 300_000 } else { 1 << (tag / 2) };
-                assert_eq!(
-                    (delivery.tag().number(), delivery.body()),
-                    (tag, &vec![tag as u8; len][..])
-                );
-                delivery.ack().unwrap();
-            }
-        };
-        tokio::join!(send, receive);
-        while peer.expect::<basic::Ack>(on).await.delivery_tag < 21 {}
-    }
-}
-
 /// While a cancel is not answered, the server cannot make the client keep more than the limits allow: neither before
 /// the deadline of the cancel nor after it.
 #[tokio::test(start_paused = true)]

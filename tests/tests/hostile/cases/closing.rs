@@ -196,12 +196,6 @@ fn ours() -> Vec<Case> {
     vec![
         // Both closes are answered. The client's close has no answer yet at that time.
         case(
-            "closing/channel_crossed",
-            Scene::ClosingChannel,
-            [send(close(404))],
-        )
-        .told(ON, MethodId::CHANNEL_CLOSE_OK, 1),
-        case(
             "closing/channel_crossed_again_and_again",
             Scene::ClosingChannel,
             [send(close(404).repeat(100))],

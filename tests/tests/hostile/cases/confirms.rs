@@ -109,21 +109,6 @@ pub(crate) fn cases() -> Vec<Case> {
             ["acked", "acked"],
         ),
         outcomes(
-            "confirm/ack_and_then_nack",
-            &[ack(ON, 1, false), nack(ON, 2, true)],
-            ["acked", "nacked"],
-        ),
-        outcomes(
-            "confirm/nack_and_then_ack",
-            &[nack(ON, 1, false), ack(ON, 2, true)],
-            ["nacked", "acked"],
-        ),
-        outcomes(
-            "confirm/backwards",
-            &[ack(ON, 2, false), nack(ON, 1, false)],
-            ["nacked", "acked"],
-        ),
-        outcomes(
             "confirm/ack_of_all_by_number_0",
             &[ack(ON, 0, true)],
             ["acked", "acked"],

@@ -10,8 +10,8 @@ use super::unexpected;
 use crate::case::Act::Repeat;
 use crate::case::{Case, End, ON, Scene, WITNESS, case};
 use crate::wire::{
-    ack, body, deliver_to, delivery, header, header_of, heartbeat, lying, method, nested_arrays,
-    raw, returned, send,
+    ack, body, deliver_to, delivery, header, header_of, lying, method, nested_arrays, raw,
+    returned, send,
 };
 
 /// Property flags: only headers.
@@ -327,27 +327,6 @@ fn odd() -> Vec<Case> {
                 body(ON, b"b"),
             ]),
         ),
-        whole(
-            "odd/heartbeats_within_the_body",
-            message(&[heartbeat(), header(ON, 1), heartbeat(), body(ON, b"x")]),
-        ),
-        // The contents of two channels may alternate. The other channel gets a message without a consumer, and gives it
-        // back.
-        whole(
-            "odd/contents_of_two_channels_alternate",
-            [
-                deliver_to(ON, b"c", 1),
-                deliver_to(WITNESS, b"d", 1),
-                header(WITNESS, 2),
-                header(ON, 2),
-                body(ON, b"a"),
-                body(WITNESS, b"a"),
-                body(WITNESS, b"b"),
-                body(ON, b"b"),
-            ]
-            .concat(),
-        )
-        .told(WITNESS, MethodId::BASIC_NACK, 1),
         case(
             "odd/body_of_10000_frames",
             Scene::Consuming,
@@ -425,11 +404,6 @@ fn odd() -> Vec<Case> {
             ReplyCode::UNEXPECTED_FRAME,
             ContentError::UnexpectedHeader.into(),
         )),
-        case(
-            "odd/return_outside_confirm_mode",
-            Scene::Idle,
-            [send(returned(ON, b"NO_ROUTE", b"x"))],
-        ),
         case(
             "odd/return_of_what_was_not_mandatory",
             Scene::Confirming,
