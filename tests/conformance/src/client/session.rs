@@ -116,6 +116,12 @@ impl<'a> Session<'a> {
         found.ok_or_else(|| Failure::new(expected, SILENCE).detail(detail).into())
     }
 
+    /// From now on, waits three times as long. No rule says how soon a client must notice an ending, and some leave that to
+    /// a timeout.
+    pub(super) fn allow_for_timeouts(&mut self) {
+        self.patience *= 3;
+    }
+
     /// Lets both sides run for this long.
     pub(super) async fn idle(&mut self, time: Duration) -> Result<(), Stop> {
         self.watch(time, |_| None::<()>).await.map(drop)

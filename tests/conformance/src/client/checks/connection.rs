@@ -77,6 +77,7 @@ fn login() -> Vec<Check> {
             .play(async |s| {
                 let (call, _) = s.unanswered("connect", s.address(), MethodId::CONNECTION_START_OK).await?;
                 s.server.cut();
+                s.allow_for_timeouts();
                 s.expect(call, Told::Error).await.map(drop)
             }),
         check("connection/refused-virtual-host")

@@ -1,6 +1,6 @@
 //! Closed channels and lost connections: whatever waits is ended, and never as a success.
 
-use amqp_codec::{MethodId, ReplyCode, ShortStr, channel, connection};
+use amqp_codec::{MethodId, ReplyCode, ShortStr, channel};
 use serde_json::json;
 
 use super::{CONFIRMS, MOMENT};
@@ -50,6 +50,7 @@ impl Ending {
     }
 
     async fn happen(self, s: &mut Session<'_>, channel: u16) -> Result<(), Stop> {
+        s.allow_for_timeouts();
         match self {
             Self::ChannelClose => s.send([channel_close(channel)]).await?,
             Self::ConnectionClose => s.send([connection_close()]).await?,
@@ -129,6 +130,7 @@ fn of_calls() -> Vec<Check> {
             method_id: MethodId::QUEUE_DECLARE.method,
         };
         s.send([method(heard.channel, close)]).await?;
+        s.allow_for_timeouts();
         s.expect(call, Told::Error).await
     };
     vec![
@@ -139,6 +141,22 @@ fn of_calls() -> Vec<Check> {
         ),
         ends("endings/cut-ends-a-call", Ending::Cut),
         ends("endings/reset-ends-a-call", Ending::Reset),
+        check("endings/cut-ends-a-call-at-once")
+            .should(
+                Spec("connection.close-ok"),
+                "a client sees that its socket has ended, and need not leave a call to a timeout",
+            )
+            .sends("the end of the TCP stream")
+            .expects("the open declaration ends within 5 s")
+            .play(async |s| {
+                s.begin("plain").await?;
+                let (call, _) = s
+                    .unanswered("declare", on_queue("a"), MethodId::QUEUE_DECLARE)
+                    .await?;
+                s.server.cut();
+                s.patience /= 2;
+                s.answer(call).await.map(drop)
+            }),
         check("endings/reason-reaches-the-call")
             .should(
                 Spec("channel.close"),
@@ -177,22 +195,21 @@ fn of_calls() -> Vec<Check> {
 }
 
 fn of_consumers() -> Vec<Check> {
-    let is_told = async |s: &mut Session<'_>| {
-        let told = |it: &Seen| it.ends("a") || matches!(it, Seen::Cancelled { .. });
-        s.event("the event `closed` or `cancelled`", told)
-            .await
-            .map(drop)
-    };
     let ends = |name: &'static str, ending: Ending| {
         check(name)
             .must(CLOSURE, "a consumer ends with its channel, and an application that is not told waits for ever")
             .sends(ending.words())
             .expects("the event `closed` or `cancelled`")
             .play(async move |s| {
-                s.require(Offer::CloseEvents)?;
+                s.application.require(&[Offer::CloseEvents, Offer::CancelEvents])?;
                 let consumer = s.begin_consuming().await?;
                 ending.happen(s, consumer.channel).await?;
-                is_told(s).await
+                let is_told = |it: &Seen| it.ends("a") || matches!(it, Seen::Cancelled { .. });
+                let told = s.event("the event `closed` or `cancelled`", is_told).await;
+                if matches!(told, Err(Stop::Failed(_))) {
+                    s.require(Offer::CloseEvents)?;
+                }
+                told.map(drop)
             })
     };
     vec![
@@ -206,7 +223,7 @@ fn of_consumers() -> Vec<Check> {
                 let consumer = s.begin_consuming().await?;
                 let frames = consumer.delivers(1, large(10_000));
                 s.server.send_bytes(&encode(&frames[..frames.len() - 1])?).await?;
-                s.server.cut();
+                Ending::Cut.happen(s, consumer.channel).await?;
                 let call = s.call("declare", on_queue("a"))?;
                 s.expect(call, Told::Error).await?;
                 // A delivery can be reported by another task than the result.
@@ -285,7 +302,7 @@ fn handshakes() -> Vec<Check> {
             .play(async |s| {
                 s.connect().await?;
                 let (call, _) = s.unanswered("close", json!({}), MethodId::CONNECTION_CLOSE).await?;
-                s.server.cut();
+                Ending::Cut.happen(s, 0).await?;
                 s.answer(call).await.map(drop)
             }),
         check("endings/delivery-during-a-close")
@@ -329,18 +346,27 @@ fn afterwards() -> Vec<Check> {
             .expects("a later declaration on that channel fails, and is not sent")
             .play(async |s| {
                 s.begin("plain").await?;
+                s.open("b", "plain").await?;
                 let channel = s.round_trip("a").await?;
                 s.close_channel(channel).await?;
+                let before = s.server.heard.len();
+                let sent = |it: &mut Session<'_>| {
+                    let mut later = it.server.heard[before..].iter();
+                    later.any(|it| {
+                        it.channel == channel && it.method.id() == MethodId::QUEUE_DECLARE
+                    })
+                };
                 let call = s.call("declare", on_queue("a"))?;
-                let sent = s.until("an end of declare", |it| {
-                    let sent = it
-                        .server
-                        .take(|it| it.method.id() == MethodId::QUEUE_DECLARE);
-                    sent.map(|_| true)
-                        .or(it.application.answer(call).map(|_| false))
-                });
+                s.until("an end of declare", |it| {
+                    (sent(it) || it.application.answer(call).is_some()).then_some(())
+                })
+                .await?;
+                if !sent(s) {
+                    // The result can overtake the frame, but a later frame cannot.
+                    s.ok("declare", on_queue("b")).await?;
+                }
                 ensure(
-                    !sent.await?,
+                    !sent(s),
                     "nothing on the closed channel",
                     MethodId::QUEUE_DECLARE,
                 )?;
@@ -355,11 +381,7 @@ fn afterwards() -> Vec<Check> {
             .expects("a publish on a plain channel fails, once a declaration has")
             .play(async |s| {
                 s.begin("plain").await?;
-                let close = connection::Close::new(
-                    ReplyCode::CONNECTION_FORCED,
-                    "CONNECTION_FORCED - shutdown",
-                );
-                s.send([method(0, close)]).await?;
+                Ending::ConnectionClose.happen(s, 0).await?;
                 let call = s.call("declare", on_queue("a"))?;
                 s.expect(call, Told::Error).await?;
                 s.idle(MOMENT).await?;

@@ -90,6 +90,7 @@ pub(super) fn checks() -> Vec<Check> {
             .play(async |s| {
                 let (_, commit) = committing(s, message("a", "1")).await?;
                 s.server.cut();
+                s.allow_for_timeouts();
                 s.expect(commit, Told::Error).await.map(drop)
             }),
         check("transactions/close-before-commit")
