@@ -2,6 +2,7 @@
 
 mod blame;
 mod brokers;
+mod clients;
 mod documents;
 mod lost;
 mod program;
