@@ -193,7 +193,17 @@ impl<'a> Server<'a> {
             return Ok(());
         };
         self.transcript.bytes(&CLIENT, '>', bytes);
-        for piece in bytes.chunks(if self.trickles { 1 } else { usize::MAX }) {
+        // Clients limit the time of their handshake, so its long frames are split only near their ends.
+        let middle = match (self.trickles, self.channels.is_empty()) {
+            (false, _) => 0..bytes.len(),
+            (true, true) if bytes.len() > 16 => 12..bytes.len() - 2,
+            (true, _) => 0..0,
+        };
+        let (head, tail) = (
+            bytes[..middle.start].chunks(1),
+            bytes[middle.end..].chunks(1),
+        );
+        for piece in head.chain([&bytes[middle]]).chain(tail) {
             match timeout(self.patience, socket.stream.write_all(piece)).await {
                 Ok(Ok(())) if self.trickles => sleep(Duration::from_millis(1)).await,
                 Ok(_) => {}

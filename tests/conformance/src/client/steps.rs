@@ -1,5 +1,7 @@
 //! What checks are made of: a call with the frames that it must cause, and what the application must be told.
 
+use std::time::Duration;
+
 use amqp_codec::basic::Properties;
 use amqp_codec::{DecodedFrame, Method, MethodId, ReplyCode, ShortStr, basic, channel, connection};
 use serde_json::{Value, json};
@@ -18,6 +20,8 @@ pub(super) const QUEUE: &str = "orders";
 /// Not every client tells a nack from another error.
 pub(super) const REFUSED: &[Told] = &[Told::Nacked, Told::Error];
 pub(super) const ACKED: &[Told] = &[Told::Acked];
+/// Time for what no result and no frame shows. Where it is too short, a check can miss a fault.
+pub(super) const MOMENT: Duration = Duration::from_millis(300);
 
 /// A publish that the server has received.
 pub(super) struct Publish {
@@ -179,6 +183,14 @@ impl Session<'_> {
         ))
     }
 
+    /// The check cannot go on without this capability in the client's properties.
+    pub(super) fn require_capability(&self, capability: &str) -> Result<(), Stop> {
+        match self.server.is_announced(capability) {
+            true => Ok(()),
+            false => Err(Stop::Unsupported(format!("the capability {capability}"))),
+        }
+    }
+
     /// The client must have announced the capability without which no broker would send what it offers to tell.
     pub(super) fn require_announced(&self, offer: Offer, capability: &str) -> Result<(), Stop> {
         self.require(offer)?;
@@ -198,6 +210,7 @@ impl Session<'_> {
                 Some(it.application.answer(call)?.result)
             })
             .await?;
+        self.idle(MOMENT).await?;
         let close = self.server.heard.iter().find_map(|it| match &it.method {
             Method::ConnectionClose(close) => {
                 Some(format!("connection.close {}; ", close.reply_code.0))
@@ -210,7 +223,16 @@ impl Session<'_> {
             Some(_) => "the next call fails",
             None => "the next call hangs",
         };
-        self.observed = Some(format!("{}{next}", close.unwrap_or_default()));
+        let settled = self
+            .server
+            .settled
+            .first()
+            .map(|(_, _, fate)| format!("{fate:?}; ").to_lowercase());
+        self.observed = Some(format!(
+            "{}{}{next}",
+            settled.unwrap_or_default(),
+            close.unwrap_or_default()
+        ));
         Ok(())
     }
 }
@@ -502,6 +524,15 @@ impl Consumer {
             routing_key: ShortStr::from_static(self.queue),
             ..Default::default()
         }
+    }
+
+    pub(super) fn cancel(&self) -> DecodedFrame {
+        let cancel = basic::Cancel {
+            consumer_tag: self.tag.clone(),
+            no_wait: true,
+            ..Default::default()
+        };
+        method(self.channel, cancel)
     }
 
     /// The frames of a delivery without properties.

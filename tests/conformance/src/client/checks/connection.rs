@@ -5,13 +5,12 @@ use std::time::Duration;
 use amqp_codec::{Limits, Method, MethodId, RawTable, ReplyCode, ShortStr, channel, connection};
 use serde_json::json;
 
-use super::MOMENT;
 use crate::check::Source::{Spec, Text};
 use crate::check::{Builder, Check, Source, check};
 use crate::client::application::{Offer, Seen, Told};
 use crate::client::server::{MESSAGES, method};
 use crate::client::steps::{
-    ACKED, PASSWORD, QUEUE, USER, VHOST, ack, large, message, on_queue, with,
+    ACKED, MOMENT, PASSWORD, QUEUE, USER, VHOST, ack, large, message, on_queue, with,
 };
 use crate::client::{Session, Stop};
 use crate::event::SILENCE;
@@ -64,9 +63,7 @@ fn login() -> Vec<Check> {
             .expects("connecting fails")
             .play(async |s| {
                 let (call, _) = s.unanswered("connect", s.address(), MethodId::CONNECTION_START_OK).await?;
-                if !s.server.is_announced("authentication_failure_close") {
-                    return Err(Stop::Unsupported("the capability authentication_failure_close".to_owned()));
-                }
+                s.require_capability("authentication_failure_close")?;
                 s.send([method(0, connection::Close::new(ReplyCode::ACCESS_REFUSED, "ACCESS_REFUSED - wrong password"))]).await?;
                 s.expect(call, Told::Error).await.map(drop)
             }),
@@ -315,9 +312,7 @@ fn holding_back() -> Vec<Check> {
             .expects("the publish is sent and acked, or it fails")
             .play(async move |s| {
                 s.begin("confirm").await?;
-                if !s.server.is_announced("connection.blocked") {
-                    return Err(Stop::Unsupported("the capability connection.blocked".to_owned()));
-                }
+                s.require_capability("connection.blocked")?;
                 s.send([blocked()]).await?;
                 s.idle(MOMENT).await?;
                 let call = s.call("publish", message("a", "1"))?;

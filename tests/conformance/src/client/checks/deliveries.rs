@@ -10,7 +10,7 @@ use crate::check::{Check, check};
 use crate::client::application::{Offer, Seen, Told};
 use crate::client::server::Settled::{Acked, Discarded, Requeued};
 use crate::client::server::{content, method};
-use crate::client::steps::{Consumer, QUEUE, is_whole, large, on_queue};
+use crate::client::steps::{Consumer, MOMENT, QUEUE, is_whole, large, on_queue};
 use crate::failure::{Failure, ensure, ensure_eq};
 
 pub(super) fn checks() -> Vec<Check> {
@@ -284,12 +284,25 @@ fn consumers() -> Vec<Check> {
                 let (first, second) = (s.begin_consuming().await?, s.consume("a", "invoices").await?);
                 s.require_announced(Offer::CancelEvents, "consumer_cancel_notify")?;
                 s.deliver(&first, &[1]).await?;
-                let cancel = basic::Cancel { consumer_tag: first.tag.clone(), no_wait: true, ..Default::default() };
-                s.send([method(first.channel, cancel)]).await?;
+                s.send([first.cancel()]).await?;
                 s.event("the event `cancelled`", |it| matches!(it, Seen::Cancelled { queue, .. } if queue == QUEUE)).await?;
                 s.deliver(&second, &[2]).await?;
                 s.ack("a", 1).await?;
                 s.settled(&[(first.channel, 1, Acked)]).await
+            }),
+        check("deliveries/cancel-is-not-answered")
+            .must(Spec("domain no-wait"), "a method with no-wait gets no answer; RabbitMQ ends the connection for such a cancel-ok")
+            .sends("basic.cancel with no-wait")
+            .expects("no cancel-ok")
+            .play(async |s| {
+                let consumer = s.begin_consuming().await?;
+                s.require_capability("consumer_cancel_notify")?;
+                s.send([consumer.cancel()]).await?;
+                // A client may end the channel with its consumer.
+                let next = s.call("declare", on_queue("a"))?;
+                s.answer(next).await?;
+                let answer = s.watch(MOMENT, |it| it.server.take(|it| it.method.id() == MethodId::BASIC_CANCEL_OK)).await?;
+                Ok(ensure(answer.is_none(), "no answer", MethodId::BASIC_CANCEL_OK)?)
             }),
         check("deliveries/unknown-consumer")
             .silent(Spec("basic.deliver.consumer-tag"), "no server delivers to a consumer that the client has not started")

@@ -3,13 +3,13 @@
 use amqp_codec::{MethodId, ReplyCode, ShortStr, channel};
 use serde_json::json;
 
-use super::{CONFIRMS, MOMENT};
+use super::CONFIRMS;
 use crate::check::Source::{RabbitMq, Spec, Text};
 use crate::check::{Builder, Check, Source, check};
 use crate::client::application::{Offer, Seen, Told};
 use crate::client::server::{encode, method};
 use crate::client::steps::{
-    ACKED, REFUSED, channel_close, connection_close, large, message, on, on_queue,
+    ACKED, MOMENT, REFUSED, channel_close, connection_close, large, message, on, on_queue,
 };
 use crate::client::{Session, Stop};
 use crate::failure::{Failure, ensure};

@@ -140,7 +140,7 @@ fn receiving() -> Vec<Check> {
         check("frames/byte-by-byte")
             .must(FORMAT, "TCP can split frames anywhere")
             .sends(
-                "the handshake, the answers and a delivery, with each byte in a write of its own",
+                "the frames of the handshake in pieces; then the answers and a delivery with each byte in a write of its own",
             )
             .expects("the calls succeed, and the message arrives whole")
             .play(async |s| {

@@ -16,13 +16,9 @@ mod frames;
 mod returns;
 mod transactions;
 
-use std::time::Duration;
-
 use crate::check::Check;
 
 const CONFIRMS: &str = "Consumer Acknowledgements and Publisher Confirms";
-/// Time for what no result and no frame shows. Where it is too short, a check can miss a fault.
-const MOMENT: Duration = Duration::from_millis(300);
 
 pub(crate) fn all() -> Vec<Check> {
     [
