@@ -146,10 +146,9 @@ impl<'a> Server<'a> {
         capabilities.is_some_and(|it| it.get_bool(capability) == Some(true))
     }
 
-    /// Whether the connection has ended, or the client has asked for that.
-    pub(super) fn is_over(&self) -> bool {
-        let closes = |it: &Heard| it.method.id() == MethodId::CONNECTION_CLOSE;
-        self.was_connected && self.socket.is_none() || self.heard.iter().any(closes)
+    /// Whether the TCP connection has ended.
+    pub(super) fn has_ended(&self) -> bool {
+        self.was_connected && self.socket.is_none()
     }
 
     /// The longest time without a write, from the agreement on heartbeats to the end of the connection.

@@ -107,7 +107,7 @@ impl<'a> Session<'a> {
         look: impl FnMut(&mut Self) -> Option<T>,
     ) -> Result<T, Stop> {
         let found = self.watch(time, look).await?;
-        let detail = match self.server.is_over() {
+        let detail = match self.server.has_ended() {
             true => format!("nothing for {time:?}, and the connection has ended"),
             false => {
                 format!("nothing for {time:?}; --timeout-factor gives a slow machine more time")

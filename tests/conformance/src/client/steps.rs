@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::application::{Answer, Call, Message, Offer, Seen, Told, mistake};
 use super::server::{Heard, Settled, content, method};
 use super::{Session, Stop};
-use crate::event::SILENCE;
+use crate::event::{END, SILENCE};
 use crate::failure::{Failure, ensure, ensure_eq};
 
 pub(super) const USER: &str = "ann";
@@ -104,7 +104,11 @@ impl Session<'_> {
     /// The method that the client must send on this channel of its own accord.
     pub(super) async fn reply(&mut self, channel: u16, id: MethodId) -> Result<Heard, Stop> {
         let wanted = |heard: &Heard| heard.channel == channel && heard.method.id() == id;
-        self.until(id, |it| it.server.take(wanted)).await
+        let heard = self.until(id, |it| match it.server.take(wanted) {
+            None if it.server.has_ended() => Some(Err(Failure::new(id, END).into())),
+            heard => heard.map(Ok),
+        });
+        heard.await?
     }
 
     pub(super) async fn event(
