@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use clap::{Args, Parser, Subcommand};
+use serde::{Deserialize, Serialize};
 
 use crate::check::Check;
 use crate::checks;
@@ -170,7 +171,7 @@ pub async fn main(
 fn matrix(results: &[PathBuf], output: &Path) -> Result<ExitCode, Complaint> {
     let reports: Vec<Report> = results
         .iter()
-        .map(|it| read(it))
+        .map(|it| read(it).map(|stored| stored.report))
         .collect::<Result<_, _>>()?;
     write(output, report::matrix(&reports))?;
     Ok(ExitCode::SUCCESS)
@@ -181,7 +182,8 @@ fn profile(
     output: Option<&Path>,
     out: &mut impl Write,
 ) -> Result<ExitCode, Complaint> {
-    let profile = report::first_profile(&read(result)?).map_err(Complaint::usage)?;
+    let Stored { report, edition } = read(result)?;
+    let profile = report::first_profile_of(&report, edition).map_err(Complaint::usage)?;
     write_or_print(&profile, output, out)
 }
 
@@ -202,7 +204,16 @@ fn write_or_print(
     Ok(ExitCode::SUCCESS)
 }
 
-fn read(path: &Path) -> Result<Report, Complaint> {
+/// What `--json` writes.
+#[derive(Serialize, Deserialize)]
+struct Stored<R> {
+    #[serde(flatten)]
+    report: R,
+    /// The edition of the suite that ran. The first two did not say.
+    edition: Option<u32>,
+}
+
+fn read(path: &Path) -> Result<Stored<Report>, Complaint> {
     let text = std::fs::read(path).map_err(|error| Complaint::file(path, error))?;
     serde_json::from_slice(&text).map_err(|error| {
         let error = format!("not a report that --json has written: {error}");
@@ -264,12 +275,20 @@ async fn check(
         ..Options::default()
     };
     let checks = checks.into_iter().map(Rc::new).collect();
-    let report = run(arguments, &plan, &target, checks, broker.name, &options).await?;
+    let (report, unannounced) =
+        run(arguments, &plan, &target, checks, broker.name, &options).await?;
     // A disk may be full: that costs the file, not the report.
     let written = write_files(&arguments.common, &report);
     say(
         out,
-        &text::text(arguments, &target, &report, left_out.len()),
+        &text::text(
+            arguments,
+            &plan,
+            &target,
+            &report,
+            &unannounced,
+            left_out.len(),
+        ),
     )?;
     written?;
     Ok(status(&report))
@@ -299,20 +318,20 @@ async fn run(
     checks: Vec<Rc<Check>>,
     broker: String,
     options: &Options,
-) -> Result<Report, Complaint> {
+) -> Result<(Report, Vec<&'static str>), Complaint> {
     let strict = arguments.common.strict;
     let progress = Progress::new(runner::count(&checks, options), strict);
     let began = Instant::now();
     let profile = plan.profile.as_ref();
-    let run = runner::run(checks, target, profile, options, |result| {
+    let run = runner::run_and_learn(checks, target, profile, options, |result| {
         progress.add(result)
     });
-    let found = tokio::select! {
+    let (found, unannounced) = tokio::select! {
         found = run => found,
         error = interrupt(&options.interrupted) => return Err(error),
         never = progress.tick() => match never {},
     };
-    Ok(Report {
+    let report = Report {
         broker,
         target: target.to_string(),
         profile: arguments.common.profile.clone(),
@@ -320,5 +339,6 @@ async fn run(
         seconds: began.elapsed().as_secs_f64(),
         results: found.results,
         incidents: found.incidents,
-    })
+    };
+    Ok((report, unannounced))
 }

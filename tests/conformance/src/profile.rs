@@ -1,12 +1,15 @@
 //! Profiles: the known deviations of a broker, as data.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
 use crate::check::Check;
+use crate::edition;
 use crate::escape;
+use crate::extension::NOT_ANNOUNCED;
 use crate::runner::Action;
 
 /// The known deviations of a broker.
@@ -15,6 +18,8 @@ use crate::runner::Action;
 pub struct Profile {
     /// Which broker this is, for people: `RabbitMQ 4.0`.
     pub broker: String,
+    /// The edition of the suite for which it was written.
+    edition: Option<NonZeroU32>,
     #[serde(default)]
     deviation: Vec<Deviation>,
 }
@@ -99,9 +104,29 @@ pub const BUILT_IN: [(&str, &str); 3] = [
 ];
 
 impl Profile {
-    /// A profile with these deviations.
+    /// A profile with these deviations. It names no edition: see [`with_newer_checks`](Self::with_newer_checks).
     pub fn new(broker: String, deviation: Vec<Deviation>) -> Self {
-        Self { broker, deviation }
+        Self {
+            broker,
+            edition: None,
+            deviation,
+        }
+    }
+
+    /// Makes this a profile of the latest edition of the suite, so that every check can fail a run.
+    ///
+    /// Otherwise a check that is newer than the profile counts as a [deviation](crate::Verdict::Deviation) if it does
+    /// not pass. A profile that names no edition is of edition 1, or 2 if it lists a check that edition 1 did not have.
+    #[must_use]
+    pub fn with_newer_checks(self) -> Self {
+        self.with_edition(edition::LATEST)
+    }
+
+    pub(crate) fn with_edition(self, edition: u32) -> Self {
+        Self {
+            edition: NonZeroU32::new(edition),
+            ..self
+        }
     }
 
     /// A built-in profile by its name, or a file by its path.
@@ -157,6 +182,29 @@ impl Profile {
     /// All of them, in the order of the file.
     pub fn deviations(&self) -> &[Deviation] {
         &self.deviation
+    }
+
+    pub(crate) fn names_its_edition(&self) -> bool {
+        self.edition.is_some()
+    }
+
+    pub(crate) fn edition(&self) -> u32 {
+        let listed = self.deviation.iter().map(|it| it.check.as_str());
+        let at_least = || edition::of_all(listed).min(edition::LAST_UNNAMED);
+        self.edition.map_or_else(at_least, NonZeroU32::get)
+    }
+
+    /// Whether the profile was written before the check was as it is now.
+    pub(crate) fn predates(&self, check: &str) -> bool {
+        edition::is_newer(check, self.edition(), |it| self.deviation(it).is_some())
+    }
+
+    /// Whether the profile was written when the check gave up at a capability that is not announced.
+    pub(crate) fn predates_trying(&self, check: &str) -> bool {
+        let gave_up = self
+            .deviation(check)
+            .is_none_or(|it| it.covers(NOT_ANNOUNCED));
+        gave_up && self.edition() < edition::TRIES_EXTENSIONS
     }
 }
 
@@ -216,6 +264,10 @@ mod tests {
         assert!(matches!(unknown, Err(ProfileError::UnknownCheck { check, .. }) if check == "x/c"));
         let misspelt = parse(&one.replace("reason", "raison"));
         assert!(matches!(misspelt, Err(ProfileError::Toml { .. })));
+        assert!(matches!(
+            parse("edition = 0"),
+            Err(ProfileError::Toml { .. })
+        ));
         let missing = Profile::load("no/such/file", &checks());
         assert!(matches!(missing, Err(ProfileError::NotFound { .. })));
     }

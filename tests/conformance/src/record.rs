@@ -11,6 +11,7 @@ use bytes::Bytes;
 use crate::basics::Usage;
 use crate::ending::{Ended, Ending};
 use crate::event::Event;
+use crate::extension::Trials;
 use crate::failure::Failure;
 use crate::transcript::Transcript;
 use crate::wire::Wire;
@@ -27,6 +28,7 @@ pub(crate) struct Record {
     endings: RefCell<Vec<Ended>>,
     observed: RefCell<Option<String>>,
     pub(crate) usage: Usage,
+    pub(crate) trials: Trials,
     /// What to delete when the check is over.
     pub(crate) leftovers: RefCell<Vec<Leftover>>,
     /// Connections that the check gave up while they were open.
@@ -69,6 +71,7 @@ impl Record {
             endings: RefCell::default(),
             observed: RefCell::default(),
             usage: Usage::default(),
+            trials: Trials::default(),
             leftovers: RefCell::default(),
             open: RefCell::default(),
         }

@@ -64,4 +64,5 @@ pub fn profile(version: Version) -> Profile {
         "amqp-broker".to_owned(),
         shared.cloned().chain(own).collect(),
     )
+    .with_newer_checks()
 }

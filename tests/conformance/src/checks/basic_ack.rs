@@ -4,7 +4,7 @@ use amqp_codec::{MethodFields, ReplyCode, ShortStr, basic};
 
 use super::steps::{self, comes_back, shared};
 use crate::check::Source::Spec;
-use crate::{Check, Connection, Context, Failure, check, ensure_eq, verify};
+use crate::{Check, Connection, Context, Failure, check, ensure_eq, extension, verify};
 
 pub(super) fn checks() -> Vec<Check> {
     [acks(), tags(), rejects(), nacks(), left(), recover()]
@@ -336,7 +336,7 @@ fn nacks() -> Vec<Check> {
             .expects("the second comes back")
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1", "2"]).await?;
-                client.require_capability("basic.nack")?;
+                client.uses(extension::NACK)?;
                 let tags = got_all(&mut client, &queue, 2).await?;
                 client.send(1, nack(tags[0], false, false)).await?;
                 comes_back(&mut client, &queue, &["2"]).await
@@ -347,7 +347,7 @@ fn nacks() -> Vec<Check> {
             .expects("the third comes back")
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1", "2", "3"]).await?;
-                client.require_capability("basic.nack")?;
+                client.uses(extension::NACK)?;
                 let tags = got_all(&mut client, &queue, 3).await?;
                 client.send(1, nack(tags[1], true, false)).await?;
                 comes_back(&mut client, &queue, &["3"]).await
@@ -358,7 +358,7 @@ fn nacks() -> Vec<Check> {
             .expects("the first and the second, redelivered")
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1", "2", "3"]).await?;
-                client.require_capability("basic.nack")?;
+                client.uses(extension::NACK)?;
                 let tags = got_all(&mut client, &queue, 3).await?;
                 client.send(1, nack(tags[1], true, true)).await?;
                 for expected in ["1", "2"] {
@@ -374,7 +374,7 @@ fn nacks() -> Vec<Check> {
             .expects("nothing comes back")
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1", "2"]).await?;
-                client.require_capability("basic.nack")?;
+                client.uses(extension::NACK)?;
                 got_all(&mut client, &queue, 2).await?;
                 client.send(1, nack(0, true, false)).await?;
                 comes_back(&mut client, &queue, &[]).await
@@ -385,7 +385,7 @@ fn nacks() -> Vec<Check> {
             .expects("channel.close 406")
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
-                client.require_capability("basic.nack")?;
+                client.uses(extension::NACK)?;
                 refused(&mut client, nack(17, false, true)).await
             }),
     ]

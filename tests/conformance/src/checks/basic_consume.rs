@@ -5,7 +5,7 @@ use amqp_codec::{ReplyCode, ShortStr, basic, queue, short, table};
 
 use super::steps::{comes_back, delivered, filled, shared};
 use crate::check::Source::{Spec, Text};
-use crate::{Check, Connection, Failure, check, ensure, ensure_eq, verify};
+use crate::{Check, Connection, Failure, check, ensure, ensure_eq, extension, verify};
 
 pub(super) fn checks() -> Vec<Check> {
     [
@@ -371,7 +371,7 @@ fn sharing() -> Vec<Check> {
             .expects("all to the second")
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &[]).await?;
-                client.require_capability("consumer_priorities")?;
+                client.uses(extension::PRIORITIES)?;
                 client.consume(1, &queue, "low", true).await?;
                 let consume = basic::Consume {
                     queue: queue.clone(),
@@ -483,7 +483,7 @@ fn cancel() -> Vec<Check> {
             .expects("basic.cancel with the tag on the consumer's channel")
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &[]).await?;
-                client.require_capability("consumer_cancel_notify")?;
+                client.uses(extension::CANCEL_NOTIFY)?;
                 client.open_channel(2).await?;
                 client.consume(1, &queue, "orphan", true).await?;
                 client.call::<queue::DeleteOk>(2, queue::Delete { queue, ..Default::default() }).await?;
@@ -675,7 +675,7 @@ fn reply_to() -> Vec<Check> {
             .run(async |cx| {
                 let requests = cx.name("requests");
                 let mut client = cx.open_channel().await?;
-                client.require_capability("direct_reply_to")?;
+                client.uses(extension::REPLY_TO)?;
                 client.open_channel(2).await?;
                 client.declare_queue(2, &requests).await?;
                 client.consume(1, "amq.rabbitmq.reply-to", "answers", true).await?;
@@ -701,7 +701,7 @@ fn reply_to() -> Vec<Check> {
             .expects("channel.close 406")
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
-                client.require_capability("direct_reply_to")?;
+                client.uses(extension::REPLY_TO)?;
                 let consume = basic::Consume { queue: short!("amq.rabbitmq.reply-to"), ..Default::default() };
                 client.send(1, consume).await?;
                 client.expect_channel_error(1, ReplyCode::PRECONDITION_FAILED).await.map(drop)
@@ -712,7 +712,7 @@ fn reply_to() -> Vec<Check> {
             .expects("channel.close 406")
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
-                client.require_capability("direct_reply_to")?;
+                client.uses(extension::REPLY_TO)?;
                 let properties = Properties {
                     reply_to: Some(short!("amq.rabbitmq.reply-to")),
                     ..Properties::EMPTY

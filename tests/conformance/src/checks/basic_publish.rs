@@ -3,8 +3,9 @@
 use amqp_codec::basic::{self, Properties};
 use amqp_codec::{ReplyCode, ShortStr, exchange, short};
 
+use super::steps::dead_end;
 use crate::check::Source::Spec;
-use crate::{Check, Failure, check, ensure_eq};
+use crate::{Check, Failure, check, ensure_eq, extension};
 
 pub(super) fn checks() -> Vec<Check> {
     vec![
@@ -32,12 +33,8 @@ pub(super) fn checks() -> Vec<Check> {
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.confirm_select(1).await?;
-                let key = cx.name("nowhere");
-                let publish = basic::Publish {
-                    routing_key: key.clone(),
-                    mandatory: true,
-                    ..Default::default()
-                };
+                let (exchange, key) = (dead_end(cx, &mut client, 1).await?, cx.name("nowhere"));
+                let publish = mandatory(&exchange, &key)?;
                 let properties = Properties {
                     message_id: Some(short!("m-1")),
                     ..Properties::EMPTY
@@ -48,7 +45,7 @@ pub(super) fn checks() -> Vec<Check> {
                 let returned = client.expect_return(1).await?;
                 let method = &returned.method;
                 ensure_eq("reply code", &method.reply_code, &ReplyCode::NO_ROUTE)?;
-                ensure_eq("exchange", &method.exchange, &ShortStr::EMPTY)?;
+                ensure_eq("exchange is the same", &(method.exchange == exchange), &true)?;
                 ensure_eq("key is the same", &(method.routing_key == key), &true)?;
                 ensure_eq("properties", &returned.properties, &properties)?;
                 ensure_eq("body", &&returned.body[..], &&b"body"[..])?;
@@ -105,7 +102,8 @@ pub(super) fn checks() -> Vec<Check> {
             .expects("basic.qos-ok, and nothing before it")
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
-                client.publish(1, "", cx.name("nowhere"), "body").await?;
+                let exchange = dead_end(cx, &mut client, 1).await?;
+                client.publish(1, &exchange, "nowhere", "body").await?;
                 client.barrier(1).await
             }),
         check("basic.publish/mandatory-routed-is-not-returned")
@@ -136,7 +134,7 @@ pub(super) fn checks() -> Vec<Check> {
                 let (fanout, dead_end) = (cx.exchange("fanout"), cx.exchange("dead end"));
                 let queue = cx.name("one");
                 let mut client = cx.open_channel().await?;
-                client.require_capability("exchange_exchange_bindings")?;
+                client.uses(extension::EXCHANGE_BINDINGS)?;
                 client.declare_exchange(1, &fanout, "fanout").await?;
                 client.declare_exchange(1, &dead_end, "fanout").await?;
                 client.declare_queue(1, &queue).await?;

@@ -3,9 +3,10 @@
 use amqp_codec::basic::{self, Properties};
 use amqp_codec::{Limits, ReplyCode, ShortStr, Table, Value, exchange, short, table};
 
+use super::steps::dead_end;
 use crate::check::Source::Spec;
 use crate::event::Content;
-use crate::{Check, Connection, Failure, check, ensure_eq, verify};
+use crate::{Check, Connection, Context, Failure, check, ensure_eq, verify};
 
 pub(super) fn checks() -> Vec<Check> {
     [contents(), order(), exceptions()]
@@ -26,13 +27,14 @@ fn mandatory(
     }
 }
 
-/// Publishes what no queue takes to the default exchange, and gets it back.
+/// Publishes what no queue takes, and gets it back.
 async fn returned(
+    cx: &Context,
     client: &mut Connection,
     properties: &Properties<'_>,
     body: &[u8],
 ) -> Result<Content<basic::Return<'static>>, Failure> {
-    let publish = mandatory(&ShortStr::EMPTY, &short!("amqp-conformance.nowhere"));
+    let publish = mandatory(&dead_end(cx, client, 1).await?, &short!("nowhere"));
     client.send_content(1, publish, properties, body).await?;
     client.expect_return(1).await
 }
@@ -72,7 +74,7 @@ fn contents() -> Vec<Check> {
                     ..Properties::EMPTY
                 };
                 let mut client = cx.open_channel().await?;
-                let returned = returned(&mut client, &properties, b"body").await?;
+                let returned = returned(cx, &mut client, &properties, b"body").await?;
                 verify::kept(&properties, &returned.properties)
             }),
         check("basic.return/empty-body")
@@ -81,7 +83,7 @@ fn contents() -> Vec<Check> {
             .expects("basic.return and a header of size 0, no body frame; then basic.qos-ok")
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
-                let returned = returned(&mut client, &Properties::EMPTY, b"").await?;
+                let returned = returned(cx, &mut client, &Properties::EMPTY, b"").await?;
                 ensure_eq("size", &returned.body.len(), &0)?;
                 client.barrier(1).await
             }),
@@ -92,7 +94,7 @@ fn contents() -> Vec<Check> {
             .run(async |cx| {
                 let body: Vec<u8> = (0..300_000_u32).map(|at| (at % 251) as u8).collect();
                 let mut client = cx.open_channel().await?;
-                let returned = returned(&mut client, &Properties::EMPTY, &body).await?;
+                let returned = returned(cx, &mut client, &Properties::EMPTY, &body).await?;
                 ensure_eq("body is the same", &(returned.body == body), &true)
             }),
         check("basic.return/without-the-hidden-copies")
@@ -108,7 +110,7 @@ fn contents() -> Vec<Check> {
                 headers.insert("BCC", Value::Array(nobody))?;
                 let properties = Properties { headers: Some(headers.into()), ..Properties::EMPTY };
                 let mut client = cx.open_channel().await?;
-                let returned = returned(&mut client, &properties, b"body").await?;
+                let returned = returned(cx, &mut client, &properties, b"body").await?;
                 let headers = returned.properties.headers.unwrap_or_default();
                 let headers = headers.decode(&Limits::default()).unwrap_or_default();
                 let seen = (headers.contains_key("BCC"), headers.get_i64("kept"));
@@ -130,9 +132,9 @@ fn order() -> Vec<Check> {
                 let queue = cx.name("routed");
                 let mut client = cx.open_channel().await?;
                 client.declare_queue(1, &queue).await?;
+                let exchanges = [ShortStr::EMPTY, dead_end(cx, &mut client, 1).await?];
                 for number in 0..50 {
-                    let key = if number % 2 == 0 { queue.clone() } else { cx.name("nowhere") };
-                    let publish = mandatory(&ShortStr::EMPTY, &key);
+                    let publish = mandatory(&exchanges[number % 2], &queue);
                     let body = format!("{number}");
                     client.send_content(1, publish, &Properties::EMPTY, body.as_bytes()).await?;
                 }
@@ -160,7 +162,7 @@ fn order() -> Vec<Check> {
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.open_channel(2).await?;
-                let publish = mandatory(&ShortStr::EMPTY, &cx.name("nowhere"));
+                let publish = mandatory(&dead_end(cx, &mut client, 2).await?, &short!("nowhere"));
                 client.send_content(2, publish, &Properties::EMPTY, b"body").await?;
                 client.expect_return(2).await?;
                 client.barrier(1).await
@@ -175,8 +177,9 @@ fn order() -> Vec<Check> {
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.confirm_select(1).await?;
+                let exchange = dead_end(cx, &mut client, 1).await?;
                 for _ in 0..10 {
-                    let publish = mandatory(&ShortStr::EMPTY, &cx.name("nowhere"));
+                    let publish = mandatory(&exchange, &short!("nowhere"));
                     client.send_content(1, publish, &Properties::EMPTY, b"body").await?;
                 }
                 let (mut returned, mut acked) = (0_u64, 0_u64);
@@ -239,7 +242,7 @@ fn exceptions() -> Vec<Check> {
                 let queue = cx.name("routed");
                 let mut client = cx.open_channel().await?;
                 client.declare_queue(1, &queue).await?;
-                returned(&mut client, &Properties::EMPTY, b"first").await?;
+                returned(cx, &mut client, &Properties::EMPTY, b"first").await?;
                 client.publish(1, "", &queue, "second").await?;
                 ensure_eq("bodies", &client.drain(1, &queue, 1).await?, &["second"])
             }),

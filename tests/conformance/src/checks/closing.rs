@@ -2,8 +2,9 @@
 
 use amqp_codec::{ReplyCode, basic, connection, table, tx};
 
+use super::steps::dead_end;
 use crate::check::Source::{Spec, Text};
-use crate::{Check, Failure, check, ensure_eq};
+use crate::{Check, Failure, check, ensure_eq, extension};
 
 pub(super) fn checks() -> Vec<Check> {
     [races(), blocked(), operator()]
@@ -110,7 +111,7 @@ fn blocked() -> Vec<Check> {
             .run(async |cx| {
                 let queue = cx.name("blocked");
                 let mut client = cx.open_channel().await?;
-                client.require_capability("connection.blocked")?;
+                client.uses(extension::BLOCKED)?;
                 client.declare_queue(1, &queue).await?;
                 cx.control("raise-alarm").await?;
                 let told = async {
@@ -157,8 +158,9 @@ fn blocked() -> Vec<Check> {
                 login.client_properties = table! { "product" => "amqp-conformance" };
                 let mut client = cx.open_as(&login).await?;
                 client.open_channel(1).await?;
+                let exchange = dead_end(cx, &mut client, 1).await?;
                 cx.control("raise-alarm").await?;
-                let sent = client.publish(1, "", "amqp-conformance.nowhere", "body").await;
+                let sent = client.publish(1, &exchange, "nowhere", "body").await;
                 cx.control("clear-alarm").await?;
                 sent?;
                 client.send(1, basic::Qos::default()).await?;

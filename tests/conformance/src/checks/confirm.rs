@@ -3,8 +3,9 @@
 use amqp_codec::basic::{self, Properties};
 use amqp_codec::{Method, ReplyCode, ShortStr, confirm, queue, table, tx};
 
+use super::steps::dead_end;
 use crate::connection::Confirm;
-use crate::{Check, Connection, Failure, check, ensure, ensure_eq};
+use crate::{Check, Connection, Failure, check, ensure, ensure_eq, extension};
 
 pub(super) fn checks() -> Vec<Check> {
     [select(), numbering(), settling()]
@@ -50,7 +51,7 @@ fn select() -> Vec<Check> {
             .run(async |cx| {
                 let queue = cx.name("confirmed");
                 let mut client = cx.open_channel().await?;
-                client.require_capability("publisher_confirms")?;
+                client.uses(extension::CONFIRMS)?;
                 client.declare_queue(1, &queue).await?;
                 client
                     .send(
@@ -73,7 +74,7 @@ fn select() -> Vec<Check> {
             .expects("channel.close 406")
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
-                client.require_capability("publisher_confirms")?;
+                client.uses(extension::CONFIRMS)?;
                 client.tx_select(1).await?;
                 client.send(1, confirm::Select::default()).await?;
                 client
@@ -215,7 +216,8 @@ fn settling() -> Vec<Check> {
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.confirm_select(1).await?;
-                client.publish(1, "", cx.name("nowhere"), "body").await?;
+                let exchange = dead_end(cx, &mut client, 1).await?;
+                client.publish(1, &exchange, "nowhere", "body").await?;
                 client.expect_acks(1, 1).await
             }),
         check("confirm/persistent-to-durable")

@@ -5,7 +5,7 @@ use amqp_codec::{ReplyCode, ShortStr, Table, exchange, queue, short, table};
 use super::steps::ANY_REFUSAL;
 use crate::check::Source::{Spec, Text};
 use crate::verify::Codes;
-use crate::{Check, Connection, Failure, check, ensure_eq};
+use crate::{Check, Connection, Failure, check, ensure_eq, extension};
 
 pub(super) fn checks() -> Vec<Check> {
     [declare(), names(), predeclared(), delete(), bind()]
@@ -583,7 +583,7 @@ fn bind() -> Vec<Check> {
                 let (source, destination) = (cx.exchange("source"), cx.exchange("destination"));
                 let queue = cx.name("end");
                 let mut client = cx.open_channel().await?;
-                client.require_capability("exchange_exchange_bindings")?;
+                client.uses(extension::EXCHANGE_BINDINGS)?;
                 client.declare_exchange(1, &source, "direct").await?;
                 client.declare_exchange(1, &destination, "fanout").await?;
                 client.declare_queue(1, &queue).await?;
@@ -602,7 +602,7 @@ fn bind() -> Vec<Check> {
                 let (one, two) = (cx.exchange("one"), cx.exchange("two"));
                 let queue = cx.name("end");
                 let mut client = cx.open_channel().await?;
-                client.require_capability("exchange_exchange_bindings")?;
+                client.uses(extension::EXCHANGE_BINDINGS)?;
                 client.declare_queue(1, &queue).await?;
                 for name in [&one, &two] {
                     client.declare_exchange(1, name, "fanout").await?;
@@ -623,7 +623,7 @@ fn bind() -> Vec<Check> {
                 let (source, destination) = (cx.exchange("source"), cx.exchange("destination"));
                 let queue = cx.name("end");
                 let mut client = cx.open_channel().await?;
-                client.require_capability("exchange_exchange_bindings")?;
+                client.uses(extension::EXCHANGE_BINDINGS)?;
                 client.declare_exchange(1, &source, "direct").await?;
                 client.declare_exchange(1, &destination, "fanout").await?;
                 client.declare_queue(1, &queue).await?;
@@ -651,7 +651,7 @@ fn bind() -> Vec<Check> {
             .run(async |cx| {
                 let destination = cx.exchange("destination");
                 let mut client = cx.open_channel().await?;
-                client.require_capability("exchange_exchange_bindings")?;
+                client.uses(extension::EXCHANGE_BINDINGS)?;
                 client.declare_exchange(1, &destination, "fanout").await?;
                 client.send(1, binding(&cx.name("missing"), &destination, "key")).await?;
                 client.expect_channel_error(1, ReplyCode::NOT_FOUND).await.map(drop)
@@ -663,7 +663,7 @@ fn bind() -> Vec<Check> {
             .run(async |cx| {
                 let source = cx.exchange("source");
                 let mut client = cx.open_channel().await?;
-                client.require_capability("exchange_exchange_bindings")?;
+                client.uses(extension::EXCHANGE_BINDINGS)?;
                 client.declare_exchange(1, &source, "fanout").await?;
                 client.send(1, binding(&source, &cx.name("missing"), "key")).await?;
                 client.expect_channel_error(1, ReplyCode::NOT_FOUND).await.map(drop)
@@ -675,7 +675,7 @@ fn bind() -> Vec<Check> {
             .run(async |cx| {
                 let other = cx.exchange("other");
                 let mut client = cx.open_channel().await?;
-                client.require_capability("exchange_exchange_bindings")?;
+                client.uses(extension::EXCHANGE_BINDINGS)?;
                 client.declare_exchange(1, &other, "fanout").await?;
                 client.open_channel(2).await?;
                 client.send(1, binding(&ShortStr::EMPTY, &other, "key")).await?;
@@ -691,7 +691,7 @@ fn bind() -> Vec<Check> {
                 let (source, destination) = (cx.exchange("source"), cx.exchange("destination"));
                 let queue = cx.name("end");
                 let mut client = cx.open_channel().await?;
-                client.require_capability("exchange_exchange_bindings")?;
+                client.uses(extension::EXCHANGE_BINDINGS)?;
                 client.declare_exchange(1, &source, "direct").await?;
                 client.declare_exchange(1, &destination, "fanout").await?;
                 client.declare_queue(1, &queue).await?;
@@ -719,7 +719,7 @@ fn bind() -> Vec<Check> {
             .run(async |cx| {
                 let (source, destination) = (cx.exchange("source"), cx.exchange("destination"));
                 let mut client = cx.open_channel().await?;
-                client.require_capability("exchange_exchange_bindings")?;
+                client.uses(extension::EXCHANGE_BINDINGS)?;
                 client.declare_exchange(1, &source, "direct").await?;
                 client.declare_exchange(1, &destination, "fanout").await?;
                 let unbind = exchange::Unbind { source, destination, ..Default::default() };

@@ -48,7 +48,10 @@
 //! - **Nothing is slept for**: `barrier` is a round trip. `expect_silence` is for what may come at any time.
 //! - **A broker may take its time to route** a message: `expect_get`, `drain` and `until_ready` ask again, `get` does not.
 //! - Where the specification is silent, `cx.observe("what the broker does")`: informational. Where it allows something
-//!   better than what came, `Failure::not_strict`. Extensions begin with `client.require_capability(..)?`.
+//!   better than what came, `Failure::not_strict`. An extension with a capability begins with
+//!   `client.uses(extension::NACK)?`, and a message that no queue takes goes to `steps::dead_end`.
+//! - **A new check** goes into a new edition in `edition.rs`, so that it fails no run with an older profile. So does a
+//!   change that may give the same broker another result. A list in `harm.rs` says what is at stake in it.
 //! - `.hurts()` is for what others on the broker would notice; `cx.control("raise-alarm")` asks the operator.
 //! - Every check needs a wrong broker that it catches: one line in the file of its group under `tests/wrong_brokers`, run
 //!   by `cargo test -p amqp-conformance --test wrong_brokers NAME`. A check that a real RabbitMQ does not pass has one.

@@ -287,8 +287,8 @@ fn declare() -> Vec<Check> {
                 Spec("domain queue-name"),
                 "names have up to 127 octets of letters, digits, hyphen, underscore, period and colon",
             )
-            .sends("queue.declare of a name with 127 octets; a publish to it and to a name that differs in the last octet")
-            .expects("declare-ok with the same name; the first message alone")
+            .sends("queue.declare of two names with 127 octets that differ in the last one; a publish to each")
+            .expects("declare-ok with the same name; only its own message in the first queue")
             .run(async |cx| {
                 let start = cx.name("Az09-_.:").to_string();
                 let name = cx.name(&"n".repeat(127 - start.len() - 1));
@@ -298,6 +298,7 @@ fn declare() -> Vec<Check> {
                 let mut other = name.as_bytes().to_vec();
                 other.pop();
                 other.push(b'm');
+                client.declare_queue(1, &other).await?;
                 client.publish(1, "", &other, "other").await?;
                 client.publish(1, "", &name, "same").await?;
                 ensure_eq("bodies", &client.drain(1, &name, 1).await?, &["same"])

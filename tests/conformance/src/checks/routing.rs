@@ -4,6 +4,7 @@ use amqp_codec::basic::{self, Properties};
 use amqp_codec::{ShortStr, Table, Value, exchange, queue, table};
 
 use crate::check::Source::{Spec, Text};
+use crate::event::SILENCE;
 use crate::{Check, Connection, Context, Failure, check, ensure_eq};
 
 pub(super) fn checks() -> Vec<Check> {
@@ -60,7 +61,7 @@ fn default() -> Vec<Check> {
                 Spec("queue.declare rule default-binding"),
                 "every queue is bound to the default exchange by its name",
             )
-            .sends("publishes to the empty exchange name with the names of two queues, and that of none")
+            .sends("publishes to the empty exchange name with the names of two queues")
             .expects("each queue has the message with its name alone")
             .run(async |cx| {
                 let (one, two) = (cx.name("one"), cx.name("two"));
@@ -69,9 +70,28 @@ fn default() -> Vec<Check> {
                 client.declare_queue(1, &two).await?;
                 client.publish(1, "", &one, "for one").await?;
                 client.publish(1, "", &two, "for two").await?;
-                client.publish(1, "", cx.name("three"), "for none").await?;
                 ensure_eq("bodies", &client.drain(1, &one, 1).await?, &["for one"])?;
                 ensure_eq("bodies", &client.drain(1, &two, 1).await?, &["for two"])
+            }),
+        check("routing.default/missing-queue-is-unroutable")
+            .should(
+                Spec("basic.publish.mandatory rule 01"),
+                "the default exchange has no route to a queue that does not exist: it creates none, and returns a mandatory message",
+            )
+            .sends("basic.publish mandatory to the empty exchange name, with a name that no queue has")
+            .expects("basic.return from that exchange")
+            .run(async |cx| {
+                let queue = cx.queue("missing");
+                let mut client = cx.open_channel().await?;
+                let publish = basic::Publish { routing_key: queue.clone(), mandatory: true, ..Default::default() };
+                client.send_content(1, publish, &Properties::EMPTY, b"body").await?;
+                match client.expect_return(1).await {
+                    Ok(returned) => ensure_eq("exchange", &returned.method.exchange, &ShortStr::EMPTY),
+                    Err(failure) if failure.found == SILENCE && client.message_count(1, &queue).await.is_ok() => {
+                        Err(Failure::new("basic.return", "a new queue of that name"))
+                    }
+                    Err(failure) => Err(failure),
+                }
             }),
     ]
 }

@@ -191,6 +191,20 @@ pub(super) async fn shared(cx: &Context) -> Result<(Connection, ShortStr<'static
     Ok((client, queue))
 }
 
+/// Declares an exchange that routes nothing. The default exchange would not do: some brokers create the queue that a
+/// routing key names, and that is another rule.
+pub(super) async fn dead_end(
+    cx: &Context,
+    client: &mut Connection,
+    channel: u16,
+) -> Result<ShortStr<'static>, Failure> {
+    let exchange = cx.exchange("dead-end");
+    client
+        .declare_exchange(channel, &exchange, "direct")
+        .await?;
+    Ok(exchange)
+}
+
 /// The outcome of a check that has declared a transient queue only to have it refused. A broker that has no such queues
 /// at all may refuse it in any way.
 pub(super) async fn unless_none_is_transient(

@@ -3,7 +3,7 @@
 use amqp_codec::basic::{self, Properties};
 use amqp_codec::{ReplyCode, ShortStr, tx};
 
-use super::steps::comes_back;
+use super::steps::{comes_back, dead_end};
 use crate::check::Source::Spec;
 use crate::{Check, Connection, Context, Failure, check, ensure_eq};
 
@@ -148,6 +148,7 @@ fn publishes() -> Vec<Check> {
             .run(async |cx| {
                 let (mut client, _) = transactional(cx).await?;
                 let publish = basic::Publish {
+                    exchange: dead_end(cx, &mut client, 2).await?,
                     routing_key: cx.name("nowhere"),
                     mandatory: true,
                     ..Default::default()

@@ -8,8 +8,9 @@ use std::path::PathBuf;
 use clap::Args;
 use globset::{Glob, GlobSet, GlobSetBuilder};
 
-use super::{Complaint, write};
+use super::{Complaint, Stored, write};
 use crate::check::{Check, Level};
+use crate::edition;
 use crate::escape;
 use crate::profile::Profile;
 use crate::report::{self, Report};
@@ -36,6 +37,10 @@ pub(super) struct Common {
     /// says it does not do.
     #[arg(long)]
     pub(super) strict: bool,
+    /// Checks that are newer than the profile can fail the run too. Without this they are only reported, even with
+    /// --strict.
+    #[arg(long)]
+    pub(super) newer_checks: bool,
     /// How many checks run side by side.
     #[arg(long, value_name = "NUMBER", default_value_t = 16, value_parser = jobs)]
     pub(super) jobs: usize,
@@ -103,7 +108,9 @@ pub(super) fn prepare_files(arguments: &Common, checks: &[Check]) -> Result<(), 
 /// A file that cannot be written does not cost the others.
 pub(super) fn write_files(arguments: &Common, report: &Report) -> Result<(), Complaint> {
     let json = arguments.json.as_deref().map(|path| {
-        let json = serde_json::to_string_pretty(report).map(|it| escape::json(&it));
+        let edition = Some(edition::LATEST);
+        let json =
+            serde_json::to_string_pretty(&Stored { report, edition }).map(|it| escape::json(&it));
         write(path, json.map_err(|error| Complaint::file(path, error))?)
     });
     let junit = arguments.junit.as_deref().map(|path| {
@@ -134,11 +141,15 @@ pub(super) struct Plan {
 impl Plan {
     pub(super) fn new(arguments: &Common, checks: &[Check]) -> Result<Self, Complaint> {
         let profile = arguments.profile.as_deref();
+        let profile = profile
+            .map(|it| Profile::load(it, checks))
+            .transpose()
+            .map_err(Complaint::usage)?;
         Ok(Self {
-            profile: profile
-                .map(|it| Profile::load(it, checks))
-                .transpose()
-                .map_err(Complaint::usage)?,
+            profile: match arguments.newer_checks {
+                true => profile.map(Profile::with_newer_checks),
+                false => profile,
+            },
             filter: globs(&arguments.filter, checks)?,
             exclude: globs(&arguments.exclude, checks)?,
             levels: arguments.level.clone(),

@@ -1,20 +1,23 @@
 //! The report for people: the causes on one screen, their details, the table, and the sum.
 
-use super::{Common, PASSWORD, RunArguments, lost_without_cause};
+use super::{Common, PASSWORD, Plan, RunArguments, lost_without_cause};
 use crate::check::Level;
 use crate::checks;
+use crate::edition;
 use crate::incident::Incident;
-use crate::report::{self, CheckResult, Report, text};
+use crate::report::{self, CheckResult, NEWER, Report, text};
 use crate::target::Target;
 use crate::verdict::Verdict;
 
 pub(super) fn text(
     arguments: &RunArguments,
+    plan: &Plan,
     target: &Target,
     report: &Report,
+    unannounced: &[&str],
     left_out: usize,
 ) -> String {
-    let repeat = |result: &CheckResult| repeat(arguments, target, result);
+    let repeat = |result: &CheckResult| repeat(arguments, plan, target, result);
     let unexplained = report
         .incidents
         .iter()
@@ -36,7 +39,11 @@ pub(super) fn text(
         ));
     }
     let title = format!("{} at {}", report.broker, report.target);
-    let notes = notes(arguments, report, left_out);
+    let mut notes = notes(arguments, report, left_out);
+    if !unannounced.is_empty() {
+        let capabilities = unannounced.join(", ");
+        notes.insert(0, format!("not announced: {capabilities}; the broker has these extensions, but clients that read its capabilities will not use them"));
+    }
     page(common, report, &title, &overview, repeat, &notes)
 }
 
@@ -53,7 +60,7 @@ fn is_shown(common: &Common, result: &CheckResult) -> bool {
         Verdict::Passed => false,
         // Only an adapter's mistake has an expectation.
         Verdict::NotRun => result.needs().is_some() || result.expected.is_some(),
-        _ => common.verbose || result.fails(common.strict),
+        _ => common.verbose || result.fails(common.strict) || result.is_alarming(),
     }
 }
 
@@ -71,16 +78,50 @@ pub(super) fn page(
         Some(repeat(it))
     }));
     parts.push(format!("{}\n", report::table(report)));
-    let deviates = |it: &&CheckResult| it.expected.is_some() && !is_shown(common, it);
+    let deviates =
+        |it: &&CheckResult| it.expected.is_some() && !is_shown(common, it) && !it.is_newer();
     let hidden = report.results.iter().filter(deviates).count();
     if hidden > 0 {
         parts.push(format!(
             "not shown: {hidden} deviations that do not count; --verbose shows them"
         ));
     }
+    let tolerated = |it: &&CheckResult| !common.verbose && !it.fails(common.strict);
+    let alarming = shown(common, report).filter(tolerated).count();
+    if alarming > 0 {
+        parts.push(format!(
+            "shown, though they do not fail the run: {alarming} checks"
+        ));
+    }
+    parts.extend(newer(report));
     parts.extend(notes.iter().map(|line| text::wrapped(line)));
     parts.push(text::wrapped(&sum(report)));
     parts.join("\n") + "\n"
+}
+
+/// The checks that are newer than the profile and do not pass, and how to adopt them.
+fn newer(report: &Report) -> Vec<String> {
+    let newer: Vec<_> = report.results.iter().filter(|it| it.is_newer()).collect();
+    let Some(reason) = newer.first().and_then(|it| it.reason.as_deref()) else {
+        return Vec::new();
+    };
+    let mut lines = vec![format!(
+        "{} checks are newer than the profile and do not pass. They fail a run only with --newer-checks:",
+        newer.len()
+    )];
+    lines.extend(newer.iter().map(|it| {
+        let found = it.found.as_deref().unwrap_or_default();
+        text::cut(&format!("  {}: {found}", it.label()), 160)
+    }));
+    lines.push(format!(
+        "The profile {}. To adopt these checks, bring it up to edition {}:",
+        reason.trim_start_matches(NEWER),
+        edition::LATEST
+    ));
+    lines.push(
+        "`amqp-conformance profile RESULT` writes the new profile, with your reasons, from the output of --json.".to_owned(),
+    );
+    lines
 }
 
 fn notes(arguments: &RunArguments, report: &Report, left_out: usize) -> Vec<String> {
@@ -135,11 +176,14 @@ fn sum(report: &Report) -> String {
 }
 
 /// The command that runs the check of this result again.
-fn repeat(arguments: &RunArguments, target: &Target, result: &CheckResult) -> String {
+fn repeat(arguments: &RunArguments, plan: &Plan, target: &Target, result: &CheckResult) -> String {
     let (name, chopped) = result.repeated_by();
     let hurts = arguments.hurt && checks::all().iter().any(|it| it.name == name && it.hurts);
     let mut words = vec!["--filter".to_owned(), name.to_owned()];
     words.extend(chopped.then(|| "--chop".to_owned()));
+    // A newer check fails the run if an older one needs it, and that one does not run again.
+    let newer = plan.profile.as_ref().is_some_and(|it| it.predates(name));
+    words.extend((newer && result.fails(false)).then(|| "--newer-checks".to_owned()));
     words.extend(hurting(arguments).filter(|_| hurts));
     command(arguments, target, words)
 }
@@ -194,6 +238,7 @@ pub(super) fn command_line(first: &[&str], arguments: &Common, further: Vec<Stri
             .flat_map(|it| ["--profile".to_owned(), it.clone()]),
     );
     words.extend(arguments.strict.then(|| "--strict".to_owned()));
+    words.extend(arguments.newer_checks.then(|| "--newer-checks".to_owned()));
     words.extend(arguments.verbose.then(|| "--verbose".to_owned()));
     if arguments.timeout_factor != 1.0 {
         words.extend([

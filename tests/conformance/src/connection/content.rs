@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{AGAIN, Connection};
 use crate::event::{Content, Event};
+use crate::extension;
 use crate::failure::Failure;
 
 /// What a broker says of a publish.
@@ -268,9 +269,9 @@ impl Connection {
     /// Puts the channel into confirm mode.
     ///
     /// # Errors
-    /// The broker refuses; unimplemented if it does not announce confirms.
+    /// The broker refuses; unimplemented if it is known to have no confirms.
     pub async fn confirm_select(&mut self, channel: u16) -> Result<(), Failure> {
-        self.require_capability("publisher_confirms")?;
+        self.uses(extension::CONFIRMS)?;
         self.call::<confirm::SelectOk>(channel, confirm::Select::default())
             .await
             .map(drop)

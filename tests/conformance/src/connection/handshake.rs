@@ -1,6 +1,7 @@
 use amqp_codec::{LongStr, ProtocolHeader, ShortStr, Table, connection, short};
 
 use super::Connection;
+use crate::extension::{Extension, not_announced};
 use crate::failure::Failure;
 
 /// What a client says in the handshake. [`Context::login`](crate::Context::login) makes one.
@@ -127,17 +128,23 @@ impl Connection {
     /// # Errors
     /// The capability is not in the server's properties.
     pub fn require_capability(&self, capability: &str) -> Result<(), Failure> {
-        let announced = self.opened.as_ref().and_then(|opened| {
-            let properties = &opened.start.server_properties;
-            properties.get_table("capabilities")?.get_bool(capability)
-        });
-        match announced {
+        match self.capability(capability) {
             Some(true) => Ok(()),
-            _ => Err(Failure::unimplemented(
-                format_args!("the capability {capability}"),
-                "capability not announced",
-            )),
+            _ => Err(not_announced(capability)),
         }
+    }
+
+    /// The check is about to use this extension. It may try unless the server says, or has shown, that it lacks it.
+    pub(crate) fn uses(&self, extension: Extension) -> Result<(), Failure> {
+        match self.capability(extension.capability) {
+            Some(_) => self.require_capability(extension.capability),
+            None => self.record.trials.begin(extension),
+        }
+    }
+
+    fn capability(&self, capability: &str) -> Option<bool> {
+        let properties = &self.opened.as_ref()?.start.server_properties;
+        properties.get_table("capabilities")?.get_bool(capability)
     }
 }
 

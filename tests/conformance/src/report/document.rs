@@ -1,6 +1,8 @@
 use std::fmt::Write as _;
 
 use crate::check::Check;
+use crate::edition;
+use crate::harm::Harm;
 use crate::profile::{BUILT_IN, Profile, ProfileError};
 
 /// The built-in profiles, by name.
@@ -37,6 +39,11 @@ pub fn document(checks: &[Check]) -> Result<String, ProfileError> {
         );
         let _ = writeln!(out, "- Sends: {}", check.sends);
         let _ = writeln!(out, "- Expects: {}", check.expects);
+        let (harm, edition) = (Harm::of(check.name), edition::of(check.name));
+        let _ = writeln!(
+            out,
+            "- Since edition {edition}. If the rule is broken, {harm}"
+        );
         if check.hurts {
             let _ = writeln!(out, "- Hurts a shared broker: needs `--hurt`");
         }
@@ -68,7 +75,8 @@ them. What a check counts for depends on its level:
 | silent | left open by the specification: the answer is observed | with `--strict`, if there is no answer |
 
 Deviations that the profile knows do not count. Neither does what the broker says it does not implement (540), or a body
-that it says is too large for it (311), unless the run is `--strict`.
+that it says is too large for it (311), unless the run is `--strict`. A check of a later edition than the profile counts only
+with `--newer-checks`.
 ";
 
 /// How many checks each built-in profile passes, as a table in markdown: part of docs/testing-a-broker.md.

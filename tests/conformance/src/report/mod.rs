@@ -8,11 +8,15 @@ pub(crate) mod text;
 
 use std::collections::BTreeMap;
 
+use amqp_codec::ReplyCode;
 use serde::{Deserialize, Serialize};
 
 use crate::check::{Check, Level};
 use crate::ending::{Ended, Ending};
+use crate::event::END;
+use crate::extension::NOT_ANNOUNCED;
 use crate::failure::Failure;
+use crate::harm::Harm;
 use crate::incident::Incident;
 use crate::profile::Profile;
 use crate::verdict::Verdict;
@@ -21,6 +25,7 @@ pub use document::{document, summary};
 pub use html::matrix;
 pub use junit::junit;
 pub use profile::first_profile;
+pub(crate) use profile::first_profile_of;
 pub use text::{causes, failure, table};
 
 /// What is found of a check that could not be set up begins with this. The name of the check that is to blame follows.
@@ -29,6 +34,8 @@ const NEEDS: &str = "needs ";
 pub(crate) const AFTER: &str = "in the teardown of ";
 /// What is found of a check that needs what a client does not offer begins with this.
 pub(crate) const UNSUPPORTED: &str = "unsupported";
+/// The reason for the deviation of a check that the profile cannot know begins with this.
+pub(crate) const NEWER: &str = "newer than the profile, which ";
 /// The target of a run with a client.
 pub(crate) const ADAPTER: &str = "adapter";
 
@@ -88,6 +95,18 @@ impl CheckResult {
         observed: Option<String>,
         profile: Option<&Profile>,
     ) -> Self {
+        let older = profile.filter(|it| it.predates(check.name));
+        Self::unexcused(order, check, failure, observed, profile).excused(older)
+    }
+
+    /// As [`judge`](Self::judge), even if the check is newer than the profile.
+    pub(crate) fn unexcused(
+        order: usize,
+        check: &Check,
+        failure: Option<Failure>,
+        observed: Option<String>,
+        profile: Option<&Profile>,
+    ) -> Self {
         let deviation = profile.and_then(|profile| profile.deviation(check.name));
         Self {
             order,
@@ -107,6 +126,63 @@ impl CheckResult {
             seconds: 0.0,
             transcript: String::new(),
         }
+    }
+
+    /// The result as it counts against an `older` profile, if there is one: it fails no run.
+    pub(crate) fn excused(mut self, older: Option<&Profile>) -> Self {
+        let Some(profile) = older.filter(|_| self.fails(true) && self.verdict != Verdict::NotRun)
+        else {
+            return self;
+        };
+        let how = match profile.names_its_edition() {
+            true => "is of",
+            false => "names no edition and is taken for",
+        };
+        let reason = format!("{NEWER}{how} edition {}", profile.edition());
+        self.instead = None;
+        (self.verdict, self.reason) = match (&self.found, &self.observed) {
+            (Some(_), _) => (Verdict::Deviation, Some(reason)),
+            (None, Some(_)) => (Verdict::Informational, None),
+            (None, None) => (Verdict::Passed, None),
+        };
+        self
+    }
+
+    /// The check does not pass, and is newer than the profile.
+    pub(crate) fn is_newer(&self) -> bool {
+        self.instead.is_none() && self.reason.as_ref().is_some_and(|it| it.starts_with(NEWER))
+    }
+
+    /// What is at stake in this result. A broker that refuses something loses no message by that.
+    pub(crate) fn harm(&self) -> Harm {
+        let refused = |found: &str| {
+            // A script has a result for each step.
+            let result = found.rsplit(" -> ").next().unwrap_or(found);
+            ["channel.close ", "connection.close ", NOT_ANNOUNCED]
+                .iter()
+                .any(|it| result.starts_with(it))
+        };
+        let harmless = matches!(self.verdict, Verdict::Unimplemented | Verdict::NotRun)
+            || self.found.as_deref().is_none_or(refused);
+        match Harm::of(&self.check) {
+            Harm::Messages if harmless => Harm::Valid,
+            harm => harm,
+        }
+    }
+
+    /// The broker closed a connection or a channel with 541.
+    pub(crate) fn has_internal_error(&self) -> bool {
+        let code = ReplyCode::INTERNAL_ERROR.0;
+        let internal = [Ending::WrongCode(code), Ending::RightCode(code)];
+        self.endings.iter().any(|it| internal.contains(&it.ending))
+    }
+
+    /// Whether people need to see it even if it does not fail the run.
+    pub(crate) fn is_alarming(&self) -> bool {
+        let known = self.verdict == Verdict::Deviation && !self.is_newer();
+        let cut_off = self.verdict == Verdict::Extension && self.found.as_deref() == Some(END);
+        let grave = cut_off || self.has_internal_error() || self.harm() == Harm::Messages;
+        grave && !known && self.needs().is_none()
     }
 
     /// Whether it makes the run fail.

@@ -1,29 +1,37 @@
 use std::collections::BTreeMap;
 
 use super::{CheckResult, Report};
+use crate::edition;
 use crate::escape;
 use crate::profile::{Deviation, Profile};
 use crate::verdict::Verdict;
 
 /// A first profile of the broker, as TOML: all that it does not pass, to be gone through by a person. Against it the same
-/// run passes.
+/// run passes. Its edition is the first that has all checks of the report.
 ///
 /// # Errors
 /// It cannot be written as TOML.
 pub fn first_profile(report: &Report) -> Result<String, toml::ser::Error> {
+    first_profile_of(report, None)
+}
+
+/// As [`first_profile`], for a report of this edition of the suite, if that is known.
+pub(crate) fn first_profile_of(
+    report: &Report,
+    edition: Option<u32>,
+) -> Result<String, toml::ser::Error> {
     let mut checks: BTreeMap<&str, Vec<&CheckResult>> = BTreeMap::new();
     for result in &report.results {
         checks.entry(&result.check).or_default().push(result);
     }
+    let edition = edition.unwrap_or_else(|| edition::of_all(checks.keys().copied()));
     // A check that passes in one way and fails in the other has no deviation that would hold for both.
     let deviations = checks
         .into_values()
         .filter(|results| results.iter().all(|it| deviates(it)))
         .map(|results| deviation(&results));
-    toml::to_string(&Profile::new(
-        escape::line(&report.broker),
-        deviations.collect(),
-    ))
+    let profile = Profile::new(escape::line(&report.broker), deviations.collect());
+    toml::to_string(&profile.with_edition(edition))
 }
 
 fn deviates(result: &CheckResult) -> bool {
@@ -43,7 +51,7 @@ fn deviation(results: &[&CheckResult]) -> Deviation {
     Deviation {
         check: first.check.clone(),
         instead,
-        reason: match &first.reason {
+        reason: match first.reason.as_ref().filter(|_| !first.is_newer()) {
             Some(known) => escape::lines(known),
             None => escape::line(&format!("to be looked into; expected {expected}")),
         },

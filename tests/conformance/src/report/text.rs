@@ -7,6 +7,7 @@ use super::{CheckResult, Report};
 use crate::check::Level;
 use crate::escape;
 use crate::failure::GOES_ON;
+use crate::harm::Harm;
 use crate::verdict::Verdict;
 
 /// Verdicts by group, then by level.
@@ -60,9 +61,18 @@ struct Cause<'a> {
     blocked: Vec<&'a CheckResult>,
 }
 
-/// What the broker does not survive comes first, then what keeps other checks from running, then the most frequent.
+impl Cause<'_> {
+    fn harm(&self) -> Harm {
+        let harms = self.results.iter().map(|it| it.harm());
+        harms.min().unwrap_or(Harm::Valid)
+    }
+}
+
+/// What the broker does not survive comes first, and the rest by its [`Harm`]. Of equal harm, what keeps other checks from
+/// running comes first, then what fails the run, then the most frequent.
 fn by_cause<'a>(results: impl Iterator<Item = &'a CheckResult>) -> Vec<Cause<'a>> {
-    let (blocked, own): (Vec<_>, Vec<_>) = results.partition(|it| it.needs().is_some());
+    let (blocked, mut own): (Vec<_>, Vec<_>) = results.partition(|it| it.needs().is_some());
+    own.sort_by_cached_key(|it| it.harm());
     let mut causes: Vec<Cause<'_>> = Vec::new();
     for result in own {
         let at = causes
@@ -92,10 +102,11 @@ fn by_cause<'a>(results: impl Iterator<Item = &'a CheckResult>) -> Vec<Cause<'a>
             result,
         );
     }
-    causes.sort_by_key(|it| {
+    causes.sort_by_cached_key(|it| {
         let first = it.results[0];
         Reverse((
             is_fatal(first),
+            Reverse(it.harm()),
             it.blocked.len(),
             first.fails(false),
             it.results.len(),
@@ -153,6 +164,12 @@ pub(crate) fn overview<'a>(
         if !it.blocked.is_empty() {
             let _ = write!(title, "; {} more need it", it.blocked.len());
         }
+        let remarks = [
+            (it.harm() == Harm::Messages, "; messages are at risk"),
+            (first.has_internal_error(), "; internal error"),
+            (first.is_newer(), "; newer than the profile"),
+        ];
+        title.extend(remarks.iter().filter(|it| it.0).map(|it| it.1));
         let what = match (cause(first), &first.observed) {
             ((_, Some(expected), Some(found)), _) => format!("found {found}, expected {expected}"),
             (_, Some(observed)) => observed.clone(),

@@ -13,6 +13,7 @@ use crate::failure::FailureKind;
 use crate::incident::Incident;
 use crate::profile::Profile;
 use crate::report::{CheckResult, label};
+use crate::verdict::Verdict;
 
 /// The name of a check, and whether it is chopped.
 type Key = (&'static str, bool);
@@ -35,6 +36,8 @@ pub(super) struct Book<'a, F> {
     held: Vec<Ran>,
     /// The results of the basic checks, with what they found instead of their own answer.
     judged: BTreeMap<Key, (CheckResult, Option<String>)>,
+    /// What the basic checks that are newer than the profile would count as otherwise, by their order.
+    unexcused: BTreeMap<usize, CheckResult>,
     /// The first fault of each action, or the first that the broker did not survive.
     faults: BTreeMap<Action, (Fault, CheckResult)>,
     results: BTreeMap<usize, CheckResult>,
@@ -74,6 +77,7 @@ impl<'a, F: FnMut(&CheckResult)> Book<'a, F> {
             booked: BTreeSet::new(),
             held: Vec::new(),
             judged: BTreeMap::new(),
+            unexcused: BTreeMap::new(),
             faults: BTreeMap::new(),
             results: BTreeMap::new(),
             incidents: Vec::new(),
@@ -142,12 +146,24 @@ impl<'a, F: FnMut(&CheckResult)> Book<'a, F> {
         if fault.lost.is_none() {
             self.want((fault.action.basic(), false));
         }
-        let known = self.faults.get(&fault.action);
-        if known.is_none_or(|(known, _)| known.lost.is_none() && fault.lost.is_some()) {
+        let older = self.profile.filter(|it| it.predates(fault.action.name()));
+        let older = older.or(self.older_profile(ran));
+        let worse = |(known, result): &(Fault, CheckResult)| {
+            (known.lost.is_none() && fault.lost.is_some()) || (result.is_newer() && older.is_none())
+        };
+        if self.faults.get(&fault.action).is_none_or(worse) {
             let result = ran.result_of(&fault, self.next_order, self.profile);
+            let result = result.excused(older);
             self.next_order += 1;
             self.faults.insert(fault.action, (fault, result));
         }
+    }
+
+    /// The profile, if the check is newer than it.
+    fn older_profile(&self, ran: &Ran) -> Option<&'a Profile> {
+        let name = ran.case.check.name;
+        self.profile
+            .filter(|it| it.predates(name) || (ran.unannounced && it.predates_trying(name)))
     }
 
     /// The basic check whose fault the failure may be.
@@ -187,11 +203,15 @@ impl<'a, F: FnMut(&CheckResult)> Book<'a, F> {
             .filter(|it| it.basic == name && culprit.is_none());
         let found = stumble.and_then(|it| it.found);
         let fatal = ran.lost.is_some() && culprit.is_none();
+        let older = self.older_profile(&ran);
         let mut result = ran.into_result(self.profile);
         if let Some(culprit) = culprit {
-            result.blame(&culprit);
-            self.publish(culprit);
+            self.blame(&mut result, culprit, older.is_none());
         }
+        if older.is_some() && self.basics.contains_key(&key) {
+            self.unexcused.insert(result.order, result.clone());
+        }
+        let result = result.excused(older);
         if result.order < self.selected || fatal {
             self.publish(result.clone());
         }
@@ -208,6 +228,20 @@ impl<'a, F: FnMut(&CheckResult)> Book<'a, F> {
             .partition::<Vec<_>, _>(|it| self.suspect(it) == Some(key));
         self.held = held;
         released.into_iter().for_each(|ran| self.judge(ran));
+    }
+
+    /// A culprit that is newer than the profile loses its excuse if it breaks a check that the profile `knows`.
+    fn blame(&mut self, result: &mut CheckResult, mut culprit: CheckResult, knows: bool) {
+        if knows
+            && result.verdict == Verdict::Failed
+            && let Some(unexcused) = self.unexcused.get(&culprit.order)
+        {
+            culprit = unexcused.clone();
+            let published = self.results.entry(culprit.order);
+            published.and_modify(|it| it.clone_from(&culprit));
+        }
+        result.blame(&culprit);
+        self.publish(culprit);
     }
 
     fn publish(&mut self, result: CheckResult) {

@@ -12,6 +12,7 @@ use crate::basics::{Stumble, Usage};
 use crate::check::Check;
 use crate::context::Context;
 use crate::ending::Ended;
+use crate::extension::{NOT_ANNOUNCED, Trials};
 use crate::failure::{Failure, NOT_CLEANED_UP, TIMEOUT};
 use crate::incident::Lost;
 use crate::profile::Profile;
@@ -67,7 +68,10 @@ impl Run {
         if outcome.is_ok() {
             record.passed();
         }
+        let outcome = self.unless_lacking(&case, &record, outcome).await;
         let failure = outcome.as_ref().err();
+        let unannounced =
+            !record.trials.tried().is_empty() && failure.is_none_or(|it| it.found != NOT_ANNOUNCED);
         let (stumble, used) = (
             record.usage.stumble(failure),
             record.usage.used_by(case.check.name),
@@ -95,6 +99,7 @@ impl Run {
             outcome,
             stumble,
             used,
+            unannounced,
             lost,
             fault: torn_down.fault,
             reached: record.reached(),
@@ -111,6 +116,7 @@ impl Run {
     fn record(&self, chop: bool) -> Rc<Record> {
         let mut record = Record::new(Rc::clone(&self.life));
         record.usage = Usage::new(Rc::clone(self.defects(chop)));
+        record.trials = Trials::new(Rc::clone(&self.unannounced));
         Rc::new(record)
     }
 
@@ -167,6 +173,8 @@ pub(super) struct Ran {
     pub(super) stumble: Option<Stumble>,
     /// The basic checks of the methods that it sent.
     pub(super) used: Vec<&'static str>,
+    /// It used an extension that the broker does not announce.
+    pub(super) unannounced: bool,
     /// The broker was lost over the check itself.
     pub(super) lost: Option<Lost>,
     pub(super) fault: Option<Fault>,
@@ -247,7 +255,7 @@ impl Ran {
             endings: self.endings,
             seconds: self.took.as_secs_f64(),
             transcript: self.transcript,
-            ..CheckResult::judge(self.case.order, check, failure, self.observed, profile)
+            ..CheckResult::unexcused(self.case.order, check, failure, self.observed, profile)
         }
     }
 }

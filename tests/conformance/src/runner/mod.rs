@@ -4,6 +4,7 @@
 mod book;
 mod case;
 mod culprits;
+mod extensions;
 mod teardown;
 
 use std::cell::Cell;
@@ -18,6 +19,7 @@ use tokio::time::Instant;
 use crate::basics::{Defects, LAST};
 use crate::check::Check;
 use crate::control::Control;
+use crate::extension::Unannounced;
 use crate::incident::{Incident, Lost};
 use crate::preflight;
 use crate::profile::Profile;
@@ -57,7 +59,7 @@ pub struct Options {
     /// Who does to the broker what no client can.
     pub control: Option<Control>,
     /// How long a broker that was lost may take to come back, before `timeout_factor`. `None`: nobody looks whether it is
-    /// still there, and no check runs that was not asked for.
+    /// still there, and no check runs to take the blame for another.
     pub patience: Option<Duration>,
     /// Who starts a broker again that was lost: asked for `restart`.
     pub restart: Option<Control>,
@@ -102,6 +104,9 @@ pub struct Found {
 /// [needs](CheckResult::needs) it. A fault in teardown that no check shows has a result such as
 /// `queue.delete/in-teardown`. Results that were not asked for come after the others.
 ///
+/// An extension that the broker does not announce is tried, and the plainest check of it decides whether the broker has
+/// it. A check that is [newer than the profile](Profile::with_newer_checks) and does not pass counts as a deviation.
+///
 /// There is an end to it whatever the broker does. A broker is given up after the longest deadline of the checks that run
 /// (a minute each unless they say otherwise; one that falls silent costs a few seconds of it), 40 s of teardown, 5 s to
 /// see that it is gone, and `patience` with at most 5 s more to see that it is not back. One that is lost again and
@@ -113,6 +118,19 @@ pub async fn run(
     options: &Options,
     done: impl FnMut(&CheckResult),
 ) -> Found {
+    run_and_learn(checks, target, profile, options, done)
+        .await
+        .0
+}
+
+/// As [`run`]. Also returns the capabilities of the extensions that the broker has and does not announce.
+pub(crate) async fn run_and_learn(
+    checks: Vec<Rc<Check>>,
+    target: &Target,
+    profile: Option<&Profile>,
+    options: &Options,
+    done: impl FnMut(&CheckResult),
+) -> (Found, Vec<&'static str>) {
     let cases = cases(checks, options);
     let run = Rc::new(Run {
         id: format!("{:08x}", rand::random::<u32>()),
@@ -125,6 +143,7 @@ pub async fn run(
         gone: Cell::new(false),
         single: cases.len() == 1,
         defects: Default::default(),
+        unannounced: Rc::default(),
         lessons: Lessons::default(),
     });
     let mut book = Book::new(&run, &cases, profile, done);
@@ -143,7 +162,8 @@ pub async fn run(
     for case in others.into_iter().chain(hurting).chain(last) {
         book.not_run(case, run.why());
     }
-    book.finish()
+    let there = run.unannounced.take().into_iter().filter(|(_, has)| *has);
+    (book.finish(), there.map(|(it, _)| it.capability).collect())
 }
 
 /// How many cases there are: checks, twice those that are chopped too.
@@ -187,6 +207,7 @@ struct Run {
     single: bool,
     /// Of the cases that are whole, and of those that are chopped.
     defects: [Rc<Defects>; 2],
+    unannounced: Rc<Unannounced>,
     lessons: Lessons,
 }
 

@@ -5,6 +5,7 @@ mod brokers;
 mod clients;
 mod documents;
 mod lost;
+mod other_brokers;
 mod program;
 mod reports;
 mod runner;

@@ -50,6 +50,7 @@ fn keys() -> Vec<WrongBroker> {
         )
         .caught_by([
             "routing.default/by-queue-name",
+            "routing.default/missing-queue-is-unroutable",
             "queue.declare/server-names-it",
         ]),
         wrong("routing.direct/ignores-keys", mistakes("direct", "fanout")).caught_by([

@@ -17,7 +17,7 @@ use amqp_conformance::control::Control;
 use amqp_conformance::incident::Lost;
 use amqp_conformance::report::{self, CheckResult};
 use amqp_conformance::runner::{self, Found, Options};
-use amqp_conformance::{Level, Profile, Target, Verdict, checks};
+use amqp_conformance::{Profile, Target, Verdict, checks};
 use amqp_tests::proxy::{Ending, Plan};
 use amqp_tests::{Broker, Proxy, Version};
 use libtest_mimic::{Failed, Trial};
@@ -272,27 +272,7 @@ async fn no_capabilities() -> Result<(), Failed> {
     const NAMES_IT: &str = "handshake/capabilities-announced";
     let address = serve(node().await, fault).await;
     let found = run(address, &Options::default(), 2, &[NAMES_IT]).await;
-    let (missing, others): (Vec<CheckResult>, Vec<CheckResult>) = found
-        .results
-        .into_iter()
-        .partition(|it| it.verdict == Verdict::Unimplemented);
-    let others = Found {
-        results: others,
-        incidents: found.incidents,
-    };
-    blamed(&others, &[])?;
-    let named = |it: &CheckResult| it.check == NAMES_IT;
-    let innocent = |it: &&CheckResult| {
-        let why = it.found.as_deref();
-        it.level != Level::RabbitMq || !(named(it) || why == Some("capability not announced"))
-    };
-    if !missing.iter().any(named) {
-        return Err("the missing capabilities are not named".into());
-    }
-    match missing.iter().find(innocent) {
-        None => Ok(()),
-        Some(innocent) => Err(report::failure(innocent).into()),
-    }
+    blamed(&found, &[NAMES_IT])
 }
 
 async fn header_in_one_piece() -> Result<(), Failed> {

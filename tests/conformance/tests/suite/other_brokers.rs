@@ -1,0 +1,315 @@
+//! What the program says about brokers that are unlike RabbitMQ, and what becomes of profiles of earlier releases.
+//! The broker in memory plays these brokers, behind proxies.
+
+use std::sync::{Arc, Mutex};
+
+use amqp_broker::Broker;
+use amqp_codec::{
+    MethodId, ReplyCode, Table, basic, channel, confirm, connection, exchange, queue, table, tx,
+};
+use amqp_conformance::Verdict;
+use amqp_conformance::report::{CheckResult, Report};
+use amqp_tests::wrong::{
+    Fault, Unit, answers, client, ignores, method_frame, misreads, postpones, replaces, rewrites,
+    serve,
+};
+use tokio::process::Command;
+
+use crate::blame::Faulty;
+
+const ORDER: &str = "basic.publish/mandatory-unroutable-returned-before-ack";
+const MISSING_QUEUE: &str = "routing.default/missing-queue-is-unroutable";
+
+/// One run of the program.
+struct Run {
+    status: i32,
+    out: String,
+    report: Report,
+    /// What `amqp-conformance profile` makes of it.
+    profile: String,
+}
+
+/// `arguments` are separated by spaces, and `profile` is the text of one.
+async fn run(url: &str, profile: Option<&str>, arguments: &str) -> Run {
+    let directory = tempfile::tempdir().expect("a directory");
+    let program = async |line: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_amqp-conformance"));
+        command.args(line.split(' ')).current_dir(&directory);
+        command.output().await.expect("the program runs")
+    };
+    let mut line = format!("--url {url} --json a.json {arguments}");
+    if let Some(profile) = profile {
+        std::fs::write(directory.path().join("a.toml"), profile).expect("a file");
+        line.push_str(" --profile a.toml");
+    }
+    let output = program(&line).await;
+    let text = |bytes| String::from_utf8(bytes).expect("text");
+    let errors = text(output.stderr);
+    let json = std::fs::read(directory.path().join("a.json")).expect(&errors);
+    Run {
+        status: output.status.code().expect("it ends by itself"),
+        out: text(output.stdout),
+        report: serde_json::from_slice(&json).expect("a report"),
+        profile: text(program("profile a.json").await.stdout),
+    }
+}
+
+impl Run {
+    /// The checks that do not pass.
+    fn others(&self) -> Vec<(&str, Verdict)> {
+        let others = self.report.results.iter().filter(|it| it.found.is_some());
+        others.map(|it| (it.check.as_str(), it.verdict)).collect()
+    }
+
+    /// The first line of each cause on the first screen, without its number.
+    fn screen(&self) -> Vec<&str> {
+        let lines = self.out.lines().take_while(|it| !it.is_empty());
+        lines.skip(1).step_by(3).map(|it| &it[3..]).collect()
+    }
+
+    #[track_caller]
+    fn exits(&self, status: i32) -> &Self {
+        assert_eq!(self.status, status, "{}", self.out);
+        self
+    }
+
+    #[track_caller]
+    fn says(&self, text: &str) -> &Self {
+        assert_eq!(self.out.matches(text).count(), 1, "{}", self.out);
+        self
+    }
+}
+
+async fn broker<const N: usize>(faults: [Fault; N]) -> Faulty {
+    Faulty::start(|_| faults.into()).await
+}
+
+/// A profile without an edition, as releases wrote it that had none.
+fn unmarked(deviations: &[(&str, &str)]) -> String {
+    let entries = deviations.iter().map(|(check, instead)| {
+        format!("[[deviation]]\ncheck = '{check}'\ninstead = '{instead}'\nreason = 'mine'\n")
+    });
+    format!("broker = 'B'\n{}", entries.collect::<String>())
+}
+
+fn announces(properties: Table<'static>) -> Fault {
+    rewrites(move |it: &mut connection::Start<'static>| it.server_properties = properties.clone())
+}
+
+fn closing(reply_code: ReplyCode) -> connection::Close<'static> {
+    connection::Close {
+        reply_code,
+        ..Default::default()
+    }
+}
+
+/// The broker closes the connection at this method.
+fn refuses<M: amqp_codec::OwnedMethod>(code: ReplyCode) -> Fault {
+    client(move |_, _: M, out| out.tell_client(&Unit::method(0, &closing(code))))
+}
+
+fn ignores_rollbacks() -> Fault {
+    answers(|_: tx::Rollback| tx::RollbackOk {})
+}
+
+#[tokio::test]
+async fn extensions_are_tried_without_an_announcement() {
+    let broker = broker([postpones(MethodId::BASIC_RETURN), announces(Table::EMPTY)]).await;
+    let checks = format!("--filter {ORDER} confirm basic.nack exchange.bind */direct-reply-to*");
+    let found = run(&broker.url, None, &checks).await;
+    assert_eq!(found.others(), [(ORDER, Verdict::Extension)]);
+    assert!(found.screen()[0].contains(ORDER), "{}", found.out);
+    found.exits(0).says("not announced").says(
+        "not announced: basic.nack, direct_reply_to, exchange_exchange_bindings, publisher_confirms;",
+    );
+
+    // Earlier releases did not try, and their users may have deleted these entries.
+    let entries = [ORDER, "confirm/unroutable-acked"].map(|it| (it, "capability not announced"));
+    let checks = format!("--strict --filter {ORDER} confirm/unroutable-acked");
+    for profile in [unmarked(&entries), unmarked(&[])] {
+        let old = run(&broker.url, Some(&profile), &checks).await;
+        assert_eq!(old.exits(0).others(), [(ORDER, Verdict::Deviation)]);
+        assert!(old.screen()[0].contains(ORDER), "{}", old.out);
+    }
+    let new = "broker = 'B'\nedition = 3";
+    run(&broker.url, Some(new), &checks).await.exits(1);
+}
+
+#[tokio::test]
+async fn an_extension_that_is_missing_fails_no_check_and_is_asked_for_once() {
+    let broker = broker([
+        refuses::<confirm::Select>(ReplyCode::COMMAND_INVALID),
+        ignores::<basic::Nack>(),
+        announces(table! { "capabilities" => table! { "exchange_exchange_bindings" => false } }),
+    ])
+    .await;
+    let checks = "--jobs 1 --timeout-factor 0.5 --filter confirm basic.nack exchange.bind \
+        --exclude */none-without-select";
+    let found = run(&broker.url, Some("broker = 'B'\nedition = 3"), checks).await;
+    let results = &found.exits(0).report.results;
+    for result in results {
+        let outcome = (result.verdict, result.found.as_deref());
+        let missing = (Verdict::Unimplemented, Some("capability not announced"));
+        assert_eq!(outcome, missing, "{}", result.check);
+    }
+    let sent = |method: &str| {
+        let sends = |it: &&CheckResult| it.transcript.contains(&format!("> [1] {method} "));
+        results.iter().filter(sends).count()
+    };
+    let methods = ["confirm.select", "basic.nack", "exchange.bind"];
+    assert_eq!(methods.map(sent), [1, 1, 0]);
+    assert!(!found.out.contains("not announced"), "{}", found.out);
+}
+
+#[tokio::test]
+async fn an_internal_error_is_shown_whatever_the_verdict() {
+    let broker = broker([
+        refuses::<exchange::Bind<'static>>(ReplyCode::INTERNAL_ERROR),
+        refuses::<tx::Select>(ReplyCode::INTERNAL_ERROR),
+        refuses::<basic::Cancel<'static>>(ReplyCode::INTERNAL_ERROR),
+        replaces(MethodId::BASIC_RETURN, || {
+            closing(ReplyCode::INTERNAL_ERROR)
+        }),
+        refuses::<confirm::Select>(ReplyCode::COMMAND_INVALID),
+    ])
+    .await;
+    let shown = [
+        "extension: exchange.bind/routes-on",
+        "informational: basic.cancel/unknown-tag-is-fine",
+        "non-strict: basic.return/empty-body",
+        "unimplemented: tx.select/answered",
+    ];
+    let checks = shown.map(|it| it.split_once(": ").expect("a name").1);
+    let checks = format!("--filter confirm.select/answered {}", checks.join(" "));
+    let found = run(&broker.url, None, &checks).await;
+    let mut screen = found.exits(0).screen();
+    screen.sort_unstable();
+    let shown = shown.map(|it| format!("{it}; internal error"));
+    assert_eq!(screen, shown);
+    found
+        .says("not shown: 1 deviations")
+        .says("they do not fail the run: 4 checks");
+}
+
+#[tokio::test]
+async fn what_loses_messages_comes_first_and_invalid_input_last() {
+    let broker = broker([
+        ignores_rollbacks(),
+        rewrites(|it: &mut basic::GetOk<'static>| it.message_count = 77),
+        rewrites(|it: &mut channel::Close<'static>| it.reply_code = ReplyCode::NO_ROUTE),
+    ])
+    .await;
+    let checks = "--filter */missing-queue-refused basic.get/counts-* tx.rollback/publishes-vanish \
+        --exclude queue.unbind queue.delete";
+    let found = run(&broker.url, None, checks).await;
+    let screen = [
+        "failed: tx.rollback/publishes-vanish; messages are at risk",
+        "failed: basic.get/counts-what-is-left",
+        "failed: basic.consume/missing-queue-refused and 2 more",
+    ];
+    assert_eq!(found.screen(), screen, "{}", found.out);
+}
+
+#[tokio::test]
+async fn a_default_exchange_that_creates_queues_fails_one_check() {
+    let broker = Arc::new(Broker::start().await.expect("a free port"));
+    let created = Arc::new(Mutex::new(Vec::new()));
+    let (queues, names) = (Arc::clone(&broker), Arc::clone(&created));
+    let creates = client(move |channel, it: basic::Publish<'static>, out| {
+        let name = it.routing_key.to_string();
+        if it.exchange.is_empty() && !queues.queue(&name).exists() {
+            let declare = queue::Declare {
+                queue: it.routing_key.clone(),
+                durable: true,
+                no_wait: true,
+                ..Default::default()
+            };
+            out.tell_server(&method_frame(channel, &declare));
+            names.lock().expect("no panic").push(name);
+        }
+        out.tell_server(&method_frame(channel, &it));
+    });
+    let url = format!("amqp://{}", serve(broker.address(), creates).await);
+    // The broker has no immediate flag, and the other two rightly publish to a name that no queue has.
+    let checks = "--strict --filter basic.publish basic.return confirm routing.default tx.commit \
+        --exclude */immediate-* */direct-reply-to* */queue-deleted-meanwhile";
+    let old = unmarked(&[
+        ("basic.return/channel-goes-on", "silence"),
+        (ORDER, "basic.ack 1"),
+    ]);
+    let found = run(&url, Some(&old), checks).await;
+    let others = found.exits(0).others();
+    assert_eq!(others, [(MISSING_QUEUE, Verdict::Deviation)]);
+    assert!(found.profile.contains("a new queue"), "{}", found.profile);
+    // No other check passes only because its message was routed after all.
+    let created = created.lock().expect("no panic");
+    assert!(matches!(&created[..], [name] if !broker.queue(name).exists()));
+}
+
+#[tokio::test]
+async fn newer_checks_fail_a_run_only_on_request() {
+    const NEWER: &str = "queue.quorum/limit-dead-letters";
+    let broker = broker([
+        misreads(|it: &mut queue::Declare<'static>| _ = it.arguments.remove("x-delivery-limit")),
+        refuses::<queue::Purge<'static>>(ReplyCode::NOT_ALLOWED),
+    ])
+    .await;
+    let checks = format!("--strict --filter {NEWER} queue.purge/removes-what-is-ready");
+    let purge = ("queue.purge/removes-what-is-ready", "connection.close 530");
+    let first = unmarked(&[purge]);
+    let found = run(&broker.url, Some(&first), &checks).await;
+    found
+        .exits(0)
+        .says("1 checks are newer than the profile")
+        .says("The profile names no edition and is taken for edition 1.")
+        .says(&format!("\n  {NEWER}: "));
+    let asked = format!("{checks} --newer-checks");
+    run(&broker.url, Some(&first), &asked).await.exits(1);
+
+    // The second release wrote this one, because the first had no such check.
+    let second = unmarked(&[purge, ("queue.stream/offset-last", "silence")]);
+    for knows in [second, format!("edition = 2\n{first}")] {
+        run(&broker.url, Some(&knows), &checks).await.exits(1);
+    }
+
+    // The way that the report names: the new profile has the old reasons and the latest edition.
+    let adopted = &found.profile;
+    assert!(adopted.contains("\nedition = 3\n"), "{adopted}");
+    assert!(adopted.contains("mine") && !adopted.contains("newer"));
+    let again = run(&broker.url, Some(adopted), &asked).await;
+    assert!(!again.exits(0).out.contains("checks are newer"));
+}
+
+/// `queue.bind/answered` is newer than the profile, and is blamed for a check that is not.
+#[tokio::test]
+async fn an_old_profile_still_catches_a_regression() {
+    let broker = broker([
+        refuses::<queue::Bind<'static>>(ReplyCode::NOT_ALLOWED),
+        postpones(MethodId::BASIC_RETURN),
+        ignores_rollbacks(),
+    ])
+    .await;
+    let old = unmarked(&[]);
+    for checks in [
+        "queue.bind/answered routing.fanout",
+        "tx.rollback/publishes-vanish",
+        ORDER,
+    ] {
+        let found = run(&broker.url, Some(&old), &format!("--filter {checks}")).await;
+        let first = checks.split(' ').next().expect("a check");
+        found.exits(1).says(&format!("1. failed: {first}"));
+    }
+}
+
+/// The first release declared a transient queue here, which RabbitMQ 4.3 refuses.
+#[tokio::test]
+async fn a_check_that_has_changed_makes_no_older_profile_stale() {
+    const CHANGED: &str = "queue.declare/auto-delete-goes-with-last-consumer";
+    let broker = broker([]).await;
+    let old = unmarked(&[(CHANGED, "connection.close 541")]);
+    let checks = format!("--filter {CHANGED}");
+    run(&broker.url, Some(&old), &checks).await.exits(0);
+    let later = format!("edition = 2\n{old}");
+    let found = run(&broker.url, Some(&later), &checks).await;
+    found.exits(1).says("1. stale deviation: ");
+}
