@@ -78,20 +78,19 @@ pub(crate) fn is_newer(check: &str, edition: u32, lists: impl Fn(&str) -> bool) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checks;
     use crate::profile::BUILT_IN;
+    use crate::{Check, checks, client};
 
     #[test]
     fn no_check_is_added_to_an_edition_that_exists() {
-        let mut added = [0; LATEST as usize];
-        for check in checks::all() {
-            added[of(check.name) as usize - 1] += 1;
-        }
-        assert_eq!(
-            added[..],
-            [523, 144, 1],
-            "profiles rely on these numbers: put a new check into a new edition, and append its number here"
-        );
+        let hint = "profiles rely on these numbers: put a new check into a new edition, and append its number";
+        let added = |checks: Vec<Check>| {
+            let of_edition = |edition| checks.iter().filter(|it| of(it.name) == edition).count();
+            (1..=LATEST).map(of_edition).collect::<Vec<_>>()
+        };
+        assert_eq!(added(checks::all()), [523, 144, 1], "{hint}");
+        // No profile of a client is older than these checks, so they can count as the oldest.
+        assert_eq!(added(client::all()), [120, 0, 0], "{hint}");
     }
 
     #[test]
