@@ -143,7 +143,7 @@ async fn an_extension_that_is_missing_fails_no_check_and_is_asked_for_once() {
         announces(table! { "capabilities" => table! { "exchange_exchange_bindings" => false } }),
     ])
     .await;
-    let checks = "--jobs 1 --timeout-factor 0.5 --filter confirm basic.nack exchange.bind \
+    let checks = "--jobs 1 --filter confirm basic.nack exchange.bind \
         --exclude */none-without-select";
     let found = run(&broker.url, Some("broker = 'B'\nedition = 3"), checks).await;
     let results = &found.exits(0).report.results;
