@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use amqp_client::codec::{MethodId, basic, channel, confirm};
 use serde_json::{Value as Json, json};
 
-use crate::changes::{change, event, misreports};
-use crate::shim::To::{Client, Server};
-use crate::shim::{Change, Item};
+use super::changes::{change, event, misreports};
+use super::shim::To::{Client, Server};
+use super::shim::{Change, Item};
 
 /// Each with the offers that it lacks.
 pub(crate) fn all() -> Vec<(&'static str, Change, &'static [&'static str])> {

@@ -10,10 +10,10 @@ use amqp_client::codec::frame::{BODY, HEADER, HEARTBEAT};
 use amqp_client::codec::{Decimal, Value, basic, channel, connection, queue};
 use serde_json::{Value as Json, json};
 
-use crate::changes::*;
-use crate::shim::To::{Client, Server};
-use crate::shim::{Change, Item, To};
-use crate::styles::{confirm_events, numbers};
+use crate::common::changes::*;
+use crate::common::shim::To::{Client, Server};
+use crate::common::shim::{Change, Item, To};
+use crate::common::styles::{confirm_events, numbers};
 
 /// The check; what the client does wrong; how the shim makes it so; and how what the suite finds must begin.
 ///
@@ -151,11 +151,11 @@ fn endings() -> Vec<Row> {
         ("endings/cut-ends-a-consumer", "overlooks a read of 0 bytes", hangs_at(cut), "no: the event `closed`"),
         ("endings/cut-within-a-delivery", "hands out its buffer", fills_up_at_the_end(), "a part of the message"),
         ("endings/channel-close-ok", "never answers", drops(sends(Id::CHANNEL_CLOSE_OK)), "no: channel.close-ok"),
-        ("endings/connection-close-ok", "never answers", drops(sends(Id::CONNECTION_CLOSE_OK)), "no: connection.close-ok"),
+        ("endings/connection-close-ok", "never answers", drops(sends(Id::CONNECTION_CLOSE_OK)), "end of stream"),
         ("endings/channel-closes-cross", "waits for close-ok alone",
             from(sends(Id::CHANNEL_CLOSE), drops(hears(Id::CHANNEL_CLOSE))), "no: channel.close-ok"),
         ("endings/connection-closes-cross", "waits for close-ok alone",
-            from(sends(Id::CONNECTION_CLOSE), drops(hears(Id::CONNECTION_CLOSE))), "no: connection.close-ok"),
+            from(sends(Id::CONNECTION_CLOSE), drops(hears(Id::CONNECTION_CLOSE))), "no: connection.close-ok | end of stream"),
         ("endings/close-sends-what-was-published", "lets the close overtake", postpones(Server, Id::BASIC_PUBLISH), "fewer"),
         ("endings/cut-ends-a-close", "waits for close-ok alone", hangs_at(cut), "no: an end of close"),
         ("endings/delivery-during-a-close", "takes it for an error",

@@ -10,8 +10,8 @@ use amqp_client::codec::{
 use bytes::BytesMut;
 use serde_json::Value as Json;
 
-use crate::shim::To::{Client, Server};
-use crate::shim::{Change, Item, To};
+use super::shim::To::{Client, Server};
+use super::shim::{Change, Item, To};
 
 pub(crate) fn change(act: impl FnMut(Item) -> Vec<Item> + 'static) -> Change {
     Change(Box::new(act))

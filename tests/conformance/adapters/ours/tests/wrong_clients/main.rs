@@ -1,0 +1,69 @@
+//! Each check of the suite for clients can fail: it catches a client that is wrong on purpose, as listed in [rows].
+//!
+//! `cargo test -p amqp-adapter --test wrong_clients NAME` runs one, and shows the transcript if it is not caught.
+
+#![allow(clippy::unwrap_used, reason = "all of this is a test")]
+
+#[path = "../common/mod.rs"]
+mod common;
+mod rows;
+
+use std::process::ExitCode;
+
+use amqp_conformance::{Level, Verdict};
+use libtest_mimic::{Arguments, Failed, Trial};
+
+use common::{OURS, PATIENT, checks, ensure, finding, run_one, shim, shim_name, this_program};
+
+/// Many wrong clients are caught by their silence, so the first attempt has this timeout factor.
+const HASTY: &str = "0.3";
+
+fn main() -> ExitCode {
+    let wanted = shim_name();
+    let mut trials = vec![Trial::test(
+        "each-check-has-one",
+        each_check_has_a_wrong_client,
+    )];
+    for (check, fault, change, found) in rows::all() {
+        let client = format!("{check}/{}", fault.replace(' ', "-"));
+        if wanted.as_ref() == Some(&client) {
+            shim::run(change);
+        }
+        trials.push(Trial::test(client.clone(), move || {
+            let attempt = |factor| is_caught(&client, check, found, factor);
+            attempt(HASTY).or_else(|_| attempt(PATIENT))
+        }));
+    }
+    let mut arguments = Arguments::from_args();
+    // They wait most of the time.
+    arguments.test_threads.get_or_insert(24);
+    libtest_mimic::run(&arguments, trials).exit_code()
+}
+
+fn each_check_has_a_wrong_client() -> Result<(), Failed> {
+    let mut checks = checks();
+    for (check, ..) in rows::all() {
+        checks.remove(check);
+    }
+    assert!(checks.is_empty(), "rows.rs has no row for {checks:?}");
+    Ok(())
+}
+
+fn is_caught(client: &str, check: &str, found: &str, factor: &str) -> Result<(), Failed> {
+    let (status, result) = run_one(check, factor, &[&this_program(), "--shim", client])?;
+    let (verdict, expected_status) = match result.level {
+        Level::Must | Level::RabbitMq => (Verdict::Failed, ExitCode::FAILURE),
+        Level::Should => (Verdict::NonStrict, ExitCode::FAILURE),
+        Level::Silent => (Verdict::Informational, ExitCode::SUCCESS),
+    };
+    let is_found = found
+        .split(" | ")
+        .any(|it| finding(&result).starts_with(it));
+    ensure(result.verdict == verdict && is_found, &result)?;
+    assert_eq!(status, expected_status);
+    if result.level == Level::Silent {
+        let (_, ours) = run_one(check, PATIENT, &[OURS])?;
+        ensure(ours.observed != result.observed, &result)?;
+    }
+    Ok(())
+}
