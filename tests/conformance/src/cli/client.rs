@@ -15,6 +15,7 @@ use super::{Complaint, say, status, text};
 use crate::check::Check;
 use crate::client::{self, Run};
 use crate::report::{self, ADAPTER, CheckResult, Report};
+use crate::verdict::Verdict;
 
 #[derive(Debug, Args)]
 pub(super) struct ClientArguments {
@@ -133,6 +134,11 @@ fn page(arguments: &ClientArguments, report: &Report) -> String {
     let not_run = report.not_run_by_reason().into_iter();
     let not_run =
         not_run.map(|(why, checks)| format!("not run: {checks} checks, for this reason: {why}"));
-    let notes: Vec<String> = reasons.chain(not_run).collect();
+    let non_strict = report
+        .results
+        .iter()
+        .filter(|it| it.verdict == Verdict::NonStrict && !common.strict);
+    let non_strict = non_strict.map(|it| format!("non-strict: {}", it.check));
+    let notes: Vec<String> = non_strict.chain(reasons).chain(not_run).collect();
     text::page(common, report, &report.broker, &overview, repeat, &notes)
 }

@@ -72,7 +72,7 @@ pub(super) struct Message {
     pub(super) tag: serde_json::Number,
     pub(super) redelivered: bool,
     pub(super) routing_key: Value,
-    #[serde(with = "hex")]
+    #[serde(deserialize_with = "body")]
     pub(super) body: Vec<u8>,
     #[serde(default)]
     pub(super) message_id: Value,
@@ -100,7 +100,7 @@ pub(super) enum Seen {
     },
     Return {
         channel: String,
-        #[serde(with = "hex")]
+        #[serde(deserialize_with = "body")]
         body: Vec<u8>,
     },
     Cancelled {
@@ -239,7 +239,7 @@ impl Application {
         Ok((call, fields.to_string()))
     }
 
-    fn has_confirms(&self, name: &str) -> bool {
+    pub(super) fn has_confirms(&self, name: &str) -> bool {
         self.channels
             .iter()
             .any(|(it, confirms)| it == name && *confirms)
@@ -307,6 +307,9 @@ impl Application {
                 Err(mistake(report["text"].as_str().unwrap_or_default()))
             }
             Some(_) => self.seen(parse(report)?),
+            None if !report["id"].is_u64() => Err(mistake(
+                "a line has neither an `event` nor a number as its `id`",
+            )),
             None => self.answered(parse(report)?),
         }
     }
@@ -378,4 +381,11 @@ fn json(line: &[u8]) -> Result<Value, Stop> {
 fn parse<T: serde::de::DeserializeOwned>(report: Value) -> Result<T, Stop> {
     serde_json::from_value(report)
         .map_err(|error| mistake(format_args!("a line is not a valid report: {error}")))
+}
+
+fn body<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
+    let digits = String::deserialize(from)
+        .ok()
+        .and_then(|it| hex::decode(it).ok());
+    digits.ok_or_else(|| serde::de::Error::custom("`body` is not a string of hexadecimal digits"))
 }

@@ -15,11 +15,11 @@ use std::cell::Cell;
 use std::cmp::Reverse;
 use std::ffi::OsString;
 use std::panic::AssertUnwindSafe;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::check::{Check, Level};
 use crate::failure::{Failure, FailureKind, TIMEOUT};
@@ -42,7 +42,7 @@ pub(crate) struct Run<'a> {
     pub(crate) profile: Option<&'a Profile>,
     pub(crate) jobs: usize,
     pub(crate) timeout_factor: f64,
-    /// Once set, no further check is begun.
+    /// Once set, the checks end as not run.
     pub(crate) interrupted: &'a Cell<bool>,
     /// How many adapters may be starting. Many runtimes that start at once would starve the checks that are under way.
     pub(crate) starting: Semaphore,
@@ -77,18 +77,25 @@ impl Run<'_> {
     }
 
     async fn one(&self, order: usize, check: &Check) -> CheckResult {
-        if self.interrupted.get() {
-            return CheckResult::not_run(order, check, INTERRUPTED);
-        }
         let (transcript, began) = (Transcript::new(), Instant::now());
-        let deadline = check.deadline.mul_f64(self.timeout_factor);
+        // Heartbeat intervals do not shrink with the factor.
+        let deadline = check.deadline.mul_f64(self.timeout_factor.max(1.0));
         let played = self.attempt(&transcript, async |session| {
             let late = || Failure::new(format_args!("an end within {deadline:?}"), TIMEOUT);
             let played = timeout(deadline, check.play(session)).await;
             played.map_err(|_| late())??;
             Ok(session.observed.take())
         });
-        let played = played.await;
+        let interrupted = async {
+            while !self.interrupted.get() {
+                sleep(Duration::from_millis(100)).await;
+            }
+        };
+        let played = tokio::select! {
+            biased;
+            () = interrupted => return CheckResult::not_run(order, check, INTERRUPTED),
+            played = played => played,
+        };
         CheckResult {
             seconds: began.elapsed().as_secs_f64(),
             transcript: transcript.to_string(),

@@ -9,8 +9,8 @@ use std::time::Duration;
 use amqp_codec::basic::Properties;
 use amqp_codec::{
     Assembler, ContentError, ContentHeader, DecodedFrame, Frame, Limits, Method, MethodId,
-    OwnedFrame, ProtocolHeader, ShortStr, Table, basic, channel, confirm, connection, exchange,
-    queue, table, tx,
+    OwnedFrame, ProtocolHeader, ReplyCode, ShortStr, Table, basic, channel, confirm, connection,
+    exchange, queue, table, tx,
 };
 use amqp_wire::{Event, Framed};
 use bytes::Bytes;
@@ -38,8 +38,19 @@ pub(super) struct Heard {
     pub(super) method: Method<'static>,
     pub(super) properties: Properties<'static>,
     pub(super) body: Bytes,
-    /// Of a publish after confirm.select, its sequence number.
-    pub(super) number: Option<u64>,
+    /// The state of its channel, with this method counted.
+    pub(super) mode: Mode,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// Not open, or the server has sent channel.close.
+    Closed,
+    #[default]
+    Plain,
+    /// With the number of the last publish.
+    Confirm(u64),
+    Tx,
 }
 
 /// What a client has done with a delivery.
@@ -54,10 +65,7 @@ pub(super) enum Settled {
 
 #[derive(Debug, Default)]
 struct Channel {
-    /// The server has sent channel.close.
-    closing: bool,
-    /// The number of the last publish, after confirm.select.
-    published: Option<u64>,
+    mode: Mode,
     unacked: BTreeSet<u64>,
 }
 
@@ -151,6 +159,12 @@ impl<'a> Server<'a> {
         self.was_connected && self.socket.is_none()
     }
 
+    pub(super) fn mode(&self, channel: u16) -> Mode {
+        self.channels
+            .get(&channel)
+            .map_or(Mode::Closed, |it| it.mode)
+    }
+
     /// The longest time without a write, from the agreement on heartbeats to the end of the connection.
     pub(super) fn longest_pause(&self) -> Duration {
         match self.tuned.heartbeat > 0 && self.socket.is_some() {
@@ -172,7 +186,7 @@ impl<'a> Server<'a> {
             };
             match (method, self.channels.get_mut(channel)) {
                 (Method::ConnectionClose(_), _) => self.closing = true,
-                (Method::ChannelClose(_), Some(channel)) => channel.closing = true,
+                (Method::ChannelClose(_), Some(channel)) => channel.mode = Mode::Closed,
                 (Method::BasicDeliver(it), Some(channel)) => {
                     _ = channel.unacked.insert(it.delivery_tag)
                 }
@@ -303,6 +317,7 @@ impl<'a> Server<'a> {
             return Ok(());
         };
         let answer = self.answer(&mut heard);
+        heard.mode = self.mode(heard.channel);
         let is_due = !heard.method.no_wait() && !self.held.contains(&heard.method.id());
         let answer = answer
             .filter(|_| is_due)
@@ -322,7 +337,7 @@ impl<'a> Server<'a> {
             method,
             properties,
             body,
-            number: None,
+            mode: Mode::Closed,
         };
         let assembler = self.contents.entry(channel).or_default();
         let content = match frame.decode(&Limits::default()).map_err(invalid)? {
@@ -380,7 +395,7 @@ impl<'a> Server<'a> {
         let channel = self
             .channels
             .get_mut(&heard.channel)
-            .filter(|it| !it.closing)?;
+            .filter(|it| it.mode != Mode::Closed)?;
         let rejected = |requeue: bool| {
             if requeue {
                 Settled::Requeued
@@ -393,13 +408,24 @@ impl<'a> Server<'a> {
             Method::BasicNack(it) => (it.delivery_tag, it.multiple, rejected(it.requeue)),
             Method::BasicReject(it) => (it.delivery_tag, false, rejected(it.requeue)),
             Method::BasicPublish(_) => {
-                channel.published = channel.published.map(|last| last + 1);
-                heard.number = channel.published;
+                if let Mode::Confirm(last) = &mut channel.mode {
+                    *last += 1;
+                }
                 return None;
             }
             Method::ConfirmSelect(_) => {
-                channel.published.get_or_insert(0);
+                if channel.mode == Mode::Plain {
+                    channel.mode = Mode::Confirm(0);
+                }
                 return Some(confirm::SelectOk {}.into());
+            }
+            Method::TxSelect(_) => {
+                channel.mode = Mode::Tx;
+                return Some(tx::SelectOk {}.into());
+            }
+            Method::TxCommit(_) | Method::TxRollback(_) if channel.mode != Mode::Tx => {
+                let text = "PRECONDITION_FAILED - channel is not transactional";
+                return Some(channel::Close::new(ReplyCode::PRECONDITION_FAILED, text).into());
             }
             Method::BasicConsume(consume) => {
                 if consume.consumer_tag.is_empty() {
@@ -442,7 +468,6 @@ fn stateless_answer(method: &Method<'static>) -> Option<Method<'static>> {
         Method::BasicQos(_) => basic::QosOk {}.into(),
         Method::ExchangeDeclare(_) => exchange::DeclareOk {}.into(),
         Method::QueueBind(_) => queue::BindOk {}.into(),
-        Method::TxSelect(_) => tx::SelectOk {}.into(),
         Method::TxCommit(_) => tx::CommitOk {}.into(),
         Method::TxRollback(_) => tx::RollbackOk {}.into(),
         _ => return None,

@@ -8,7 +8,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::adapter::Adapter;
-use super::application::{Application, Call, mistake};
+use super::application::{Application, Call, Seen, mistake};
 use super::server::Server;
 use crate::event::SILENCE;
 use crate::failure::Failure;
@@ -107,11 +107,15 @@ impl<'a> Session<'a> {
         look: impl FnMut(&mut Self) -> Option<T>,
     ) -> Result<T, Stop> {
         let found = self.watch(time, look).await?;
-        let detail = match self.server.has_ended() {
+        let is_closed = self
+            .application
+            .events
+            .contains(&Seen::Closed { channel: None });
+        let detail = match is_closed || self.server.has_ended() {
             true => format!("nothing for {time:?}, and the connection has ended"),
-            false => {
-                format!("nothing for {time:?}; --timeout-factor gives a slow machine more time")
-            }
+            false => format!(
+                "nothing for {time:?}. Does the adapter keep the client running between calls? On a slow machine, raise --timeout-factor"
+            ),
         };
         found.ok_or_else(|| Failure::new(expected, SILENCE).detail(detail).into())
     }

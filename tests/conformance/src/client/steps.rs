@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use amqp_codec::basic::Properties;
-use amqp_codec::{DecodedFrame, Method, MethodId, ReplyCode, ShortStr, basic, channel, connection};
+use amqp_codec::{
+    DecodedFrame, Method, MethodId, ReplyCode, ShortStr, basic, channel, connection, queue,
+};
 use serde_json::{Value, json};
 
 use super::application::{Answer, Call, Message, Offer, Seen, Told, mistake};
-use super::server::{Heard, Settled, content, method};
+use super::server::{Heard, Mode, Settled, content, method};
 use super::{Session, Stop};
 use crate::event::{END, SILENCE};
 use crate::failure::{Failure, ensure, ensure_eq};
@@ -101,6 +103,37 @@ impl Session<'_> {
         }
     }
 
+    /// Makes a call on the channel `a` that the client may refuse. If it sends the method, returns the state of the channel
+    /// that it uses. The channel `b` must be open.
+    pub(super) async fn attempt(
+        &mut self,
+        name: &'static str,
+        fields: Value,
+        id: MethodId,
+    ) -> Result<(Call, Option<Mode>), Stop> {
+        let other = self.round_trip("b").await?;
+        let before = self.server.heard.len();
+        let sent = |it: &Self| {
+            let mut later = it.server.heard[before..].iter();
+            Some(
+                later
+                    .find(|it| it.channel != other && it.method.id() == id)?
+                    .mode,
+            )
+        };
+        let call = self.call(name, fields)?;
+        let is_over = |it: &mut Self| {
+            (sent(it).is_some() || it.application.answer(call).is_some()).then_some(())
+        };
+        self.until(format_args!("an end of {name}"), is_over)
+            .await?;
+        if sent(self).is_none() {
+            // The result can overtake the frame, but a later frame cannot.
+            self.ok("declare", on_queue("b")).await?;
+        }
+        Ok((call, sent(self)))
+    }
+
     /// The method that the client must send on this channel of its own accord.
     pub(super) async fn reply(&mut self, channel: u16, id: MethodId) -> Result<Heard, Stop> {
         let wanted = |heard: &Heard| heard.channel == channel && heard.method.id() == id;
@@ -173,7 +206,7 @@ impl Session<'_> {
             .map(drop)
     }
 
-    /// Opens channels until one has this number, which is free. The server must allow two channels. Returns its name.
+    /// After the channel `a` was closed, opens channels until one has its number. The server must allow two channels. Returns its name.
     pub(super) async fn reopen(&mut self, number: u16, mode: &str) -> Result<&'static str, Stop> {
         for name in ["b", "c"] {
             let call = self.call("open", json!({"channel": name, "mode": mode}))?;
@@ -182,9 +215,13 @@ impl Session<'_> {
                 return Ok(name);
             }
         }
-        Err(Stop::Unsupported(
-            "using the number of a channel again".to_owned(),
-        ))
+        match self.server.mode(number) {
+            Mode::Closed => Err(Stop::Unsupported(
+                "using the number of a channel again".to_owned(),
+            )),
+            // The client has opened it again by itself.
+            Mode::Plain | Mode::Confirm(_) | Mode::Tx => Ok("a"),
+        }
     }
 
     /// The check cannot go on without this capability in the client's properties.
@@ -232,11 +269,19 @@ impl Session<'_> {
             .settled
             .first()
             .map(|(_, _, fate)| format!("{fate:?}; ").to_lowercase());
-        self.observed = Some(format!(
-            "{}{}{next}",
-            settled.unwrap_or_default(),
-            close.unwrap_or_default()
-        ));
+        let is_delivered = self
+            .application
+            .events
+            .iter()
+            .any(|it| matches!(it, Seen::Delivery { .. }));
+        let delivered = is_delivered.then(|| "delivered; ".to_owned());
+        self.observed = Some(
+            [delivered, settled, close]
+                .into_iter()
+                .flatten()
+                .collect::<String>()
+                + next,
+        );
         Ok(())
     }
 }
@@ -288,13 +333,14 @@ impl Session<'_> {
             "the body that was published",
             "another body",
         )?;
-        match self.application.has_outcome(call) {
-            true => ensure(
-                heard.number.is_some(),
-                "confirm.select",
-                "a publish without it",
-            )?,
-            false => _ = self.expect(call, Told::Ok).await?,
+        let is_counted = matches!(heard.mode, Mode::Confirm(_));
+        ensure(
+            is_counted || !self.application.has_confirms(name),
+            "confirm.select",
+            "a publish without it",
+        )?;
+        if !self.application.has_outcome(call) {
+            self.expect(call, Told::Ok).await?;
         }
         Ok(Publish { call, name, heard })
     }
@@ -376,20 +422,19 @@ impl Session<'_> {
 }
 
 impl Publish {
+    fn number(&self) -> u64 {
+        match self.heard.mode {
+            Mode::Confirm(number) => number,
+            Mode::Closed | Mode::Plain | Mode::Tx => 0,
+        }
+    }
+
     pub(super) fn ack(&self) -> DecodedFrame {
-        ack(
-            self.heard.channel,
-            self.heard.number.unwrap_or_default(),
-            false,
-        )
+        ack(self.heard.channel, self.number(), false)
     }
 
     pub(super) fn nack(&self) -> DecodedFrame {
-        nack(
-            self.heard.channel,
-            self.heard.number.unwrap_or_default(),
-            false,
-        )
+        nack(self.heard.channel, self.number(), false)
     }
 
     /// basic.return with this message, and then these frames.
@@ -613,6 +658,19 @@ pub(super) fn nack(channel: u16, delivery_tag: u64, multiple: bool) -> DecodedFr
             delivery_tag,
             multiple,
             ..Default::default()
+        },
+    )
+}
+
+/// The answer to a declaration that was kept back.
+pub(super) fn declared(channel: u16, message_count: u32) -> DecodedFrame {
+    let queue = ShortStr::from_static(QUEUE);
+    method(
+        channel,
+        queue::DeclareOk {
+            queue,
+            message_count,
+            consumer_count: 0,
         },
     )
 }

@@ -1,13 +1,13 @@
 //! Publisher confirms: each publish is told its own outcome.
 
-use amqp_codec::{DecodedFrame, MethodId, basic, queue};
+use amqp_codec::{DecodedFrame, MethodId, basic};
 
 use super::CONFIRMS;
 use crate::check::{Builder, Check, Source, check};
 use crate::client::Stop;
 use crate::client::application::{Offer, Told};
 use crate::client::server::method;
-use crate::client::steps::{ACKED, QUEUE, REFUSED, ack, message, nack, on_queue, with};
+use crate::client::steps::{ACKED, REFUSED, ack, declared, message, nack, on_queue, with};
 
 pub(super) fn checks() -> Vec<Check> {
     [sequences(), numbers(), invalid()]
@@ -153,10 +153,9 @@ fn numbers() -> Vec<Check> {
                 s.begin("confirm").await?;
                 let refused = s.call("publish", with(message("a", "1"), "routing_key", "k".repeat(300)))?;
                 // What a client sends instead of refusing is the subject of frames/long-routing-key.
-                let frames = s.server.frames;
                 let told = s.watch(s.patience, |it| {
                     let told = it.application.answer(refused).map(|it| it.result);
-                    told.or((it.server.frames > frames).then_some(Told::Ok))
+                    told.or(it.server.take(|it| it.method.id() == MethodId::BASIC_PUBLISH).map(|_| Told::Ok))
                 });
                 if !matches!(told.await, Ok(Some(Told::Error))) {
                     return Err(Stop::Unsupported("refusing a routing key that is too long".to_owned()));
@@ -196,8 +195,7 @@ fn numbers() -> Vec<Check> {
                 s.begin("confirm").await?;
                 let publish = s.publish("a", "1").await?;
                 let (call, heard) = s.unanswered("declare", on_queue("a"), MethodId::QUEUE_DECLARE).await?;
-                let declared = queue::DeclareOk { queue: amqp_codec::ShortStr::from_static(QUEUE), ..Default::default() };
-                s.send([publish.ack(), method(heard.channel, declared)]).await?;
+                s.send([publish.ack(), declared(heard.channel, 0)]).await?;
                 s.expect(call, Told::Ok).await?;
                 s.outcomes([&publish], &[ACKED]).await
             }),

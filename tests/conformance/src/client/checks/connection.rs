@@ -10,7 +10,7 @@ use crate::check::{Builder, Check, Source, check};
 use crate::client::application::{Offer, Seen, Told};
 use crate::client::server::{MESSAGES, method};
 use crate::client::steps::{
-    ACKED, MOMENT, PASSWORD, QUEUE, USER, VHOST, ack, large, message, on_queue, with,
+    ACKED, MOMENT, PASSWORD, USER, VHOST, ack, declared, large, message, on_queue, with,
 };
 use crate::client::{Session, Stop};
 use crate::event::SILENCE;
@@ -105,8 +105,7 @@ fn login() -> Vec<Check> {
                 let (first, heard) = s.unanswered("declare", on_queue("a"), MethodId::QUEUE_DECLARE).await?;
                 let second = s.ok("declare", on_queue("b")).await?;
                 ensure_eq("message count", &second.messages.unwrap_or_default(), &u64::from(MESSAGES))?;
-                let declared = amqp_codec::queue::DeclareOk { queue: ShortStr::from_static(QUEUE), message_count: 99, consumer_count: 0 };
-                s.send([method(heard.channel, declared)]).await?;
+                s.send([declared(heard.channel, 99)]).await?;
                 Ok(ensure_eq("message count", &s.expect(first, Told::Ok).await?.messages.unwrap_or_default(), &99)?)
             }),
     ]

@@ -227,9 +227,13 @@ fn settling() -> Vec<Check> {
                 s.close_channel(old.channel).await?;
                 let later = s.reopen(old.channel, "plain").await?;
                 let new = s.consume(later, QUEUE).await?;
-                s.deliver(&new, &[1, 2]).await?;
+                // On a channel that the client has opened again by itself, the adapter could not tell two deliveries 1 apart.
+                let (before, after): (&[u64], &[u64]) = if later == "a" { (&[], &[1, 2]) } else { (&[1, 2], &[]) };
+                s.deliver(&new, before).await?;
                 let stale = s.call("ack", json!({"channel": "a", "tag": 1, "multiple": false}))?;
                 s.answer(stale).await?;
+ s.round_trip(later).await?;
+                s.deliver(&new, after).await?;
                 s.ack(later, 2).await?;
                 s.round_trip(later).await?;
                 s.settled(&[(new.channel, 2, Acked)]).await

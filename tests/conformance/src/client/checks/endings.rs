@@ -7,9 +7,9 @@ use super::CONFIRMS;
 use crate::check::Source::{RabbitMq, Spec, Text};
 use crate::check::{Builder, Check, Source, check};
 use crate::client::application::{Offer, Seen, Told};
-use crate::client::server::{encode, method};
+use crate::client::server::{Mode, encode, method};
 use crate::client::steps::{
-    ACKED, MOMENT, REFUSED, channel_close, connection_close, large, message, on, on_queue,
+    ACKED, MOMENT, REFUSED, channel_close, connection_close, declared, large, message, on, on_queue,
 };
 use crate::client::{Session, Stop};
 use crate::failure::{Failure, ensure};
@@ -131,7 +131,7 @@ fn of_calls() -> Vec<Check> {
         };
         s.send([method(heard.channel, close)]).await?;
         s.allow_for_timeouts();
-        s.expect(call, Told::Error).await
+        Ok::<_, Stop>((heard.channel, s.expect(call, Told::Error).await?))
     };
     vec![
         ends("endings/channel-close-ends-a-call", Ending::ChannelClose),
@@ -165,7 +165,7 @@ fn of_calls() -> Vec<Check> {
             .sends("channel.close 406 for queue.declare")
             .expects("an error with that code or that text")
             .play(async move |s| {
-                let answer = refused(s, b"PRECONDITION_FAILED - inequivalent arg").await?;
+                let (_, answer) = refused(s, b"PRECONDITION_FAILED - inequivalent arg").await?;
                 let text = answer.text.unwrap_or_default();
                 if answer.code == Some(406)
                     || text.contains("406")
@@ -185,10 +185,11 @@ fn of_calls() -> Vec<Check> {
                 "RabbitMQ 3.10 can cut a long reply text in the middle of a character",
             )
             .sends("channel.close 406 with such a text")
-            .expects("the call fails, and the connection goes on")
+            .expects("the call fails, the client sends close-ok, and the connection goes on")
             .play(async move |s| {
-                refused(s, b"PRECONDITION_FAILED - queue '\xe6\x97...").await?;
+                let (channel, _) = refused(s, b"PRECONDITION_FAILED - queue '\xe6\x97...").await?;
                 s.open("b", "plain").await?;
+                s.reply(channel, MethodId::CHANNEL_CLOSE_OK).await?;
                 s.round_trip("b").await.map(drop)
             }),
     ]
@@ -328,49 +329,28 @@ fn afterwards() -> Vec<Check> {
     vec![
         check("endings/other-channels-go-on")
             .must(EXCEPTIONS, "an error of a channel ends that channel alone")
-            .sends("channel.close 404 on one of two channels")
-            .expects("a declaration on the other succeeds")
+            .sends("channel.close 404 on one channel, between a declaration on another and its answer")
+            .expects("the declaration succeeds")
             .play(async |s| {
                 s.begin("plain").await?;
                 s.open("b", "plain").await?;
                 let channel = s.round_trip("a").await?;
-                s.send([channel_close(channel)]).await?;
-                s.round_trip("b").await.map(drop)
+                let (call, heard) = s.unanswered("declare", on_queue("b"), MethodId::QUEUE_DECLARE).await?;
+                s.send([channel_close(channel), declared(heard.channel, 0)]).await?;
+                s.expect(call, Told::Ok).await.map(drop)
             }),
         check("endings/call-on-a-closed-channel")
-            .must(
-                Spec("channel.close"),
-                "a method on a closed channel would end the whole connection",
-            )
+            .must(Spec("channel.close"), "a method on a closed channel would end the whole connection")
             .sends("channel.close 404")
-            .expects("a later declaration on that channel fails, and is not sent")
+            .expects("a later declaration on that channel fails and is not sent, or the client opens a channel for it")
             .play(async |s| {
                 s.begin("plain").await?;
                 s.open("b", "plain").await?;
                 let channel = s.round_trip("a").await?;
                 s.close_channel(channel).await?;
-                let before = s.server.heard.len();
-                let sent = |it: &mut Session<'_>| {
-                    let mut later = it.server.heard[before..].iter();
-                    later.any(|it| {
-                        it.channel == channel && it.method.id() == MethodId::QUEUE_DECLARE
-                    })
-                };
-                let call = s.call("declare", on_queue("a"))?;
-                s.until("an end of declare", |it| {
-                    (sent(it) || it.application.answer(call).is_some()).then_some(())
-                })
-                .await?;
-                if !sent(s) {
-                    // The result can overtake the frame, but a later frame cannot.
-                    s.ok("declare", on_queue("b")).await?;
-                }
-                ensure(
-                    !sent(s),
-                    "nothing on the closed channel",
-                    MethodId::QUEUE_DECLARE,
-                )?;
-                s.expect(call, Told::Error).await.map(drop)
+                let (call, sent) = s.attempt("declare", on_queue("a"), MethodId::QUEUE_DECLARE).await?;
+                ensure(sent != Some(Mode::Closed), "nothing on the closed channel", MethodId::QUEUE_DECLARE)?;
+                s.expect(call, if sent.is_some() { Told::Ok } else { Told::Error }).await.map(drop)
             }),
         check("endings/publish-on-a-closed-connection")
             .should(

@@ -6,8 +6,8 @@ use serde_json::json;
 use super::CONFIRMS;
 use crate::check::Source::{RabbitMq, Spec};
 use crate::check::{Builder, Check, check};
-use crate::client::application::{Offer, Told};
-use crate::client::steps::{ACKED, Publish, ack, large, message, with};
+use crate::client::application::{Offer, Seen, Told};
+use crate::client::steps::{ACKED, MOMENT, Publish, ack, large, message, with};
 use crate::client::{Session, Stop};
 
 const RETURNED: &[Told] = &[Told::Returned];
@@ -110,7 +110,10 @@ fn one_message() -> Vec<Check> {
                 begin(s).await?;
                 let publish = s.mandatory("a", "1").await?;
                 s.send([vec![publish.ack()], publish.returned([])].concat()).await?;
-                s.observed = Some(format!("the outcome is {}", s.outcome(publish.call, "publish 1").await?));
+                let told = s.outcome(publish.call, "publish 1").await?;
+                let is_returned = |it: &mut Session<'_>| it.application.events.iter().find(|it| matches!(it, Seen::Return { .. })).map(drop);
+                let event = s.watch(MOMENT, is_returned).await?.map(|()| ", with the return as an event");
+                s.observed = Some(format!("the publish is {told}{}", event.unwrap_or_default()));
                 Ok(())
             }),
     ]

@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::check::Source::Spec;
 use crate::check::{Check, check};
 use crate::client::application::{Call, Told};
-use crate::client::server::{Settled, method};
+use crate::client::server::{Mode, Settled, method};
 use crate::client::steps::{Publish, QUEUE, large, message, on, with};
 use crate::client::{Session, Stop};
 use crate::failure::ensure;
@@ -103,6 +103,18 @@ pub(super) fn checks() -> Vec<Check> {
                 s.close_channel(publish.heard.channel).await?;
                 let commit = s.call("commit", on("a"))?;
                 s.expect(commit, Told::Error).await.map(drop)
+            }),
+        check("transactions/publish-after-a-close")
+            .must(Spec("tx.select"), "a channel that is opened again has no transaction, so a publish there takes effect at once")
+            .sends("channel.close 404")
+            .expects("a later publish on that channel is not sent outside a transaction")
+            .play(async |s| {
+                s.begin("tx").await?;
+                s.open("b", "plain").await?;
+                let channel = s.round_trip("a").await?;
+                s.close_channel(channel).await?;
+                let (_, sent) = s.attempt("publish", message("a", "1"), MethodId::BASIC_PUBLISH).await?;
+                Ok(ensure(sent != Some(Mode::Plain), "no publish outside a transaction", "a publish without tx.select")?)
             }),
         check("transactions/return-before-commit-ok")
             .must(Spec("basic.return"), "an unroutable mandatory message comes back at the commit, which succeeds nevertheless")
