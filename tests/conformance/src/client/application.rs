@@ -275,7 +275,7 @@ impl Application {
         let covers = |channel: &str, number: u64, multiple: bool| {
             channel == name && (number == own || multiple && (number > own || number == 0))
         };
-        let confirm = self.events.iter().find_map(|event| match event {
+        self.events.iter().find_map(|event| match event {
             Seen::Ack {
                 channel,
                 number,
@@ -287,12 +287,14 @@ impl Application {
                 multiple,
             } if covers(channel, *number, *multiple) => Some(Told::Nacked),
             _ => None,
-        });
-        confirm.or(self
-            .events
-            .iter()
-            .any(|it| it.ends(name))
-            .then_some(Told::Error))
+        })
+    }
+
+    /// Whether an application that counts confirms has learnt that the channel of this publish is over.
+    pub(super) fn is_abandoned(&self, publish: Call) -> bool {
+        let made = &self.calls[publish.id - 1];
+        let ends = |name: &str| self.events.iter().any(|it| it.ends(name));
+        !made.has_outcome && made.channel.as_deref().is_some_and(ends)
     }
 
     /// Takes a line of the adapter's, after the first.

@@ -16,7 +16,7 @@ use amqp_wire::{Event, Framed};
 use bytes::Bytes;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::failure::{Failure, NOT_READ, ensure};
 use crate::transcript::Transcript;
@@ -218,7 +218,8 @@ impl<'a> Server<'a> {
         );
         for piece in head.chain([&bytes[middle]]).chain(tail) {
             match timeout(self.patience, socket.stream.write_all(piece)).await {
-                Ok(Ok(())) if self.trickles => sleep(Duration::from_millis(1)).await,
+                // Giving the thread to the other checks could take so long that the client's own timeouts end.
+                Ok(Ok(())) if self.trickles => std::thread::sleep(Duration::from_millis(1)),
                 Ok(_) => {}
                 Err(_) => return Err(Failure::new("a client that reads what is sent", NOT_READ)),
             }

@@ -358,12 +358,6 @@ impl Session<'_> {
         }
     }
 
-    pub(super) async fn outcome(&mut self, call: Call, label: &str) -> Result<Told, Stop> {
-        let expected = format!("an outcome of {label}");
-        self.until(expected, |it| it.application.outcome(call))
-            .await
-    }
-
     /// The application must be told one of these.
     pub(super) async fn told(
         &mut self,
@@ -371,7 +365,14 @@ impl Session<'_> {
         label: &str,
         one_of: &[Told],
     ) -> Result<(), Stop> {
-        let told = self.outcome(call, label).await?;
+        // A confirm can be reported after the end of its channel, so that end decides only where an error is right.
+        let outcome = self.until(format!("an outcome of {label}"), |it| {
+            let is_over = one_of.contains(&Told::Error) && it.application.is_abandoned(call);
+            it.application
+                .outcome(call)
+                .or(is_over.then_some(Told::Error))
+        });
+        let told = outcome.await?;
         if one_of.contains(&told) {
             return Ok(());
         }

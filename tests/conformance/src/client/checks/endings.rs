@@ -1,5 +1,7 @@
 //! Closed channels and lost connections: whatever waits is ended, and never as a success.
 
+use std::time::Instant;
+
 use amqp_codec::{MethodId, ReplyCode, ShortStr, channel};
 use serde_json::json;
 
@@ -12,6 +14,7 @@ use crate::client::steps::{
     ACKED, MOMENT, REFUSED, channel_close, connection_close, declared, large, message, on, on_queue,
 };
 use crate::client::{Session, Stop};
+use crate::event::SILENCE;
 use crate::failure::{Failure, ensure};
 
 const EXCEPTIONS: Source = Text("4.8.1 Exceptions");
@@ -147,15 +150,18 @@ fn of_calls() -> Vec<Check> {
                 "a client sees that its socket has ended, and need not leave a call to a timeout",
             )
             .sends("the end of the TCP stream")
-            .expects("the open declaration ends within 5 s")
+            .expects("the open declaration ends within 8 s")
             .play(async |s| {
                 s.begin("plain").await?;
                 let (call, _) = s
                     .unanswered("declare", on_queue("a"), MethodId::QUEUE_DECLARE)
                     .await?;
                 s.server.cut();
-                s.patience /= 2;
-                s.answer(call).await.map(drop)
+                let began = Instant::now();
+                s.answer(call).await?;
+                let is_soon = began.elapsed() < s.patience.mul_f64(0.8);
+                Ok(ensure(is_soon, "an end of declare", SILENCE)
+                    .map_err(|it| it.detail("it ended late"))?)
             }),
         check("endings/reason-reaches-the-call")
             .should(

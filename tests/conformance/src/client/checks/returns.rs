@@ -110,7 +110,7 @@ fn one_message() -> Vec<Check> {
                 begin(s).await?;
                 let publish = s.mandatory("a", "1").await?;
                 s.send([vec![publish.ack()], publish.returned([])].concat()).await?;
-                let told = s.outcome(publish.call, "publish 1").await?;
+                let told = s.until("an outcome", |it| it.application.outcome(publish.call)).await?;
                 let is_returned = |it: &mut Session<'_>| it.application.events.iter().find(|it| matches!(it, Seen::Return { .. })).map(drop);
                 let event = s.watch(MOMENT, is_returned).await?.map(|()| ", with the return as an event");
                 s.observed = Some(format!("the publish is {told}{}", event.unwrap_or_default()));
