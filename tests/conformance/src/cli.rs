@@ -29,7 +29,7 @@ use progress::Progress;
 /// The environment variable with the password for a URL that has none.
 const PASSWORD: &str = "AMQP_CONFORMANCE_PASSWORD";
 
-/// Holds an AMQP 0-9-1 broker against the specification.
+/// Holds an AMQP 0-9-1 broker against the specification; the command `client` does so for a client.
 ///
 /// Exit status: 0 if every check passed, or deviates as the profile knows; 1 if not, if the broker was lost for a while and
 /// no check is known to cause that, or if the run was interrupted; 2 for wrong arguments and files that cannot be read or

@@ -6,6 +6,8 @@
 //! - [`profile`]: the known deviations of a broker, as data; [`verdict`] what an outcome counts as, [`ending`] how
 //!   connections and channels ended.
 //! - [`runner`] and [`preflight`]: run them; [`report`] what was found; [`incident`] when the broker did not survive it.
+//!
+//! The suite for clients is the command `client` of [`cli`].
 
 mod basics;
 pub mod check;

@@ -21,7 +21,7 @@ pub(super) struct Common {
     /// profile, an extension of RabbitMQ that a broker lacks is reported and does not count.
     #[arg(long, value_name = "NAME|PATH")]
     pub(super) profile: Option<String>,
-    /// Only checks whose names match one of these: `basic.*`, `*/empty*`. `basic.get` is all checks of that group.
+    /// Only checks whose names match one of these: `*/empty*`. The name of a group, as in --list, stands for all its checks.
     #[arg(long, value_name = "GLOB", num_args = 1.., value_parser = names)]
     pub(super) filter: Vec<Glob>,
     /// No checks whose names match one of these.
@@ -30,7 +30,7 @@ pub(super) struct Common {
     /// Only checks of these levels: must, should, rabbitmq, silent.
     #[arg(long, value_name = "LEVEL", num_args = 1..)]
     pub(super) level: Vec<Level>,
-    /// Lists the checks, with those that hurt marked, and runs none.
+    /// Lists the checks, and runs none.
     #[arg(long)]
     pub(super) list: bool,
     /// Everything counts: what the specification recommends; for a broker also the extensions of RabbitMQ, and what it
@@ -44,7 +44,7 @@ pub(super) struct Common {
     /// How many checks run side by side.
     #[arg(long, value_name = "NUMBER", default_value_t = 16, value_parser = jobs)]
     pub(super) jobs: usize,
-    /// Multiplies every deadline, for brokers that are slow or far away.
+    /// Multiplies every deadline, for a slow machine, or a broker that is far away.
     #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = factor)]
     pub(super) timeout_factor: f64,
     /// Writes the results as JSON.

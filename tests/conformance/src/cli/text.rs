@@ -154,6 +154,7 @@ fn notes(arguments: &RunArguments, report: &Report, left_out: usize) -> Vec<Stri
 fn sum(report: &Report) -> String {
     let against = match &report.profile {
         Some(profile) => format!("the profile {profile}"),
+        None if report.is_of_client() => "the specification and the extensions".to_owned(),
         None => "the specification alone".to_owned(),
     };
     let not_run = report.not_run().count();
