@@ -116,7 +116,7 @@ fn returns() -> Vec<Row> {
         ("returns/added-header", "matches by equal properties", matches_returns_by_properties(), "publish 1: acked"),
         ("returns/return-then-nack", "keeps a return until an ack", stays_returned(), "publish 2: returned"),
         ("returns/without-confirms", "keeps a return until a confirm", postpones(Client, Id::BASIC_RETURN), "no: a returned message"),
-        ("returns/ack-then-return", "guesses", tells("publish", "acked", "returned"), "the outcome is returned"),
+        ("returns/ack-then-return", "guesses", tells("publish", "acked", "returned"), "the publish is returned"),
         ("returns/next-publish-is-acked", "never forgets a return", stays_returned(), "publish 2: returned"),
         ("returns/second-of-two-equal", "blames the oldest before it has handled the acks",
             postpones(Client, Id::BASIC_ACK).and(oldest()), "publish 1: returned"),
@@ -133,7 +133,7 @@ fn endings() -> Vec<Row> {
     let reset = |it: &Item| matches!(it, Item::Reset(Client));
     let bad_text = |it: &Item| it.typed::<channel::Close>(Client).is_some_and(|(_, it)| it.reply_text.as_str().is_err());
     let vague = |it: &mut Json| (it["text"], it["code"]) = (json!("channel closed"), Json::Null);
-    let declare = |it: &Item| matches!(it, Item::Call(it) if it["call"] == "declare");
+    let declare = |it: &Item| matches!(it, Item::Call(it) if it["call"] == "declare" && it["channel"] == "a");
     let sends_anyway = replaces(declare, |_| vec![Item::method(Server, 1, &queue::Declare::default())]);
     vec![
         ("endings/channel-close-ends-confirms", "forgets them", hangs_at(hears(Id::CHANNEL_CLOSE)), "no: an outcome of publish 1"),
@@ -170,6 +170,11 @@ fn endings() -> Vec<Row> {
 fn transactions() -> Vec<Row> {
     let buffers = || postpones(Server, Id::BASIC_PUBLISH);
     let succeeds = || tells("commit", "error", "ok");
+    let reopens = replaces(|it: &Item| matches!(it, Item::Call(it) if it["call"] == "publish"), |_| vec![
+        Item::method(Server, 1, &channel::Open::default()),
+        Item::method(Server, 1, &basic::Publish::default()),
+        Item::of_header(Server, 1, &Default::default()),
+    ]);
     vec![
         ("transactions/commit", "lets the commit overtake", buffers(), "tx.select, tx.commit"),
         ("transactions/rollback", "lets the rollback overtake", buffers(), "tx.select, tx.rollback"),
@@ -177,6 +182,7 @@ fn transactions() -> Vec<Row> {
         ("transactions/refused-commit", "takes the close for the answer", succeeds(), "commit: ok"),
         ("transactions/cut-before-commit-ok", "is content with having sent it", succeeds(), "commit: ok"),
         ("transactions/close-before-commit", "has nothing to commit", succeeds(), "commit: ok"),
+        ("transactions/publish-after-a-close", "opens a plain channel for it", reopens, "a publish without tx.select"),
         ("transactions/return-before-commit-ok", "skips what is not the answer",
             from(sends(Id::TX_COMMIT), messages(Client, |_| vec![])), "no: a returned message"),
     ]
@@ -238,8 +244,8 @@ fn frames() -> Vec<Row> {
             messages(Client, move |it| if above(8192)(&it[1]) { vec![] } else { it }), "no: a delivery"),
         ("frames/wrong-frame-end", "skips it", skips_garbage(), "the next call succeeds | the next call hangs"),
         ("frames/unknown-frame-type", "skips it", skips_garbage(), "the next call succeeds | the next call hangs"),
-        ("frames/body-longer-than-announced", "takes it all", reads_one_body_frame(), "the next call succeeds"),
-        ("frames/body-frame-for-an-empty-body", "skips it", drops(frame_of(BODY, Client)), "the next call succeeds"),
+        ("frames/body-longer-than-announced", "takes it all", reads_one_body_frame(), "delivered; the next call succeeds"),
+        ("frames/body-frame-for-an-empty-body", "skips it", drops(frame_of(BODY, Client)), "delivered; the next call succeeds"),
     ]
 }
 
