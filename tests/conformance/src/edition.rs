@@ -90,7 +90,7 @@ mod tests {
         };
         assert_eq!(added(checks::all()), [523, 144, 1], "{hint}");
         // No profile of a client is older than these checks, so they can count as the oldest.
-        assert_eq!(added(client::all()), [121, 0, 0], "{hint}");
+        assert_eq!(added(client::all()), [123, 0, 0], "{hint}");
     }
 
     #[test]

@@ -36,7 +36,7 @@ const MESSAGES: &str = "
     tx/*-discards tx.commit/{ack*,next-*,publishes-*,returns-*,then-close-at-once} tx.rollback/{acks-*,publishes-*}
 
     {confirms,returns,transactions}/* deliveries/{ack*,multiple-ack,reject,tag-*,with-consume-ok,before-cancel-ok}
-    endings/{*-ends-confirms,ack-before-*,cut-within-a-delivery,close-sends-*,publish-on-*}";
+    endings/{*-ends-confirms,ack-before-*,cut-within-a-delivery,close-sends-*,publish-on-*} frames/long-routing-key";
 const VALID: &str = "
     */exclusive-*refused* authentication/{amqplain-accepted,refused-once-*} queue.delete/if-unused-*
     exchange.delete/if-unused-* content/{*-amid-frames,another-*,empty-*,in-frames-*}

@@ -8,7 +8,7 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::report::CheckResult;
-use crate::runner::INTERRUPTED;
+use crate::verdict::Verdict;
 
 /// A run that waits for its broker says so often that it is alive.
 const TICK: Duration = Duration::from_secs(10);
@@ -38,8 +38,9 @@ impl Progress {
     }
 
     pub(super) fn add(&self, result: &CheckResult) {
-        let is_own = result.needs().is_none() && result.found.as_deref() != Some(INTERRUPTED);
-        let fails = result.fails(self.strict) && is_own;
+        let fails = result.fails(self.strict)
+            && result.verdict != Verdict::NotRun
+            && result.needs().is_none();
         self.failed.set(self.failed.get() + usize::from(fails));
         if let Some(bar) = self.bar.as_ref().filter(|_| fails) {
             bar.println(format!("{}: {}", result.verdict, result.check));

@@ -2,11 +2,12 @@
 //! calls, and reports what the application sees, as docs/writing-an-adapter.md describes.
 //!
 //! Each module uses only those after it: `checks`, `steps`, `session`, and then its two sides, `application` with `adapter`,
-//! and `server`.
+//! and `server` with `frames`.
 
 mod adapter;
 mod application;
 mod checks;
+mod frames;
 mod server;
 mod session;
 mod steps;

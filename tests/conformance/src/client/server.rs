@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use amqp_codec::basic::Properties;
 use amqp_codec::{
-    Assembler, ContentError, ContentHeader, DecodedFrame, Frame, Limits, Method, MethodId,
-    OwnedFrame, ProtocolHeader, ReplyCode, ShortStr, Table, basic, channel, confirm, connection,
-    exchange, queue, table, tx,
+    Assembler, ContentError, DecodedFrame, Frame, Limits, Method, MethodId, OwnedFrame,
+    ProtocolHeader, ReplyCode, ShortStr, Table, basic, channel, confirm, connection, exchange,
+    queue, table, tx,
 };
 use amqp_wire::{Event, Framed};
 use bytes::Bytes;
@@ -18,13 +18,12 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::frames::{encode, method};
 use crate::failure::{Failure, NOT_READ, ensure};
 use crate::transcript::Transcript;
 
 /// The message count of every queue.
 pub(super) const MESSAGES: u32 = 7;
-/// The largest body frame that suits every `frame_max`.
-const SMALL_FRAME: usize = 4096 - 8;
 /// How many frames, and how many bytes, one check takes.
 const FRAMES_MAX: usize = 20_000;
 const BYTES_MAX: usize = 16 << 20;
@@ -506,42 +505,4 @@ fn start() -> connection::Start<'static> {
         mechanisms: "PLAIN AMQPLAIN".into(),
         locales: "en_US".into(),
     }
-}
-
-pub(super) fn method(channel: u16, method: impl Into<Method<'static>>) -> DecodedFrame {
-    let method = method.into();
-    DecodedFrame::Method { channel, method }
-}
-
-pub(super) fn body(channel: u16, payload: &[u8]) -> DecodedFrame {
-    let payload = Bytes::copy_from_slice(payload);
-    DecodedFrame::Body { channel, payload }
-}
-
-/// The method, the header, and the body in frames that suit every client.
-pub(super) fn content(
-    channel: u16,
-    first: impl Into<Method<'static>>,
-    properties: Properties<'static>,
-    bytes: &[u8],
-) -> Vec<DecodedFrame> {
-    let header = ContentHeader {
-        body_size: bytes.len() as u64,
-        properties,
-        ..ContentHeader::default()
-    };
-    let mut frames = vec![
-        method(channel, first),
-        DecodedFrame::Header { channel, header },
-    ];
-    frames.extend(bytes.chunks(SMALL_FRAME).map(|chunk| body(channel, chunk)));
-    frames
-}
-
-pub(super) fn encode(frames: &[DecodedFrame]) -> Result<Vec<u8>, Failure> {
-    let mut bytes = Vec::new();
-    for frame in frames {
-        frame.to_frame().encode(&mut bytes)?;
-    }
-    Ok(bytes)
 }

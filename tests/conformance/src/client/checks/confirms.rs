@@ -6,7 +6,7 @@ use super::CONFIRMS;
 use crate::check::{Builder, Check, Source, check};
 use crate::client::Stop;
 use crate::client::application::{Offer, Told};
-use crate::client::server::method;
+use crate::client::frames::method;
 use crate::client::steps::{ACKED, REFUSED, ack, declared, message, nack, on_queue, with};
 
 pub(super) fn checks() -> Vec<Check> {

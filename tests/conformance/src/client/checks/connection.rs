@@ -8,7 +8,8 @@ use serde_json::json;
 use crate::check::Source::{Spec, Text};
 use crate::check::{Builder, Check, Source, check};
 use crate::client::application::{Offer, Seen, Told};
-use crate::client::server::{MESSAGES, method};
+use crate::client::frames::method;
+use crate::client::server::MESSAGES;
 use crate::client::steps::{
     ACKED, MOMENT, PASSWORD, USER, VHOST, ack, declared, large, message, on_queue, with,
 };

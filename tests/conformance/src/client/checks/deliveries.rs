@@ -8,8 +8,8 @@ use super::fields::same;
 use crate::check::Source::{Spec, Text};
 use crate::check::{Check, check};
 use crate::client::application::{Offer, Seen, Told};
+use crate::client::frames::{content, method};
 use crate::client::server::Settled::{Acked, Discarded, Requeued};
-use crate::client::server::{content, method};
 use crate::client::steps::{Consumer, MOMENT, QUEUE, is_whole, large, on_queue};
 use crate::failure::{Failure, ensure, ensure_eq};
 

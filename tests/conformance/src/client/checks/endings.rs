@@ -9,7 +9,8 @@ use super::CONFIRMS;
 use crate::check::Source::{RabbitMq, Spec, Text};
 use crate::check::{Builder, Check, Source, check};
 use crate::client::application::{Offer, Seen, Told};
-use crate::client::server::{Mode, encode, method};
+use crate::client::frames::{encode, method};
+use crate::client::server::Mode;
 use crate::client::steps::{
     ACKED, MOMENT, REFUSED, channel_close, connection_close, declared, large, message, on, on_queue,
 };
@@ -313,7 +314,7 @@ fn handshakes() -> Vec<Check> {
                 s.answer(call).await.map(drop)
             }),
         check("endings/delivery-during-a-close")
-            .must(Spec("channel.close, rule stability"), "after its close, a client discards what still arrives on the channel")
+            .must(Spec("channel.close, rule stability"), "what the server sent before it saw a close still arrives, and is no error")
             .sends("a delivery between the client's channel.close and close-ok")
             .expects("the call succeeds, and another channel goes on")
             .play(async |s| {
@@ -357,6 +358,23 @@ fn afterwards() -> Vec<Check> {
                 let (call, sent) = s.attempt("declare", on_queue("a"), MethodId::QUEUE_DECLARE).await?;
                 ensure(sent != Some(Mode::Closed), "nothing on the closed channel", MethodId::QUEUE_DECLARE)?;
                 s.expect(call, if sent.is_some() { Told::Ok } else { Told::Error }).await.map(drop)
+            }),
+        check("endings/close-not-on-a-later-channel")
+            .must(CLOSURE, "the number of a closed channel is free, and a later channel with that number is another one")
+            .sends("channel.close 404")
+            .expects("when the application closes the old channel too, the next one with its number goes on")
+            .play(async |s| {
+                s.server.tune.channel_max = 2;
+                s.begin("plain").await?;
+                let channel = s.round_trip("a").await?;
+                s.close_channel(channel).await?;
+                let later = s.reopen(channel, "plain").await?;
+                if later == "a" {
+                    return Err(Stop::Unsupported("leaving a closed channel closed".to_owned()));
+                }
+                let call = s.call("close_channel", on("a"))?;
+                s.answer(call).await?;
+                s.round_trip(later).await.map(drop)
             }),
         check("endings/publish-on-a-closed-connection")
             .should(

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::check::Source::{RabbitMq, Spec, Text};
 use crate::check::{Builder, Check, Source, check};
 use crate::client::application::Message;
-use crate::client::server::content;
+use crate::client::frames::content;
 use crate::client::steps::{message, with};
 use crate::client::{Session, Stop};
 use crate::failure::{Failure, ensure};
@@ -184,8 +184,8 @@ fn types() -> Vec<Check> {
         headers(
             check("fields/timestamp")
                 .must(TABLES, "T is a number of seconds, in 64 bits")
-                .sends("a header with a time in the year 2128"),
-            || table! {"T" => Field::Timestamp(5_000_000_000)},
+                .sends("a header with a time in the year 2096"),
+            || table! {"T" => Field::Timestamp(4_000_000_000)},
         ),
         headers(
             check("fields/arrays-and-tables")

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::check::Source::{Spec, Text};
 use crate::check::{Builder, Check, Source, check};
 use crate::client::application::{Offer, Told};
-use crate::client::server::{body, content, encode};
+use crate::client::frames::{body, content, encode};
 use crate::client::steps::{Consumer, is_whole, large, message, on_queue, with};
 use crate::client::{Session, Stop};
 use crate::failure::{Failure, ensure};
@@ -67,14 +67,20 @@ fn sending() -> Vec<Check> {
         check("frames/concurrent-publishes")
             .must(CONTENT, "nothing else on a channel comes between the frames of a content")
             .sends("connection.tune with frame_max 8,192")
-            .expects("8 messages of 20,000 bytes that are published at once on one channel arrive whole")
+            .expects("8 messages of 20,000 bytes that are published at once on one channel, beside a declaration, arrive whole")
             .play(async |s| {
                 s.require(Offer::ConcurrentCalls)?;
                 s.server.tune.frame_max = 8192;
                 s.begin("plain").await?;
-                let calls = (0..8_u8).map(|byte| s.call("publish", message("a", vec![byte; 20_000])));
+                let mut calls = Vec::new();
+                for byte in 0..8 {
+                    calls.push(s.call("publish", message("a", vec![byte; 20_000]))?);
+                    if byte == 3 {
+                        s.call("declare", on_queue("a"))?;
+                    }
+                }
                 let mut bytes = Vec::new();
-                for call in calls.collect::<Result<Vec<_>, Stop>>()? {
+                for call in calls {
                     let mut body = s.hear(call, MethodId::BASIC_PUBLISH).await?.body.to_vec();
                     body.dedup();
                     bytes.append(&mut body);

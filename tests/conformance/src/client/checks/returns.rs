@@ -159,6 +159,17 @@ fn which_message() -> Vec<Check> {
                 s.send(second.returned([second.ack(), first.ack()])).await?;
                 s.outcomes([&first, &second], &[ACKED, RETURNED]).await
             }),
+        check("returns/equal-message-ids")
+            .rabbitmq(CONFIRMS, "a message id is the application's, and need not be unique")
+            .sends("for two different messages with one id: basic.return of the first, ack 1, ack 2")
+            .expects("1 is returned, and 2 is acked")
+            .play(async move |s| {
+                begin(s).await?;
+                let fields = |body: &str| with(with(message("a", body), "mandatory", true), "message_id", "order-1");
+                let (first, second) = (s.publish_with("a", fields("1")).await?, s.publish_with("a", fields("2")).await?);
+                s.send(first.returned([first.ack(), second.ack()])).await?;
+                s.outcomes([&first, &second], &[RETURNED, ACKED]).await
+            }),
         check("returns/another-ack-in-between")
             .rabbitmq(CONFIRMS, "under load, the ack of another publish can stand between a return and its own ack")
             .sends("for two different messages: basic.return of the second, ack 1, ack 2")

@@ -121,6 +121,7 @@ fn returns() -> Vec<Row> {
         ("returns/second-of-two-equal", "blames the oldest before it has handled the acks",
             postpones(Client, Id::BASIC_ACK).and(oldest()), "publish 1: returned"),
         ("returns/before-an-earlier-ack", "blames the oldest", oldest(), "publish 1: returned"),
+        ("returns/equal-message-ids", "blames the newest with that id", ties_returns(|_| 2), "publish 1: acked"),
         ("returns/another-ack-in-between", "blames the next to be acked", next_acked(), "publish 1: returned"),
         ("returns/under-a-multiple-ack", "blames all that the ack covers", stays_returned(), "publish 1: returned"),
         ("returns/on-its-own-channel", "keeps one return for all channels", next_acked(), "publish 1: returned"),
@@ -162,6 +163,8 @@ fn endings() -> Vec<Row> {
             from(sends(Id::CHANNEL_CLOSE), chokes_on(hears(Id::BASIC_DELIVER))), "close_channel: error"),
         ("endings/other-channels-go-on", "ends the connection", chokes_on(hears(Id::CHANNEL_CLOSE)), "declare: error"),
         ("endings/call-on-a-closed-channel", "sends it", from(hears(Id::CHANNEL_CLOSE), sends_anyway), "queue.declare"),
+        ("endings/close-not-on-a-later-channel", "closes by number",
+            mistakes("close_channel", |it| it["channel"] = json!("b")), "declare: error"),
         ("endings/publish-on-a-closed-connection", "swallows it", tells("publish", "error", "ok"), "publish: ok"),
     ]
 }
