@@ -60,7 +60,8 @@ enum Command {
         #[arg(short, long, value_name = "FILE", default_value = "matrix.html")]
         output: PathBuf,
     },
-    /// Makes a first profile of a broker from a result: what it does not pass, to be gone through by a person.
+    /// Makes a first profile of a broker from a result: what it does not pass, to be gone through by a person. If
+    /// the run had a profile, its reasons are kept.
     Profile {
         /// What `--json` has written.
         result: PathBuf,
@@ -183,6 +184,10 @@ fn profile(
     out: &mut impl Write,
 ) -> Result<ExitCode, Complaint> {
     let Stored { report, edition } = read(result)?;
+    if let Some(old) = &report.profile {
+        let (checks, old) = (report.results.len(), escape::line(old));
+        eprintln!("note: entries of {old} are kept only for the {checks} checks in this result");
+    }
     let profile = report::first_profile_of(&report, edition).map_err(Complaint::usage)?;
     write_or_print(&profile, output, out)
 }

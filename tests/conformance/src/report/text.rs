@@ -6,6 +6,7 @@ use comfy_table::{CellAlignment, Table, presets};
 use super::{CheckResult, Report};
 use crate::check::Level;
 use crate::escape;
+use crate::extension::NOT_ANNOUNCED;
 use crate::failure::GOES_ON;
 use crate::harm::Harm;
 use crate::verdict::Verdict;
@@ -108,6 +109,7 @@ fn by_cause<'a>(results: impl Iterator<Item = &'a CheckResult>) -> Vec<Cause<'a>
             is_fatal(first),
             Reverse(it.harm()),
             it.blocked.len(),
+            first.has_internal_error(),
             first.fails(false),
             it.results.len(),
         ))
@@ -171,6 +173,10 @@ pub(crate) fn overview<'a>(
         ];
         title.extend(remarks.iter().filter(|it| it.0).map(|it| it.1));
         let what = match (cause(first), &first.observed) {
+            // An announcement would not help.
+            ((_, _, Some(NOT_ANNOUNCED)), _) if first.has_internal_error() => {
+                "found reply code 541 when an extension was tried that is not announced".to_owned()
+            }
             ((_, Some(expected), Some(found)), _) => format!("found {found}, expected {expected}"),
             (_, Some(observed)) => observed.clone(),
             _ => "it passes, against the profile".to_owned(),

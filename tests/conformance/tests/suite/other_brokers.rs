@@ -192,6 +192,16 @@ async fn an_internal_error_is_shown_whatever_the_verdict() {
 }
 
 #[tokio::test]
+async fn an_internal_error_is_not_put_down_to_a_missing_announcement() {
+    let crashes = refuses::<exchange::Bind<'static>>(ReplyCode::INTERNAL_ERROR);
+    let broker = broker([crashes, announces(Table::EMPTY)]).await;
+    let found = run(&broker.url, None, "--filter exchange.bind/routes-on").await;
+    found
+        .exits(0)
+        .says("; internal error\n   found reply code 541");
+}
+
+#[tokio::test]
 async fn what_loses_messages_comes_first_and_invalid_input_last() {
     let broker = broker([
         ignores_rollbacks(),
