@@ -164,7 +164,7 @@ fn endings() -> Vec<Row> {
         ("endings/other-channels-go-on", "ends the connection", chokes_on(hears(Id::CHANNEL_CLOSE)), "declare: error"),
         ("endings/call-on-a-closed-channel", "sends it", from(hears(Id::CHANNEL_CLOSE), sends_anyway), "queue.declare"),
         ("endings/close-not-on-a-later-channel", "closes by number",
-            mistakes("close_channel", |it| it["channel"] = json!("b")), "declare: error"),
+            mistakes("close_channel", |it| it["channel"] = json!("c")), "declare: error"),
         ("endings/publish-on-a-closed-connection", "swallows it", tells("publish", "error", "ok"), "publish: ok"),
     ]
 }
@@ -274,7 +274,7 @@ fn fields() -> Vec<Row> {
             turns!(Client, Value::LongStr(it) => it.as_bytes().iter().map(|it| char::from(*it)).collect::<String>()), "header größe: \"å"),
         ("fields/bytes", "reads them as text",
             turns!(Client, Value::Bytes(it) => String::from_utf8_lossy(it.as_bytes()).into_owned()), "header x: \"\u{fffd}"),
-        ("fields/timestamp", "keeps 32 bits", turns!(Client, Value::Timestamp(it) => *it as u32), "header T: 705032704"),
+        ("fields/timestamp", "keeps 31 bits", turns!(Client, Value::Timestamp(it) => *it as i32), "header T: -294967296"),
         ("fields/arrays-and-tables", "skips arrays", turns!(Client, Value::Array(_) => Value::Void), "header x-death: null"),
         ("fields/header-that-is-not-utf-8", "insists on UTF-8", insists_on_utf_8(), "no: a delivery"),
         ("fields/message-id-that-is-not-utf-8", "insists on UTF-8", insists_on_utf_8(), "no: a delivery"),
