@@ -81,15 +81,21 @@
 //! message and did not return it, so the message has reached a queue. A durable queue keeps persistent messages across
 //! a restart. A message that is routed through an alternate exchange also counts as routed.
 
+mod backoff;
+mod broker_errors;
 mod consume;
 mod event;
-mod observe;
+mod health;
+mod ids;
+mod metrics;
 mod options;
 mod publish;
+mod recovery;
 mod rpc;
 mod session;
 mod topology;
 mod user_code;
+mod worker;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -99,13 +105,11 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 pub use consume::delivery::{Acker, Delivery, DeliveryBuilder, Settled, Verdict};
-pub use consume::failure::HandlerError;
 pub use consume::feed::Interruption;
 pub use consume::subscription::{Item, Subscription};
-pub use consume::worker::Worker;
 pub use event::{ClientEvent, State};
-pub use observe::health::{Health, NotReady};
-pub use observe::metrics::{Histogram, Metrics, Outcomes};
+pub use health::{Health, NotReady};
+pub use metrics::snapshot::{Histogram, Metrics, Outcomes};
 pub use options::ClientOptions;
 pub use publish::failure::{FailureReason, NotSentReason, PublishFailure, Published};
 pub use publish::publisher::{Batch, POSSIBLE_DUPLICATE, PublishSink, Publisher, Unroutable};
@@ -116,11 +120,12 @@ pub use rpc::server::Server;
 pub use topology::description::DefinitionsError;
 pub use topology::description::Topology;
 pub use topology::undeclared::{NotDeclared, TopologyError};
+pub use worker::Worker;
+pub use worker::failure::HandlerError;
 
 use crate::api::{Connection, Consume};
 use crate::error::{Error, Operation};
 use options::Link;
-use session::recovery;
 use session::shared::{Handle, Shared, client_closed};
 use topology::plan::{Action, Report};
 

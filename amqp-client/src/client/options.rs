@@ -1,3 +1,5 @@
+mod credentials;
+
 use std::convert::Infallible;
 use std::fmt;
 use std::pin::Pin;
@@ -7,9 +9,9 @@ use std::time::Duration;
 use tokio::sync::broadcast;
 use tokio::time::{Instant, timeout};
 
+use self::credentials::Provider;
+use super::backoff::Backoff;
 use super::event::ClientEvent;
-use super::session::backoff::Backoff;
-use super::session::credentials::Provider;
 use super::user_code;
 use crate::api::Connection;
 use crate::auth::Secret;

@@ -20,8 +20,8 @@ use self::progress::{Fate, Progress};
 pub use self::progress::{Settled, Verdict};
 use self::received::Received;
 use super::source::{Source, Taken};
-use crate::client::observe::metrics::Failure;
-use crate::client::observe::trace::fail_process_span;
+use crate::client::metrics::snapshot::Failure;
+use crate::client::publish::outcomes::fail_process_span;
 use crate::client::session::shared::Shared;
 use crate::driver::process_span;
 use crate::message::Message;
@@ -142,7 +142,7 @@ impl Delivery {
     }
 
     /// Whether the message is still the application's to settle.
-    pub(super) fn is_outstanding(&self) -> bool {
+    pub(in crate::client) fn is_outstanding(&self) -> bool {
         let Progress { fate, is_kept, .. } = self.progress(|progress| *progress);
         let is_revoked = self.received().is_some_and(|it| it.source.is_revoked());
         matches!(fate, Fate::Held { .. }) && (is_kept || !is_revoked)
@@ -150,7 +150,7 @@ impl Delivery {
 
     /// Makes the holder responsible for a message from a stream, even after its consumer has ended. The subscription
     /// does not deliver it again.
-    pub(super) fn keep_if_from_stream(&mut self) {
+    pub(in crate::client) fn keep_if_from_stream(&mut self) {
         if let Some(received) = self.received().filter(|it| it.source.is_stream()) {
             received.move_past();
             self.progress(|progress| progress.is_kept = true);
@@ -158,7 +158,7 @@ impl Delivery {
     }
 
     /// Leaves the message to another consumer. A stream has none that would get it.
-    pub(super) fn give_up(&self) {
+    pub(in crate::client) fn give_up(&self) {
         if self.requeue() == Settled::Unsupported
             && let Some(received) = self.received()
         {
@@ -173,12 +173,12 @@ impl Delivery {
         )
     }
 
-    pub(super) fn is_from_stream(&self) -> bool {
+    pub(in crate::client) fn is_from_stream(&self) -> bool {
         self.received().is_some_and(|it| it.source.is_stream())
     }
 
     /// Begins an attempt. The failure of an earlier one is forgotten.
-    pub(super) fn set_attempt(&self, attempt: u32) {
+    pub(in crate::client) fn set_attempt(&self, attempt: u32) {
         self.attempt.store(attempt, Ordering::Relaxed);
         self.progress(|progress| progress.failure = None);
     }
@@ -192,7 +192,11 @@ impl Delivery {
         }
     }
 
-    pub(super) fn set_route(&mut self, exchange: &ShortStr<'_>, routing_key: &ShortStr<'_>) {
+    pub(in crate::client) fn set_route(
+        &mut self,
+        exchange: &ShortStr<'_>,
+        routing_key: &ShortStr<'_>,
+    ) {
         self.message_mut().set_route(exchange, routing_key);
     }
 

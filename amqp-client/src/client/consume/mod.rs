@@ -1,4 +1,4 @@
-//! Subscriptions, their deliveries, and workers.
+//! Subscriptions and their deliveries.
 //!
 //! Each subscription has one task, its [`owner`], which starts, replaces and ends its consumers. The application only
 //! takes deliveries from the [`feed`] and settles them. A delivery is *unread* until the application takes it, then
@@ -6,20 +6,10 @@
 
 pub(super) mod delivery;
 mod ending;
-pub(super) mod existing;
-pub(super) mod failure;
 pub(super) mod feed;
 mod get;
-pub(super) mod handling;
 mod life;
 mod owner;
-mod places;
-mod position;
-mod replay;
-mod retries;
-mod route;
 mod source;
-mod stream;
+pub(super) mod stream;
 pub(super) mod subscription;
-mod turns;
-pub(super) mod worker;

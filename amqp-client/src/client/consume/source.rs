@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::life::{Life, Phase};
-use super::position::{Cursor, Mark, Position};
+use super::stream::position::{Cursor, Mark, Position};
 use crate::api::{self, Channel, Consume, Consumer};
 
 /// What the owner, the subscription and the deliveries share of a consumer.

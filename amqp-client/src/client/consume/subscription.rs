@@ -133,7 +133,10 @@ impl Subscription {
 
     /// Ends the subscription gracefully: the consumer stays while `settling` settles the held deliveries. Returns when
     /// the channel has closed, with the error that had ended the subscription, if any.
-    pub(super) async fn stop(self, settling: impl Future<Output = ()>) -> Result<(), Error> {
+    pub(in crate::client) async fn stop(
+        self,
+        settling: impl Future<Output = ()>,
+    ) -> Result<(), Error> {
         self.feed.stop();
         settling.await;
         let finished = self.feed.wait_for(|status| status.finished);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use amqp_codec::{ReplyCode, ShortStr, TooLong};
 
 use crate::api::Connection;
-use crate::client::session::errors::Verdict;
+use crate::client::broker_errors::Verdict;
 use crate::error::{Chain, Error, NotSent, OneLine, UsageError};
 use crate::message::{Message, Publication};
 use crate::names::owned;

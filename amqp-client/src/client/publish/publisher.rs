@@ -19,9 +19,9 @@ use super::failure::{
     FailureReason, Invalid, NotSentReason, PublishFailure, Published, needs_new_channel,
     publication,
 };
+use super::outcomes::PublishRecord;
 use super::prepare::Defaults;
 use crate::api::Confirm;
-use crate::client::observe::trace::PublishRecord;
 use crate::client::session::lazy::Opened;
 use crate::client::session::pool::{Lease, Pool};
 use crate::client::session::shared::{Handle, Route};

@@ -6,9 +6,9 @@ use amqp_codec::{ShortStr, TooLong};
 use tokio::time::timeout;
 
 use super::failure::{FailureReason, Invalid, NotSentReason, PublishFailure, publication};
+use super::outcomes::PublishRecord;
 use super::prepare::Defaults;
 use crate::api::{Channel, Committed, Mode, TxChannel};
-use crate::client::observe::trace::PublishRecord;
 use crate::client::session::lazy::{Opened, Slot};
 use crate::client::session::pool::{Pool, Seat};
 use crate::client::session::shared::{Handle, Route, Shared};

@@ -14,10 +14,10 @@ use tokio::time::{Instant, timeout_at};
 
 use super::accepted::Accepted;
 use crate::api::{self, ConfirmChannel, Consume, Consumer, DIRECT_REPLY_TO};
-use crate::client::observe::trace::PublishRecord;
+use crate::client::backoff::{Backoff, pause};
 use crate::client::publish::failure::{FailureReason, NotSentReason, needs_new_channel};
+use crate::client::publish::outcomes::PublishRecord;
 use crate::client::publish::prepare::Defaults;
-use crate::client::session::backoff::{Backoff, pause};
 use crate::client::session::lazy::{Opened, Slot};
 use crate::client::session::pool::{Pool, Seat};
 use crate::client::session::shared::{Handle, Route, Shared};

@@ -24,7 +24,7 @@ pub(in crate::client) struct Session {
 pub(in crate::client) struct Side(Watched<Phase>);
 
 #[derive(Clone, Default)]
-pub(super) enum Phase {
+pub(in crate::client) enum Phase {
     #[default]
     Unused,
     Wanted,
@@ -35,7 +35,7 @@ pub(super) enum Phase {
 }
 
 impl Session {
-    pub(super) fn new(number: u64, main: Arc<Pool>) -> Arc<Self> {
+    pub(in crate::client) fn new(number: u64, main: Arc<Pool>) -> Arc<Self> {
         Arc::new(Session {
             number,
             main,
@@ -52,7 +52,7 @@ impl Session {
     }
 
     /// Opens no more connections. Returns the second and the spare one.
-    pub(super) fn end(&self) -> [Option<Connection>; 2] {
+    pub(in crate::client) fn end(&self) -> [Option<Connection>; 2] {
         [&self.second, &self.spare].map(|side| match side.0.replace(Phase::Ended) {
             Phase::Open(pool) => Some(pool.connection.clone()).filter(Connection::is_open),
             Phase::Unused | Phase::Wanted | Phase::Failed(_) | Phase::Ended => None,
@@ -107,11 +107,11 @@ impl Side {
         }
     }
 
-    pub(super) async fn wanted(&self) {
+    pub(in crate::client) async fn wanted(&self) {
         self.0.wait_for(|it| matches!(it, Phase::Wanted)).await;
     }
 
-    pub(super) fn set(&self, phase: Phase) {
+    pub(in crate::client) fn set(&self, phase: Phase) {
         self.0
             .replace_if(|phase| !matches!(phase, Phase::Ended), phase);
     }

@@ -8,13 +8,13 @@ use crate::error::{Attempt, AttemptError, Error, ErrorKind, HandshakeError, TlsE
 
 /// A failed attempt to connect, kept for the calls that get no connection.
 #[derive(Clone)]
-pub(super) struct Failure {
-    pub(super) error: Arc<Error>,
-    pub(super) is_mistake: bool,
+pub(in crate::client) struct Failure {
+    pub(in crate::client) error: Arc<Error>,
+    pub(in crate::client) is_mistake: bool,
 }
 
 /// Whether waiting cannot change the result of this attempt.
-pub(super) fn is_mistake(error: &Error) -> bool {
+pub(in crate::client) fn is_mistake(error: &Error) -> bool {
     let attempts: &[Attempt] = error.attempts();
     let is_unanimous: bool = attempts.iter().all(|attempt| match &attempt.error {
         AttemptError::Handshake(error) => is_wrong_server(error),

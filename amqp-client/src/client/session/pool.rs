@@ -83,7 +83,7 @@ enum Found<F> {
 }
 
 impl Pool {
-    pub(super) fn new(connection: Connection, patience: Duration) -> Arc<Self> {
+    pub(in crate::client) fn new(connection: Connection, patience: Duration) -> Arc<Self> {
         Arc::new(Pool {
             channel_max: connection.negotiated().map_or(0, |it| it.channel_max),
             connection,
@@ -197,11 +197,11 @@ impl Pool {
     }
 
     /// Closes the unused channels that a burst has left behind.
-    pub(super) fn trim(&self) {
+    pub(in crate::client) fn trim(&self) {
         while self.seats_taken() > ENOUGH + MAX_IDLE && self.retire(Opening::is_unused) {}
     }
 
-    pub(super) fn channel_closed(&self) {
+    pub(in crate::client) fn channel_closed(&self) {
         self.freed.notify_waiters();
     }
 

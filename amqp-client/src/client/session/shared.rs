@@ -10,23 +10,23 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::backoff::{Backoff, pause};
-use super::errors::{Verdict, accuses};
-use super::ids::Ids;
 use super::links::Session;
 use super::mistakes::Failure;
 use super::pool::Pool;
 use super::suspects::{Reading, Suspects};
 use super::watched::Watched;
 use crate::api::Connection;
+use crate::client::backoff::{Backoff, pause};
+use crate::client::broker_errors::{Verdict, accuses};
 use crate::client::consume::feed::Feeds;
 use crate::client::event::{ClientEvent, State};
-use crate::client::observe::obstacles::Obstacles;
-use crate::client::observe::recorder::Recorder;
+use crate::client::ids::Ids;
+use crate::client::metrics::recorder::Recorder;
 use crate::client::options::ClientOptions;
 use crate::client::publish::failure::NotSentReason;
 use crate::client::topology::key::Key;
 use crate::client::topology::writer::Writer;
+use crate::client::worker::obstacles::Obstacles;
 use crate::error::{Closed, Error, UsageError};
 
 /// How long a caller that can do without the second connection waits for it.
@@ -88,7 +88,7 @@ impl Shared {
         }
     }
 
-    pub(super) fn set_last_failure(&self, failure: Option<Failure>) {
+    pub(in crate::client) fn set_last_failure(&self, failure: Option<Failure>) {
         // An application's error is dropped outside of the lock.
         let old: Option<Failure> = std::mem::replace(&mut self.last_failure.lock(), failure);
         drop(old);

@@ -11,8 +11,8 @@ use amqp_codec::{MethodId, ShortStr};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::errors::accuses;
 use crate::api::Connection;
+use crate::client::broker_errors::accuses;
 use crate::error::{Closed, Error, ErrorKind};
 
 /// A queue that nobody has tried for this long is forgotten.
@@ -72,7 +72,7 @@ impl Suspects {
     }
 
     /// Looks for the reason why the main connection has ended.
-    pub(super) fn accuse(&self, closed: &Closed) {
+    pub(in crate::client) fn accuse(&self, closed: &Closed) {
         self.0.lock().retain(|(method, _), call| {
             let name = (call.since.elapsed() < HANGING).then_some(&call.name_at_broker);
             call.is_suspect |= accuses(closed, *method, name);
@@ -80,7 +80,7 @@ impl Suspects {
         });
     }
 
-    pub(super) fn forget_old(&self) {
+    pub(in crate::client) fn forget_old(&self) {
         (self.0.lock()).retain(|_, call| call.since.elapsed() < MEMORY);
     }
 }

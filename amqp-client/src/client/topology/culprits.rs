@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use super::description::Item;
 use super::key::Key;
-use crate::client::session::errors::refuses_transient_queues;
+use crate::client::broker_errors::refuses_transient_queues;
 use crate::error::Closed;
 
 /// The number of items that are remembered.

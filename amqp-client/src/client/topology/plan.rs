@@ -22,8 +22,8 @@ use super::order::{Id, Order};
 use super::record::Record;
 use super::repairs::Repairs;
 use super::undeclared::NotDeclared;
+use crate::client::backoff::Backoff;
 use crate::client::event::ClientEvent;
-use crate::client::session::backoff::Backoff;
 use crate::error::{Error, Operation};
 
 /// The ids below are for the repairs that are made before the client is ready, which come before all calls.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::key::Key;
-use crate::client::session::backoff::Backoff;
+use crate::client::backoff::Backoff;
 
 /// The least time between two retries that cost a connection, however many items wait for one.
 const COSTLY_GAP: Duration = Duration::from_secs(2);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use amqp_codec::ReplyCode;
 
 use super::description::Item;
-use crate::client::session::errors::refuses_transient_queues;
+use crate::client::broker_errors::refuses_transient_queues;
 use crate::error::{Chain, Error, ErrorKind};
 
 /// A part of a topology that could not be declared.

@@ -1,6 +1,6 @@
 //! How far a delivery has come, as a pure state machine.
 
-use crate::client::observe::metrics::Failure;
+use crate::client::metrics::snapshot::Failure;
 
 /// The result of an ack, requeue or reject. The program does not need to treat any variant as an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -13,10 +13,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Owner;
 use crate::api::Consumer;
+use crate::client::backoff::Backoff;
 use crate::client::consume::ending;
 use crate::client::consume::feed::Feed;
 use crate::client::consume::source::Source;
-use crate::client::session::backoff::Backoff;
 use crate::client::topology::description::QueueFacts;
 use crate::driver::ConsumerEnd;
 use crate::error::{Chain, Closed, Error, Initiator, OneLine};

@@ -2,10 +2,10 @@ use amqp_codec::{ShortStr, TooLong};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Publisher, no_room};
-use crate::client::observe::trace::PublishRecord;
 use crate::client::publish::failure::{
     FailureReason, Invalid, PublishFailure, Published, publication,
 };
+use crate::client::publish::outcomes::PublishRecord;
 use crate::message::{Message, Publication};
 use crate::outcome::{Outcome, UnknownReason};
 

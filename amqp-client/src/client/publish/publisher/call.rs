@@ -4,10 +4,10 @@ use amqp_codec::{MethodId, ReplyCode, ShortStr};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Publisher, Unroutable, not_sent};
+use crate::client::backoff::{Backoff, pause};
+use crate::client::broker_errors::Verdict;
 use crate::client::publish::failure::{FailureReason, Invalid, NotSentReason, PublishFailure};
 use crate::client::publish::prepare::avoid_false_return;
-use crate::client::session::backoff::{Backoff, pause};
-use crate::client::session::errors::Verdict;
 use crate::client::session::lazy::Opened;
 use crate::client::session::pool::Lease;
 use crate::client::topology::key::Key;

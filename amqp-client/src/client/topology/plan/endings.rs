@@ -7,8 +7,8 @@ use amqp_codec::ShortStr;
 use tokio::time::Instant;
 
 use super::{Action, Care, Effect, Link, Plan, Step};
+use crate::client::broker_errors::{Verdict, accuses, gone_kinds, refuses_transient_queues};
 use crate::client::event::ClientEvent;
-use crate::client::session::errors::{Verdict, accuses, gone_kinds, refuses_transient_queues};
 use crate::client::topology::job::Ending;
 use crate::client::topology::key::Key;
 use crate::client::topology::order::Id;

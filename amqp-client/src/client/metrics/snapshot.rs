@@ -114,7 +114,7 @@ impl Failure {
     }
 
     /// The value of `error.type`.
-    pub(super) fn name(self) -> &'static str {
+    pub(in crate::client) fn name(self) -> &'static str {
         match self {
             Failure::Error => "error",
             Failure::Panic => "panic",

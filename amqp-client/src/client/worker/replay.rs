@@ -7,7 +7,7 @@ use amqp_codec::MethodId;
 use parking_lot::Mutex;
 
 use super::retries::{ERROR, HEADERS_DROPPED, RETRIES, copy};
-use super::{existing, places, route};
+use super::{existing, retry_queues, route};
 use crate::api::{self, Channel, Consume};
 use crate::client::publish::failure::PublishFailure;
 use crate::client::session::pool::Pool;
@@ -58,7 +58,7 @@ impl Client {
         shared
             .on_connection(Route::Aside, check_write_right)
             .await?;
-        let parked = Consume::new(places::parked_name(queue));
+        let parked = Consume::new(retry_queues::parked_name(queue));
         let replay = &Replay {
             publisher: self.publisher().aside(),
             queue,
@@ -154,7 +154,7 @@ impl Replay<'_> {
     /// Takes the messages of one round. The rounds grow from one message, so that an early failure touches few.
     async fn take(&self, channel: &Channel) -> Result<Vec<api::Delivery>, Error> {
         let (queue, Progress { moved, total }) =
-            (places::parked_name(self.queue), *self.progress.lock());
+            (retry_queues::parked_name(self.queue), *self.progress.lock());
         let mut most = moved
             .clamp(1, ROUND.0)
             .min(total.unwrap_or(u64::MAX) - moved);
@@ -175,7 +175,7 @@ impl Replay<'_> {
 
     /// Before RabbitMQ 4.3, a quorum queue drops a message that has gone back too often. A copy counts from zero.
     async fn put_back(&self, parked: &api::Delivery) {
-        let (queue, message) = (places::parked_name(self.queue), Message::from(parked));
+        let (queue, message) = (retry_queues::parked_name(self.queue), Message::from(parked));
         let is_copied = parked.delivery_count() > 0
             && (self
                 .publisher

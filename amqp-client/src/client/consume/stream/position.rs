@@ -11,13 +11,13 @@ const FINGERPRINTED: usize = 128;
 
 /// Identifies a message of a stream. The offset alone does not, because a stream that is declared again starts at 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Mark {
-    pub(super) offset: u64,
+pub(in crate::client::consume) struct Mark {
+    pub(in crate::client::consume) offset: u64,
     fingerprint: u64,
 }
 
 impl Mark {
-    pub(super) fn of(message: &Delivery) -> Option<Mark> {
+    pub(in crate::client::consume) fn of(message: &Delivery) -> Option<Mark> {
         let offset = message.header(STREAM_OFFSET)?.as_u64()?;
         let body = message.body();
         let ends = (
@@ -34,13 +34,13 @@ impl Mark {
     }
 
     /// Whether the two messages cannot be from the same stream.
-    pub(super) fn contradicts(self, other: Mark) -> bool {
+    pub(in crate::client::consume) fn contradicts(self, other: Mark) -> bool {
         self.offset == other.offset && self != other
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Position {
+pub(in crate::client::consume) struct Position {
     /// The messages up to `last` that the application has not settled, by offset.
     unsettled: BTreeMap<u64, Mark>,
     last: Option<Mark>,
@@ -50,11 +50,11 @@ pub(super) struct Position {
 /// The next offset to hand out. Consumers that follow each other without an interruption share it, because the
 /// deliveries of the earlier ones are still valid.
 #[derive(Debug, Default)]
-pub(super) struct Cursor(AtomicU64);
+pub(in crate::client::consume) struct Cursor(AtomicU64);
 
 impl Cursor {
     /// Returns `false` if the message was passed before.
-    pub(super) fn pass(&self, mark: Mark) -> bool {
+    pub(in crate::client::consume) fn pass(&self, mark: Mark) -> bool {
         let next = mark.offset.saturating_add(1);
         self.0.fetch_max(next, Ordering::Relaxed) < next
     }
@@ -62,28 +62,28 @@ impl Cursor {
 
 /// Offsets that a running consumer has skipped. Retention causes that, but so do filters and the broker's own records.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Gaps {
+pub(in crate::client::consume) struct Gaps {
     /// The offset after the first gap.
-    pub(super) first_end: u64,
-    pub(super) offsets: u64,
+    pub(in crate::client::consume) first_end: u64,
+    pub(in crate::client::consume) offsets: u64,
 }
 
 impl Position {
     /// The message at which the next consumer starts. It is a known one, so it shows whether the stream is the same.
-    pub(super) fn anchor(&self) -> Option<Mark> {
+    pub(in crate::client::consume) fn anchor(&self) -> Option<Mark> {
         self.unsettled.values().next().copied().or(self.last)
     }
 
     /// Records the first message of a consumer. Returns how many earlier messages the application will never settle,
     /// because the stream's retention has removed them.
-    pub(super) fn start_at(&mut self, first: Mark) -> u64 {
+    pub(in crate::client::consume) fn start_at(&mut self, first: Mark) -> u64 {
         let kept = self.unsettled.split_off(&first.offset);
         let unsettled = std::mem::replace(&mut self.unsettled, kept).len() as u64;
         unsettled + self.advance(first)
     }
 
     /// Returns whether the application needs this message: it is new, or was not settled.
-    pub(super) fn deliver(&mut self, mark: Mark) -> bool {
+    pub(in crate::client::consume) fn deliver(&mut self, mark: Mark) -> bool {
         let skipped = self.advance(mark);
         if skipped > 0 {
             let first = Gaps {
@@ -105,11 +105,11 @@ impl Position {
         before.map_or(0, |before| mark.offset - before.offset - 1)
     }
 
-    pub(super) fn take_gaps(&mut self) -> Option<Gaps> {
+    pub(in crate::client::consume) fn take_gaps(&mut self) -> Option<Gaps> {
         self.gaps.take()
     }
 
-    pub(super) fn settle(&mut self, offset: u64) {
+    pub(in crate::client::consume) fn settle(&mut self, offset: u64) {
         self.unsettled.remove(&offset);
     }
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::delivery::Delivery;
 use super::failure::Failed;
 use crate::api::Consume;
+use crate::client::consume::delivery::Delivery;
 use crate::client::{Client, user_code};
 use crate::error::Error;
 

@@ -3,6 +3,8 @@
 //! The task sets `Shared::session` after it has restored the topology, so that the subscriptions can restart their
 //! consumers.
 
+mod upkeep;
+
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,21 +12,20 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backoff::{Backoff, Losses};
-use super::links::Session;
-use super::mistakes::{Failure, is_mistake};
-use super::pool::Pool;
-use super::shared::{Handle, Shared};
-use super::upkeep;
-use crate::client::event::{ClientEvent, State};
-use crate::client::options::{ClientOptions, Link};
-use crate::client::topology::plan::SILENT_QUEUE;
+use super::event::{ClientEvent, State};
+use super::options::{ClientOptions, Link};
+use super::session::links::Session;
+use super::session::mistakes::{Failure, is_mistake};
+use super::session::pool::Pool;
+use super::session::shared::{Handle, Shared};
+use super::topology::plan::SILENT_QUEUE;
 use crate::error::Error;
 
 /// Opens the first connection. Retries for as long as [`ClientOptions::first_connect`] allows.
 ///
 /// # Errors
 /// Returns the error of the last attempt. Does not retry after a [mistake](is_mistake).
-pub(in crate::client) async fn connect_first(options: &ClientOptions) -> Result<Link, Error> {
+pub(super) async fn connect_first(options: &ClientOptions) -> Result<Link, Error> {
     let limit = options.first_connect_limit();
     if limit.is_zero() {
         return options.attempt(options.next_addresses()).await;
@@ -54,7 +55,7 @@ async fn report_and_wait(options: &ClientOptions, error: Arc<Error>, retry_in: D
 
 /// Starts the task that keeps the client connected until it is closed. With a `first` connection, the client is ready
 /// at once.
-pub(in crate::client) fn start(shared: &Arc<Shared>, first: Option<Link>) {
+pub(super) fn start(shared: &Arc<Shared>, first: Option<Link>) {
     let first = first.map(|link| {
         let session = new_session(shared, 1, &link);
         shared.session.replace(Some(session.clone()));

@@ -8,13 +8,13 @@ use amqp_codec::basic::Properties;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::delivery::Delivery;
 use super::failure::Failed;
-use super::places::{Place, Places, Schedule};
+use super::obstacles::Obstacle;
+use super::retry_queues::{Place, Places, Schedule};
 use super::route;
-use crate::client::observe::obstacles::Obstacle;
+use crate::client::backoff::Backoff;
+use crate::client::consume::delivery::Delivery;
 use crate::client::publish::failure::{FailureReason, NotSentReason, PublishFailure, Published};
-use crate::client::session::backoff::Backoff;
 use crate::client::{Client, Publisher};
 use crate::error::{Chain, OneLine, UsageError};
 use crate::message::Message;

@@ -5,9 +5,9 @@ use std::time::Duration;
 use amqp_codec::ShortStr;
 use tracing::{Level, Span};
 
-use super::metrics::{Ending, Failure};
-use super::recorder::Publishing;
-use crate::client::publish::failure::{FailureReason, PublishFailure, Published};
+use super::failure::{FailureReason, PublishFailure, Published};
+use crate::client::metrics::recorder::Publishing;
+use crate::client::metrics::snapshot::{Ending, Failure};
 use crate::client::session::shared::Shared;
 use crate::error::{Chain, OneLine};
 use crate::message::Publication;

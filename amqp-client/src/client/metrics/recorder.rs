@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 #[cfg(feature = "metrics")]
 use super::facade::Facade;
-use super::metrics::{Ending, Failure, Metrics};
+use super::snapshot::{Ending, Failure, Metrics};
 
 pub(in crate::client) struct Recorder {
     state: Mutex<State>,

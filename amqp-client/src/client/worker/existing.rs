@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use amqp_codec::{MethodId, ShortStr};
 
-use super::stream;
 use crate::client::Client;
-use crate::client::session::errors::Verdict;
+use crate::client::broker_errors::Verdict;
+use crate::client::consume::stream;
 use crate::client::session::pool::Pool;
 use crate::client::topology::description::Topology;
 use crate::client::topology::undeclared::{NotDeclared, TopologyError};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use amqp_codec::ShortStr;
 
-use crate::client::event::State;
-use crate::client::session::links::Session;
-use crate::client::session::shared::Shared;
+use super::event::State;
+use super::session::links::Session;
+use super::session::shared::Shared;
 use crate::error::{NoControls, OneLine, short_text};
 
 /// The health of a client, for example to answer a health check. Returned by [`Client::health`](crate::client::Client::health).
@@ -72,7 +72,7 @@ pub enum NotReady {
 }
 
 impl Health {
-    pub(in crate::client) fn new(client: &Shared) -> Self {
+    pub(super) fn new(client: &Shared) -> Self {
         let mut causes = Vec::new();
         let state = client.state.borrow().clone();
         match &state {

@@ -2,8 +2,8 @@
 
 use amqp_codec::{LongStr, ShortStr, Table};
 
-use super::delivery::Delivery;
-use super::places;
+use super::retry_queues;
+use crate::client::consume::delivery::Delivery;
 use crate::message::Message;
 use crate::proto;
 
@@ -49,7 +49,8 @@ fn recorded(
     }
     // If the headers cannot be decoded, `deaths` misses entries.
     let headers = delivery.headers().ok()?;
-    let is_own = (delivery.deaths().iter()).all(|death| places::belongs_to(queue, &death.queue));
+    let is_own =
+        (delivery.deaths().iter()).all(|death| retry_queues::belongs_to(queue, &death.queue));
     (name(&headers, EXCHANGE).zip(name(&headers, ROUTING_KEY))).filter(|_| is_own)
 }
 

@@ -9,7 +9,7 @@ use crate::message::ID_PREFIX_LEN;
 
 /// A generator of unique ids, each made of 84 random bits and a counter. An id has 22 characters, so that it fits in a
 /// [`ShortStr`] without an allocation.
-pub(in crate::client) struct Ids {
+pub(super) struct Ids {
     prefix: [u8; ID_PREFIX_LEN],
     next: AtomicU64,
 }
@@ -18,7 +18,7 @@ const ID_LEN: usize = 22;
 const DIGITS: &[u8; 64] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz-";
 
 impl Ids {
-    pub(in crate::client) fn new() -> Self {
+    pub(super) fn new() -> Self {
         let mut prefix: [u8; ID_PREFIX_LEN] = [0; ID_PREFIX_LEN];
         if getrandom::getrandom(&mut prefix).is_err() {
             // The standard library has its own ways to get a key from the system.
@@ -31,7 +31,7 @@ impl Ids {
     }
 
     #[inline]
-    pub(in crate::client) fn next(&self) -> ShortStr<'static> {
+    pub(super) fn next(&self) -> ShortStr<'static> {
         let mut id = [0; ID_LEN];
         let (prefix, counter) = id.split_at_mut(ID_PREFIX_LEN);
         prefix.copy_from_slice(&self.prefix);

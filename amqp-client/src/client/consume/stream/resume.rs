@@ -12,10 +12,10 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::position::{Cursor, Mark, Position};
-use super::source::Source;
 use crate::api::{Consume, Consumer};
+use crate::client::broker_errors::Verdict;
+use crate::client::consume::source::Source;
 use crate::client::event::ClientEvent;
-use crate::client::session::errors::Verdict;
 use crate::client::session::pool::Pool;
 use crate::client::session::shared::Shared;
 use crate::declare::StreamOffset;
@@ -33,7 +33,7 @@ const NOT_DELETING: Duration = Duration::from_secs(30);
 const GAP_CHECKS: Duration = Duration::from_secs(1);
 
 /// Starts the successive consumers of a subscription, each where the last one stopped.
-pub(super) struct Bookmark {
+pub(in crate::client::consume) struct Bookmark {
     consume: Consume,
     /// `None` while the type of the queue is unknown.
     is_stream: Option<bool>,
@@ -49,11 +49,11 @@ pub(super) struct Bookmark {
 }
 
 /// The stream is not the one that the last consumer has read.
-pub(super) struct Replaced;
+pub(in crate::client::consume) struct Replaced;
 
 impl Bookmark {
     /// `declared` is what the topology says about the type of the queue. `since` is when the subscription began.
-    pub(super) fn new(
+    pub(in crate::client::consume) fn new(
         consume: Consume,
         declared: Option<bool>,
         pool: &Pool,
@@ -80,27 +80,31 @@ impl Bookmark {
         }
     }
 
-    pub(super) fn cancelled(&mut self) {
+    pub(in crate::client::consume) fn cancelled(&mut self) {
         self.cancelled_at = Some(Instant::now());
     }
 
-    pub(super) fn is_stream(&self) -> Option<bool> {
+    pub(in crate::client::consume) fn is_stream(&self) -> Option<bool> {
         self.is_stream
     }
 
     /// Asks the broker whether the queue is a stream, without waiting for a delivery.
-    pub(super) async fn find_type(&mut self, shared: &Shared, pool: &Pool) -> Result<(), Error> {
+    pub(in crate::client::consume) async fn find_type(
+        &mut self,
+        shared: &Shared,
+        pool: &Pool,
+    ) -> Result<(), Error> {
         self.is_stream = Some(takes_offset(shared, pool, &self.consume.method.queue).await?);
         Ok(())
     }
 
     /// Makes the next consumer hand out the unsettled messages again.
-    pub(super) fn rewind(&mut self) {
+    pub(in crate::client::consume) fn rewind(&mut self) {
         self.cursor = Arc::default();
     }
 
     /// Starts the next consumer.
-    pub(super) async fn resume(
+    pub(in crate::client::consume) async fn resume(
         &mut self,
         shared: &Shared,
         pool: &Pool,
@@ -141,7 +145,7 @@ impl Bookmark {
     }
 
     /// Unless the queue is known to be no stream, waits for the first delivery of a consumer and checks it.
-    pub(super) async fn check(
+    pub(in crate::client::consume) async fn check(
         &mut self,
         shared: &Shared,
         pool: &Pool,
@@ -191,7 +195,11 @@ impl Bookmark {
     }
 
     /// Reports the messages that retention removes before the running consumer comes to them.
-    pub(super) async fn watch_gaps(&self, shared: &Shared, pool: &Pool) -> Infallible {
+    pub(in crate::client::consume) async fn watch_gaps(
+        &self,
+        shared: &Shared,
+        pool: &Pool,
+    ) -> Infallible {
         while self.is_stream == Some(true) {
             sleep(GAP_CHECKS).await;
             let Some(gaps) = self.position.lock().take_gaps() else {
@@ -230,7 +238,7 @@ impl Bookmark {
 }
 
 /// Starts a consumer on a new channel. `offset` replaces that of `consume`.
-pub(super) async fn open(
+pub(in crate::client::consume) async fn open(
     shared: &Shared,
     pool: &Pool,
     consume: &Consume,
@@ -276,7 +284,7 @@ impl Drop for Unanswered<'_> {
 }
 
 /// Asks whether a queue is a stream. RabbitMQ logs a channel error if it is none.
-pub(super) async fn takes_offset(
+pub(in crate::client) async fn takes_offset(
     shared: &Shared,
     pool: &Pool,
     queue: &ShortStr<'static>,

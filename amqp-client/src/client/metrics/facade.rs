@@ -5,7 +5,7 @@ use std::time::Duration;
 use metrics::{Counter, Gauge, Histogram, Unit};
 use parking_lot::Mutex;
 
-use super::metrics::{Ending, Failure, Metrics};
+use super::snapshot::{Ending, Failure, Metrics};
 
 /// The handles of the metrics that a client exports. Counters and gauges are reported as increments, so that the
 /// installed recorder holds the sum over all clients.

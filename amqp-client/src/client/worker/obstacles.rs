@@ -26,7 +26,7 @@ impl Obstacles {
         })
     }
 
-    pub(super) fn all(&self) -> Vec<String> {
+    pub(in crate::client) fn all(&self) -> Vec<String> {
         let all = self.0.lock();
         (all.iter().filter_map(Weak::upgrade).map(|it| (*it).clone())).collect()
     }

@@ -6,7 +6,7 @@ use crate::error::{Closed, Error, ErrorKind, Initiator};
 
 /// What an error says about the next attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::client) enum Verdict {
+pub(super) enum Verdict {
     /// The queue or exchange does not exist.
     Gone,
     /// The same call may work later.
@@ -73,14 +73,14 @@ impl Text {
 }
 
 impl Verdict {
-    pub(in crate::client) fn of_close(closed: &Closed) -> Verdict {
+    pub(super) fn of_close(closed: &Closed) -> Verdict {
         let row = TABLE.iter().find(|(code, text, _)| {
             closed.initiator == Initiator::Server && closed.code == *code && text.matches(closed)
         });
         row.map_or(Verdict::Unavailable, |(_, _, verdict)| *verdict)
     }
 
-    pub(in crate::client) fn of(error: &Error) -> Verdict {
+    pub(super) fn of(error: &Error) -> Verdict {
         match error.closed() {
             Some(closed) => Verdict::of_close(closed),
             None if error.kind() == ErrorKind::Timeout => Verdict::Unavailable,
@@ -92,11 +92,7 @@ impl Verdict {
 
 /// Whether an unanswered `method` can be the reason why the broker has closed a connection. `queue` is the queue that
 /// the method names, if known.
-pub(in crate::client) fn accuses(
-    closed: &Closed,
-    method: MethodId,
-    queue: Option<&ShortStr<'_>>,
-) -> bool {
+pub(super) fn accuses(closed: &Closed, method: MethodId, queue: Option<&ShortStr<'_>>) -> bool {
     let fits_method = match closed.method {
         Some(failed) => failed == method,
         // The process of a channel has crashed.
@@ -114,12 +110,12 @@ pub(in crate::client) fn accuses(
 }
 
 /// Whether the broker refuses all queues that are neither durable nor exclusive.
-pub(in crate::client) fn refuses_transient_queues(closed: &Closed) -> bool {
+pub(super) fn refuses_transient_queues(closed: &Closed) -> bool {
     closed.code == ReplyCode::INTERNAL_ERROR && TRANSIENT_QUEUES.matches(closed)
 }
 
 /// Whether a [`Verdict::Gone`] can be about a queue, and whether it can be about an exchange.
-pub(in crate::client) fn gone_kinds(closed: &Closed) -> (bool, bool) {
+pub(super) fn gone_kinds(closed: &Closed) -> (bool, bool) {
     (
         !Text::Starts("no exchange '").matches(closed),
         !Text::Starts("no queue '").matches(closed),

@@ -15,14 +15,14 @@ const LASTING: Duration = Duration::from_secs(10);
 /// Exponential backoff with full jitter: each delay is random, between zero and `span`. The span doubles with each
 /// attempt, up to a maximum. Thousands of clients that lost the same broker therefore reconnect at different times.
 #[derive(Debug, Clone)]
-pub(in crate::client) struct Backoff {
+pub(super) struct Backoff {
     first: Duration,
     longest: Duration,
     span: Duration,
 }
 
 impl Backoff {
-    pub(in crate::client) fn new(first: Duration, longest: Duration) -> Self {
+    pub(super) fn new(first: Duration, longest: Duration) -> Self {
         let longest = longest.clamp(FLOOR.1, NEVER);
         let first = first.clamp(FLOOR.0, longest);
         Backoff {
@@ -33,35 +33,35 @@ impl Backoff {
     }
 
     /// For an attempt that costs the broker a method or a channel.
-    pub(in crate::client) fn quick() -> Self {
+    pub(super) fn quick() -> Self {
         Backoff::new(Duration::from_millis(20), Duration::from_secs(5))
     }
 
     /// For a consumer, or a part of the topology, that the client brings back by itself.
-    pub(in crate::client) fn steady() -> Self {
+    pub(super) fn steady() -> Self {
         Backoff::new(Duration::from_millis(100), Duration::from_secs(10))
     }
 
     /// For an attempt that costs a connection, or that waits for an operator.
-    pub(in crate::client) fn slow() -> Self {
+    pub(super) fn slow() -> Self {
         Backoff::new(Duration::from_secs(1), Duration::from_secs(30))
     }
 
     /// Returns the next delay, and doubles the span up to the maximum.
-    pub(in crate::client) fn next(&mut self) -> Duration {
+    pub(super) fn next(&mut self) -> Duration {
         let span = self.span;
         self.span = span.saturating_mul(2).min(self.longest);
         span.mul_f64(fastrand::f64())
     }
 
     /// Resets the span to its initial value.
-    pub(in crate::client) fn reset(&mut self) {
+    pub(super) fn reset(&mut self) {
         self.span = self.first;
     }
 
     /// Resets the span if the last success has lasted. Otherwise a broker that accepts and drops at once would be tried
     /// in rapid succession.
-    pub(in crate::client) fn reset_if_lasted(&mut self, lifetime: Duration) {
+    pub(super) fn reset_if_lasted(&mut self, lifetime: Duration) {
         if lifetime > self.longest.min(LASTING) {
             self.reset();
         }
@@ -70,7 +70,7 @@ impl Backoff {
 
 /// Limits the connections that all users of the spare connection lose together. Their own delays do not, because there
 /// may be any number of users.
-pub(in crate::client) struct Losses {
+pub(super) struct Losses {
     /// When all losses so far are forgotten.
     forgotten_at: Instant,
 }
@@ -81,18 +81,18 @@ impl Losses {
     /// This many losses cause no delay, so that the culprits among many suspects are found quickly.
     const FREE: u32 = 32;
 
-    pub(in crate::client) fn new() -> Self {
+    pub(super) fn new() -> Self {
         Losses {
             forgotten_at: Instant::now(),
         }
     }
 
-    pub(in crate::client) fn count(&mut self) {
+    pub(super) fn count(&mut self) {
         self.forgotten_at = self.forgotten_at.max(Instant::now()) + Self::EACH;
     }
 
     /// Waits until another connection may be lost.
-    pub(in crate::client) async fn wait(&self) {
+    pub(super) async fn wait(&self) {
         let left = self.forgotten_at.saturating_duration_since(Instant::now());
         if let Some(delay) = left.checked_sub(Self::EACH * Self::FREE) {
             tokio::time::sleep(delay).await;
@@ -101,7 +101,7 @@ impl Losses {
 }
 
 /// Sleeps for `delay`, but not beyond `until`. Returns whether `until` is still in the future.
-pub(in crate::client) async fn pause(delay: Duration, until: Instant) -> bool {
+pub(super) async fn pause(delay: Duration, until: Instant) -> bool {
     tokio::time::sleep_until((Instant::now() + delay).min(until)).await;
     Instant::now() < until
 }

@@ -1,6 +1,16 @@
 //! Handles several messages of a queue concurrently, with retries. If the last retry fails, the worker *parks* the
 //! message, which means that it moves the message to a separate queue for manual inspection.
 
+pub(super) mod existing;
+pub(super) mod failure;
+pub(super) mod handling;
+mod key_order;
+pub(super) mod obstacles;
+mod replay;
+mod retries;
+mod retry_queues;
+mod route;
+
 use std::fmt::Display;
 use std::hash::Hash;
 use std::sync::Arc;
@@ -9,14 +19,13 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tracing::Instrument;
 
-use super::delivery::Delivery;
-use super::handling::{self, Handling};
-use super::places::{Places, Schedule};
-use super::retries::Failures;
-use super::turns::{KeyOf, Turns};
-use super::{existing, route};
+use self::handling::Handling;
+use self::key_order::{KeyOf, Turns};
+use self::retries::Failures;
+use self::retry_queues::{Places, Schedule};
+use super::Client;
+use super::consume::delivery::Delivery;
 use crate::api::Consume;
-use crate::client::Client;
 use crate::declare::QueueDeclare;
 use crate::error::{Error, ErrorKind};
 use crate::proto::STREAM_OFFSET;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Semaphore, oneshot};
 
-use super::delivery::Delivery;
+use crate::client::consume::delivery::Delivery;
 
 /// The application's function for the key of a delivery. Two keys with the same hash only wait for each other.
 pub(super) struct KeyOf(Box<dyn Fn(&Delivery) -> u64 + Send + Sync>);

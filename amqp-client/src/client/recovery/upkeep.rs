@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::backoff::Losses;
-use super::errors::{Verdict, missed_exchange};
-use super::links::{Phase, Session, Side};
-use super::mistakes::{Failure, is_mistake};
-use super::pool::Pool;
-use super::shared::Shared;
+use crate::client::backoff::Losses;
+use crate::client::broker_errors::{Verdict, missed_exchange};
 use crate::client::event::ClientEvent;
+use crate::client::session::links::{Phase, Session, Side};
+use crate::client::session::mistakes::{Failure, is_mistake};
+use crate::client::session::pool::Pool;
+use crate::client::session::shared::Shared;
 use crate::client::topology::key::Key;
 use crate::config::ConnectOptions;
 use crate::driver::Event;

@@ -8,9 +8,9 @@ use std::time::Duration;
 use amqp_codec::short;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::backoff::Backoff;
 use crate::api::Connection;
 use crate::auth::Secret;
+use crate::client::backoff::Backoff;
 use crate::client::user_code;
 use crate::config::NEVER;
 use crate::error::Error;
@@ -41,7 +41,7 @@ impl Provider {
     }
 
     /// Renews the secret of a connection whenever half of its lifetime is over.
-    pub(super) async fn keep_fresh(
+    pub(in crate::client) async fn keep_fresh(
         &self,
         connection: &Connection,
         mut expires: Instant,

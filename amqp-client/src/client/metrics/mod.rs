@@ -1,0 +1,6 @@
+//! What a client counts and measures.
+
+#[cfg(feature = "metrics")]
+mod facade;
+pub(super) mod recorder;
+pub(super) mod snapshot;
