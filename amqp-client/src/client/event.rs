@@ -1,11 +1,13 @@
 //! The events and the state of a client.
 
+mod not_declared;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_codec::ShortStr;
 
-use super::topology::undeclared::NotDeclared;
+pub use self::not_declared::NotDeclared;
 use crate::api::Connection;
 use crate::error::{Chain, Closed, Error, OneLine};
 

@@ -107,7 +107,7 @@ use tokio::time::timeout;
 pub use consume::delivery::{Acker, Delivery, DeliveryBuilder, Settled, Verdict};
 pub use consume::feed::Interruption;
 pub use consume::subscription::{Item, Subscription};
-pub use event::{ClientEvent, State};
+pub use event::{ClientEvent, NotDeclared, State};
 pub use health::{Health, NotReady};
 pub use metrics::snapshot::{Histogram, Metrics, Outcomes};
 pub use options::ClientOptions;
@@ -119,7 +119,7 @@ pub use rpc::server::Server;
 #[cfg(feature = "serde")]
 pub use topology::description::DefinitionsError;
 pub use topology::description::Topology;
-pub use topology::undeclared::{NotDeclared, TopologyError};
+pub use topology::undeclared::TopologyError;
 pub use worker::Worker;
 pub use worker::failure::HandlerError;
 

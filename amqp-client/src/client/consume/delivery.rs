@@ -4,6 +4,7 @@ mod acker;
 mod builder;
 mod progress;
 mod received;
+mod spans;
 
 use std::fmt;
 use std::ops::Deref;
@@ -19,9 +20,9 @@ pub use self::builder::DeliveryBuilder;
 use self::progress::{Fate, Progress};
 pub use self::progress::{Settled, Verdict};
 use self::received::Received;
+use self::spans::fail_process_span;
 use super::source::{Source, Taken};
 use crate::client::metrics::snapshot::Failure;
-use crate::client::publish::outcomes::fail_process_span;
 use crate::client::session::shared::Shared;
 use crate::driver::process_span;
 use crate::message::Message;

@@ -2,9 +2,6 @@
 
 use std::time::Duration;
 
-use crate::client::publish::failure::FailureReason;
-use crate::error::UsageError;
-
 /// A snapshot of the metrics of a [`Client`](crate::client::Client). Counters and histograms cover the time since the client
 /// was created. Returned by [`Client::metrics`](crate::client::Client::metrics).
 ///
@@ -57,15 +54,15 @@ pub struct Outcomes {
     /// Publishes that [`FireAndForget`](crate::client::FireAndForget) or a [`Transaction`](crate::client::Transaction) sent without a
     /// confirm.
     pub sent: u64,
-    /// Publishes that failed with [`FailureReason::Unroutable`].
+    /// Publishes that failed with [`FailureReason::Unroutable`](crate::client::FailureReason::Unroutable).
     pub unroutable: u64,
-    /// Publishes that failed with [`FailureReason::Rejected`].
+    /// Publishes that failed with [`FailureReason::Rejected`](crate::client::FailureReason::Rejected).
     pub rejected: u64,
-    /// Publishes that failed with [`FailureReason::Unknown`].
+    /// Publishes that failed with [`FailureReason::Unknown`](crate::client::FailureReason::Unknown).
     pub unknown: u64,
-    /// Publishes that failed with [`FailureReason::NotSent`].
+    /// Publishes that failed with [`FailureReason::NotSent`](crate::client::FailureReason::NotSent).
     pub not_sent: u64,
-    /// Publishes that failed with [`FailureReason::Invalid`].
+    /// Publishes that failed with [`FailureReason::Invalid`](crate::client::FailureReason::Invalid).
     pub invalid: u64,
     /// Publishes whose future was dropped before the outcome was known.
     pub abandoned: u64,
@@ -122,19 +119,6 @@ impl Failure {
             Failure::Rejected => "rejected",
             Failure::Requeued => "requeued",
             Failure::Abandoned => "abandoned",
-        }
-    }
-}
-
-impl From<&FailureReason> for Ending {
-    fn from(reason: &FailureReason) -> Self {
-        match reason {
-            FailureReason::Unroutable { .. } => Ending::Unroutable,
-            FailureReason::Rejected => Ending::Rejected,
-            FailureReason::Unknown(_) => Ending::Unknown,
-            FailureReason::NotSent(_) => Ending::NotSent,
-            FailureReason::Invalid(UsageError::ChannelClosed(_)) => Ending::Refused,
-            FailureReason::Invalid(_) => Ending::Invalid,
         }
     }
 }

@@ -1,15 +1,15 @@
-//! Counts each publish and logs its outcome, and marks the spans of failures. The message body is never logged.
+//! Counts each publish and logs its outcome. The message body is never logged.
 
 use std::time::Duration;
 
 use amqp_codec::ShortStr;
-use tracing::{Level, Span};
+use tracing::Level;
 
 use super::failure::{FailureReason, PublishFailure, Published};
 use crate::client::metrics::recorder::Publishing;
-use crate::client::metrics::snapshot::{Ending, Failure};
+use crate::client::metrics::snapshot::Ending;
 use crate::client::session::shared::Shared;
-use crate::error::{Chain, OneLine};
+use crate::error::{Chain, OneLine, UsageError};
 use crate::message::Publication;
 
 /// The `tracing` target for publish outcomes. Failed publishes are logged at `WARN`, all others at `DEBUG`.
@@ -101,6 +101,19 @@ impl Drop for PublishRecord<'_> {
     }
 }
 
+impl From<&FailureReason> for Ending {
+    fn from(reason: &FailureReason) -> Self {
+        match reason {
+            FailureReason::Unroutable { .. } => Ending::Unroutable,
+            FailureReason::Rejected => Ending::Rejected,
+            FailureReason::Unknown(_) => Ending::Unknown,
+            FailureReason::NotSent(_) => Ending::NotSent,
+            FailureReason::Invalid(UsageError::ChannelClosed(_)) => Ending::Refused,
+            FailureReason::Invalid(_) => Ending::Invalid,
+        }
+    }
+}
+
 #[cold]
 fn copy(publication: &Publication) -> Option<Box<Publication>> {
     let is_enabled = tracing::enabled!(target: OUTCOMES, Level::DEBUG);
@@ -138,19 +151,4 @@ fn log(publication: &Publication, latency: Duration, outcome: Result<&str, &Fail
         Ok(outcome) => log!(DEBUG, "{outcome}"),
         Err(reason) => log!(WARN, reason = %Chain(reason), "not confirmed"),
     }
-}
-
-/// Marks the current span as failed, if it is the span of processing a delivery.
-pub(in crate::client) fn fail_process_span(failure: Failure) {
-    let span = Span::current();
-    if (span.metadata())
-        .is_some_and(|it| it.name() == "process" && it.target().starts_with("amqp_client::"))
-    {
-        fail_span(&span, failure.name());
-    }
-}
-
-pub(in crate::client) fn fail_span(span: &Span, kind: &'static str) {
-    span.record("error.type", kind);
-    span.record("otel.status_code", "error");
 }

@@ -21,9 +21,8 @@ use super::key::Key;
 use super::order::{Id, Order};
 use super::record::Record;
 use super::repairs::Repairs;
-use super::undeclared::NotDeclared;
 use crate::client::backoff::Backoff;
-use crate::client::event::ClientEvent;
+use crate::client::event::{ClientEvent, NotDeclared};
 use crate::error::{Error, Operation};
 
 /// The ids below are for the repairs that are made before the client is ready, which come before all calls.

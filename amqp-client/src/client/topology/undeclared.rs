@@ -2,26 +2,9 @@
 
 use std::sync::Arc;
 
-use amqp_codec::ReplyCode;
-
 use super::description::Item;
-use crate::client::broker_errors::refuses_transient_queues;
+use crate::client::event::NotDeclared;
 use crate::error::{Chain, Error, ErrorKind};
-
-/// A part of a topology that could not be declared.
-#[derive(Debug, thiserror::Error)]
-#[error("{what} cannot be declared{}", because(.argument, .error))]
-#[non_exhaustive]
-pub struct NotDeclared {
-    /// The type and name of the part, for example `the queue 'billing'`.
-    pub what: String,
-    /// The name of the conflicting argument, if the exchange or queue already exists with another value (406). `None`
-    /// if the broker names no argument.
-    pub argument: Option<String>,
-    /// The error with which the declaration failed.
-    #[source]
-    pub error: Error,
-}
 
 /// Why a topology was not declared.
 #[derive(Debug, thiserror::Error)]
@@ -69,38 +52,9 @@ pub(super) fn unnamed_queue_error() -> Error {
     Error::other("the server-named queue is not declared")
 }
 
-fn because(argument: &Option<String>, error: &Error) -> String {
-    match argument {
-        Some(argument) => format!(" because its argument '{argument}' differs"),
-        None if error.closed().is_some_and(refuses_transient_queues) => {
-            " because the broker refuses transient queues: make it durable() or exclusive()".into()
-        }
-        None => String::new(),
-    }
-}
-
 fn list(failures: &[NotDeclared]) -> String {
     // An error has only one source, so the text has to contain all failures.
     let failures = failures.iter().map(|failure| Chain(failure).to_string());
     let failures: Vec<_> = failures.collect();
     failures.join("; ")
-}
-
-impl NotDeclared {
-    pub(in crate::client) fn new(item: &Item, error: Error) -> Self {
-        NotDeclared {
-            what: item.to_string(),
-            argument: differing_argument(&error),
-            error,
-        }
-    }
-}
-
-/// Extracts the argument name from RabbitMQ's reply text "inequivalent arg 'durable' for queue ...".
-fn differing_argument(error: &Error) -> Option<String> {
-    let closed = error.closed()?;
-    let text = closed.text.to_string_lossy();
-    let (_, rest) = text.split_once("inequivalent arg '")?;
-    let (argument, _) = rest.split_once('\'')?;
-    (closed.code == ReplyCode::PRECONDITION_FAILED).then(|| argument.to_owned())
 }

@@ -7,9 +7,10 @@ use amqp_codec::{MethodId, ShortStr};
 use crate::client::Client;
 use crate::client::broker_errors::Verdict;
 use crate::client::consume::stream;
+use crate::client::event::NotDeclared;
 use crate::client::session::pool::Pool;
 use crate::client::topology::description::Topology;
-use crate::client::topology::undeclared::{NotDeclared, TopologyError};
+use crate::client::topology::undeclared::TopologyError;
 use crate::declare::QueueDeclare;
 use crate::error::Error;
 

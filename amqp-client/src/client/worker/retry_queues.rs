@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use super::existing::{self, Presence};
 use crate::client::Client;
+use crate::client::event::NotDeclared;
 use crate::client::topology::description::Topology;
-use crate::client::topology::undeclared::NotDeclared;
 use crate::declare::{DeadLetterStrategy, QueueDeclare, QueueOverflow, QueueType};
 use crate::error::Error;
 use crate::message::MAX_TTL;

@@ -7,11 +7,11 @@ use tokio::time::Instant;
 use tracing::Span;
 
 use super::progress::{Fate, Progress, Settled, Verdict};
+use super::spans::{fail_process_span, fail_span};
 use crate::api;
 use crate::client::consume::life::{Life, Phase};
 use crate::client::consume::source::{Source, Taken};
 use crate::client::metrics::snapshot::Failure;
-use crate::client::publish::outcomes::{fail_process_span, fail_span};
 use crate::client::session::shared::Shared;
 use crate::driver::settle_span;
 use crate::error::OneLine;

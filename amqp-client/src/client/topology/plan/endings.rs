@@ -8,12 +8,11 @@ use tokio::time::Instant;
 
 use super::{Action, Care, Effect, Link, Plan, Step};
 use crate::client::broker_errors::{Verdict, accuses, gone_kinds, refuses_transient_queues};
-use crate::client::event::ClientEvent;
+use crate::client::event::{ClientEvent, NotDeclared};
 use crate::client::topology::job::Ending;
 use crate::client::topology::key::Key;
 use crate::client::topology::order::Id;
 use crate::client::topology::repairs::Retry;
-use crate::client::topology::undeclared::NotDeclared;
 use crate::error::{Closed, Error, ErrorKind, UsageError};
 
 /// How long a step waits for a locked queue. The broker releases an exclusive queue when it notices that the old
