@@ -6,8 +6,9 @@ use std::time::Duration;
 use amqp_codec::ShortStr;
 
 use super::event::State;
+use super::parts::Parts;
+use super::session::connections::Connections;
 use super::session::links::Session;
-use super::session::shared::Shared;
 use crate::error::{NoControls, OneLine, short_text};
 
 /// The health of a client, for example to answer a health check. Returned by [`Client::health`](crate::client::Client::health).
@@ -72,7 +73,8 @@ pub enum NotReady {
 }
 
 impl Health {
-    pub(super) fn new(client: &Shared) -> Self {
+    pub(super) fn new(parts: &Parts) -> Self {
+        let client: &Connections = &parts.connections;
         let mut causes = Vec::new();
         let state = client.state.borrow().clone();
         match &state {
@@ -87,22 +89,22 @@ impl Health {
             State::Recovering(closed) => causes.push(no_connection(client, closed)),
             State::Closed => causes.push(NotReady::Connection("the client is closed".to_owned())),
         }
-        for feed in client.subscriptions.all() {
+        for feed in parts.consume.subscriptions.all() {
             if feed.lacks_consumer() {
                 causes.push(NotReady::Consumer(feed.queue().clone()));
             } else if feed.is_stalled() {
                 causes.push(NotReady::Stalled(feed.queue().clone()));
             }
         }
-        let not_restored = client.topology.not_restored();
+        let not_restored = parts.topology.not_restored();
         causes.extend(not_restored.into_iter().map(NotReady::Topology));
-        causes.extend(client.obstacles.all().into_iter().map(NotReady::Handling));
-        let metrics = client.recorder.metrics();
+        causes.extend(parts.obstacles.all().into_iter().map(NotReady::Handling));
+        let metrics = parts.recorder.metrics();
         Health {
             causes,
             in_flight: metrics.in_flight,
             oldest_in_flight: metrics.oldest_in_flight,
-            latency: client.recorder.recent_latency(),
+            latency: parts.recorder.recent_latency(),
         }
     }
 
@@ -146,7 +148,7 @@ impl Health {
     }
 }
 
-fn no_connection(client: &Shared, state: impl fmt::Display) -> NotReady {
+fn no_connection(client: &Connections, state: impl fmt::Display) -> NotReady {
     NotReady::Connection(match client.last_failure() {
         Some(error) => format!(
             "{state}; last attempt: {}",
@@ -156,7 +158,7 @@ fn no_connection(client: &Shared, state: impl fmt::Display) -> NotReady {
     })
 }
 
-fn of_connections(client: &Shared, session: &Session) -> Vec<NotReady> {
+fn of_connections(client: &Connections, session: &Session) -> Vec<NotReady> {
     let mut causes = Vec::new();
     if client.options.publishes_separately()
         && let Some(why) = session.second.trouble()

@@ -89,6 +89,7 @@ mod health;
 mod ids;
 mod metrics;
 mod options;
+mod parts;
 mod publish;
 mod recovery;
 mod rpc;
@@ -124,10 +125,11 @@ pub use worker::Worker;
 pub use worker::failure::HandlerError;
 
 use crate::api::{Connection, Consume};
-use crate::error::{Error, Operation};
+use crate::error::Error;
 use options::Link;
-use session::shared::{Handle, Shared, client_closed};
-use topology::plan::{Action, Report};
+use parts::Parts;
+use session::connections::Handle;
+use worker::state::WorkerState;
 
 /// A connection to a broker with automatic recovery: when the connection is lost, the client opens another one, and
 /// restores the topology, the consumers and the publishers.
@@ -138,6 +140,7 @@ use topology::plan::{Action, Report};
 #[derive(Clone)]
 pub struct Client {
     handle: Arc<Handle>,
+    parts: Arc<Parts>,
     publisher: Publisher,
     fire_and_forget: FireAndForget,
     requester: Requester,
@@ -161,9 +164,9 @@ impl Client {
         let options = options.try_into()?;
         let link = recovery::connect_first(&options).await?;
         let client = Client::run(options, Some(link));
-        let session = client.handle.session.borrow().clone();
+        let session = client.parts.connections.session.borrow().clone();
         if let Some(session) = session {
-            client.handle.wait_for_second(&session).await;
+            client.parts.connections.wait_for_second(&session).await;
         }
         Ok(client)
     }
@@ -200,14 +203,16 @@ impl Client {
     }
 
     fn run(options: ClientOptions, first: Option<Link>) -> Client {
-        let shared = Arc::new(Shared::new(options));
-        recovery::start(&shared, first);
-        let handle = Arc::new(Handle(shared));
+        let parts = Arc::new(Parts::new(options));
+        recovery::start(&parts, first);
+        let handle = Arc::new(Handle(parts.connections.clone()));
+        let publishing = Arc::new(parts.for_publishing(handle.clone()));
         Client {
-            publisher: Publisher::new(handle.clone()),
-            fire_and_forget: FireAndForget::new(handle.clone()),
-            requester: Requester::new(handle.clone()),
             handle,
+            parts,
+            publisher: Publisher::new(publishing.clone()),
+            fire_and_forget: FireAndForget::new(publishing.clone()),
+            requester: Requester::new(publishing),
         }
     }
 
@@ -231,9 +236,7 @@ impl Client {
     /// # Cancel safety
     /// After the first poll, the call goes on even if the future is dropped. Only its result is lost.
     pub async fn declare(&self, topology: Topology) -> Result<(), TopologyError> {
-        let report = self.change(Action::Declare, topology).await;
-        let failures = report.map_err(TopologyError::Connection)?;
-        TopologyError::of(failures).map_or(Ok(()), Err)
+        self.parts.topology.declare(topology).await
     }
 
     /// Deletes the parts of a topology, including the messages in its queues. The deleted parts are no longer restored
@@ -246,27 +249,14 @@ impl Client {
     /// # Cancel safety
     /// After the first poll, the call goes on even if the future is dropped. Only its result is lost.
     pub async fn delete(&self, topology: Topology) -> Result<(), Error> {
-        let failures = self.change(Action::Delete, topology).await?;
-        let first = failures.into_iter().next();
-        first.map_or(Ok(()), |(_, error)| Err(error))
-    }
-
-    async fn change(&self, action: Action, topology: Topology) -> Report {
-        tokio::select! {
-            biased;
-            () = self.handle.closed() => Err(client_closed()),
-            report = self.handle.topology.change(action, topology) => report.map_err(|error| match error.operation() {
-                Some(Operation::Connect) => self.handle.no_connection(),
-                _ => error,
-            }),
-        }
+        self.parts.topology.delete(topology).await
     }
 
     /// Returns the name that the broker chose for a [server-named queue](Topology::server_named_queue). `local` is the
     /// queue's name in the topology. Returns `None` if the queue is not server-named or is not declared yet.
     pub fn queue_name(&self, local: &str) -> Option<ShortStr<'static>> {
         let local = ShortStr::try_from(local).ok()?;
-        self.handle.topology.server_named(&local)?
+        self.parts.topology.server_named(&local)?
     }
 
     /// Returns a publisher, which waits for confirms and retries failed publishes. This call is cheap. All publishers
@@ -285,7 +275,72 @@ impl Client {
     /// # Cancel safety
     /// Dropping the future cancels the consumer. With `no_ack`, that can [lose messages](ClientEvent::MessagesLost).
     pub async fn consume(&self, consume: Consume) -> Result<Subscription, Error> {
-        Subscription::start(self.handle.clone(), consume).await
+        Subscription::start(self.handle.clone(), self.parts.consume.clone(), consume).await
+    }
+
+    /// Takes one message from a queue (basic.get), or returns `None` if no message is ready.
+    ///
+    /// Use this method in a program that handles a few messages and exits. A subscription prefetches more, and before
+    /// RabbitMQ 4.3 a quorum queue counts each unread message against its delivery limit. For a steady flow,
+    /// [`consume`](Self::consume) is much faster.
+    ///
+    /// The delivery has a channel of its own until it is settled. If it is dropped instead, the message goes back to
+    /// the queue as a failed delivery.
+    ///
+    /// # Errors
+    /// Fails if the client is closed or does not connect in time, if the queue does not exist, or if it is a quorum
+    /// queue with a single active consumer.
+    ///
+    /// A stream cannot be read in this way. If it is in the client's topology, the error is
+    /// [`UsageError::NotForStreams`](crate::error::UsageError::NotForStreams). Otherwise RabbitMQ closes the connection
+    /// (540), and the client reconnects.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the message goes back to the queue. That can count as a failed delivery.
+    pub async fn get(&self, queue: &str) -> Result<Option<Delivery>, Error> {
+        consume::get::get(&self.parts.consume, queue).await
+    }
+
+    /// Returns a worker, which handles several messages of a queue at the same time, with retries and a graceful stop.
+    pub fn worker(&self, queue: impl Into<String>) -> Worker {
+        Worker::new(self.for_worker(), queue.into())
+    }
+
+    /// Moves the messages that the [`Worker`] of `queue` has parked back to `queue`, oldest
+    /// first, and returns their number. Each keeps its first exchange and routing key, and gets all its retries again.
+    ///
+    /// A message leaves `NAME.parked` only after the broker has confirmed its copy. The call takes only as many
+    /// messages as were parked when it began, so it ends even if the worker parks them again.
+    ///
+    /// The call goes on after a reconnect within the [RPC deadline](crate::ConnectOptions::rpc_deadline) of its start.
+    /// A lost connection can duplicate about a hundred messages, and leave as many parked although the call succeeds.
+    /// Closing the client during the call can duplicate as many. Calls that run at the same time share the messages.
+    ///
+    /// # Errors
+    /// Fails if one of the two queues is missing, if the user may not read `NAME.parked` or write to the default
+    /// exchange, or if a copy is not confirmed. The remaining messages stay parked.
+    ///
+    /// Fails if `queue` is a stream, because all its readers would get the copies. To find that out, the client needs
+    /// the queue in its topology, or the read right on it.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has the same effect as an error.
+    pub async fn replay_parked(&self, queue: &str) -> Result<u64, Error> {
+        worker::replay::replay_parked(&self.parts.consume, self.publisher(), queue).await
+    }
+
+    /// Returns a server, which answers the requests in a queue.
+    pub fn server(&self, queue: impl Into<String>) -> Server {
+        Server::new(self.for_worker(), queue.into())
+    }
+
+    fn for_worker(&self) -> WorkerState {
+        WorkerState {
+            handle: self.handle.clone(),
+            consume: self.parts.consume.clone(),
+            publisher: self.publisher(),
+            obstacles: self.parts.obstacles.clone(),
+        }
     }
 
     /// Returns a handle that publishes without confirms, so its messages may be lost. All `FireAndForget` handles of a
@@ -296,7 +351,7 @@ impl Client {
 
     /// Returns a transaction, whose messages take effect together.
     pub fn transaction(&self) -> Transaction {
-        Transaction::new(self.handle.clone())
+        Transaction::new(self.publisher.client.clone())
     }
 
     /// Returns a requester, which sends requests and waits for their replies. All requesters of a client share a
@@ -320,22 +375,22 @@ impl Client {
     /// # }
     /// ```
     pub fn state(&self) -> watch::Receiver<State> {
-        self.handle.state.subscribe()
+        self.parts.connections.state.subscribe()
     }
 
     /// The metrics of the client.
     pub fn metrics(&self) -> Metrics {
-        self.handle.recorder.metrics()
+        self.parts.recorder.metrics()
     }
 
     /// Returns a report that says whether the client is ready, and if not, why.
     pub fn health(&self) -> Health {
-        Health::new(&self.handle)
+        Health::new(&self.parts)
     }
 
     /// The number of deliveries that were settled too late, with the result [`Settled::ComesAgain`].
     pub fn late_settlements(&self) -> u64 {
-        self.handle.late_settlements.load(Ordering::Relaxed)
+        self.parts.consume.late_settlements.load(Ordering::Relaxed)
     }
 
     /// Closes the client gracefully.
@@ -355,21 +410,14 @@ impl Client {
     /// publishers can still be used. If the future is dropped later, the client closes in the background. Call `close`
     /// again to wait until closing is complete.
     pub async fn close(&self) -> Result<(), Error> {
-        let Shared {
-            options,
-            consuming,
-            open_consumers,
-            subscriptions,
-            state,
-            session,
-            ..
-        } = &***self.handle;
+        let (connections, consume) = (&self.parts.connections, &self.parts.consume);
+        let subscriptions = &consume.subscriptions;
         // Subscriptions resume before the client is ready.
-        let is_in_use =
-            state.borrow().is_ready() || subscriptions.all().iter().any(|it| it.has_consumer());
-        let session = session.borrow().clone().filter(|_| is_in_use);
+        let is_in_use = connections.state.borrow().is_ready()
+            || subscriptions.all().iter().any(|it| it.has_consumer());
+        let session = connections.session.borrow().clone().filter(|_| is_in_use);
         let connection = session.map(|it| it.main.connection.clone());
-        consuming.replace(false);
+        connections.consuming.replace(false);
         for feed in subscriptions.all() {
             feed.stop();
         }
@@ -377,7 +425,7 @@ impl Client {
             if let Some(connection) = &connection {
                 tokio::select! {
                     biased;
-                    () = open_consumers.closed() => {}
+                    () = consume.open_consumers.closed() => {}
                     // Deliveries cannot be settled without a connection, so the wait ends. The broker redelivers the
                     // messages.
                     _ = connection.closed() => {}
@@ -385,10 +433,10 @@ impl Client {
             }
         };
         // A timeout is not an error, because the broker redelivers the unsettled messages.
-        let _ = timeout(options.close_deadline(), settled).await;
+        let _ = timeout(connections.options.close_deadline(), settled).await;
         // Stores the connections, so that other calls of `close` also wait until they have closed.
-        let mut closing = self.handle.closing.lock().await;
-        let [main, second, spare] = self.handle.close();
+        let mut closing = connections.closing.lock().await;
+        let [main, second, spare] = connections.close();
         let main = main.or(connection
             .filter(Connection::is_open)
             .filter(|_| closing.is_empty()));
@@ -410,9 +458,7 @@ impl Client {
 
 impl std::fmt::Debug for Client {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Client")
-            .field("state", &*self.handle.state.borrow())
-            .finish_non_exhaustive()
+        self.parts.connections.fmt(f)
     }
 }
 

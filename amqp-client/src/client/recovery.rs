@@ -1,6 +1,6 @@
 //! The recovery task, which reconnects when the connection is lost and restores the topology and the consumers.
 //!
-//! The task sets `Shared::session` after it has restored the topology, so that the subscriptions can restart their
+//! The task sets `Connections::session` after it has restored the topology, so that the subscriptions can restart their
 //! consumers.
 
 mod upkeep;
@@ -14,10 +14,11 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::backoff::{Backoff, Losses};
 use super::event::{ClientEvent, State};
 use super::options::{ClientOptions, Link};
+use super::parts::Parts;
+use super::session::connections::Handle;
 use super::session::links::Session;
 use super::session::mistakes::{Failure, is_mistake};
 use super::session::pool::Pool;
-use super::session::shared::{Handle, Shared};
 use super::topology::plan::SILENT_QUEUE;
 use crate::error::Error;
 
@@ -55,69 +56,71 @@ async fn report_and_wait(options: &ClientOptions, error: Arc<Error>, retry_in: D
 
 /// Starts the task that keeps the client connected until it is closed. With a `first` connection, the client is ready
 /// at once.
-pub(super) fn start(shared: &Arc<Shared>, first: Option<Link>) {
+pub(super) fn start(parts: &Arc<Parts>, first: Option<Link>) {
+    let connections = &parts.connections;
     let first = first.map(|link| {
-        let session = new_session(shared, 1, &link);
-        shared.session.replace(Some(session.clone()));
-        shared.set_state(State::Ready(link.connection.clone()));
+        let session = new_session(parts, 1, &link);
+        connections.session.replace(Some(session.clone()));
+        connections.set_state(State::Ready(link.connection.clone()));
         (link, session)
     });
     // The guard closes the client if a runtime shutdown cancels the task.
-    let shared = Handle(shared.clone());
+    let (guard, parts) = (Handle(connections.clone()), parts.clone());
     tokio::spawn(async move {
         tokio::select! {
             biased;
-            () = shared.closed() => {}
-            () = recover(&shared, first) => {}
-            () = shared.recorder.report_regularly() => {}
+            () = parts.connections.closed() => {}
+            () = recover(&parts, first) => {}
+            () = parts.recorder.report_regularly() => {}
         }
-        shared.recorder.blocked(false);
+        parts.recorder.blocked(false);
         // `recover` may have set the session after the client was closed. Dropping it closes its connections.
-        drop(shared.session.replace(None));
+        drop(parts.connections.session.replace(None));
+        drop(guard);
     });
 }
 
-fn new_session(shared: &Shared, number: u64, link: &Link) -> Arc<Session> {
-    let main = Pool::new(link.connection.clone(), shared.options.call_deadline());
-    Session::new(number, main)
+fn new_session(parts: &Parts, number: u64, link: &Link) -> Arc<Session> {
+    let deadline = parts.connections.options.call_deadline();
+    Session::new(number, Pool::new(link.connection.clone(), deadline))
 }
 
-async fn recover(shared: &Shared, mut first: Option<(Link, Arc<Session>)>) {
-    let options = &shared.options;
+async fn recover(parts: &Parts, mut first: Option<(Link, Arc<Session>)>) {
+    let (connections, options) = (&parts.connections, &parts.connections.options);
     let mut backoff = options.connect_backoff();
     let mut losses = Losses::new();
     for number in 1.. {
         let (link, session) = match first.take() {
             Some(first) => first,
             None => {
-                let link = connect_again(shared, &mut backoff).await;
-                let session = new_session(shared, number, &link);
+                let link = connect_again(parts, &mut backoff).await;
+                let session = new_session(parts, number, &link);
                 (link, session)
             }
         };
         options.report(ClientEvent::Connected);
         let began = Instant::now();
-        shared.topology.connected();
+        parts.topology.connected();
         let run = async {
-            let upkeep = upkeep::tend(shared, &session, &session.main, link.expires);
-            tokio::join!(shared.topology.write(&session), upkeep)
+            let upkeep = upkeep::tend(parts, &session, &session.main, link.expires);
+            tokio::join!(parts.topology.write(&session), upkeep)
         };
         tokio::select! {
             biased;
             _ = run => {}
-            never = become_ready(shared, &session) => match never {},
-            never = upkeep::keep_second(shared, &session, &link.connect) => match never {},
-            never = upkeep::keep_spare(shared, &session, &link.connect, &mut losses) => match never {},
+            never = become_ready(parts, &session) => match never {},
+            never = upkeep::keep_second(parts, &session, &link.connect) => match never {},
+            never = upkeep::keep_spare(parts, &session, &link.connect, &mut losses) => match never {},
         }
         let closed = link.connection.closed().await;
-        shared.suspects.accuse(&closed);
-        shared.topology.disconnected(&closed);
-        shared.recorder.blocked(false);
+        connections.suspects.accuse(&closed);
+        parts.topology.disconnected(&closed);
+        parts.recorder.blocked(false);
         for connection in session.end().into_iter().flatten() {
             tokio::spawn(async move { connection.close().await });
         }
-        drop((shared.session.replace(None), session, link));
-        if !shared.set_state(State::Recovering(closed.clone())) {
+        drop((connections.session.replace(None), session, link));
+        if !connections.set_state(State::Recovering(closed.clone())) {
             return;
         }
         options.report(ClientEvent::Disconnected(closed));
@@ -126,12 +129,12 @@ async fn recover(shared: &Shared, mut first: Option<(Link, Arc<Session>)>) {
     }
 }
 
-async fn connect_again(shared: &Shared, backoff: &mut Backoff) -> Link {
-    let options: &ClientOptions = &shared.options;
+async fn connect_again(parts: &Parts, backoff: &mut Backoff) -> Link {
+    let (connections, options) = (&parts.connections, &parts.connections.options);
     loop {
         let attempt = options.attempt(options.next_addresses()).await;
         let attempt: Result<Link, Arc<Error>> = attempt.map_err(Arc::new);
-        shared.set_last_failure(attempt.as_ref().err().map(|error| Failure {
+        connections.set_last_failure(attempt.as_ref().err().map(|error| Failure {
             error: error.clone(),
             is_mistake: is_mistake(error),
         }));
@@ -143,31 +146,32 @@ async fn connect_again(shared: &Shared, backoff: &mut Backoff) -> Link {
 }
 
 /// Waits until the topology and the consumers are restored, and sets the state to ready.
-async fn become_ready(shared: &Shared, session: &Arc<Session>) -> Infallible {
-    let (options, connection) = (&shared.options, &session.main.connection);
-    shared.topology.restored().await;
+async fn become_ready(parts: &Parts, session: &Arc<Session>) -> Infallible {
+    let connections = &parts.connections;
+    let (options, connection) = (&connections.options, &session.main.connection);
+    parts.topology.restored().await;
     if connection.is_open() {
-        shared.session.replace(Some(session.clone()));
-        wait_for_consume_attempts(shared, session.number).await;
-        shared.wait_for_second(session).await;
+        connections.session.replace(Some(session.clone()));
+        wait_for_consume_attempts(parts, session.number).await;
+        connections.wait_for_second(session).await;
     }
     // The state is already ready if `Client::connect` opened this connection.
-    let is_ready = shared.state.borrow().is_ready();
-    if is_ready || connection.is_open() && shared.set_state(State::Ready(connection.clone())) {
+    let is_ready = connections.state.borrow().is_ready();
+    if is_ready || connection.is_open() && connections.set_state(State::Ready(connection.clone())) {
         if session.number > 1 {
-            shared.recorder.reconnected();
+            parts.recorder.reconnected();
         }
         options.report(ClientEvent::Ready);
-        shared.topology.admit_calls();
+        parts.topology.admit_calls();
     }
     std::future::pending().await
 }
 
 /// Waits until each subscription has tried to consume on this session. Otherwise the application could publish an RPC
 /// request before the consumer of its reply queue is restored.
-async fn wait_for_consume_attempts(shared: &Shared, session: u64) {
+async fn wait_for_consume_attempts(parts: &Parts, session: u64) {
     let all_attempted = async {
-        for feed in shared.subscriptions.all() {
+        for feed in parts.consume.subscriptions.all() {
             let tried = feed.wait_for(|it| it.tried_session.is_none_or(|tried| tried >= session));
             if timeout(SILENT_QUEUE, tried).await.is_err() {
                 // The others have had that time too.
@@ -175,5 +179,5 @@ async fn wait_for_consume_attempts(shared: &Shared, session: u64) {
             }
         }
     };
-    let _ = timeout(shared.options.call_deadline(), all_attempted).await;
+    let _ = timeout(parts.connections.options.call_deadline(), all_attempted).await;
 }

@@ -22,8 +22,8 @@ pub use self::progress::{Settled, Verdict};
 use self::received::Received;
 use self::spans::fail_process_span;
 use super::source::{Source, Taken};
+use super::state::ConsumeState;
 use crate::client::metrics::snapshot::Failure;
-use crate::client::session::shared::Shared;
 use crate::driver::process_span;
 use crate::message::Message;
 use crate::proto;
@@ -58,7 +58,7 @@ enum Keeper {
 }
 
 impl Delivery {
-    pub(super) fn new(client: Arc<Shared>, source: Arc<Source>, taken: Taken) -> Self {
+    pub(super) fn new(client: Arc<ConsumeState>, source: Arc<Source>, taken: Taken) -> Self {
         let (received, fate) = Received::new(client, source, taken);
         Delivery::from_parts(Origin::Broker(received), Progress::new(fate))
     }

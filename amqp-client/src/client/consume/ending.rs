@@ -15,8 +15,8 @@ use tokio::time::timeout;
 use super::feed::Feed;
 use super::life::{Life, Phase};
 use super::source::Source;
+use super::state::ConsumeState;
 use crate::api::Consumer;
-use crate::client::session::shared::Shared;
 use crate::client::topology::description::QueueFacts;
 use crate::error::OneLine;
 
@@ -30,7 +30,7 @@ const REFILL: Duration = Duration::from_millis(500);
 const DEFAULT_DELIVERY_LIMIT: u64 = 20;
 
 /// Ends the last consumer of a subscription that has stopped. `facts` are those of its queue.
-pub(super) async fn end(shared: &Shared, feed: &Feed, source: &Source, facts: QueueFacts) {
+pub(super) async fn end(shared: &ConsumeState, feed: &Feed, source: &Source, facts: QueueFacts) {
     let was_dropped = feed.status().dropped;
     let patience = async |consumer: &Consumer| {
         // A late cancel could delete a queue that the application has declared again.
@@ -56,7 +56,11 @@ pub(super) async fn end(shared: &Shared, feed: &Feed, source: &Source, facts: Qu
 }
 
 /// Ends a source without waiting in step 2. Held deliveries stay valid for as long as the broker allows.
-pub(super) fn end_in_background(shared: &Arc<Shared>, source: Arc<Source>, facts: QueueFacts) {
+pub(super) fn end_in_background(
+    shared: &Arc<ConsumeState>,
+    source: Arc<Source>,
+    facts: QueueFacts,
+) {
     source.advance(Phase::Draining);
     let (shared, open) = (shared.clone(), shared.open_consumers.subscribe());
     tokio::spawn(async move {
@@ -68,7 +72,7 @@ pub(super) fn end_in_background(shared: &Arc<Shared>, source: Arc<Source>, facts
 
 /// Waits until the dropped subscriptions to a queue have given their messages back, so that the next reader gets them
 /// in order, and finds no exclusive consumer.
-pub(super) async fn wait_for_dropped(shared: &Shared, queue: &ShortStr<'_>) {
+pub(super) async fn wait_for_dropped(shared: &ConsumeState, queue: &ShortStr<'_>) {
     let released = async {
         for feed in shared.subscriptions.of(queue) {
             feed.wait_for(|it| it.released || !(it.started && it.dropped))
@@ -80,7 +84,7 @@ pub(super) async fn wait_for_dropped(shared: &Shared, queue: &ShortStr<'_>) {
 }
 
 /// Steps 3 and 4. After a timeout the next step follows, because the broker requeues whatever stays unsettled.
-async fn release(shared: &Shared, source: &Source, facts: QueueFacts) {
+async fn release(shared: &ConsumeState, source: &Source, facts: QueueFacts) {
     let Some(consumer) = &source.consumer else {
         return;
     };
@@ -117,7 +121,7 @@ async fn hands_over_by_closing(source: &Source, consumer: &Consumer, facts: Queu
         && consumer.unread().highest_count == 0
 }
 
-fn report_unread(shared: &Shared, source: &Source, consumer: &Consumer, facts: QueueFacts) {
+fn report_unread(shared: &ConsumeState, source: &Source, consumer: &Consumer, facts: QueueFacts) {
     let (queue, unread) = (&source.consume.method.queue, consumer.unread());
     if unread.count > 0 && !source.needs_acks() && !source.is_stream() {
         shared.report_loss(queue, Some(unread.count as u64));
@@ -134,7 +138,7 @@ fn report_unread(shared: &Shared, source: &Source, consumer: &Consumer, facts: Q
 }
 
 /// Step 5, as soon as the application holds no delivery.
-async fn close(shared: &Shared, source: &Source) {
+async fn close(shared: &ConsumeState, source: &Source) {
     tokio::select! {
         biased;
         _ = source.channel.closed() => {}

@@ -7,9 +7,10 @@
 pub(super) mod delivery;
 mod ending;
 pub(super) mod feed;
-mod get;
+pub(super) mod get;
 mod life;
 mod owner;
 mod source;
+pub(super) mod state;
 pub(super) mod stream;
 pub(super) mod subscription;

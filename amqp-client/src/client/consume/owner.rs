@@ -16,13 +16,14 @@ use self::prefetch::{Changes, Step};
 use super::ending;
 use super::feed::{Feed, Interruption};
 use super::source::Source;
+use super::state::ConsumeState;
 use super::stream::{self, Bookmark};
 use crate::client::backoff::{Backoff, pause};
 use crate::client::broker_errors::Verdict;
 use crate::client::event::ClientEvent;
+use crate::client::session::connections::Route;
 use crate::client::session::links::Session;
 use crate::client::session::pool::Pool;
-use crate::client::session::shared::{Route, Shared};
 use crate::client::session::suspects::Reading;
 use crate::client::topology::description::QueueFacts;
 use crate::client::topology::key::Key;
@@ -31,7 +32,7 @@ use crate::driver::ConsumerEnd;
 use crate::error::{CloseCause, Closed, Error, ErrorKind};
 
 struct Owner {
-    shared: Arc<Shared>,
+    shared: Arc<ConsumeState>,
     feed: Arc<Feed>,
     facts: QueueFacts,
     reading: Reading,
@@ -49,7 +50,7 @@ struct Owner {
 }
 
 /// Starts the first consumer, and its owner.
-pub(super) async fn start(shared: &Arc<Shared>, feed: &Arc<Feed>) -> Result<(), Error> {
+pub(super) async fn start(shared: &Arc<ConsumeState>, feed: &Arc<Feed>) -> Result<(), Error> {
     ending::wait_for_dropped(shared, feed.queue()).await;
     let attempt = |pool: Arc<Pool>| async move {
         let since = SystemTime::now();
@@ -88,7 +89,7 @@ impl Owner {
         tokio::select! {
             biased;
             () = feed.wait_for(|status| status.stopped) => {}
-            () = shared.stopped_consuming() => {}
+            () = shared.connections.stopped_consuming() => {}
             error = self.keep_consuming(first) => drop(feed.replace_error(Some(Arc::new(error)))),
         }
         feed.stop();
@@ -264,7 +265,7 @@ impl Owner {
     async fn choose_connection(&mut self, until: Instant) -> Arc<Session> {
         loop {
             let mut session = wait_for_session(&self.shared).await;
-            if self.shared.suspects.contains(&self.reading) {
+            if self.shared.connections.suspects.contains(&self.reading) {
                 // The client gets ready without this subscription.
                 self.feed.update(|status| status.tried_session = None);
                 drop(session);
@@ -272,7 +273,7 @@ impl Owner {
                 session = wait_for_session(&self.shared).await;
             }
             let route = Route::Reading(&self.reading);
-            if let Some(pool) = self.shared.pool_of(&session, route).await {
+            if let Some(pool) = self.shared.connections.pool_of(&session, route).await {
                 self.pool = pool;
                 return session;
             }
@@ -287,7 +288,7 @@ impl Owner {
             // A server-named queue is not restored.
             ErrorKind::Other => true,
             ErrorKind::ConnectionClosed => {
-                is_on_spare || (self.shared).is_accused(Route::Reading(&self.reading), error)
+                is_on_spare || self.shared.is_accused(&self.reading, error)
             }
             // The broker does not reply while it blocks a connection, but it never blocks the spare one.
             _ => is_on_spare,
@@ -306,7 +307,7 @@ impl Drop for Owner {
 }
 
 /// Waits for an open connection whose topology is restored.
-async fn wait_for_session(shared: &Shared) -> Arc<Session> {
+async fn wait_for_session(shared: &ConsumeState) -> Arc<Session> {
     let open = |it: &Option<Arc<Session>>| it.clone().filter(|it| it.main.connection.is_open());
-    shared.session.find(open).await
+    shared.connections.session.find(open).await
 }

@@ -12,8 +12,9 @@ use tokio::time::timeout;
 use super::delivery::Delivery;
 use super::feed::{Feed, Interruption, Next};
 use super::owner;
+use super::state::ConsumeState;
 use crate::api::Consume;
-use crate::client::session::shared::Handle;
+use crate::client::session::connections::Handle;
 use crate::error::Error;
 
 /// A stream of deliveries that continues after a reconnect, a cancel by the server, or an error on its channel. It
@@ -33,7 +34,8 @@ use crate::error::Error;
 /// After the subscription is dropped, the client waits a second for the deliveries that the application holds. Then it
 /// cancels the consumer, and requeues the unread deliveries. The held ones can still be settled after that.
 pub struct Subscription {
-    client: Arc<Handle>,
+    _handle: Arc<Handle>,
+    client: Arc<ConsumeState>,
     feed: Arc<Feed>,
 }
 
@@ -54,7 +56,8 @@ impl Subscription {
     /// # Errors
     /// Fails if the broker refuses the consumer, if the client is closed, or if the client does not connect in time.
     pub(in crate::client) async fn start(
-        client: Arc<Handle>,
+        handle: Arc<Handle>,
+        client: Arc<ConsumeState>,
         consume: Consume,
     ) -> Result<Self, Error> {
         let consume = match consume.method.consumer_tag.is_empty() {
@@ -65,7 +68,11 @@ impl Subscription {
         // Registers the subscription first. Otherwise, dropping another subscription to the same auto-delete queue
         // could remove the queue from the topology that the client restores.
         let feed = client.subscriptions.add(consume);
-        let subscription = Subscription { client, feed };
+        let subscription = Subscription {
+            _handle: handle,
+            client,
+            feed,
+        };
         owner::start(&subscription.client, &subscription.feed).await?;
         Ok(subscription)
     }
@@ -156,7 +163,7 @@ impl Subscription {
             Next::Source(None) => Poll::Pending,
             Next::Source(Some(source)) => {
                 let taken = std::task::ready!(source.poll_take(cx));
-                let delivery = Delivery::new(self.client.0.clone(), source, taken);
+                let delivery = Delivery::new(self.client.clone(), source, taken);
                 Poll::Ready(Some(Item::Delivery(delivery)))
             }
         }

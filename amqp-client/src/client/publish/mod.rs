@@ -4,4 +4,5 @@ pub(super) mod failure;
 pub(super) mod outcomes;
 pub(super) mod prepare;
 pub(super) mod publisher;
+pub(super) mod state;
 pub(super) mod unconfirmed;

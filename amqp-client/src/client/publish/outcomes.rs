@@ -6,9 +6,8 @@ use amqp_codec::ShortStr;
 use tracing::Level;
 
 use super::failure::{FailureReason, PublishFailure, Published};
-use crate::client::metrics::recorder::Publishing;
+use crate::client::metrics::recorder::{Publishing, Recorder};
 use crate::client::metrics::snapshot::Ending;
-use crate::client::session::shared::Shared;
 use crate::error::{Chain, OneLine, UsageError};
 use crate::message::Publication;
 
@@ -26,9 +25,9 @@ pub(in crate::client) struct PublishRecord<'c> {
 
 impl<'c> PublishRecord<'c> {
     #[inline]
-    pub(in crate::client) fn new(client: &'c Shared, publication: &Publication) -> Self {
+    pub(in crate::client) fn new(recorder: &'c Recorder, publication: &Publication) -> Self {
         PublishRecord {
-            metrics_guard: client.recorder.publish(publication.message.body().len()),
+            metrics_guard: recorder.publish(publication.message.body().len()),
             copy: match tracing::level_enabled!(Level::DEBUG) {
                 true => copy(publication),
                 false => None,

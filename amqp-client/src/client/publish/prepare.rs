@@ -6,7 +6,7 @@ use amqp_codec::content::Property;
 use amqp_codec::{ShortStr, Table, Value};
 use bytes::Bytes;
 
-use crate::client::session::shared::Shared;
+use super::state::PublishState;
 use crate::message::{Message, Publication};
 
 /// The start of the routing key of a reply to a direct reply-to request.
@@ -45,7 +45,7 @@ impl Defaults {
     /// Prepares a message. Returns its id, which is generated if necessary.
     pub(in crate::client) fn prepare(
         &self,
-        client: &Shared,
+        client: &PublishState,
         publication: &mut Publication,
     ) -> ShortStr<'static> {
         let message = &mut publication.message;
@@ -89,7 +89,7 @@ impl Defaults {
 /// Clears the mandatory flag where RabbitMQ would return a message that it delivers: a direct reply before 4.2, and a
 /// message that the delayed-message plugin holds back.
 #[inline]
-pub(super) fn avoid_false_return(client: &Shared, publication: &mut Publication) {
+pub(super) fn avoid_false_return(client: &PublishState, publication: &mut Publication) {
     let is_returned_anyway = match publication.exchange.is_empty() {
         true => publication.routing_key.as_bytes().starts_with(DIRECT_REPLY),
         false => client.topology.delays(&publication.exchange) && is_delayed(&publication.message),

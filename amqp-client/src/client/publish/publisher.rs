@@ -21,10 +21,11 @@ use super::failure::{
 };
 use super::outcomes::PublishRecord;
 use super::prepare::Defaults;
+use super::state::PublishState;
 use crate::api::Confirm;
+use crate::client::session::connections::Route;
 use crate::client::session::lazy::Opened;
 use crate::client::session::pool::{Lease, Pool};
-use crate::client::session::shared::{Handle, Route};
 use crate::config::{ConfirmOptions, NEVER};
 use crate::error::{NotSent, UsageError};
 use crate::message::{Message, Publication, Unsent};
@@ -70,7 +71,7 @@ use crate::outcome::Outcome;
 /// or that waits for a channel or for buffer space. A [`Batch`] sends many messages at once and keeps their order.
 #[derive(Clone)]
 pub struct Publisher {
-    pub(in crate::client) client: Arc<Handle>,
+    pub(in crate::client) client: Arc<PublishState>,
     pub(in crate::client) options: Arc<Options>,
 }
 
@@ -150,7 +151,7 @@ impl Unroutable {
 }
 
 impl Publisher {
-    pub(in crate::client) fn new(client: Arc<Handle>) -> Self {
+    pub(in crate::client) fn new(client: Arc<PublishState>) -> Self {
         let deadline = Duration::from_secs(30);
         Publisher {
             client,
@@ -389,7 +390,7 @@ impl Publisher {
         // `Message` is a large struct, so this code takes care to move it only twice: into the future, then into the
         // channel's list of publishes in flight.
         async move {
-            let record = PublishRecord::new(&self.client, unsent.publication());
+            let record = PublishRecord::new(&self.client.recorder, unsent.publication());
             let mut first = None;
             // This is the fast path. Nearly every publish is acked at the first attempt.
             if let Some(channel) = self.cached_channel(unsent.publication(), &invalid) {
@@ -422,15 +423,16 @@ impl Publisher {
             return None;
         }
         let cached = |pool: &Arc<Pool>| pool.cached(&publication.exchange, confirm);
-        self.client.with_publishing_pool(*route, cached)
+        self.client.connections.with_publishing_pool(*route, cached)
     }
 
     /// Returns the pool of the current connection. If the client is disconnected, waits for a connection, unless
     /// [`fail_while_disconnected`](Self::fail_while_disconnected) is set.
     async fn pool(&self, until: Instant) -> Result<Arc<Pool>, NotSentReason> {
         let pool = match self.options.wait_for_connection {
-            true => (timeout_at(until, self.client.pool(self.options.route)).await).unwrap_or(None),
-            false => self.client.pool_now(),
+            true => (timeout_at(until, self.client.connections.pool(self.options.route)).await)
+                .unwrap_or(None),
+            false => self.client.connections.pool_now(),
         };
         pool.ok_or_else(|| self.client.why_no_connection())
     }

@@ -8,10 +8,11 @@ use tokio::time::timeout;
 use super::failure::{FailureReason, Invalid, NotSentReason, PublishFailure, publication};
 use super::outcomes::PublishRecord;
 use super::prepare::Defaults;
+use super::state::PublishState;
 use crate::api::{Channel, Committed, Mode, TxChannel};
+use crate::client::session::connections::Route;
 use crate::client::session::lazy::{Opened, Slot};
 use crate::client::session::pool::{Pool, Seat};
-use crate::client::session::shared::{Handle, Route, Shared};
 use crate::error::{CommitError, Error, Operation};
 use crate::message::{Message, Publication};
 
@@ -23,12 +24,12 @@ use crate::message::{Message, Publication};
 /// All clones share one channel. The first publish opens the channel, and a later publish reopens it if it has closed.
 #[derive(Clone)]
 pub struct FireAndForget {
-    client: Arc<Handle>,
+    client: Arc<PublishState>,
     channel: Arc<Slot<(Channel, Seat)>>,
 }
 
 impl FireAndForget {
-    pub(in crate::client) fn new(client: Arc<Handle>) -> Self {
+    pub(in crate::client) fn new(client: Arc<PublishState>) -> Self {
         FireAndForget {
             client,
             channel: Arc::default(),
@@ -60,7 +61,7 @@ impl FireAndForget {
     {
         let (mut publication, invalid) = publication(exchange, routing_key, message);
         Defaults::UNCONFIRMED.prepare(&self.client, &mut publication);
-        let record = PublishRecord::new(&self.client, &publication);
+        let record = PublishRecord::new(&self.client.recorder, &publication);
         let sent = async {
             check(invalid)?;
             let channel = self.channel().await;
@@ -72,12 +73,12 @@ impl FireAndForget {
 
     async fn channel(&self) -> Result<Opened<(Channel, Seat)>, Error> {
         let open = || {
-            let client = self.client.0.clone();
+            let connections = self.client.connections.clone();
             let open = |pool: Arc<Pool>| async move { pool.publishing_channel().await };
-            async move { client.on_connection(Route::Publishing, open).await }
+            async move { connections.on_connection(Route::Publishing, open).await }
         };
         let channel = (self.channel).get(|(channel, _)| channel.close_reason().is_none(), open);
-        let within = self.client.options.call_deadline();
+        let within = self.client.connections.options.call_deadline();
         let timeout_error = |_| Err(Error::timeout(Operation::Connect, within));
         timeout(within, channel).await.unwrap_or_else(timeout_error)
     }
@@ -109,7 +110,7 @@ impl FireAndForget {
 /// # }
 /// ```
 pub struct Transaction {
-    client: Arc<Handle>,
+    client: Arc<PublishState>,
     /// The channel of the transaction. `None` before the first publish, and after a failed commit or a rollback.
     channel: Option<(TxChannel, Seat)>,
     /// Whether a message was sent since the last commit.
@@ -117,7 +118,7 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    pub(in crate::client) fn new(client: Arc<Handle>) -> Self {
+    pub(in crate::client) fn new(client: Arc<PublishState>) -> Self {
         Transaction {
             client,
             channel: None,
@@ -147,7 +148,7 @@ impl Transaction {
         let (mut publication, invalid) = publication(exchange, routing_key, message);
         Defaults::UNCONFIRMED.prepare(&self.client, &mut publication);
         let client = self.client.clone();
-        let record = PublishRecord::new(&client, &publication);
+        let record = PublishRecord::new(&client.recorder, &publication);
         let sent = async {
             check(invalid)?;
             if let Some((channel, _)) = &self.channel {
@@ -165,9 +166,12 @@ impl Transaction {
             }
             let open = |pool: Arc<Pool>| async move {
                 let (channel, seat) = pool.publishing_channel().await?;
-                Ok((channel.tx_select().await?, seat))
+                Ok::<_, Error>((channel.tx_select().await?, seat))
             };
-            let opened = client.on_connection(Route::Publishing, open).await;
+            let opened = client
+                .connections
+                .on_connection(Route::Publishing, open)
+                .await;
             let opened = opened.map_err(|error| no_channel(&client, error))?;
             send(&client, &self.channel.insert(opened).0, &publication).await
         };
@@ -209,19 +213,19 @@ fn check(invalid: Invalid) -> Result<(), FailureReason> {
     invalid.map_or(Ok(()), |error| Err(FailureReason::Invalid(*error)))
 }
 
-fn no_channel(client: &Shared, error: Error) -> FailureReason {
+fn no_channel(client: &PublishState, error: Error) -> FailureReason {
     FailureReason::NotSent(client.why_no_channel(error))
 }
 
 /// A transaction does not outlive its connection, so the client may be connected again when a publish fails.
-fn cut_off(client: &Shared, channel: &TxChannel, reason: FailureReason) -> FailureReason {
+fn cut_off(client: &PublishState, channel: &TxChannel, reason: FailureReason) -> FailureReason {
     let (FailureReason::NotSent(NotSentReason::Disconnected), Some(closed)) =
         (&reason, channel.close_reason())
     else {
         return reason;
     };
     let text: String = "the transaction was lost with its connection".to_owned();
-    FailureReason::NotSent(match client.pool_now() {
+    FailureReason::NotSent(match client.connections.pool_now() {
         Some(_) => NotSentReason::NoChannel(Arc::new(Error::closed_because(text, &closed))),
         None => client.why_no_connection(),
     })
@@ -229,7 +233,7 @@ fn cut_off(client: &Shared, channel: &TxChannel, reason: FailureReason) -> Failu
 
 /// Sends a copy of the message.
 async fn send<M: Mode>(
-    client: &Shared,
+    client: &PublishState,
     channel: &Channel<M>,
     publication: &Publication,
 ) -> Result<(), FailureReason> {

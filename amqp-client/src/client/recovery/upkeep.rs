@@ -9,10 +9,10 @@ use tokio::time::{Instant, sleep};
 use crate::client::backoff::Losses;
 use crate::client::broker_errors::{Verdict, missed_exchange};
 use crate::client::event::ClientEvent;
+use crate::client::parts::Parts;
 use crate::client::session::links::{Phase, Session, Side};
 use crate::client::session::mistakes::{Failure, is_mistake};
 use crate::client::session::pool::Pool;
-use crate::client::session::shared::Shared;
 use crate::client::topology::key::Key;
 use crate::config::ConnectOptions;
 use crate::driver::Event;
@@ -21,18 +21,13 @@ use crate::driver::Event;
 const TIDY: Duration = Duration::from_secs(10);
 
 /// Looks after a connection until it ends. `expires` is when its secret does.
-pub(super) async fn tend(
-    shared: &Shared,
-    session: &Session,
-    pool: &Pool,
-    expires: Option<Instant>,
-) {
-    let (connection, options) = (&pool.connection, &shared.options);
+pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires: Option<Instant>) {
+    let (connection, options) = (&pool.connection, &parts.connections.options);
     let note_blocked = || {
         let mut pools = session.publishing_pools();
         let is_blocked =
             |pool: Arc<Pool>| pool.connection.is_open() && pool.connection.blocked().is_some();
-        shared.recorder.blocked(pools.any(is_blocked));
+        parts.recorder.blocked(pools.any(is_blocked));
     };
     let watch = async {
         let mut events = connection.events();
@@ -46,7 +41,7 @@ pub(super) async fn tend(
             pool.channel_closed();
             // Not every way to publish waits for an outcome.
             if let Some(exchange) = missed_exchange(&closed) {
-                shared.topology.check(&Key::Exchange(exchange));
+                parts.topology.check(&Key::Exchange(exchange));
             }
             if Verdict::of_close(&closed) == Verdict::Expired {
                 tracing::warn!(%closed, "closing the connection: its secret has expired");
@@ -69,7 +64,7 @@ pub(super) async fn tend(
         loop {
             sleep(TIDY).await;
             pool.trim();
-            shared.suspects.forget_old();
+            parts.connections.suspects.forget_old();
         }
     };
     tokio::select! {
@@ -83,20 +78,19 @@ pub(super) async fn tend(
 
 /// Opens the second connection when it is wanted, and keeps it. `connect` leads to the node of the main connection.
 pub(super) async fn keep_second(
-    shared: &Shared,
+    parts: &Parts,
     session: &Session,
     connect: &ConnectOptions,
 ) -> Infallible {
-    let mut backoff = shared.options.connect_backoff();
+    let mut backoff = parts.connections.options.connect_backoff();
     loop {
-        if !shared.options.publishes_separately() {
+        if !parts.connections.options.publishes_separately() {
             session.second.wanted().await;
         }
         let delay = backoff.next();
-        if let Some((pool, expires)) = open(shared, session, &session.second, connect, delay).await
-        {
+        if let Some((pool, expires)) = open(parts, session, &session.second, connect, delay).await {
             let began = Instant::now();
-            tend(shared, session, &pool, expires).await;
+            tend(parts, session, &pool, expires).await;
             backoff.reset_if_lasted(began.elapsed());
             sleep(backoff.next()).await;
         }
@@ -106,17 +100,17 @@ pub(super) async fn keep_second(
 
 /// Opens the spare connection when it is wanted, and closes it when nobody uses it.
 pub(super) async fn keep_spare(
-    shared: &Shared,
+    parts: &Parts,
     session: &Session,
     connect: &ConnectOptions,
     losses: &mut Losses,
 ) -> Infallible {
-    let mut backoff = shared.options.connect_backoff();
+    let mut backoff = parts.connections.options.connect_backoff();
     loop {
         session.spare.wanted().await;
         losses.wait().await;
         if let Some((pool, expires)) =
-            open(shared, session, &session.spare, connect, backoff.next()).await
+            open(parts, session, &session.spare, connect, backoff.next()).await
         {
             let unused = async {
                 sleep(TIDY).await;
@@ -127,7 +121,7 @@ pub(super) async fn keep_spare(
             };
             tokio::select! {
                 biased;
-                () = tend(shared, session, &pool, expires) => losses.count(),
+                () = tend(parts, session, &pool, expires) => losses.count(),
                 () = unused => {}
             }
             // This connection is there to be lost. Those who use it have their own backoff.
@@ -140,17 +134,17 @@ pub(super) async fn keep_spare(
 
 /// Makes one attempt. After a failure, waits for `retry_in`.
 async fn open(
-    shared: &Shared,
+    parts: &Parts,
     session: &Session,
     side: &Side,
     connect: &ConnectOptions,
     retry_in: Duration,
 ) -> Option<(Arc<Pool>, Option<Instant>)> {
-    let options = &shared.options;
+    let (connections, options) = (&parts.connections, &parts.connections.options);
     let attempt = options.attempt(connect.clone()).await;
     // In all other cases, calls do without this connection.
     if options.publishes_separately() && std::ptr::eq(side, &session.second) {
-        shared.set_last_failure(attempt.as_ref().err().map(|error| Failure {
+        connections.set_last_failure(attempt.as_ref().err().map(|error| Failure {
             error: Arc::new(error.duplicate()),
             is_mistake: is_mistake(error),
         }));

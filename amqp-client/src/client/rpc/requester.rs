@@ -18,9 +18,10 @@ use crate::client::backoff::{Backoff, pause};
 use crate::client::publish::failure::{FailureReason, NotSentReason, needs_new_channel};
 use crate::client::publish::outcomes::PublishRecord;
 use crate::client::publish::prepare::Defaults;
+use crate::client::publish::state::PublishState;
+use crate::client::session::connections::Route;
 use crate::client::session::lazy::{Opened, Slot};
 use crate::client::session::pool::{Pool, Seat};
-use crate::client::session::shared::{Handle, Route, Shared};
 use crate::error::{Chain, Closed, Error, OneLine, Operation, UsageError, short_text};
 use crate::message::{MAX_TTL, Message, Publication};
 use crate::names::owned;
@@ -51,7 +52,7 @@ pub const REQUEST_FAILED: &str = "x-request-failed";
 /// ```
 #[derive(Clone)]
 pub struct Requester {
-    client: Arc<Handle>,
+    client: Arc<PublishState>,
     deadline: Duration,
     exchange: String,
     request_channel: Arc<Slot<RequestChannel>>,
@@ -71,7 +72,7 @@ pub enum RequestFailure {
 }
 
 impl Requester {
-    pub(in crate::client) fn new(client: Arc<Handle>) -> Self {
+    pub(in crate::client) fn new(client: Arc<PublishState>) -> Self {
         Requester {
             client,
             deadline: Duration::from_secs(30),
@@ -128,7 +129,7 @@ impl Requester {
             message,
         };
         Defaults::REQUEST.prepare(&self.client, &mut request);
-        let mut record = PublishRecord::new(&self.client, &request);
+        let mut record = PublishRecord::new(&self.client.recorder, &request);
         let reply = match invalid {
             None => self.ask(&id, &request, &mut record).await,
             Some(error) => Err(FailureReason::Invalid(*error).into()),
@@ -177,9 +178,9 @@ impl Requester {
     /// Returns the shared channel, or a new one if the broker may refuse the request.
     async fn channel_for(&self, request: &Publication) -> Result<Opened<RequestChannel>, Error> {
         let open = |accepted: Arc<Accepted>| {
-            let client = self.client.0.clone();
+            let connections = self.client.connections.clone();
             let open = move |pool| RequestChannel::open(pool, accepted.clone());
-            async move { client.on_connection(Route::Publishing, open).await }
+            async move { connections.on_connection(Route::Publishing, open).await }
         };
         let is_open = |it: &RequestChannel| it.channel.close_reason().is_none();
         // What the broker accepts may have changed since the last channel ended.
@@ -241,7 +242,7 @@ impl RequestChannel {
     /// Sends a request, and waits for the reply.
     async fn ask(
         &self,
-        client: &Shared,
+        client: &PublishState,
         id: &ShortStr<'static>,
         request: &Publication,
         until: Instant,
@@ -261,7 +262,10 @@ impl RequestChannel {
         copy.message = copy.message.ttl(time_left);
         let confirm = timeout_at(until, self.channel.publish_again(copy)).await;
         let confirm = confirm.map_err(|_| {
-            let blocked = client.pool_now().and_then(|pool| pool.connection.blocked());
+            let blocked = client
+                .connections
+                .pool_now()
+                .and_then(|pool| pool.connection.blocked());
             let reason = blocked.map_or(NotSentReason::Full, |_| NotSentReason::Blocked);
             AskError::Failed(not_sent(reason))
         })?;

@@ -12,10 +12,11 @@ use super::requester::REQUEST_FAILED;
 use crate::api::Consume;
 use crate::client::consume::delivery::Delivery;
 use crate::client::publish::failure::FailureReason;
+use crate::client::publish::publisher::Publisher;
 use crate::client::worker::existing::{self, Presence};
 use crate::client::worker::handling::{self, Handling};
 use crate::client::worker::obstacles::Obstacle;
-use crate::client::{Client, Publisher};
+use crate::client::worker::state::WorkerState;
 use crate::declare::QueueDeclare;
 use crate::error::{Chain, Error, UsageError};
 use crate::message::Message;
@@ -23,7 +24,8 @@ use crate::message::Message;
 /// How long the queue of a [`Server`] exists after its last consumer has ended.
 const QUEUE_EXPIRES: Duration = Duration::from_secs(60);
 
-/// An RPC server, which answers the requests in a queue. Returned by [`Client::server`].
+/// An RPC server, which answers the requests in a queue. Returned by
+/// [`Client::server`](crate::client::Client::server).
 ///
 /// Each reply is published to the queue named in the request's `reply_to`, with the request's correlation id. If the
 /// handler fails, panics or returns an invalid message, the server replies with the error text and sets the header
@@ -57,21 +59,18 @@ const QUEUE_EXPIRES: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 #[must_use = "a server answers no requests until `run` is awaited"]
 pub struct Server {
-    client: Client,
+    client: WorkerState,
     handling: Handling,
 }
 
-impl Client {
-    /// Returns a server, which answers the requests in a queue.
-    pub fn server(&self, queue: impl Into<String>) -> Server {
+impl Server {
+    pub(in crate::client) fn new(client: WorkerState, queue: String) -> Self {
         Server {
-            client: self.clone(),
-            handling: Handling::new(queue.into()),
+            client,
+            handling: Handling::new(queue),
         }
     }
-}
 
-impl Server {
     /// Sets the maximum number of requests that are handled at the same time. Default: 10.
     pub fn concurrency(mut self, requests: u16) -> Self {
         self.handling.concurrency = requests.max(1);
@@ -119,7 +118,7 @@ impl Server {
         let queue = QueueDeclare::new(&handling.queue)
             .durable()
             .expires(QUEUE_EXPIRES);
-        if let Presence::Missing(refusal) = existing::declare(&client, queue).await? {
+        if let Presence::Missing(refusal) = existing::declare(&client.consume, queue).await? {
             return Err(existing::missing(
                 refusal,
                 "check the name, or have it made",
@@ -127,7 +126,7 @@ impl Server {
         }
         let replies = Arc::new(Replies {
             // Replies are not mandatory, so the broker drops a reply whose requester is gone.
-            publisher: client.publisher().not_mandatory(),
+            publisher: client.publisher.clone().not_mandatory(),
             client: client.clone(),
             queue: handling.queue,
             obstacle: Mutex::new(None),
@@ -148,7 +147,7 @@ impl Server {
 }
 
 struct Replies {
-    client: Client,
+    client: WorkerState,
     publisher: Publisher,
     queue: String,
     /// Held from a forbidden reply until the next one that is published.
@@ -197,7 +196,7 @@ async fn reply<H, F, E>(
                         replies.queue,
                         Chain(&failure.reason)
                     );
-                    *replies.obstacle.lock() = Some(replies.client.handle.obstacles.report(why));
+                    *replies.obstacle.lock() = Some(replies.client.obstacles.report(why));
                 }
             }
         }

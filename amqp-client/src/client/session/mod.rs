@@ -1,9 +1,9 @@
 //! The connections of a client, and their channels.
 
+pub(super) mod connections;
 pub(super) mod lazy;
 pub(super) mod links;
 pub(super) mod mistakes;
 pub(super) mod pool;
-pub(super) mod shared;
 pub(super) mod suspects;
 pub(super) mod watched;

@@ -16,12 +16,12 @@ use super::job::Ending;
 use super::key::Key;
 use super::plan::{Action, Effect, Plan, Report};
 use super::record::Node;
-use super::undeclared::unnamed_queue_error;
+use super::undeclared::{TopologyError, unnamed_queue_error};
 use crate::api::Channel;
-use crate::client::options::ClientOptions;
+use crate::client::session::connections::{Connections, client_closed};
 use crate::client::session::links::Session;
 use crate::config::NEVER;
-use crate::error::{Chain, Closed, Error, ErrorKind};
+use crate::error::{Chain, Closed, Error, ErrorKind, Operation};
 use crate::message::{Message, Publication};
 
 /// The number of channels on which the writer works at the same time, if the connection has four times as many.
@@ -29,7 +29,7 @@ const LANES: usize = 32;
 
 pub(in crate::client) struct Writer {
     plan: Mutex<Plan>,
-    options: ClientOptions,
+    connections: Arc<Connections>,
     /// These spare most publishers the lock.
     has_server_named: AtomicBool,
     has_delayed: AtomicBool,
@@ -40,10 +40,10 @@ pub(in crate::client) struct Writer {
 }
 
 impl Writer {
-    pub(in crate::client) fn new(options: ClientOptions) -> Self {
+    pub(in crate::client) fn new(connections: Arc<Connections>) -> Self {
         Writer {
-            plan: Mutex::new(Plan::new(options.call_deadline())),
-            options,
+            plan: Mutex::new(Plan::new(connections.options.call_deadline())),
+            connections,
             has_server_named: AtomicBool::new(false),
             has_delayed: AtomicBool::new(false),
             work: Notify::new(),
@@ -120,8 +120,31 @@ impl Writer {
 
     // ----- changes -----
 
+    pub(in crate::client) async fn declare(&self, topology: Topology) -> Result<(), TopologyError> {
+        let report = self.call(Action::Declare, topology).await;
+        let failures = report.map_err(TopologyError::Connection)?;
+        TopologyError::of(failures).map_or(Ok(()), Err)
+    }
+
+    pub(in crate::client) async fn delete(&self, topology: Topology) -> Result<(), Error> {
+        let failures = self.call(Action::Delete, topology).await?;
+        let first = failures.into_iter().next();
+        first.map_or(Ok(()), |(_, error)| Err(error))
+    }
+
+    async fn call(&self, action: Action, topology: Topology) -> Report {
+        tokio::select! {
+            biased;
+            () = self.connections.closed() => Err(client_closed()),
+            report = self.change(action, topology) => report.map_err(|error| match error.operation() {
+                Some(Operation::Connect) => self.connections.no_connection(),
+                _ => error,
+            }),
+        }
+    }
+
     /// Adds a call to the plan, and waits for its end. The call goes on if the future is dropped.
-    pub(in crate::client) async fn change(&self, action: Action, topology: Topology) -> Report {
+    async fn change(&self, action: Action, topology: Topology) -> Report {
         let mut failures = self.submit(action, topology.into_items()).await?;
         // A binding is repeated once its missing end is back. The broker names one end at a time.
         for _ in 0..2 {
@@ -147,7 +170,7 @@ impl Writer {
         self.update(|plan, now| plan.submit(action, items, reply, now));
         self.work.notify_one();
         loop {
-            match timeout(self.options.call_deadline(), &mut report).await {
+            match timeout(self.connections.options.call_deadline(), &mut report).await {
                 Ok(report) => return report.map_err(Error::other)?,
                 Err(_) => self.update(Plan::end_overdue_calls),
             }
@@ -197,7 +220,7 @@ impl Writer {
             match effect {
                 // Sending fails if the caller has dropped its future.
                 Effect::Report(reply, report) => drop(reply.send(report)),
-                Effect::Event(event) => self.options.report(event),
+                Effect::Event(event) => self.connections.options.report(event),
                 Effect::StillMissing(error) => {
                     tracing::debug!(error = %Chain(&error), "still not restored");
                 }

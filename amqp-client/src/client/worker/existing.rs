@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use amqp_codec::{MethodId, ShortStr};
 
-use crate::client::Client;
 use crate::client::broker_errors::Verdict;
+use crate::client::consume::state::ConsumeState;
 use crate::client::consume::stream;
 use crate::client::event::NotDeclared;
 use crate::client::session::pool::Pool;
@@ -26,10 +26,14 @@ pub(in crate::client) enum Presence {
 
 /// Declares a queue. If the user may not, or the queue has other arguments, finds out whether it exists.
 pub(in crate::client) async fn declare(
-    client: &Client,
+    client: &ConsumeState,
     queue: QueueDeclare,
 ) -> Result<Presence, Error> {
-    let refusal = match client.declare(Topology::new().queue(queue.clone())).await {
+    let refusal = match client
+        .topology
+        .declare(Topology::new().queue(queue.clone()))
+        .await
+    {
         Ok(()) => return Ok(Presence::Declared),
         Err(TopologyError::Parts(mut parts)) => match parts.pop_if(|it| is_refusal(&it.error)) {
             Some(refusal) => refusal,
@@ -45,32 +49,32 @@ pub(in crate::client) async fn declare(
 }
 
 /// Fails if the queue does not exist. Since RabbitMQ 4.2.6 the question needs a right, so a refusal is no failure.
-pub(super) async fn check(client: &Client, queue: QueueDeclare) -> Result<(), Error> {
+pub(super) async fn check(client: &ConsumeState, queue: QueueDeclare) -> Result<(), Error> {
     let reading = (MethodId::QUEUE_DECLARE, queue.method()?.queue.clone());
     let queue = &queue.passive();
     let ask = |pool: Arc<Pool>| async move {
         let channel = pool.channel().await?;
         channel.queue_declare(queue.clone()).await
     };
-    match client.handle.read_queue(&reading, ask).await {
+    match client.read_queue(&reading, ask).await {
         Err(error) if !is_refusal(&error) => Err(error),
         _ => Ok(()),
     }
 }
 
 /// Whether a queue is known to be a stream.
-pub(super) async fn is_stream(client: &Client, queue: &ShortStr<'static>) -> bool {
-    if let Some(is_stream) = client.handle.topology.facts(queue).is_stream {
+pub(super) async fn is_stream(client: &ConsumeState, queue: &ShortStr<'static>) -> bool {
+    if let Some(is_stream) = client.topology.facts(queue).is_stream {
         return is_stream;
     }
     let probe = |pool: Arc<Pool>| async move {
         if !pool.connection.server().is_rabbitmq() {
             return Ok(false);
         }
-        stream::takes_offset(&client.handle, &pool, queue).await
+        stream::takes_offset(client, &pool, queue).await
     };
     let reading = (MethodId::BASIC_CONSUME, queue.clone());
-    (client.handle.read_queue(&reading, probe).await).unwrap_or(false)
+    (client.read_queue(&reading, probe).await).unwrap_or(false)
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -9,9 +9,11 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::failure::Failed;
+use super::state::WorkerState;
 use crate::api::Consume;
 use crate::client::consume::delivery::Delivery;
-use crate::client::{Client, user_code};
+use crate::client::consume::subscription::Subscription;
+use crate::client::user_code;
 use crate::error::Error;
 
 /// The options that a worker and a server have in common.
@@ -59,7 +61,7 @@ impl Handling {
 /// Fails if the consumer cannot be started, or if the broker refuses to restart it for longer than
 /// `ClientOptions::give_up_consuming` allows.
 pub(in crate::client) async fn each<F>(
-    client: &Client,
+    client: &WorkerState,
     consume: Consume,
     tasks: u16,
     mut handle: impl FnMut(Delivery) -> F,
@@ -68,13 +70,14 @@ pub(in crate::client) async fn each<F>(
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let mut subscription = client.consume(consume).await?;
+    let mut subscription =
+        Subscription::start(client.handle.clone(), client.consume.clone(), consume).await?;
     let mut running = JoinSet::new();
     // A worker's tasks retry refused publishes until `stop` is dropped (see `Worker::run`). This block therefore drops
     // `stop` before the tasks are joined. Otherwise the join could wait for ever.
     {
         let mut stop = pin!(stop);
-        let mut closing = pin!(client.handle.stopped_consuming());
+        let mut closing = pin!(client.consume.connections.stopped_consuming());
         loop {
             while running.try_join_next().is_some() {}
             let has_room: bool = running.len() < tasks.into();

@@ -6,10 +6,11 @@ pub(super) mod failure;
 pub(super) mod handling;
 mod key_order;
 pub(super) mod obstacles;
-mod replay;
+pub(super) mod replay;
 mod retries;
 mod retry_queues;
 mod route;
+pub(super) mod state;
 
 use std::fmt::Display;
 use std::hash::Hash;
@@ -23,14 +24,15 @@ use self::handling::Handling;
 use self::key_order::{KeyOf, Turns};
 use self::retries::Failures;
 use self::retry_queues::{Places, Schedule};
-use super::Client;
+use self::state::WorkerState;
 use super::consume::delivery::Delivery;
+use super::consume::state::ConsumeState;
 use crate::api::Consume;
 use crate::declare::QueueDeclare;
 use crate::error::{Error, ErrorKind};
 use crate::proto::STREAM_OFFSET;
 
-/// Handles the messages of a queue. Returned by [`Client::worker`].
+/// Handles the messages of a queue. Returned by [`Client::worker`](crate::client::Client::worker).
 ///
 /// A message is acked when its handler succeeds. If the handler fails or panics, the message waits in a retry queue
 /// such as `NAME.retry`, and is then handled again. `NAME` is the name of the worker's queue. If the last retry fails,
@@ -72,7 +74,7 @@ use crate::proto::STREAM_OFFSET;
 #[derive(Debug)]
 #[must_use = "nothing is consumed until it runs"]
 pub struct Worker {
-    client: Client,
+    client: WorkerState,
     handling: Handling,
     /// `None` is the default.
     schedule: Option<Schedule>,
@@ -80,20 +82,17 @@ pub struct Worker {
     key_of: Option<KeyOf>,
 }
 
-impl Client {
-    /// Returns a worker, which handles several messages of a queue at the same time, with retries and a graceful stop.
-    pub fn worker(&self, queue: impl Into<String>) -> Worker {
+impl Worker {
+    pub(in crate::client) fn new(client: WorkerState, queue: String) -> Self {
         Worker {
-            client: self.clone(),
-            handling: Handling::new(queue.into()),
+            client,
+            handling: Handling::new(queue),
             schedule: None,
             dead_letters: false,
             key_of: None,
         }
     }
-}
 
-impl Worker {
     /// Sets the maximum number of messages that are handled at the same time, at least 1. Default: 10.
     pub fn concurrency(mut self, messages: u16) -> Self {
         self.handling.concurrency = messages.max(1);
@@ -196,7 +195,7 @@ impl Worker {
         });
         let places = match dead_letters {
             true => None,
-            false => Some(places(&client, &handling.queue, &consume, &schedule).await?),
+            false => Some(places(&client.consume, &handling.queue, &consume, &schedule).await?),
         };
         let (stopped, running) = mpsc::channel(1);
         let stop = async move {
@@ -205,7 +204,7 @@ impl Worker {
         };
         let failures = Arc::new(Failures {
             client: client.clone(),
-            publisher: client.publisher().aside(),
+            publisher: client.publisher.clone().aside(),
             queue: handling.queue,
             schedule,
             places,
@@ -242,12 +241,12 @@ impl Worker {
 
 /// Declares or finds the queues for the failed messages of `queue`.
 async fn places(
-    client: &Client,
+    client: &ConsumeState,
     queue: &str,
     consume: &Consume,
     schedule: &Schedule,
 ) -> Result<Places, Error> {
-    let (topology, name) = (&client.handle.topology, &consume.method.queue);
+    let (topology, name) = (&client.topology, &consume.method.queue);
     if topology.server_named(name).is_some() {
         let error = "a worker cannot handle a queue that the server names";
         return Err(Error::other(error));

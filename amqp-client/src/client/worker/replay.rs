@@ -9,10 +9,11 @@ use parking_lot::Mutex;
 use super::retries::{ERROR, HEADERS_DROPPED, RETRIES, copy};
 use super::{existing, retry_queues, route};
 use crate::api::{self, Channel, Consume};
+use crate::client::consume::state::ConsumeState;
 use crate::client::publish::failure::PublishFailure;
+use crate::client::publish::publisher::Publisher;
+use crate::client::session::connections::Route;
 use crate::client::session::pool::Pool;
-use crate::client::session::shared::Route;
-use crate::client::{Client, Publisher};
 use crate::declare::QueueDeclare;
 use crate::error::Error;
 use crate::message::Message;
@@ -26,54 +27,38 @@ const PUT_BACK: Duration = Duration::from_secs(2);
 
 const DELIVERY_COUNT: &str = "x-delivery-count";
 
-impl Client {
-    /// Moves the messages that the [`Worker`](crate::client::Worker) of `queue` has parked back to `queue`, oldest
-    /// first, and returns their number. Each keeps its first exchange and routing key, and gets all its retries again.
-    ///
-    /// A message leaves `NAME.parked` only after the broker has confirmed its copy. The call takes only as many
-    /// messages as were parked when it began, so it ends even if the worker parks them again.
-    ///
-    /// The call goes on after a reconnect within the [RPC deadline](crate::ConnectOptions::rpc_deadline) of its start.
-    /// A lost connection can duplicate about a hundred messages, and leave as many parked although the call succeeds.
-    /// Closing the client during the call can duplicate as many. Calls that run at the same time share the messages.
-    ///
-    /// # Errors
-    /// Fails if one of the two queues is missing, if the user may not read `NAME.parked` or write to the default
-    /// exchange, or if a copy is not confirmed. The remaining messages stay parked.
-    ///
-    /// Fails if `queue` is a stream, because all its readers would get the copies. To find that out, the client needs
-    /// the queue in its topology, or the read right on it.
-    ///
-    /// # Cancel safety
-    /// Dropping the future has the same effect as an error.
-    pub async fn replay_parked(&self, queue: &str) -> Result<u64, Error> {
-        let (shared, consume) = (&self.handle.0, Consume::new(queue));
-        if existing::is_stream(self, &consume.method()?.queue).await {
-            return Err(Error::other(
-                "parked messages cannot be replayed to a stream: all its readers would get them",
-            ));
-        }
-        // A message that is taken and put back can count against a delivery limit.
-        existing::check(self, QueueDeclare::new(queue)).await?;
-        shared
-            .on_connection(Route::Aside, check_write_right)
-            .await?;
-        let parked = Consume::new(retry_queues::parked_name(queue));
-        let replay = &Replay {
-            publisher: self.publisher().aside(),
-            queue,
-            progress: Mutex::default(),
-        };
-        let reading = (MethodId::BASIC_GET, parked.method()?.queue.clone());
-        let attempt = |pool: Arc<Pool>| async move {
-            let channel = pool.channel().await?;
-            let moved = replay.run(&channel).await;
-            // The close makes the last ack take effect.
-            moved.and(channel.close().await)
-        };
-        shared.read_queue(&reading, attempt).await?;
-        Ok(replay.progress.lock().moved)
+pub(in crate::client) async fn replay_parked(
+    shared: &ConsumeState,
+    publisher: Publisher,
+    queue: &str,
+) -> Result<u64, Error> {
+    let consume = Consume::new(queue);
+    if existing::is_stream(shared, &consume.method()?.queue).await {
+        return Err(Error::other(
+            "parked messages cannot be replayed to a stream: all its readers would get them",
+        ));
     }
+    // A message that is taken and put back can count against a delivery limit.
+    existing::check(shared, QueueDeclare::new(queue)).await?;
+    shared
+        .connections
+        .on_connection(Route::Aside, check_write_right)
+        .await?;
+    let parked = Consume::new(retry_queues::parked_name(queue));
+    let replay = &Replay {
+        publisher: publisher.aside(),
+        queue,
+        progress: Mutex::default(),
+    };
+    let reading = (MethodId::BASIC_GET, parked.method()?.queue.clone());
+    let attempt = |pool: Arc<Pool>| async move {
+        let channel = pool.channel().await?;
+        let moved = replay.run(&channel).await;
+        // The close makes the last ack take effect.
+        moved.and(channel.close().await)
+    };
+    shared.read_queue(&reading, attempt).await?;
+    Ok(replay.progress.lock().moved)
 }
 
 /// RabbitMQ checks the right when a message arrives, and routes it only at the commit.

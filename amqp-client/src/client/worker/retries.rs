@@ -12,10 +12,11 @@ use super::failure::Failed;
 use super::obstacles::Obstacle;
 use super::retry_queues::{Place, Places, Schedule};
 use super::route;
+use super::state::WorkerState;
 use crate::client::backoff::Backoff;
 use crate::client::consume::delivery::Delivery;
 use crate::client::publish::failure::{FailureReason, NotSentReason, PublishFailure, Published};
-use crate::client::{Client, Publisher};
+use crate::client::publish::publisher::Publisher;
 use crate::error::{Chain, OneLine, UsageError};
 use crate::message::Message;
 use crate::outcome::UnknownReason;
@@ -31,7 +32,7 @@ pub(super) const HEADERS_DROPPED: &str = "x-headers-dropped";
 const MAX_ERROR: usize = 1000;
 
 pub(super) struct Failures {
-    pub(super) client: Client,
+    pub(super) client: WorkerState,
     pub(super) publisher: Publisher,
     pub(super) queue: String,
     pub(super) schedule: Schedule,
@@ -144,7 +145,7 @@ impl Failures {
                 "a worker cannot move a failed message to '{queue}' ({})",
                 Chain(&failure.reason)
             );
-            _obstacle = Some(self.client.handle.obstacles.report(why));
+            _obstacle = Some(self.client.obstacles.report(why));
             // If the publish was refused or held up, waits and publishes again, because a requeue would cause an immediate
             // redelivery. Requeues the delivery after any other failure, or if the worker stops during the wait.
             let is_refused = matches!(
@@ -208,7 +209,13 @@ impl Failures {
                 result => return result,
             }
         };
-        if let Err(error) = self.client.declare(places.declared.clone()).await {
+        if let Err(error) = self
+            .client
+            .consume
+            .topology
+            .declare(places.declared.clone())
+            .await
+        {
             tracing::warn!(%error, "the queues for failed messages are missing");
             return Err(failure);
         }

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::existing::{self, Presence};
-use crate::client::Client;
+use crate::client::consume::state::ConsumeState;
 use crate::client::event::NotDeclared;
 use crate::client::topology::description::Topology;
 use crate::declare::{DeadLetterStrategy, QueueDeclare, QueueOverflow, QueueType};
@@ -83,7 +83,7 @@ pub(super) fn belongs_to(queue: &str, other: &str) -> bool {
 impl Places {
     /// Declares or finds the queues. `schedule` is `None` if no retry waits in a queue.
     pub(super) async fn new(
-        client: &Client,
+        client: &ConsumeState,
         queue: &str,
         schedule: Option<&Schedule>,
     ) -> Result<Self, Error> {
@@ -105,7 +105,7 @@ impl Places {
 
     async fn add_retries(
         &mut self,
-        client: &Client,
+        client: &ConsumeState,
         queue: &str,
         steps: &[Duration],
     ) -> Result<(), Error> {
@@ -146,7 +146,11 @@ impl Places {
         Ok(())
     }
 
-    async fn add(&mut self, client: &Client, declare: QueueDeclare) -> Result<Presence, Error> {
+    async fn add(
+        &mut self,
+        client: &ConsumeState,
+        declare: QueueDeclare,
+    ) -> Result<Presence, Error> {
         let presence = existing::declare(client, declare.clone()).await?;
         if let Presence::Declared = presence {
             self.declared = std::mem::take(&mut self.declared).queue(declare);

@@ -1,6 +1,7 @@
 //! What settling a delivery does to the broker, to its consumer and to the metrics.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use amqp_codec::ShortStr;
 use tokio::time::Instant;
@@ -11,8 +12,8 @@ use super::spans::{fail_process_span, fail_span};
 use crate::api;
 use crate::client::consume::life::{Life, Phase};
 use crate::client::consume::source::{Source, Taken};
+use crate::client::consume::state::ConsumeState;
 use crate::client::metrics::snapshot::Failure;
-use crate::client::session::shared::Shared;
 use crate::driver::settle_span;
 use crate::error::OneLine;
 
@@ -23,13 +24,13 @@ pub(super) struct Received {
     /// The offset, if the message is from a stream.
     offset: Option<u64>,
     pub(super) source: Arc<Source>,
-    pub(super) client: Arc<Shared>,
+    pub(super) client: Arc<ConsumeState>,
     since: Instant,
 }
 
 impl Received {
     pub(super) fn new(
-        client: Arc<Shared>,
+        client: Arc<ConsumeState>,
         source: Arc<Source>,
         (message, offset): Taken,
     ) -> (Self, Fate) {
@@ -83,7 +84,7 @@ impl Received {
             Settled::NotOutstanding
         } else {
             fail_span(&span, "comes_again");
-            self.client.count_late_settlement();
+            self.client.late_settlements.fetch_add(1, Ordering::Relaxed);
             Settled::ComesAgain
         };
         (self.client.recorder).settle(self.since.elapsed(), progress.failure);

@@ -15,9 +15,9 @@ use super::position::{Cursor, Mark, Position};
 use crate::api::{Consume, Consumer};
 use crate::client::broker_errors::Verdict;
 use crate::client::consume::source::Source;
+use crate::client::consume::state::ConsumeState;
 use crate::client::event::ClientEvent;
 use crate::client::session::pool::Pool;
-use crate::client::session::shared::Shared;
 use crate::declare::StreamOffset;
 use crate::error::{Error, ErrorKind};
 use crate::proto::STREAM_OFFSET;
@@ -91,7 +91,7 @@ impl Bookmark {
     /// Asks the broker whether the queue is a stream, without waiting for a delivery.
     pub(in crate::client::consume) async fn find_type(
         &mut self,
-        shared: &Shared,
+        shared: &ConsumeState,
         pool: &Pool,
     ) -> Result<(), Error> {
         self.is_stream = Some(takes_offset(shared, pool, &self.consume.method.queue).await?);
@@ -106,7 +106,7 @@ impl Bookmark {
     /// Starts the next consumer.
     pub(in crate::client::consume) async fn resume(
         &mut self,
-        shared: &Shared,
+        shared: &ConsumeState,
         pool: &Pool,
         prefetch: u16,
     ) -> Result<Arc<Source>, Error> {
@@ -147,7 +147,7 @@ impl Bookmark {
     /// Unless the queue is known to be no stream, waits for the first delivery of a consumer and checks it.
     pub(in crate::client::consume) async fn check(
         &mut self,
-        shared: &Shared,
+        shared: &ConsumeState,
         pool: &Pool,
         source: &Source,
         consumer: &Consumer,
@@ -197,7 +197,7 @@ impl Bookmark {
     /// Reports the messages that retention removes before the running consumer comes to them.
     pub(in crate::client::consume) async fn watch_gaps(
         &self,
-        shared: &Shared,
+        shared: &ConsumeState,
         pool: &Pool,
     ) -> Infallible {
         while self.is_stream == Some(true) {
@@ -213,7 +213,7 @@ impl Bookmark {
         std::future::pending().await
     }
 
-    async fn oldest(&self, shared: &Shared, pool: &Pool) -> Option<Mark> {
+    async fn oldest(&self, shared: &ConsumeState, pool: &Pool) -> Option<Mark> {
         let queue = &self.consume.method.queue;
         let probe = probe(shared, pool, queue, StreamOffset::First).await.ok()?;
         let consumer = probe.consumer.as_ref()?;
@@ -224,7 +224,7 @@ impl Bookmark {
         consumer.peek(Mark::of)?
     }
 
-    fn start_over(&mut self, shared: &Shared) {
+    fn start_over(&mut self, shared: &ConsumeState) {
         // Deliveries from the old stream keep the old position.
         self.position = Arc::default();
         self.rewind();
@@ -239,7 +239,7 @@ impl Bookmark {
 
 /// Starts a consumer on a new channel. `offset` replaces that of `consume`.
 pub(in crate::client::consume) async fn open(
-    shared: &Shared,
+    shared: &ConsumeState,
     pool: &Pool,
     consume: &Consume,
     offset: Option<StreamOffset>,
@@ -259,6 +259,7 @@ pub(in crate::client::consume) async fn open(
             .then_some((shared, &consume.method.queue)),
     );
     let consumer = shared
+        .connections
         .suspects
         .watch(reading, name, &pool.connection, channel.consume(sent))
         .await;
@@ -273,7 +274,7 @@ pub(in crate::client::consume) async fn open(
 }
 
 /// Reports a loss if the client gives up on basic.consume with `no_ack`. The broker may have begun to deliver.
-struct Unanswered<'a>(Option<(&'a Shared, &'a ShortStr<'static>)>);
+struct Unanswered<'a>(Option<(&'a ConsumeState, &'a ShortStr<'static>)>);
 
 impl Drop for Unanswered<'_> {
     fn drop(&mut self) {
@@ -285,7 +286,7 @@ impl Drop for Unanswered<'_> {
 
 /// Asks whether a queue is a stream. RabbitMQ logs a channel error if it is none.
 pub(in crate::client) async fn takes_offset(
-    shared: &Shared,
+    shared: &ConsumeState,
     pool: &Pool,
     queue: &ShortStr<'static>,
 ) -> Result<bool, Error> {
@@ -297,7 +298,7 @@ pub(in crate::client) async fn takes_offset(
 }
 
 async fn probe(
-    shared: &Shared,
+    shared: &ConsumeState,
     pool: &Pool,
     queue: &ShortStr<'static>,
     offset: StreamOffset,

@@ -71,7 +71,7 @@ impl Batch {
         let mut sent = Vec::with_capacity(messages.len());
         for (mut publication, invalid) in messages {
             let id = (publisher.options.defaults).prepare(&publisher.client, &mut publication);
-            let record = PublishRecord::new(&publisher.client, &publication);
+            let record = PublishRecord::new(&publisher.client.recorder, &publication);
             let confirm = match (invalid, &channel) {
                 (Some(error), _) => Err(FailureReason::Invalid(*error)),
                 (None, Err(reason)) => Err(FailureReason::NotSent(reason.clone())),

@@ -1,13 +1,10 @@
-//! The state that all handles of a client share.
+//! The current session of a client, and how a call gets a connection from it.
 
-use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use amqp_codec::{ReplyCode, ShortStr};
+use amqp_codec::ReplyCode;
 use parking_lot::Mutex;
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::links::Session;
@@ -17,16 +14,9 @@ use super::suspects::{Reading, Suspects};
 use super::watched::Watched;
 use crate::api::Connection;
 use crate::client::backoff::{Backoff, pause};
-use crate::client::broker_errors::{Verdict, accuses};
-use crate::client::consume::feed::Feeds;
+use crate::client::broker_errors::Verdict;
 use crate::client::event::{ClientEvent, State};
-use crate::client::ids::Ids;
-use crate::client::metrics::recorder::Recorder;
 use crate::client::options::ClientOptions;
-use crate::client::publish::failure::NotSentReason;
-use crate::client::topology::key::Key;
-use crate::client::topology::writer::Writer;
-use crate::client::worker::obstacles::Obstacles;
 use crate::error::{Closed, Error, UsageError};
 
 /// How long a caller that can do without the second connection waits for it.
@@ -43,47 +33,46 @@ pub(in crate::client) enum Route<'r> {
     Reading(&'r Reading),
 }
 
-pub(in crate::client) struct Shared {
+/// An attempt of a call that has failed.
+pub(in crate::client) struct FailedCall {
+    pub(in crate::client) error: Error,
+    /// Whether the call may be the reason why the broker has closed the connection.
+    pub(in crate::client) is_accused: bool,
+}
+
+impl From<Error> for FailedCall {
+    fn from(error: Error) -> Self {
+        FailedCall {
+            error,
+            is_accused: false,
+        }
+    }
+}
+
+pub(in crate::client) struct Connections {
     pub(in crate::client) options: ClientOptions,
     pub(in crate::client) state: Watched<State>,
     /// The current connection, set once its topology is restored. Subscriptions restart their consumers on this
     /// connection before the client becomes ready.
     pub(in crate::client) session: Watched<Option<Arc<Session>>>,
-    pub(in crate::client) topology: Writer,
     pub(in crate::client) suspects: Suspects,
-    pub(in crate::client) subscriptions: Feeds,
-    /// Set to `false` to end all subscriptions.
+    /// Becomes `false` when the client begins to close. Publishes go on for a while, but no queue is read any more.
     pub(in crate::client) consuming: Watched<bool>,
     /// The connections that [`Client::close`](crate::client::Client::close) closes.
     pub(in crate::client) closing: tokio::sync::Mutex<Vec<Connection>>,
-    /// Each task that owns a consumer holds a receiver, until the consumer has ended and its deliveries are settled or
-    /// dropped.
-    pub(in crate::client) open_consumers: watch::Sender<()>,
-    pub(in crate::client) ids: Ids,
-    /// The number of deliveries that were settled after the broker had taken them back.
-    pub(in crate::client) late_settlements: AtomicU64,
-    pub(in crate::client) recorder: Recorder,
-    pub(in crate::client) obstacles: Obstacles,
     /// The last attempt to open a connection that calls wait for, unless it has succeeded.
     last_failure: Mutex<Option<Failure>>,
 }
 
-impl Shared {
+impl Connections {
     pub(in crate::client) fn new(options: ClientOptions) -> Self {
-        Shared {
-            topology: Writer::new(options.clone()),
+        Connections {
             options,
             state: Watched::new(State::Connecting),
             session: Watched::new(None),
             suspects: Suspects::default(),
-            subscriptions: Feeds::default(),
             consuming: Watched::new(true),
             closing: tokio::sync::Mutex::default(),
-            open_consumers: watch::Sender::new(()),
-            ids: Ids::new(),
-            late_settlements: AtomicU64::new(0),
-            recorder: Recorder::new(),
-            obstacles: Obstacles::default(),
             last_failure: Mutex::new(None),
         }
     }
@@ -96,6 +85,12 @@ impl Shared {
 
     pub(in crate::client) fn last_failure(&self) -> Option<Arc<Error>> {
         Some(self.last_failure.lock().as_ref()?.error.clone())
+    }
+
+    /// Returns the last failure if waiting cannot change it.
+    pub(in crate::client) fn last_mistake(&self) -> Option<Arc<Error>> {
+        let last = self.last_failure.lock();
+        Some(last.as_ref().filter(|it| it.is_mistake)?.error.clone())
     }
 
     /// Returns the error for a call that has waited for a connection until its deadline.
@@ -206,13 +201,14 @@ impl Shared {
 
     /// Runs `act`, and runs it again while the error is temporary. `call_deadline` limits the wait for a connection and
     /// the start of each attempt, so `act` must enforce its own deadline.
-    pub(in crate::client) async fn on_connection<T, F>(
+    pub(in crate::client) async fn on_connection<T, E, F>(
         &self,
         route: Route<'_>,
         act: impl Fn(Arc<Pool>) -> F,
     ) -> Result<T, Error>
     where
-        F: Future<Output = Result<T, Error>>,
+        F: Future<Output = Result<T, E>>,
+        E: Into<FailedCall>,
     {
         let until = Instant::now() + self.options.call_deadline();
         let mut last: Option<Error> = None;
@@ -221,12 +217,12 @@ impl Shared {
             let pool = pool.ok_or_else(client_closed)?;
             let is_suspect: bool =
                 matches!(route, Route::Reading(it) if self.suspects.contains(it));
-            let error: Error = match act(pool.clone()).await {
+            let FailedCall { error, is_accused } = match act(pool.clone()).await {
                 Ok(done) => return Ok(done),
-                Err(error) => error,
+                Err(failed) => failed.into(),
             };
             let is_lost = !pool.connection.is_open();
-            let has_cost = is_lost && self.is_accused(route, &error);
+            let has_cost = is_lost && is_accused;
             let delay = match Verdict::of(&error) {
                 _ if is_lost && !has_cost => quick.next(),
                 Verdict::Unavailable if has_cost => slow.next(),
@@ -246,62 +242,6 @@ impl Shared {
         let last: Option<Error> = last.filter(|_| self.last_failure().is_none());
         Err(last.unwrap_or_else(|| self.no_connection()))
     }
-
-    /// Like [`on_connection`](Self::on_connection). If the queue is gone but in the topology, brings it back first.
-    pub(in crate::client) async fn read_queue<T, F>(
-        &self,
-        reading: &Reading,
-        act: impl Fn(Arc<Pool>) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<T, Error>>,
-    {
-        let (route, queue) = (Route::Reading(reading), Key::Queue(reading.1.clone()));
-        match self.on_connection(route, &act).await {
-            Err(error) if Verdict::of(&error) == Verdict::Gone && self.topology.check(&queue) => {}
-            done => return done,
-        }
-        self.topology.healed(&queue).await;
-        self.on_connection(route, &act).await
-    }
-
-    /// Whether the call on this route may be the reason why the broker has closed the connection.
-    pub(in crate::client) fn is_accused(&self, route: Route<'_>, error: &Error) -> bool {
-        let (Route::Reading((method, queue)), Some(closed)) = (route, error.closed()) else {
-            return false;
-        };
-        accuses(closed, *method, self.topology.name(queue).ok().as_ref())
-    }
-
-    /// Returns why a publish was not sent, after it got no channel.
-    pub(in crate::client) fn why_no_channel(&self, error: Error) -> NotSentReason {
-        match self.pool_now() {
-            Some(pool) => NotSentReason::no_channel(&pool.connection, error),
-            None => self.why_no_connection(),
-        }
-    }
-
-    pub(in crate::client) fn why_no_connection(&self) -> NotSentReason {
-        if self.state.borrow().is_closed() {
-            return NotSentReason::ClientClosed;
-        }
-        match &*self.last_failure.lock() {
-            Some(last) if last.is_mistake => NotSentReason::CannotConnect(last.error.clone()),
-            // Programs recognise an outage by this variant, which has no room for a cause.
-            Some(_) | None => NotSentReason::Disconnected,
-        }
-    }
-
-    pub(in crate::client) fn report_loss(&self, queue: &ShortStr<'static>, count: Option<u64>) {
-        self.recorder.loss();
-        let queue = queue.clone();
-        self.options
-            .report(ClientEvent::MessagesLost { queue, count });
-    }
-
-    pub(in crate::client) fn count_late_settlement(&self) {
-        self.late_settlements.fetch_add(1, Ordering::Relaxed);
-    }
 }
 
 /// Returns the error for a call on a closed client.
@@ -313,21 +253,22 @@ pub(in crate::client) fn client_closed() -> Error {
     UsageError::ConnectionClosed(Arc::new(closed)).into()
 }
 
-/// A guard that closes the client on drop. The `Client`, its publishers and its subscriptions share one `Handle`. The
-/// recovery task has a second `Handle`.
-pub(in crate::client) struct Handle(pub(in crate::client) Arc<Shared>);
-
-impl Deref for Handle {
-    type Target = Arc<Shared>;
-
-    fn deref(&self) -> &Arc<Shared> {
-        &self.0
-    }
-}
+/// A guard that closes the client on drop. The `Client`, its publishers, subscriptions and workers share one `Handle`.
+/// The recovery task has a second `Handle`.
+pub(in crate::client) struct Handle(pub(in crate::client) Arc<Connections>);
 
 impl Drop for Handle {
     fn drop(&mut self) {
         // The connections close in the background when they are dropped.
         drop(self.0.close());
+    }
+}
+
+/// Shows the client that these connections belong to.
+impl std::fmt::Debug for Connections {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Client")
+            .field("state", &*self.state.borrow())
+            .finish_non_exhaustive()
     }
 }

@@ -1,0 +1,60 @@
+//! Makes the parts of a client, and gives each folder those that it needs. Only the files at the top see them all.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use tokio::sync::watch;
+
+use super::consume::feed::Feeds;
+use super::consume::state::ConsumeState;
+use super::ids::Ids;
+use super::metrics::recorder::Recorder;
+use super::options::ClientOptions;
+use super::publish::state::PublishState;
+use super::session::connections::{Connections, Handle};
+use super::topology::writer::Writer;
+use super::worker::obstacles::Obstacles;
+
+/// Does not keep the client open, because the recovery task holds it.
+pub(super) struct Parts {
+    pub(super) connections: Arc<Connections>,
+    pub(super) topology: Arc<Writer>,
+    pub(super) consume: Arc<ConsumeState>,
+    pub(super) recorder: Arc<Recorder>,
+    pub(super) obstacles: Arc<Obstacles>,
+}
+
+impl Parts {
+    pub(super) fn new(options: ClientOptions) -> Self {
+        let connections = Arc::new(Connections::new(options.clone()));
+        let topology = Arc::new(Writer::new(connections.clone()));
+        let recorder = Arc::new(Recorder::new());
+        let consume = Arc::new(ConsumeState {
+            options,
+            connections: connections.clone(),
+            topology: topology.clone(),
+            ids: Arc::new(Ids::new()),
+            recorder: recorder.clone(),
+            subscriptions: Feeds::default(),
+            open_consumers: watch::Sender::new(()),
+            late_settlements: AtomicU64::new(0),
+        });
+        Parts {
+            connections,
+            topology,
+            consume,
+            recorder,
+            obstacles: Arc::default(),
+        }
+    }
+
+    pub(super) fn for_publishing(&self, handle: Arc<Handle>) -> PublishState {
+        PublishState {
+            _handle: handle,
+            connections: self.connections.clone(),
+            topology: self.topology.clone(),
+            ids: self.consume.ids.clone(),
+            recorder: self.recorder.clone(),
+        }
+    }
+}
