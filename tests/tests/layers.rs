@@ -193,19 +193,18 @@ impl Files {
             .collect()
     }
 
-    /// Returns what is wrong. `layers` names the folders from top to bottom. The files beside them are the lowest layer,
-    /// except `lib.rs`, which is the highest.
-    fn faults(&self, layers: &[&str]) -> Vec<String> {
-        let layer = |module: &Module| match module.first() {
-            Some(first) => layers
-                .iter()
-                .position(|it| first == it)
-                .unwrap_or(layers.len()),
-            None => 0,
+    /// Returns what is wrong in `folder`, which is empty for the whole package. `layers` names its folders and files
+    /// from top to bottom. Its index is above them, and whatever is not named is the lowest layer.
+    fn faults(&self, folder: &[&str], layers: &[&str]) -> Vec<String> {
+        let folder: Module = folder.iter().map(|it| (*it).to_owned()).collect();
+        let layer = |module: &Module| match module.strip_prefix(&folder[..]) {
+            Some([]) => 0,
+            Some([first, ..]) => 1 + layers.iter().take_while(|it| first != *it).count(),
+            None => 1 + layers.len(),
         };
         let mut faults = Vec::new();
         let mut left: BTreeMap<Module, BTreeSet<Module>> = BTreeMap::new();
-        for (module, mentions) in &self.0 {
+        for (module, mentions) in self.0.iter().filter(|(it, _)| it.starts_with(&folder)) {
             let mut used = self.owners(module, &mentions.used);
             let passed_on = self.owners(module, &mentions.passed_on);
             for other in used
@@ -248,8 +247,8 @@ fn files_of(package: &str) -> Files {
     files
 }
 
-fn check(files: &Files, layers: &[&str]) {
-    let faults = files.faults(layers);
+fn check(files: &Files, folder: &[&str], layers: &[&str]) {
+    let faults = files.faults(folder, layers);
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
@@ -257,18 +256,49 @@ fn check(files: &Files, layers: &[&str]) {
 fn client() {
     check(
         &files_of("amqp-client"),
+        &[],
         &["client", "api", "driver", "proto"],
     );
 }
 
 #[test]
+fn folders_of_the_client_layer() {
+    let layers = [
+        "health", "recovery", "parts", "rpc", "worker", "consume", "publish", "topology", "session",
+    ];
+    let mut files = files_of("amqp-client");
+    check(&files, &["client"], &layers);
+
+    // An import that goes up by one step is found.
+    let upward = [
+        ("health/added", "crate::client::Client"),
+        ("publish/added", "crate::client::Subscription"),
+        ("metrics/added", "crate::client::session::pool::Pool"),
+    ];
+    for (file, import) in upward {
+        let module: Module = ["client"]
+            .into_iter()
+            .chain(file.split('/'))
+            .map(str::to_owned)
+            .collect();
+        files.add(module.clone(), false, &format!("use {import};"));
+        let faults = files.faults(&["client"], &layers);
+        assert!(
+            faults.iter().any(|it| it.ends_with("which is above it")),
+            "{file}: {faults:?}"
+        );
+        files.0.remove(&module);
+    }
+}
+
+#[test]
 fn codec() {
-    check(&files_of("amqp-codec"), &["link"]);
+    check(&files_of("amqp-codec"), &[], &["link"]);
 }
 
 #[test]
 fn broker() {
-    check(&files_of("tests/broker"), &["broker", "protocol"]);
+    check(&files_of("tests/broker"), &[], &["broker", "protocol"]);
 }
 
 #[test]
@@ -278,7 +308,7 @@ fn loads_of_the_benchmarks() {
     files
         .0
         .retain(|module, _| module.first().is_none_or(|it| it == "load"));
-    check(&files, &[]);
+    check(&files, &[], &[]);
 }
 
 /// The faults of a package with the layers `api` and `proto`, after these files are added to it.
@@ -309,7 +339,7 @@ fn faults_with(added: &[(&str, &str)]) -> Vec<String> {
         let is_index = ["", "api"].contains(path);
         files.add(module.map(str::to_owned).collect(), is_index, source);
     }
-    files.faults(&["api", "proto"])
+    files.faults(&[], &["api", "proto"])
 }
 
 #[test]
