@@ -87,7 +87,10 @@ impl Health {
             }
             State::Connecting => causes.push(no_connection(client, "connecting")),
             State::Recovering(closed) => causes.push(no_connection(client, closed)),
-            State::Closed => causes.push(NotReady::Connection("the client is closed".to_owned())),
+            State::Closed => causes.push(NotReady::Connection(match client.check_runtime() {
+                Ok(()) => "the client is closed".to_owned(),
+                Err(_) => "the runtime of the client has ended".to_owned(),
+            })),
         }
         for feed in parts.consume.subscriptions.all() {
             if feed.lacks_consumer() {

@@ -137,6 +137,9 @@ use worker::state::WorkerState;
 /// Clones are handles to the same client. The client closes when you call [`close`](Self::close), or when all its
 /// clones, publishers and subscriptions are dropped. In the latter case the connection stays open so that the
 /// application can settle the deliveries that it still holds.
+///
+/// The client's tasks run on the tokio runtime that created it, so any other runtime may use the client while that one
+/// runs. When that runtime ends, the client closes: calls fail at once, and subscriptions and workers end with an error.
 #[derive(Clone)]
 pub struct Client {
     handle: Arc<Handle>,
@@ -443,7 +446,9 @@ impl Client {
         closing.extend(main.into_iter().chain(second));
         // Its consumers have ended, and a queue that does not answer would hold up its close.
         if let Some(spare) = spare {
-            tokio::spawn(async move { spare.close().await });
+            connections
+                .runtime
+                .spawn(async move { spare.close().await });
         }
         let close = async |index: usize| match closing.get(index) {
             Some(connection) => connection.close().await,
@@ -452,7 +457,7 @@ impl Client {
         let (main, second) = tokio::join!(close(0), close(1));
         // Reading the metrics also reports their final values to the `metrics` crate.
         self.metrics();
-        main.and(second)
+        connections.check_runtime().and(main).and(second)
     }
 }
 

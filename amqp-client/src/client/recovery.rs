@@ -15,10 +15,8 @@ use super::backoff::{Backoff, Losses};
 use super::event::{ClientEvent, State};
 use super::options::{ClientOptions, Link};
 use super::parts::Parts;
-use super::session::connections::Handle;
 use super::session::links::Session;
 use super::session::mistakes::{Failure, is_mistake};
-use super::session::pool::Pool;
 use super::topology::plan::SILENT_QUEUE;
 use crate::error::Error;
 
@@ -64,25 +62,32 @@ pub(super) fn start(parts: &Arc<Parts>, first: Option<Link>) {
         connections.set_state(State::Ready(link.connection.clone()));
         (link, session)
     });
-    // The guard closes the client if a runtime shutdown cancels the task.
-    let (guard, parts) = (Handle(connections.clone()), parts.clone());
-    tokio::spawn(async move {
+    let running = Running(parts.clone());
+    connections.runtime.spawn(async move {
+        let parts = &running.0;
         tokio::select! {
             biased;
             () = parts.connections.closed() => {}
-            () = recover(&parts, first) => {}
+            () = recover(parts, first) => {}
             () = parts.recorder.report_regularly() => {}
         }
-        parts.recorder.blocked(false);
-        // `recover` may have set the session after the client was closed. Dropping it closes its connections.
-        drop(parts.connections.session.replace(None));
-        drop(guard);
     });
 }
 
+/// Cleans up after the recovery task, even if the runtime drops the task.
+struct Running(Arc<Parts>);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.connections.abandon();
+        self.0.recorder.blocked(false);
+        // `recover` may have set the session after the client was closed. Dropping it closes its connections.
+        drop(self.0.connections.session.replace(None));
+    }
+}
+
 fn new_session(parts: &Parts, number: u64, link: &Link) -> Arc<Session> {
-    let deadline = parts.connections.options.call_deadline();
-    Session::new(number, Pool::new(link.connection.clone(), deadline))
+    Session::new(number, parts.connections.new_pool(link.connection.clone()))
 }
 
 async fn recover(parts: &Parts, mut first: Option<(Link, Arc<Session>)>) {
@@ -117,7 +122,9 @@ async fn recover(parts: &Parts, mut first: Option<(Link, Arc<Session>)>) {
         parts.topology.disconnected(&closed);
         parts.recorder.blocked(false);
         for connection in session.end().into_iter().flatten() {
-            tokio::spawn(async move { connection.close().await });
+            connections
+                .runtime
+                .spawn(async move { connection.close().await });
         }
         drop((connections.session.replace(None), session, link));
         if !connections.set_state(State::Recovering(closed.clone())) {

@@ -157,7 +157,7 @@ pub enum CloseCause {
         budget: usize,
     },
     /// The connection's background task was dropped, for example because the runtime shut down.
-    #[error("the connection's task was dropped")]
+    #[error("the connection's task was dropped, for example because its runtime has ended")]
     Abandoned,
     /// The channel ended because its connection ended.
     #[error("the connection ended: {0}")]

@@ -52,6 +52,7 @@ mod publishing;
 mod recovery;
 mod restarts;
 mod rules;
+mod runtimes;
 mod scripted;
 mod timing;
 mod worker;

@@ -62,8 +62,9 @@ pub(super) fn end_in_background(
     facts: QueueFacts,
 ) {
     source.advance(Phase::Draining);
+    let runtime = &shared.connections.runtime;
     let (shared, open) = (shared.clone(), shared.open_consumers.subscribe());
-    tokio::spawn(async move {
+    runtime.spawn(async move {
         release(&shared, &source, facts).await;
         close(&shared, &source).await;
         drop(open);

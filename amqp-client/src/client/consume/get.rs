@@ -10,7 +10,6 @@ use super::life::{Life, Phase};
 use super::source::Source;
 use super::state::ConsumeState;
 use crate::api::Consume;
-use crate::client::session::connections::client_closed;
 use crate::client::session::pool::Pool;
 use crate::error::{Error, UsageError};
 
@@ -28,7 +27,7 @@ pub(in crate::client) async fn get(
     let reading = &(MethodId::BASIC_GET, queue.clone());
     let attempt = |pool: Arc<Pool>| async move {
         if !*shared.connections.consuming.borrow() {
-            return Err(client_closed());
+            return Err(shared.connections.why_closed());
         }
         let (name, channel) = (shared.topology.name(queue)?, pool.channel().await?);
         let get = channel.get(name.clone());

@@ -79,7 +79,7 @@ pub(super) async fn start(shared: &Arc<ConsumeState>, feed: &Arc<Feed>) -> Resul
         _open: shared.open_consumers.subscribe(),
     };
     owner.warn_unless_exclusive();
-    tokio::spawn(owner.run(source));
+    shared.connections.runtime.spawn(owner.run(source));
     Ok(())
 }
 
@@ -299,6 +299,9 @@ impl Owner {
 /// Ends the subscription even if the runtime drops the task before `run` returns.
 impl Drop for Owner {
     fn drop(&mut self) {
+        if !self.feed.status().stopped && !std::thread::panicking() {
+            self.shared.connections.abandon();
+        }
         self.feed.stop();
         self.feed.replace(None);
         self.feed

@@ -133,9 +133,10 @@ impl Subscription {
     }
 
     /// Returns the error that ended the subscription. Returns `None` if the subscription is still running, or if it
-    /// ended because the client was closed.
+    /// ended because the application closed the client.
     pub fn error(&self) -> Option<Arc<Error>> {
-        self.feed.error()
+        let abandoned = || self.client.connections.check_runtime().err().map(Arc::new);
+        self.feed.error().or_else(abandoned)
     }
 
     /// Ends the subscription gracefully: the consumer stays while `settling` settles the held deliveries. Returns when
@@ -152,7 +153,7 @@ impl Subscription {
         match self.feed.replace_error(None) {
             // The application never saw this `Arc`, so `try_unwrap` is expected to succeed.
             Some(error) => Err(Arc::try_unwrap(error).unwrap_or_else(Error::other)),
-            None => Ok(()),
+            None => self.client.connections.check_runtime(),
         }
     }
 

@@ -348,7 +348,7 @@ impl Publisher {
         TooLong: From<E::Error> + From<K::Error>,
     {
         let (publication, invalid) = publication(exchange, routing_key, message);
-        self.run(publication, invalid)
+        self.run(publication, invalid, false)
     }
 
     /// Publishes an unconfirmed message again, with the same exchange, routing key and id.
@@ -362,7 +362,7 @@ impl Publisher {
         &self,
         publication: Publication,
     ) -> impl Future<Output = Result<Published, PublishFailure>> + Send {
-        self.run(publication, None)
+        self.run(publication, None, false)
     }
 
     /// Returns an empty batch. Its messages are published together, in order.
@@ -376,17 +376,19 @@ impl Publisher {
         PublishSink::new(self.clone(), concurrency)
     }
 
+    /// `has_new_id` says that the caller has just made the message's id.
     #[inline]
     fn run(
         &self,
         mut publication: Publication,
         invalid: Invalid,
+        has_new_id: bool,
     ) -> impl Future<Output = Result<Published, PublishFailure>> + Send {
         let invalid = invalid.or_else(|| placeholder_error(&publication).map(Box::new));
         let had_id: bool = (publication.message.encoded_properties()).has(Property::MessageId);
         let id = (self.options.defaults).prepare(&self.client, &mut publication);
         let mut unsent = Unsent::new(publication);
-        unsent.has_new_id = !had_id;
+        unsent.has_new_id = has_new_id || !had_id;
         // `Message` is a large struct, so this code takes care to move it only twice: into the future, then into the
         // channel's list of publishes in flight.
         async move {

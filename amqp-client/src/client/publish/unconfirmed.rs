@@ -77,7 +77,8 @@ impl FireAndForget {
             let open = |pool: Arc<Pool>| async move { pool.publishing_channel().await };
             async move { connections.on_connection(Route::Publishing, open).await }
         };
-        let channel = (self.channel).get(|(channel, _)| channel.close_reason().is_none(), open);
+        let is_open = |(channel, _): &(Channel, Seat)| channel.close_reason().is_none();
+        let channel = (self.channel).get(&self.client.connections.runtime, is_open, open);
         let within = self.client.connections.options.call_deadline();
         let timeout_error = |_| Err(Error::timeout(Operation::Connect, within));
         timeout(within, channel).await.unwrap_or_else(timeout_error)

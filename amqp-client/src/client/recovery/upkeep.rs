@@ -151,7 +151,7 @@ async fn open(
     }
     match attempt {
         Ok(link) => {
-            let pool = Pool::new(link.connection, options.call_deadline());
+            let pool = connections.new_pool(link.connection);
             side.set(Phase::Open(pool.clone()));
             Some((pool, link.expires))
         }

@@ -184,7 +184,11 @@ impl Requester {
         };
         let is_open = |it: &RequestChannel| it.channel.close_reason().is_none();
         // What the broker accepts may have changed since the last channel ended.
-        let shared = (self.request_channel.get(is_open, || open(Arc::default()))).await?;
+        let runtime = &self.client.connections.runtime;
+        let shared = (self
+            .request_channel
+            .get(runtime, is_open, || open(Arc::default())))
+        .await?;
         match shared.accepted.covers(request) {
             true => Ok(shared),
             false => open(shared.accepted.clone()).await.map(Opened::new),
@@ -222,7 +226,10 @@ impl RequestChannel {
         let replies = channel.consume(Consume::direct_reply_to()).await?;
         let waiting = Arc::new(Mutex::new(Some(HashMap::new())));
         let mut reader = JoinSet::new();
-        reader.spawn(dispatch_replies(replies, waiting.clone()));
+        reader.spawn_on(
+            dispatch_replies(replies, Dispatch(waiting.clone())),
+            &pool.runtime,
+        );
         Ok(RequestChannel {
             channel,
             _seat: seat,
@@ -360,7 +367,18 @@ impl Drop for WaitingGuard<'_> {
     }
 }
 
-async fn dispatch_replies(mut replies: Consumer, waiting: Arc<PendingRequests>) {
+/// Ends the requests that still wait when it is dropped, even if the runtime drops the task.
+struct Dispatch(Arc<PendingRequests>);
+
+impl Drop for Dispatch {
+    fn drop(&mut self) {
+        let without_reply = self.0.lock().take();
+        drop(without_reply);
+    }
+}
+
+async fn dispatch_replies(mut replies: Consumer, dispatch: Dispatch) {
+    let waiting = &dispatch.0;
     while let Some(Ok(reply)) = replies.next().await {
         let id = reply
             .properties()
@@ -376,8 +394,6 @@ async fn dispatch_replies(mut replies: Consumer, waiting: Arc<PendingRequests>) 
             let _ = sender.send(reply);
         }
     }
-    let without_reply = waiting.lock().take();
-    drop(without_reply);
 }
 
 fn not_sent(reason: NotSentReason) -> RequestFailure {

@@ -1,12 +1,15 @@
 //! The current session of a client, and how a call gets a connection from it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use amqp_codec::ReplyCode;
+use amqp_codec::{ReplyCode, short};
 use parking_lot::Mutex;
+use tokio::runtime;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::lazy::runtime_ended;
 use super::links::Session;
 use super::mistakes::Failure;
 use super::pool::Pool;
@@ -51,6 +54,9 @@ impl From<Error> for FailedCall {
 
 pub(in crate::client) struct Connections {
     pub(in crate::client) options: ClientOptions,
+    /// Runs the client's tasks. The runtime of a caller may rest or end while others need the task.
+    pub(in crate::client) runtime: runtime::Handle,
+    is_abandoned: AtomicBool,
     pub(in crate::client) state: Watched<State>,
     /// The current connection, set once its topology is restored. Subscriptions restart their consumers on this
     /// connection before the client becomes ready.
@@ -68,6 +74,8 @@ impl Connections {
     pub(in crate::client) fn new(options: ClientOptions) -> Self {
         Connections {
             options,
+            runtime: runtime::Handle::current(),
+            is_abandoned: AtomicBool::new(false),
             state: Watched::new(State::Connecting),
             session: Watched::new(None),
             suspects: Suspects::default(),
@@ -75,6 +83,14 @@ impl Connections {
             closing: tokio::sync::Mutex::default(),
             last_failure: Mutex::new(None),
         }
+    }
+
+    pub(in crate::client) fn new_pool(&self, connection: Connection) -> Arc<Pool> {
+        Pool::new(
+            connection,
+            self.runtime.clone(),
+            self.options.call_deadline(),
+        )
     }
 
     pub(in crate::client) fn set_last_failure(&self, failure: Option<Failure>) {
@@ -117,6 +133,30 @@ impl Connections {
         };
         let [second, spare] = session.map(|it| it.end()).unwrap_or_default();
         [main, second, spare]
+    }
+
+    /// Closes the client because its runtime has dropped one of its tasks. Does nothing if the client is closed.
+    pub(in crate::client) fn abandon(&self) {
+        if !self.state.borrow().is_closed() {
+            self.is_abandoned.store(true, Ordering::SeqCst);
+            drop(self.close());
+        }
+    }
+
+    /// Fails if the client has ended with its runtime.
+    pub(in crate::client) fn check_runtime(&self) -> Result<(), Error> {
+        match self.is_abandoned.load(Ordering::SeqCst) {
+            true => Err(runtime_ended()),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the error for a call on a closed client.
+    pub(in crate::client) fn why_closed(&self) -> Error {
+        self.check_runtime().err().unwrap_or_else(|| {
+            let closed = Closed::by_client(ReplyCode::REPLY_SUCCESS, short!("client closed"));
+            UsageError::ConnectionClosed(Arc::new(closed)).into()
+        })
     }
 
     pub(in crate::client) async fn closed(&self) {
@@ -214,7 +254,7 @@ impl Connections {
         let mut last: Option<Error> = None;
         let (mut quick, mut slow) = (Backoff::quick(), Backoff::slow());
         while let Ok(pool) = timeout_at(until, self.pool(route)).await {
-            let pool = pool.ok_or_else(client_closed)?;
+            let pool = pool.ok_or_else(|| self.why_closed())?;
             let is_suspect: bool =
                 matches!(route, Route::Reading(it) if self.suspects.contains(it));
             let FailedCall { error, is_accused } = match act(pool.clone()).await {
@@ -244,17 +284,7 @@ impl Connections {
     }
 }
 
-/// Returns the error for a call on a closed client.
-pub(in crate::client) fn client_closed() -> Error {
-    let closed = Closed::by_client(
-        ReplyCode::REPLY_SUCCESS,
-        amqp_codec::short!("client closed"),
-    );
-    UsageError::ConnectionClosed(Arc::new(closed)).into()
-}
-
 /// A guard that closes the client on drop. The `Client`, its publishers, subscriptions and workers share one `Handle`.
-/// The recovery task has a second `Handle`.
 pub(in crate::client) struct Handle(pub(in crate::client) Arc<Connections>);
 
 impl Drop for Handle {

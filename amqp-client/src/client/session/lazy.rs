@@ -4,9 +4,10 @@ use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
+use tokio::runtime;
 use tokio::sync::Notify;
 
-use crate::error::Error;
+use crate::error::{CloseCause, Closed, Error, UsageError};
 
 /// A value that a task of its own opens. The next caller can therefore use it even if the first one gives up.
 pub(in crate::client) struct Opening<T>(Arc<Cell<T>>);
@@ -26,17 +27,32 @@ impl<T> Cell<T> {
     }
 }
 
+/// Wakes those who wait for a value, even if the runtime drops the task that opens it.
+struct Opener<T>(Arc<Cell<T>>);
+
+impl<T> Drop for Opener<T> {
+    fn drop(&mut self) {
+        self.0.result.get_or_init(|| Err(runtime_ended()));
+        self.0.is_set.notify_waiters();
+    }
+}
+
+pub(super) fn runtime_ended() -> Error {
+    UsageError::ConnectionClosed(Arc::new(Closed::by_transport(CloseCause::Abandoned))).into()
+}
+
 impl<T: Send + Sync + 'static> Opening<T> {
     pub(super) fn new() -> Self {
         Opening(Cell::new(OnceLock::new()))
     }
 
-    pub(super) fn start(&self, open: impl Future<Output = Result<T, Error>> + Send + 'static) {
-        let cell = self.0.clone();
-        tokio::spawn(async move {
-            let _ = cell.result.set(open.await);
-            cell.is_set.notify_waiters();
-        });
+    pub(super) fn start(
+        &self,
+        runtime: &runtime::Handle,
+        open: impl Future<Output = Result<T, Error>> + Send + 'static,
+    ) {
+        let opener = Opener(self.0.clone());
+        runtime.spawn(async move { drop(opener.0.result.set(open.await)) });
     }
 
     pub(super) async fn wait(self) -> Result<Opened<T>, Error> {
@@ -113,6 +129,7 @@ impl<T> Default for Slot<T> {
 impl<T: Send + Sync + 'static> Slot<T> {
     pub(in crate::client) async fn get<F>(
         &self,
+        runtime: &runtime::Handle,
         is_usable: impl FnOnce(&T) -> bool,
         open: impl FnOnce() -> F,
     ) -> Result<Opened<T>, Error>
@@ -131,7 +148,7 @@ impl<T: Send + Sync + 'static> Slot<T> {
         };
         if let Some(old) = replaced {
             drop(old);
-            opening.start(open());
+            opening.start(runtime, open());
         }
         opening.wait().await
     }

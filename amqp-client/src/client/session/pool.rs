@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use amqp_codec::{MethodId, ShortStr};
 use parking_lot::Mutex;
+use tokio::runtime;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -37,6 +38,8 @@ const ERROR_REPORT_TIME: Duration = Duration::from_secs(10);
 
 pub(in crate::client) struct Pool {
     pub(in crate::client) connection: Connection,
+    /// The runtime of the client.
+    pub(in crate::client) runtime: runtime::Handle,
     /// Limits the publishes that look for the cause of a closed channel.
     pub(in crate::client) dedicated: Semaphore,
     /// How long a caller without a deadline of its own waits for a channel.
@@ -83,10 +86,15 @@ enum Found<F> {
 }
 
 impl Pool {
-    pub(in crate::client) fn new(connection: Connection, patience: Duration) -> Arc<Self> {
+    pub(in crate::client) fn new(
+        connection: Connection,
+        runtime: runtime::Handle,
+        patience: Duration,
+    ) -> Arc<Self> {
         Arc::new(Pool {
             channel_max: connection.negotiated().map_or(0, |it| it.channel_max),
             connection,
+            runtime,
             dedicated: Semaphore::new(MAX_DEDICATED),
             patience,
             state: Mutex::default(),
@@ -183,9 +191,9 @@ impl Pool {
         drop(spent);
         if is_new {
             let (pool, exchange, options) = (self.clone(), exchange.clone(), options.clone());
-            let (until, this) = (Instant::now() + self.patience, opening.clone());
-            opening.start(async move {
-                let leased = pool.lease(&options, until).await;
+            let this = opening.clone();
+            opening.start(&self.runtime, async move {
+                let leased = pool.lease(&options, Instant::now() + pool.patience).await;
                 if leased.is_err() {
                     let failed = pool.state.lock().take(&exchange, |it| it.is(&this));
                     drop(failed);

@@ -18,7 +18,7 @@ use super::plan::{Action, Effect, Plan, Report};
 use super::record::Node;
 use super::undeclared::{TopologyError, unnamed_queue_error};
 use crate::api::Channel;
-use crate::client::session::connections::{Connections, client_closed};
+use crate::client::session::connections::Connections;
 use crate::client::session::links::Session;
 use crate::config::NEVER;
 use crate::error::{Chain, Closed, Error, ErrorKind, Operation};
@@ -135,7 +135,7 @@ impl Writer {
     async fn call(&self, action: Action, topology: Topology) -> Report {
         tokio::select! {
             biased;
-            () = self.connections.closed() => Err(client_closed()),
+            () = self.connections.closed() => Err(self.connections.why_closed()),
             report = self.change(action, topology) => report.map_err(|error| match error.operation() {
                 Some(Operation::Connect) => self.connections.no_connection(),
                 _ => error,

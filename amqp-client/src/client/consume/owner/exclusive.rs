@@ -18,7 +18,7 @@ impl Owner {
         // No method tells the type of a queue, but a second consumer proves that the flag is ignored. The check has a
         // channel of its own, because the user may lack the right for it.
         let (pool, name) = (self.pool.clone(), self.shared.topology.name(&queue));
-        tokio::spawn(async move {
+        self.pool.runtime.spawn(async move {
             let declare = QueueDeclare::new(name?).passive();
             let info = pool.channel().await?.queue_declare(declare).await?;
             if info.consumer_count > 1 {

@@ -1,11 +1,12 @@
 //! A `Sink` and `Stream` adapter for a publisher.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 
+use amqp_codec::content::Property;
 use futures_core::Stream;
 use futures_sink::Sink;
 use parking_lot::Mutex;
@@ -13,8 +14,10 @@ use tokio::task::JoinSet;
 use tracing::Instrument;
 
 use super::Publisher;
-use crate::client::publish::failure::{PublishFailure, Published};
+use crate::client::publish::failure::{FailureReason, NotSentReason, PublishFailure, Published};
+use crate::error::{CloseCause, Closed};
 use crate::message::Publication;
+use crate::outcome::UnknownReason;
 
 /// A sink that publishes messages, and a stream of their outcomes. Made by [`Publisher::sink`].
 ///
@@ -51,7 +54,9 @@ use crate::message::Publication;
 pub struct PublishSink {
     publisher: Publisher,
     concurrency: usize,
-    running: JoinSet<Result<Published, PublishFailure>>,
+    running: JoinSet<(u64, Result<Published, PublishFailure>)>,
+    /// The message of each task, by its number. If the runtime drops the task, the program still gets it back.
+    copies: BTreeMap<u64, Publication>,
     /// The outcomes that the program has not read.
     outcomes: VecDeque<Result<Published, PublishFailure>>,
     wakers: Arc<Wakers>,
@@ -84,16 +89,43 @@ fn store_waker(stored_waker: &Mutex<Option<Waker>>, waker: &Waker) {
     drop(old_waker);
 }
 
+fn abandoned(publication: Publication) -> PublishFailure {
+    let closed = Arc::new(Closed::by_transport(CloseCause::Abandoned));
+    let reason = UnknownReason::ConnectionClosed {
+        closed,
+        written: true,
+    };
+    PublishFailure::new(FailureReason::Unknown(reason), publication)
+}
+
 impl PublishSink {
     pub(super) fn new(publisher: Publisher, concurrency: usize) -> Self {
         PublishSink {
             publisher,
             concurrency: concurrency.max(1),
             running: JoinSet::new(),
+            copies: BTreeMap::new(),
             outcomes: VecDeque::new(),
             wakers: Arc::default(),
             is_closed: false,
         }
+    }
+
+    fn start(&mut self, mut publication: Publication) {
+        let (publisher, client) = (self.publisher.clone(), &self.publisher.client);
+        let message = &mut publication.message;
+        let needs_id: bool = !message.encoded_properties().has(Property::MessageId);
+        if needs_id {
+            message.set_string(Property::MessageId, client.ids.next().as_bytes());
+        }
+        if client.connections.check_runtime().is_err() {
+            let reason = FailureReason::NotSent(NotSentReason::ClientClosed);
+            return (self.outcomes).push_back(Err(PublishFailure::new(reason, publication)));
+        }
+        let number: u64 = self.copies.last_key_value().map_or(0, |it| it.0 + 1);
+        self.copies.insert(number, publication.clone());
+        let publish = async move { (number, publisher.run(publication, None, needs_id).await) };
+        (self.running).spawn_on(publish.in_current_span(), &client.connections.runtime);
     }
 
     /// Moves the results of completed publishes to `outcomes`. Also registers a waker, so that the sender and the
@@ -103,12 +135,20 @@ impl PublishSink {
         let mut cx = Context::from_waker(&waker);
         while let Poll::Ready(Some(ended)) = self.running.poll_join_next(&mut cx) {
             match ended {
-                Ok(outcome) => self.outcomes.push_back(outcome),
+                Ok((number, outcome)) => {
+                    self.copies.remove(&number);
+                    self.outcomes.push_back(outcome);
+                }
                 // The `on_unroutable` callback panicked. Propagates the panic, as `Publisher::publish` does.
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                // The task was cancelled because the runtime is shutting down.
+                // The runtime of the client has ended.
                 Err(_) => {}
             }
+        }
+        while self.running.is_empty()
+            && let Some((_, copy)) = self.copies.pop_first()
+        {
+            self.outcomes.push_back(Err(abandoned(copy)));
         }
     }
 
@@ -136,10 +176,8 @@ impl Sink<Publication> for PublishSink {
     }
 
     fn start_send(mut self: Pin<&mut Self>, publication: Publication) -> Result<(), Infallible> {
-        let publisher = self.publisher.clone();
-        let publish = async move { publisher.publish_again(publication).await };
-        self.running.spawn(publish.in_current_span());
         let unread = self.outcomes.len();
+        self.start(publication);
         // If the reader last polled while the `JoinSet` was empty, no waker may be registered. `collect` registers the
         // waker, so that the reader is woken when the new publish completes.
         self.collect();

@@ -1,0 +1,140 @@
+//! A client that is shared between runtimes, as the tests of a program do with a client in a `static`.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::time::Duration;
+
+use amqp_broker::Broker;
+use amqp_client::client::{Client, FailureReason, NotSentReason, RequestFailure, Subscription};
+use amqp_client::{Consume, QueueDeclare, Topology};
+use futures_util::{FutureExt, SinkExt, StreamExt};
+use tokio::runtime::{Builder, Runtime};
+
+use crate::support::*;
+
+/// A runtime that rests outside of `block_on`.
+fn resting() -> Runtime {
+    Builder::new_current_thread().enable_all().build().unwrap()
+}
+
+fn running() -> Runtime {
+    let mut builder = Builder::new_multi_thread();
+    builder.worker_threads(1).enable_all().build().unwrap()
+}
+
+async fn request(client: &Client) {
+    let reply = client.requester().request("echo", message("tea")).await;
+    assert_eq!(reply.unwrap().body(), b"tea");
+}
+
+/// Starts each kind of task, and drops the calls that would wait for a channel.
+async fn start_tasks(client: &Client) -> Subscription {
+    request(client).await;
+    let subscription = consume(client, "work").await;
+    let (publisher, unconfirmed) = (client.publisher(), client.fire_and_forget());
+    // With the only thread of this runtime busy, a task that is spawned on it cannot even begin.
+    drop((publisher.publish("", "other", message("tea"))).now_or_never());
+    drop((unconfirmed.publish("", "other", message("tea"))).now_or_never());
+    subscription
+}
+
+async fn use_all(broker: &Broker, client: &Client, subscription: &mut Subscription) {
+    let (publisher, unconfirmed) = (client.publisher(), client.fire_and_forget());
+    for _ in 0..2 {
+        request(client).await;
+        let (first, second) = (message("first"), message("second"));
+        publisher.publish("", "work", first).await.unwrap();
+        unconfirmed.publish("", "work", second).await.unwrap();
+        next(subscription).await.ack();
+        next(subscription).await.ack();
+        reconnected(client, || cut(broker)).await;
+    }
+}
+
+#[test]
+fn a_caller_whose_runtime_rests_or_ends_harms_no_other() {
+    for ends in [true, false] {
+        let (own, other) = (running(), resting());
+        let (broker, client) = own.block_on(stage());
+        assert!(broker.queue("echo").declare() && broker.queue("other").declare());
+        let echo = |_| async { Ok::<_, Infallible>(message("tea")) };
+        own.spawn(client.server("echo").run(echo, pending()));
+        let mut subscription = other.block_on(start_tasks(&client));
+        let _resting = (!ends).then_some(other);
+        own.block_on(use_all(&broker, &client, &mut subscription));
+    }
+}
+
+#[test]
+fn a_sink_needs_no_runtime_of_its_caller() {
+    let own = running();
+    let (_broker, client) = own.block_on(stage());
+    let mut sink = client.publisher().sink(2);
+    sink.start_send_unpin(publication()).unwrap();
+    resting().block_on(sink.feed(publication())).unwrap();
+    own.block_on(async {
+        soon("the end", sink.close()).await.unwrap();
+        let outcomes: Vec<_> = sink.collect().await;
+        assert!(matches!(outcomes[..], [Ok(_), Ok(_)]), "{outcomes:?}");
+    });
+}
+
+fn publication() -> amqp_client::Publication {
+    amqp_client::Publication::new("", "work", message("tea")).unwrap()
+}
+
+#[test]
+fn all_parts_tell_that_the_runtime_of_the_client_has_ended() {
+    let (own, other) = (running(), resting());
+    let brokers = running();
+    let broker = brokers.block_on(restartable());
+    assert!(broker.queue("work").declare() && broker.queue("idle").declare());
+    let client = own.block_on(connect(options(broker.address())));
+    other.block_on(async {
+        let mut subscription = consume(&client, "idle").await;
+        let handle = |_| async { Ok::<_, Infallible>(()) };
+        let worker = tokio::spawn(client.worker("idle").run(handle, pending()));
+        let requester = client.requester().deadline(Duration::from_secs(3600));
+        let request = tokio::spawn(async move { requester.request("work", message("tea")).await });
+        until("the worker and the request", || {
+            broker.queue("idle").consumers() == 2 && broker.queue("work").ready() == 1
+        })
+        .await;
+        let _held = broker.on_publish("work").hold().always();
+        let mut sink = client.publisher().sink(2);
+        sink.feed(publication()).await.unwrap();
+
+        own.shutdown_background();
+
+        let mut errors = Vec::new();
+        assert!(soon("the end", subscription.next()).await.is_none());
+        errors.push(format!("{:#}", subscription.error().unwrap()));
+        let worked = soon("the worker", worker).await.unwrap();
+        errors.push(format!("{:#}", worked.unwrap_err()));
+        let reply = soon("the request", request).await.unwrap();
+        assert!(matches!(reply, Err(RequestFailure::NoReply(_))));
+        let topology = Topology::new().queue(QueueDeclare::new("new").durable());
+        errors.push(format!("{:#}", client.declare(topology).await.unwrap_err()));
+        let consumed = client.consume(Consume::new("idle")).await;
+        errors.push(format!("{:#}", consumed.unwrap_err()));
+        errors.push(format!("{:#}", client.get("idle").await.unwrap_err()));
+        errors.push(format!("{:#}", client.close().await.unwrap_err()));
+        errors.push(client.health().to_string());
+        assert!(
+            errors.iter().all(|it| it.contains("runtime")),
+            "{errors:#?}"
+        );
+
+        let unconfirmed = client.fire_and_forget();
+        let sent = unconfirmed.publish("", "work", message("tea")).await;
+        let closed = |it: &_| matches!(it, FailureReason::NotSent(NotSentReason::ClientClosed));
+        assert!(closed(&sent.unwrap_err().reason));
+        sink.feed(publication()).await.unwrap();
+        soon("the sink", sink.close()).await.unwrap();
+        let failures: Vec<_> = sink.map(Result::unwrap_err).collect().await;
+        assert_eq!(failures.len(), 2);
+        assert!(failures.iter().any(|it| closed(&it.reason)));
+        let has_id = |it: &amqp_client::Message| it.properties().message_id.is_some();
+        assert!(failures.iter().all(|it| has_id(&it.publication.message)));
+    });
+}
