@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicU64;
 
 use amqp_codec::ShortStr;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::feed::Feeds;
 use crate::client::broker_errors::{Verdict, accuses};
@@ -54,7 +55,7 @@ impl ConsumeState {
             Err(error) if Verdict::of(&error) == Verdict::Gone && self.topology.check(&queue) => {}
             done => return done,
         }
-        self.topology.healed(&queue).await;
+        let _ = timeout(self.options.call_deadline(), self.topology.healed(&queue)).await;
         self.connections.on_connection(route, attempt).await
     }
 

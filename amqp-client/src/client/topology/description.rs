@@ -10,7 +10,7 @@ use std::sync::Arc;
 use amqp_codec::ShortStr;
 
 use super::key::Key;
-use crate::declare::{Binding, ExchangeDeclare, QueueDeclare};
+use crate::declare::{Binding, ExchangeDeclare, QueueDeclare, QueueType};
 use crate::error::OneLine;
 #[cfg(feature = "serde")]
 pub use definitions::DefinitionsError;
@@ -46,11 +46,18 @@ pub(in crate::client) enum Item {
     Binding(Binding),
 }
 
-/// What the declaration of a queue tells its consumers. The default is for a queue that is not in the topology.
+/// What the declaration of a queue shows. A policy may add to it. The default is for a queue that is not in the topology.
 #[derive(Debug, Clone, Copy, Default)]
 pub(in crate::client) struct QueueFacts {
-    /// `None` if the type is unknown.
+    /// Whether the declaration does more than check that the queue exists.
+    pub(in crate::client) is_described: bool,
+    /// `None` if the type is unknown. A queue without `x-queue-type` has the default type of its virtual host.
+    pub(in crate::client) queue_type: Option<QueueType>,
     pub(in crate::client) is_stream: Option<bool>,
+    pub(in crate::client) max_length: Option<u64>,
+    pub(in crate::client) max_length_bytes: Option<u64>,
+    /// Whether a full queue refuses new messages. Otherwise it drops the oldest.
+    pub(in crate::client) rejects_publish: bool,
     pub(in crate::client) single_active: bool,
     pub(in crate::client) auto_delete: bool,
     pub(in crate::client) delivery_limit: Option<u64>,
@@ -58,11 +65,23 @@ pub(in crate::client) struct QueueFacts {
 
 impl QueueFacts {
     pub(super) fn of(declare: &QueueDeclare) -> Self {
-        let arguments = &declare.method.arguments;
-        let is_stream = arguments.get_str("x-queue-type").map(|it| it == "stream");
+        let (method, arguments) = (&declare.method, &declare.method.arguments);
+        let number = |name| arguments.get_i64(name).and_then(|it| it.try_into().ok());
+        let must_be_classic = !method.durable || method.exclusive || method.auto_delete;
         let limit = arguments.get_i64("x-delivery-limit");
+        let queue_type = match arguments.get_str("x-queue-type") {
+            Some("classic") => Some(QueueType::Classic),
+            Some("quorum") => Some(QueueType::Quorum),
+            Some("stream") => Some(QueueType::Stream),
+            _ => (must_be_classic && !method.passive).then_some(QueueType::Classic),
+        };
         QueueFacts {
-            is_stream: is_stream.or((!declare.method.passive).then_some(false)),
+            is_described: !method.passive || queue_type.is_some(),
+            queue_type,
+            is_stream: queue_type.map(|it| it == QueueType::Stream),
+            max_length: number("x-max-length"),
+            max_length_bytes: number("x-max-length-bytes"),
+            rejects_publish: arguments.get_str("x-overflow") == Some("reject-publish"),
             single_active: arguments.get_bool("x-single-active-consumer") == Some(true),
             auto_delete: declare.method.auto_delete,
             // A negative limit is no limit.
@@ -177,6 +196,10 @@ impl Item {
         matches!(self, Item::Queue { declare, .. } if !declare.method.durable)
             && !self.is_exclusive()
             && !self.is_passive()
+    }
+
+    pub(super) fn is_transient_exchange(&self) -> bool {
+        matches!(self, Item::Exchange(declare) if !declare.method.durable) && !self.is_passive()
     }
 
     pub(super) fn delays_messages(&self) -> bool {

@@ -39,6 +39,14 @@ impl Key {
         }))
     }
 
+    /// Where a message goes first. The default exchange has no bindings to lose, so its queue stands for it.
+    pub(super) fn of_target(exchange: &ShortStr<'static>, routing_key: &ShortStr<'static>) -> Key {
+        match exchange.is_empty() {
+            true => Key::Queue(routing_key.clone()),
+            false => Key::Exchange(exchange.clone()),
+        }
+    }
+
     /// The source and the destination of a binding. Other items depend on nothing.
     pub(super) fn ends(&self) -> &[Key] {
         match self {

@@ -5,8 +5,9 @@
 
 mod endings;
 mod jobs;
+mod missed;
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,9 +29,6 @@ use crate::error::{Error, Operation};
 /// The ids below are for the repairs that are made before the client is ready, which come before all calls.
 const FIRST_CALL: Id = 1 << 63;
 
-/// How long publishers and consumers wait for an item that they have missed.
-pub(super) const HEALING: Duration = Duration::from_secs(5);
-
 /// How long a queue that does not answer keeps the client from getting ready. A quorum queue without a majority stays
 /// silent for half a minute.
 pub(in crate::client) const SILENT_QUEUE: Duration = Duration::from_secs(5);
@@ -48,6 +46,8 @@ pub(super) enum Effect {
 pub(super) struct Plan {
     pub(super) record: Record,
     pub(super) effects: Vec<Effect>,
+    /// Each exchange or queue that was gone, with itself and the exchanges that route to it.
+    pub(super) missed: HashMap<Key, HashSet<Key>>,
     /// The deadline of a method. A call also ends if it makes no progress for this long.
     deadline: Duration,
     repairs: Repairs,
@@ -153,6 +153,7 @@ impl Plan {
         Plan {
             record: Record::default(),
             effects: Vec::new(),
+            missed: HashMap::new(),
             deadline,
             repairs: Repairs::default(),
             culprits: Culprits::default(),
@@ -236,11 +237,16 @@ impl Plan {
         self.link.phase = Phase::Restoring;
         self.link.answered_at = Some(now);
         self.record.forget_exclusive_names();
+        self.forget_repaired();
         for (_, repair) in self.repairs.iter_mut() {
             repair.is_queued = false;
             repair.has_failed &= repair.is_costly;
         }
         for key in self.record.keys() {
+            // The client cannot tell whether the broker has restarted.
+            if (self.record.get(&key)).is_some_and(|it| it.item.is_transient_exchange()) {
+                self.miss(&key);
+            }
             self.repair(&key);
         }
     }
@@ -267,36 +273,17 @@ impl Plan {
     }
 
     /// Declares an item again because somebody has missed it. Returns whether it is worth waiting for.
-    pub(super) fn check(&mut self, key: &Key, now: Instant) -> bool {
-        let Some(node) = self.record.get_mut(key) else {
-            return false;
-        };
-        if self
-            .repairs
-            .get(key)
-            .is_some_and(|repair| repair.has_failed)
-        {
+    pub(super) fn check(&mut self, key: &Key) -> bool {
+        if self.record.get(key).is_none() {
             return false;
         }
-        node.missed_at = Some(now);
-        if self
-            .repairs
-            .get(key)
-            .is_none_or(|repair| repair.is_waiting())
-        {
-            self.repair(key);
+        self.miss(key);
+        match self.repairs.get(key) {
+            Some(repair) if repair.has_failed => return false,
+            Some(repair) if !repair.is_waiting() => {}
+            Some(_) | None => self.repair(key),
         }
         true
-    }
-
-    /// Returns until when to wait for a missed item and its bindings, or `None` if there is nothing to wait for.
-    pub(super) fn healing_until(&self, key: &Key) -> Option<Instant> {
-        let until = self.record.get(key)?.missed_at? + HEALING;
-        let is_healing = match self.repairs.get(key) {
-            Some(repair) => !repair.has_failed,
-            None => (self.record.bindings_of(key)).any(|it| self.repairs.get(it).is_some()),
-        };
-        is_healing.then_some(until)
     }
 
     /// The items that the broker may lack. While the client is not ready, only those that have failed.
@@ -312,6 +299,7 @@ impl Plan {
     pub(super) fn forget(&mut self, key: &Key) {
         for key in self.record.forget(key) {
             self.repairs.remove(&key);
+            self.missed.remove(&key);
         }
     }
 

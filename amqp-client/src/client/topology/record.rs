@@ -4,7 +4,6 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use amqp_codec::ShortStr;
-use tokio::time::Instant;
 
 use super::description::Item;
 use super::key::Key;
@@ -27,8 +26,6 @@ pub(super) struct Node {
     /// When the item was first declared, and when last, by the clock of the record.
     first: u64,
     pub(super) last: u64,
-    /// When a publisher or consumer has last missed the item.
-    pub(super) missed_at: Option<Instant>,
 }
 
 impl Record {
@@ -71,7 +68,6 @@ impl Record {
             name,
             first: old.map_or(self.clock, |old| old.first),
             last: self.clock,
-            missed_at: old.and_then(|old| old.missed_at),
         };
         if self.nodes.insert(key.clone(), node).is_none() {
             for end in key.ends() {

@@ -31,6 +31,8 @@ pub(super) struct Repair {
     pub(super) is_costly: bool,
     /// The last attempt got no answer.
     pub(super) is_unanswered: bool,
+    /// The last attempt has failed with an error that is not temporary, and the next one has not begun.
+    pub(super) is_refused: bool,
     is_given_up: bool,
     retry_at: Option<Instant>,
     steady: Backoff,
@@ -75,7 +77,7 @@ impl Repairs {
         if repair.is_queued || repair.is_given_up || repair.is_costly && repair.retry_at.is_some() {
             return false;
         }
-        repair.is_queued = true;
+        (repair.is_queued, repair.is_refused) = (true, false);
         self.set_timer(key, None);
         true
     }
@@ -135,6 +137,7 @@ impl Repairs {
             has_failed: false,
             is_costly: false,
             is_unanswered: false,
+            is_refused: false,
             is_given_up: false,
             retry_at: None,
             steady: Backoff::steady(),

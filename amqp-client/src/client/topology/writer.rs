@@ -33,6 +33,7 @@ pub(in crate::client) struct Writer {
     /// These spare most publishers the lock.
     has_server_named: AtomicBool,
     has_delayed: AtomicBool,
+    has_missed: AtomicBool,
     /// Wakes the task.
     work: Notify,
     /// Wakes those who wait for an item.
@@ -46,6 +47,7 @@ impl Writer {
             connections,
             has_server_named: AtomicBool::new(false),
             has_delayed: AtomicBool::new(false),
+            has_missed: AtomicBool::new(false),
             work: Notify::new(),
             progress: Notify::new(),
         }
@@ -179,14 +181,49 @@ impl Writer {
 
     /// Declares a recorded item again because the caller has missed it. Returns whether it may be back soon.
     pub(in crate::client) fn check(&self, key: &Key) -> bool {
-        let is_coming = self.update(|plan, now| plan.check(key, now));
+        let is_coming = self.update(|plan, _| plan.check(key));
         self.work.notify_one();
         is_coming
     }
 
-    /// If an item was missed just now, waits a few seconds at most until it is back with its bindings.
+    /// Whether the broker might drop a message because an exchange or queue on its way was gone, and is not yet back
+    /// with its bindings.
+    #[inline]
+    pub(in crate::client) fn is_repairing(
+        &self,
+        exchange: &ShortStr<'static>,
+        routing_key: &ShortStr<'static>,
+    ) -> bool {
+        self.has_missed.load(Ordering::Relaxed)
+            && self.is_missed(&Key::of_target(exchange, routing_key))
+    }
+
+    /// Waits until [`is_repairing`](Self::is_repairing) is false or the client is closed. The caller sets the deadline.
+    pub(in crate::client) async fn repaired(
+        &self,
+        exchange: &ShortStr<'static>,
+        routing_key: &ShortStr<'static>,
+    ) {
+        self.healed(&Key::of_target(exchange, routing_key)).await;
+    }
+
+    /// Like [`repaired`](Self::repaired), for an exchange or queue.
     pub(in crate::client) async fn healed(&self, key: &Key) {
-        self.wait(|plan| plan.healing_until(key)).await;
+        loop {
+            let progress = self.progress.notified();
+            if !self.is_missed(key) {
+                return;
+            }
+            tokio::select! {
+                biased;
+                () = self.connections.closed() => return,
+                () = progress => {}
+            }
+        }
+    }
+
+    fn is_missed(&self, key: &Key) -> bool {
+        self.update(|plan, _| plan.is_repairing(key))
     }
 
     /// Waits for the next successful declaration of an item.
@@ -214,6 +251,7 @@ impl Writer {
             let result = change(plan, Instant::now());
             (self.has_server_named).store(plan.record.has_server_named, Ordering::Relaxed);
             (self.has_delayed).store(plan.record.has_delayed, Ordering::Relaxed);
+            (self.has_missed).store(!plan.missed.is_empty(), Ordering::Relaxed);
             (result, std::mem::take(&mut plan.effects))
         };
         for effect in effects {

@@ -14,6 +14,7 @@ mod connections;
 mod errors;
 mod publishing;
 mod races;
+mod repairs;
 mod tokens;
 mod topology;
 

@@ -62,7 +62,7 @@ impl Changes {
 
 /// Whether the broker may delete the queue when it has no consumer. No method tells, so only the topology can say no.
 pub(in crate::client::consume) fn may_be_auto_delete(facts: QueueFacts) -> bool {
-    facts.auto_delete || facts.is_stream.is_none()
+    facts.auto_delete || !facts.is_described
 }
 
 /// Waits until the broker closes a channel on which the application may hold messages of a stream. The stream does not

@@ -196,6 +196,7 @@ impl Plan {
             };
             if let (Action::Declare, Some(at)) = (action, retry_at) {
                 for end in self.missed_ends(&key, &error) {
+                    self.miss(&end);
                     self.repairs.want_at(&end, at);
                 }
             }
@@ -236,6 +237,7 @@ impl Plan {
         let repair = self.repairs.get_mut(&step.key)?;
         (repair.is_costly, repair.is_queued) = (step.is_trial(), false);
         repair.is_unanswered = error.kind() == ErrorKind::Timeout;
+        repair.is_refused = !matches!(Verdict::of(error), Verdict::Unavailable | Verdict::Expired);
         let failure = NotDeclared::new(&step.item, error.duplicate());
         self.effects.push(match repair.has_failed {
             true => Effect::StillMissing(failure),

@@ -1,0 +1,37 @@
+//! The exchanges and queues that were gone, until they are back with their bindings. Before that, the broker would
+//! confirm a message and drop it.
+
+use std::collections::HashSet;
+
+use super::Plan;
+use crate::client::topology::key::Key;
+
+impl Plan {
+    /// Notes that the broker may lack an exchange or queue, and finds the exchanges that route to it.
+    pub(super) fn miss(&mut self, key: &Key) {
+        let (mut senders, mut pending) = (HashSet::new(), vec![key]);
+        while let Some(key) = pending.pop() {
+            if senders.insert(key.clone()) {
+                let ends = self.record.bindings_of(key).map(Key::ends);
+                pending.extend(ends.filter_map(<[Key]>::first));
+            }
+        }
+        self.missed.insert(key.clone(), senders);
+    }
+
+    /// Whether a message for this exchange or queue should wait for a repair.
+    pub(in crate::client::topology) fn is_repairing(&mut self, key: &Key) -> bool {
+        self.forget_repaired();
+        let is_refused = |key| self.repairs.get(key).is_some_and(|it| it.is_refused);
+        (self.missed.iter()).any(|(missed, senders)| senders.contains(key) && !is_refused(missed))
+    }
+
+    pub(super) fn forget_repaired(&mut self) {
+        let is_coming = |key| self.repairs.get(key).is_some_and(|it| !it.is_refused);
+        self.missed.retain(|key, _| match self.repairs.get(key) {
+            // One broken queue must not stop the publishes for all others.
+            Some(repair) => key.queue().is_none() || !repair.has_failed,
+            None => self.record.bindings_of(key).any(is_coming),
+        });
+    }
+}

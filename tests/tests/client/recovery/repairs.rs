@@ -1,0 +1,85 @@
+//! What the client declares by itself, and who waits for that. The server is scripted, and time is virtual.
+
+use amqp_client::codec::{Method, ReplyCode, channel};
+use amqp_tests::Peer;
+use amqp_tests::wire::Event;
+use tokio::io::DuplexStream;
+use tokio::time::{Instant, sleep};
+
+use super::*;
+use crate::scripted::connected;
+
+const NO_EXCHANGE: &str = "NOT_FOUND - no exchange 'x' in vhost '/'";
+
+/// Answers each method until `work` is done. If `refuse` returns a text, the answer is a 404.
+async fn serve<T>(
+    peer: &mut Peer<DuplexStream>,
+    work: impl Future<Output = T>,
+    mut refuse: impl FnMut(&Method<'_>) -> Option<&'static str>,
+) -> T {
+    let server = async {
+        loop {
+            let Event::Frame(frame) = peer.next().await else {
+                continue;
+            };
+            let Some(method) = frame.method() else {
+                continue;
+            };
+            let Some(text) = refuse(&method) else {
+                peer.answer(frame.channel, &method).await;
+                continue;
+            };
+            let close = channel::Close {
+                reply_code: ReplyCode::NOT_FOUND,
+                reply_text: text.try_into().unwrap(),
+                class_id: method.id().class,
+                method_id: method.id().method,
+            };
+            peer.send(frame.channel, close).await;
+        }
+    };
+    tokio::select! {
+        done = work => done,
+        never = server => never,
+    }
+}
+
+fn seconds(count: u64) -> Duration {
+    Duration::from_secs(count)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_publish_waits_for_the_bindings_behind_its_exchange_unless_they_are_refused() {
+    let down = "NOT_FOUND - failed to perform operation on queue 'q' in vhost '/' due to timeout";
+    let gone = "NOT_FOUND - no queue 'q' in vhost '/'";
+    for (exchange, error, waits) in [("x", down, true), ("front", down, true), ("x", gone, false)] {
+        let (client, mut peer, _servers) = connected().await;
+        let topology = Topology::new()
+            .exchange(fanout("front"))
+            .exchange(fanout("x"))
+            .binding(Binding::exchange("x").to("front"))
+            .binding(Binding::queue("q").to("x"));
+        let declared = serve(&mut peer, client.declare(topology), |_| None);
+        declared.await.unwrap();
+        let work = async {
+            let missed = client.fire_and_forget();
+            missed.publish("x", "missed", message("")).await.unwrap();
+            sleep(seconds(1)).await;
+            let publisher = client.publisher().deadline(seconds(25));
+            drop(publisher.publish(exchange, "", message("")).await);
+        };
+        let (back_at, mut is_bound, mut sent) = (Instant::now() + seconds(10), false, Vec::new());
+        serve(&mut peer, work, |method| {
+            match method {
+                Method::BasicPublish(it) if it.routing_key == "missed" => return Some(NO_EXCHANGE),
+                Method::BasicPublish(_) => sent.push(is_bound),
+                Method::QueueBind(_) if Instant::now() < back_at => return Some(error),
+                Method::QueueBind(_) => is_bound = true,
+                _ => {}
+            }
+            None
+        })
+        .await;
+        assert_eq!(sent, [waits], "{exchange}: {error}");
+    }
+}
