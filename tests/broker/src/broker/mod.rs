@@ -23,6 +23,7 @@ mod wire;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use amqp_codec::{ShortStr, exchange};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinHandle;
 
@@ -208,6 +209,21 @@ impl Broker {
     pub fn client(&self, name: &str) -> Option<Client> {
         let named = |client: &Client| client.name() == name;
         self.clients().into_iter().rfind(named)
+    }
+
+    /// Deletes an exchange of the virtual host `/` with its bindings, like an operator. It is no error if there is none.
+    ///
+    /// # Errors
+    /// The name is too long, or is that of the default exchange, or begins with `amq.`.
+    pub fn delete_exchange(&self, name: &str) -> Result<(), Refusal> {
+        let exchange = ShortStr::try_from(name);
+        let delete = exchange::Delete {
+            exchange: exchange.map_err(|error| Refusal::precondition(error.to_string()))?,
+            ..Default::default()
+        };
+        let host = self.shared.hosts.get("/");
+        let host = host.ok_or_else(|| Refusal::no_host("/"))?;
+        host.with(|host, _| host.exchange_delete(&queue::test(), &delete))
     }
 
     /// A queue of the virtual host `/`. The queue need not exist yet.

@@ -269,6 +269,6 @@ impl Queue {
 }
 
 /// The test as a client with all rights.
-fn test() -> Client {
+pub(super) fn test() -> Client {
     Client::new(ConnectionId::NONE, Access::everything())
 }

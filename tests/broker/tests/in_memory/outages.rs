@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use amqp_broker::codec::{ReplyCode, queue, table};
 use amqp_broker::{Broker, Version};
-use amqp_client::{Connection, Consume, Message, Outcome, QueueDeclare};
+use amqp_client::{
+    Connection, Consume, ExchangeDeclare, ExchangeKind, Message, Outcome, QueueDeclare,
+};
 
 use crate::client::*;
 
@@ -152,4 +154,22 @@ async fn an_expired_password_ends_the_rights_or_the_connection() {
         }
         assert!(renewed.update_secret("guest", "the old one").await.is_err());
     }
+}
+
+#[tokio::test]
+async fn an_operator_deletes_an_exchange() {
+    let broker = Broker::start().await.unwrap();
+    let connection = connect(&broker, "shop").await;
+    let channel = connection.open_channel().await.unwrap();
+    let events = || ExchangeDeclare::new("events", ExchangeKind::Fanout);
+    channel.exchange_declare(events()).await.unwrap();
+
+    broker.delete_exchange("events").unwrap();
+    let missing = channel.exchange_declare(events().passive()).await;
+    assert_eq!(
+        missing.unwrap_err().closed().unwrap().code,
+        ReplyCode::NOT_FOUND
+    );
+    let refusal = broker.delete_exchange("amq.direct").unwrap_err();
+    assert_eq!(refusal.code, ReplyCode::ACCESS_REFUSED);
 }
