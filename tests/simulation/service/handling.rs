@@ -123,7 +123,16 @@ async fn replay(user: &mut User, queue: usize) {
         .await;
     stage.ledger().queue(queue).replays[place] = began..=stage.now();
     if user.service.closing.is_set() && matches!(moved, Some(Err(_))) {
-        stage.ledger().queue(queue).replay_closed_at = Some(stage.now());
+        let wires = stage.wires();
+        let own = wires
+            .all
+            .iter()
+            .filter(|it| it.service == user.service.number);
+        let round = own.flat_map(|it| &it.taken).filter(|it| it.at >= began);
+        for id in round.filter_map(|it| it.id) {
+            let entry = &mut stage.ledger().messages[id];
+            entry.closed_replays += usize::from(entry.queue == Some(queue));
+        }
     }
     if planned.max_length.is_none() && user.value("replay", moved) > Some(0) {
         stage.saw("replayed");

@@ -33,8 +33,6 @@ pub(super) struct QueueHistory {
     pub(super) lasting_readers: Vec<u64>,
     /// When parked messages were being moved.
     pub(super) replays: Vec<Span>,
-    /// When a replay last failed because its client was closed.
-    pub(super) replay_closed_at: Option<u64>,
 }
 
 pub(super) struct Entry {
@@ -47,6 +45,8 @@ pub(super) struct Entry {
     pub(super) handled: Vec<u64>,
     /// When a fault would make another copy: from a publish to its outcome, and around an ack.
     pub(super) exposed: Vec<Span>,
+    /// How often a replay held it when its client was closed. Such a client cannot ack it, though its copy is confirmed.
+    pub(super) closed_replays: usize,
     /// The queues that have it at the end, once for each copy.
     pub(super) found_in: Vec<String>,
 }
@@ -121,8 +121,7 @@ impl Ledger {
             // A classic queue that goes down forgets its deliveries, so their acks have no effect.
             let is_forgotten = queue.is_some_and(|it| it.kind == Kind::Classic)
                 && history.unavailable_at >= Some(entry.began);
-            // A closed client cannot ack a parked message whose copy is confirmed.
-            let is_excused = is_forgotten || history.replay_closed_at >= Some(entry.began);
+            let is_excused = is_forgotten || copies <= 1 + entry.closed_replays;
             if entry.told == Told::InNoQueue && copies > 0 {
                 complain("reached a queue");
             } else if copies > 1 && !is_excused && !exposed.any(|span| self.has_fault_in(span)) {

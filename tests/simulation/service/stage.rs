@@ -43,8 +43,18 @@ pub(super) struct Wire {
     pub(super) channels: Vec<u16>,
     /// How often the client has sent basic.publish.
     pub(super) publishes: u64,
+    /// The parked messages that the client has taken with basic.get, and has not acked.
+    pub(super) taken: Vec<Taken>,
     /// The faults that last until this connection ends.
     pub(super) faults: Vec<usize>,
+}
+
+pub(super) struct Taken {
+    pub(super) channel: u16,
+    pub(super) tag: u64,
+    pub(super) at: u64,
+    /// `None` until the body has come.
+    pub(super) id: Option<usize>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -115,6 +125,7 @@ impl Stage {
             told: Told::Unknown,
             handled: Vec::new(),
             exposed: vec![self.now()..=u64::MAX],
+            closed_replays: 0,
             found_in: Vec::new(),
         });
         let body = Body {

@@ -11,7 +11,7 @@ use amqp_client::{ConnectOptions, Connection, Error};
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::stage::{Stage, Trap, Wire};
+use super::stage::{Stage, Taken, Trap, Wire, id_of};
 use crate::network::{self, End};
 use crate::random::Random;
 
@@ -62,6 +62,7 @@ impl Tap {
             let Some(frame) = OwnedFrame::split_from(buffer, &Limits::UNLIMITED).unwrap() else {
                 return;
             };
+            self.follow_replays(way == 1, &frame);
             if let Some(id) = frame.as_raw().method_id() {
                 self.see(way == 1, id, &frame);
                 self.spring(id);
@@ -110,6 +111,37 @@ impl Tap {
                 Some(Method::ConnectionClose(it)) => close(it.reply_code, it.reply_text.as_bytes()),
                 _ => {}
             },
+            _ => {}
+        }
+    }
+
+    fn follow_replays(&self, is_from_broker: bool, frame: &OwnedFrame) {
+        let (taken, channel) = (
+            &mut self.stage.wires().all[self.number].taken,
+            frame.channel,
+        );
+        if taken.is_empty() && frame.as_raw().method_id() != Some(MethodId::BASIC_GET_OK) {
+            return;
+        }
+        match frame.method() {
+            Some(Method::BasicGetOk(it)) if it.routing_key.as_bytes().ends_with(b".parked") => {
+                taken.push(Taken {
+                    channel,
+                    tag: it.delivery_tag,
+                    at: self.stage.now(),
+                    id: None,
+                });
+            }
+            Some(Method::BasicAck(ack)) if !is_from_broker => taken.retain(|it| {
+                let is_acked =
+                    it.tag == ack.delivery_tag || ack.multiple && it.tag < ack.delivery_tag;
+                it.channel != channel || !is_acked
+            }),
+            None if is_from_broker && frame.kind == BODY => {
+                if let Some(last) = taken.iter_mut().rfind(|it| it.channel == channel) {
+                    last.id.get_or_insert_with(|| id_of(&frame.payload));
+                }
+            }
             _ => {}
         }
     }
