@@ -246,6 +246,8 @@ pub(super) fn copy(delivery: &proto::Delivery, headers: Option<Table<'_>>) -> Me
         user_id: None,
         // The message must not expire in the other queue.
         expiration: None,
+        // A quorum queue or stream keeps even a transient message on disk. A classic queue would lose its copy.
+        delivery_mode: Some(2),
         headers: None,
         ..delivery.properties()
     };

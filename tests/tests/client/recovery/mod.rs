@@ -11,6 +11,7 @@ use crate::support::*;
 
 mod channels;
 mod connections;
+mod copies;
 mod errors;
 mod publishing;
 mod races;
