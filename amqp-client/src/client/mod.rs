@@ -321,7 +321,8 @@ impl Client {
     ///
     /// # Errors
     /// Fails if one of the two queues is missing, if the user may not read `NAME.parked` or write to the default
-    /// exchange, or if a copy is not confirmed. The remaining messages stay parked.
+    /// exchange, if a copy is not confirmed, or if the length limit that `queue` has in the client's topology leaves no
+    /// room. The remaining messages stay parked.
     ///
     /// Fails if `queue` is a stream, because all its readers would get the copies. To find that out, the client needs
     /// the queue in its topology, or the read right on it.

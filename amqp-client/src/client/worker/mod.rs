@@ -9,6 +9,7 @@ pub(super) mod obstacles;
 pub(super) mod replay;
 mod retries;
 mod retry_queues;
+mod room;
 mod route;
 pub(super) mod state;
 

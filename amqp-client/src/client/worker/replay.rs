@@ -7,6 +7,7 @@ use amqp_codec::MethodId;
 use parking_lot::Mutex;
 
 use super::retries::{ERROR, HEADERS_DROPPED, RETRIES, copy};
+use super::room::Room;
 use super::{existing, retry_queues, route};
 use crate::api::{self, Channel, Consume};
 use crate::client::consume::state::ConsumeState;
@@ -22,7 +23,8 @@ use crate::proto;
 /// The most messages that are moved at once, and the size at which no more are taken.
 const ROUND: (u64, usize) = (64, 8 << 20);
 
-/// How long a message that was not replayed may take to be parked anew.
+/// How long a message that was not replayed may take to be parked anew. It is short, because a whole round may wait for
+/// it in turn, and a requeue remains.
 const PUT_BACK: Duration = Duration::from_secs(2);
 
 const DELIVERY_COUNT: &str = "x-delivery-count";
@@ -51,9 +53,10 @@ pub(in crate::client) async fn replay_parked(
         progress: Mutex::default(),
     };
     let reading = (MethodId::BASIC_GET, parked.method()?.queue.clone());
+    let facts = shared.topology.facts(&consume.method()?.queue);
     let attempt = |pool: Arc<Pool>| async move {
         let channel = pool.channel().await?;
-        let moved = replay.run(&channel).await;
+        let moved = replay.run(&channel, Room::of(facts)).await;
         // The close makes the last ack take effect.
         moved.and(channel.close().await)
     };
@@ -76,7 +79,7 @@ async fn check_write_right(pool: Arc<Pool>) -> Result<(), Error> {
 struct Stopped {
     queue: String,
     moved: u64,
-    source: PublishFailure,
+    source: Option<PublishFailure>,
 }
 
 struct Replay<'q> {
@@ -94,46 +97,65 @@ struct Progress {
 }
 
 impl Replay<'_> {
-    async fn run(&self, channel: &Channel) -> Result<(), Error> {
+    async fn run(&self, channel: &Channel, mut room: Option<Room>) -> Result<(), Error> {
+        let mut taken: Vec<api::Delivery> = Vec::new();
         loop {
-            let taken = self.take(channel).await?;
             if taken.is_empty() {
-                return Ok(());
+                taken = self.take(channel).await?;
             }
-            let mut batch = self.publisher.batch();
-            for parked in &taken {
-                batch.add("", self.queue, self.fresh_copy(parked));
-            }
-            let mut stopped: Option<PublishFailure> = None;
-            let mut acked: Result<(), Error> = Ok(());
-            for (parked, mut result) in taken.iter().zip(batch.commit().await) {
-                if let (Err(failure), None) = (&result, &stopped) {
-                    result = self
-                        .publisher
-                        .publish_again((*failure.publication).clone())
-                        .await;
+            let patience = self.publisher.options.deadline;
+            let fitting = match &mut room {
+                _ if taken.is_empty() => return Ok(()),
+                Some(room) => room.wait_for(&taken, channel, self.queue, patience).await?,
+                None => taken.len(),
+            };
+            let round: Vec<api::Delivery> = taken.drain(..fitting).collect();
+            let moved = match fitting {
+                0 => Err(self.stopped(None)),
+                // A repeated copy could be a duplicate, for which there is no room.
+                _ => self.move_all(&round, room.is_none()).await,
+            };
+            if moved.is_err() {
+                for parked in &taken {
+                    self.put_back(parked).await;
                 }
-                match result {
-                    Ok(_) => {
-                        acked = acked.and(parked.ack().map_err(Error::from));
-                        self.progress.lock().moved += u64::from(acked.is_ok());
-                    }
-                    Err(failure) => {
-                        stopped.get_or_insert(failure);
-                        self.put_back(parked).await;
-                    }
-                }
+                return moved;
             }
-            if let Some(source) = stopped {
-                let (queue, moved) = (self.queue.to_owned(), self.progress.lock().moved);
-                return Err(Error::other(Stopped {
-                    queue,
-                    moved,
-                    source,
-                }));
-            }
-            acked?;
         }
+    }
+
+    async fn move_all(&self, round: &[api::Delivery], may_repeat: bool) -> Result<(), Error> {
+        let mut batch = self.publisher.batch();
+        for parked in round {
+            batch.add("", self.queue, self.fresh_copy(parked));
+        }
+        let mut stopped: Option<PublishFailure> = None;
+        let mut acked: Result<(), Error> = Ok(());
+        for (parked, mut result) in round.iter().zip(batch.commit().await) {
+            if let (Err(failure), None, true) = (&result, &stopped, may_repeat) {
+                let copy = (*failure.publication).clone();
+                result = self.publisher.publish_again(copy).await;
+            }
+            match result {
+                Ok(_) => {
+                    acked = acked.and(parked.ack().map_err(Error::from));
+                    self.progress.lock().moved += u64::from(acked.is_ok());
+                }
+                Err(failure) => {
+                    stopped.get_or_insert(failure);
+                    self.put_back(parked).await;
+                }
+            }
+        }
+        stopped.map_or(acked, |failure| Err(self.stopped(Some(failure))))
+    }
+
+    fn stopped(&self, source: Option<PublishFailure>) -> Error {
+        Error::other(Stopped {
+            queue: self.queue.to_owned(),
+            moved: self.progress.lock().moved,
+            source,
+        })
     }
 
     /// Takes the messages of one round. The rounds grow from one message, so that an early failure touches few.

@@ -2,6 +2,8 @@
 
 use std::future::ready;
 
+use amqp_client::{Consume, QueueType};
+
 use super::*;
 
 #[tokio::test]
@@ -21,4 +23,49 @@ async fn the_copies_of_a_transient_message_are_persistent() {
     assert_eq!(client.replay_parked("work").await.unwrap(), 2);
     let replayed = broker.queue("work").messages();
     assert_eq!(Vec::from_iter(replayed.iter().map(mode)), [Some(2); 2]);
+}
+
+#[tokio::test]
+async fn a_replay_pushes_nothing_out_of_a_queue_with_a_length_limit() {
+    let queue = || QueueDeclare::new("short").durable();
+    let quorum = || queue().queue_type(QueueType::Quorum);
+    // The queue, the messages in it, and how many more fit. Each has 3 bytes.
+    for (declare, waiting, room) in [
+        (queue().max_length(10), 0, 10),
+        (quorum().max_length(10), 4, 6),
+        (queue().max_length(100), 0, 100),
+        (queue().max_length_bytes(31), 0, 10),
+        (queue().max_length_bytes(31), 1, 0),
+    ] {
+        let (broker, client) = stage().await;
+        let topology = durable("short.parked").queue(declare);
+        client.declare(topology).await.unwrap();
+        let (short, parked) = (broker.queue("short"), broker.queue("short.parked"));
+        assert!((0..waiting).all(|_| short.put("old")) && (0..100).all(|_| parked.put("tea")));
+        let replayed = client.replay_parked("short").await;
+        assert_eq!(replayed.ok(), (room == 100).then_some(100));
+        assert_eq!(short.ready(), waiting + room);
+        until("the rest", || parked.ready() == 100 - room).await;
+    }
+}
+
+#[tokio::test]
+async fn a_replay_waits_for_a_consumer_to_make_room() {
+    let (broker, client) = stage().await;
+    let short = QueueDeclare::new("short").durable().max_length(10);
+    let topology = durable("short.parked").queue(short);
+    client.declare(topology).await.unwrap();
+    assert!((0..40).all(|number| broker.queue("short.parked").put(number.to_string())));
+    let consume = Consume::new("short").prefetch(1);
+    let mut subscription = client.consume(consume).await.unwrap();
+    let consumer = async {
+        broker.queue("short").wait_for(10).await.unwrap();
+        for number in 0..40 {
+            let delivery = next(&mut subscription).await;
+            assert_eq!(delivery.body(), number.to_string().as_bytes());
+            delivery.ack();
+        }
+    };
+    let (replayed, ()) = tokio::join!(client.replay_parked("short"), consumer);
+    assert_eq!(replayed.unwrap(), 40);
 }

@@ -1,0 +1,69 @@
+//! How many messages fit into a queue that drops its oldest ones when it is full. Such a queue confirms every publish.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::api::{Channel, Delivery};
+use crate::client::backoff::{Backoff, pause};
+use crate::client::topology::description::QueueFacts;
+use crate::declare::QueueDeclare;
+use crate::error::Error;
+
+pub(super) struct Room {
+    max_length: u64,
+    max_bytes: Option<u64>,
+    /// The messages and bytes that were given room since the queue was last empty.
+    added: (u64, u64),
+}
+
+impl Room {
+    /// Returns `None` if the queue has no known limit, or refuses what does not fit.
+    pub(super) fn of(facts: QueueFacts) -> Option<Room> {
+        let is_limited = facts.max_length.or(facts.max_length_bytes).is_some();
+        (is_limited && !facts.rejects_publish).then(|| Room {
+            max_length: facts.max_length.unwrap_or(u64::MAX),
+            max_bytes: facts.max_length_bytes,
+            added: (0, 0),
+        })
+    }
+
+    /// Returns how many of the first `messages` fit. If none does, waits for the queue's consumers to make room.
+    pub(super) async fn wait_for(
+        &mut self,
+        messages: &[Delivery],
+        channel: &Channel,
+        queue: &str,
+        patience: Duration,
+    ) -> Result<usize, Error> {
+        let (until, mut backoff) = (Instant::now() + patience, Backoff::quick());
+        loop {
+            let passive = QueueDeclare::new(queue).passive();
+            let found = channel.queue_declare(passive).await?;
+            let is_consumed = found.consumer_count > 0;
+            let fitting = self.take(messages, found.message_count.into(), is_consumed);
+            if fitting > 0 || !is_consumed || !pause(backoff.next(), until).await {
+                return Ok(fitting);
+            }
+        }
+    }
+
+    fn take(&mut self, messages: &[Delivery], mut ready: u64, is_consumed: bool) -> usize {
+        if ready == 0 {
+            self.added = (0, 0);
+        }
+        // The broker counts no bytes for its clients, so they are known only if every waiting message is one of ours.
+        if self.max_bytes.is_some() && ready > 0 && (is_consumed || ready != self.added.0) {
+            return 0;
+        }
+        let fits = |message: &&Delivery| {
+            let bytes = self.added.1 + message.body().len() as u64;
+            let fits = ready < self.max_length && self.max_bytes.is_none_or(|max| bytes <= max);
+            if fits {
+                (ready, self.added) = (ready + 1, (self.added.0 + 1, bytes));
+            }
+            fits
+        };
+        messages.iter().take_while(fits).count()
+    }
+}
