@@ -91,6 +91,9 @@ pub enum NotSentReason {
     /// The client was not connected, and its last attempt has failed for this reason, which waiting cannot change. For
     /// example, the broker refuses the password. The client still tries again.
     CannotConnect(Arc<Error>),
+    /// An exchange or queue of the client's topology was missing, and is not back with all its bindings. The message
+    /// could have missed a queue. [Health](crate::client::Client::health) names what is missing.
+    NotRestored,
 }
 
 impl PublishFailure {
@@ -272,6 +275,7 @@ impl fmt::Display for NotSentReason {
             NotSentReason::Disconnected => "the client is not connected",
             NotSentReason::ClientClosed => "the client is closed",
             NotSentReason::Blocked => "the broker has blocked the connection",
+            NotSentReason::NotRestored => "a part of the topology on its way is not restored",
             NotSentReason::Full => "too many messages wait to be sent or confirmed",
         };
         f.write_str(text)
@@ -286,6 +290,7 @@ impl StdError for NotSentReason {
             NotSentReason::Disconnected
             | NotSentReason::ClientClosed
             | NotSentReason::Blocked
+            | NotSentReason::NotRestored
             | NotSentReason::Full => None,
         }
     }

@@ -409,8 +409,7 @@ impl Publisher {
     }
 
     /// Returns the cached channel for the message's exchange. Returns `None` if the publish needs the slow path
-    /// (`Call`). An invalid message needs the slow path. So does a message whose `reply_to` may refer to a server-named
-    /// queue, because the client must insert the queue's current name.
+    /// (`Call`). An invalid message needs the slow path, and so does one that is not ready to be sent.
     #[inline]
     fn cached_channel(
         &self,
@@ -418,7 +417,7 @@ impl Publisher {
         invalid: &Invalid,
     ) -> Option<Opened<Lease>> {
         let Options { confirm, route, .. } = &*self.options;
-        let sendable = invalid.is_none() && !self.client.topology.may_rename(&publication.message);
+        let sendable = invalid.is_none() && self.client.is_ready(publication);
         // With `wait_for_returns`, the outcome may come after the deadline. The fast path has no timer of its own, so
         // such a publish uses `Call`.
         if !sendable || confirm.return_wait.is_some() {
@@ -467,8 +466,8 @@ impl Publisher {
         publication: Publication,
         until: Instant,
     ) -> Result<Confirm, FailureReason> {
-        let renamed = self.client.topology.rename(publication);
-        let publication = renamed.ok_or(FailureReason::NotSent(NotSentReason::Disconnected))?;
+        let ready = self.client.ready_to_send(publication, Some(until)).await;
+        let publication = ready.map_err(FailureReason::NotSent)?;
         match timeout_at(until, channel.publish_again(publication)).await {
             Ok(Ok(confirm)) => Ok(confirm.needed()),
             Ok(Err(error)) => Err(not_sent(error.reason, channel, &error.publication)),

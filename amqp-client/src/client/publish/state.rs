@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
+use tokio::time::{Instant, timeout_at};
+
 use super::failure::NotSentReason;
 use crate::client::ids::Ids;
 use crate::client::metrics::recorder::Recorder;
 use crate::client::session::connections::{Connections, Handle};
 use crate::client::topology::writer::Writer;
 use crate::error::Error;
+use crate::message::Publication;
 
 /// Keeps the client open. A background task must therefore hold only the `connections`.
 pub(in crate::client) struct PublishState {
@@ -19,6 +22,45 @@ pub(in crate::client) struct PublishState {
 }
 
 impl PublishState {
+    /// Whether the message may skip [`ready_to_send`](Self::ready_to_send).
+    #[inline]
+    pub(super) fn is_ready(&self, publication: &Publication) -> bool {
+        let topology = &self.topology;
+        !topology.is_repairing(&publication.exchange, &publication.routing_key)
+            && !topology.may_rename(&publication.message)
+    }
+
+    /// The last step before any publish is sent. Waits for a [repair](Self::repaired), and inserts the current name of a
+    /// server-named `reply_to`. Without `until`, the RPC deadline applies.
+    pub(in crate::client) async fn ready_to_send(
+        &self,
+        publication: Publication,
+        until: Option<Instant>,
+    ) -> Result<Publication, NotSentReason> {
+        if self.is_ready(&publication) {
+            return Ok(publication);
+        }
+        let until =
+            until.unwrap_or_else(|| Instant::now() + self.connections.options.call_deadline());
+        Box::pin(self.repaired(&publication, until)).await?;
+        (self.topology.rename(publication)).ok_or(NotSentReason::Disconnected)
+    }
+
+    /// An exchange that lacks a binding would confirm the message and drop it.
+    pub(super) async fn repaired(
+        &self,
+        publication: &Publication,
+        until: Instant,
+    ) -> Result<(), NotSentReason> {
+        let (exchange, key) = (&publication.exchange, &publication.routing_key);
+        let _ = timeout_at(until, self.topology.repaired(exchange, key)).await;
+        match self.topology.is_repairing(exchange, key) {
+            false => Ok(()),
+            true if self.connections.pool_now().is_some() => Err(NotSentReason::NotRestored),
+            true => Err(self.why_no_connection()),
+        }
+    }
+
     /// Returns why a publish was not sent, after it got no channel.
     pub(in crate::client) fn why_no_channel(&self, error: Error) -> NotSentReason {
         match self.connections.pool_now() {

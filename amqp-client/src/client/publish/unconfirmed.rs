@@ -39,9 +39,8 @@ impl FireAndForget {
     /// Puts a message into the outgoing buffer. Even if this method returns `Ok`, the message can still be lost on the
     /// way to the broker, or be dropped as unroutable.
     ///
-    /// The publish first waits for an open channel, at most until the [RPC
-    /// deadline](crate::ConnectOptions::rpc_deadline). The publish then waits at most 30 seconds for room in the
-    /// buffer.
+    /// The publish first waits for an open channel and for a repair of its exchange, each at most until the [RPC
+    /// deadline](crate::ConnectOptions::rpc_deadline). It then waits at most 30 seconds for room in the buffer.
     ///
     /// # Errors
     /// An error means that the message was not sent.
@@ -238,8 +237,8 @@ async fn send<M: Mode>(
     channel: &Channel<M>,
     publication: &Publication,
 ) -> Result<(), FailureReason> {
-    let copy = client.topology.rename(publication.clone());
-    let copy = copy.ok_or(FailureReason::NotSent(NotSentReason::Disconnected))?;
+    let copy = client.ready_to_send(publication.clone(), None).await;
+    let copy = copy.map_err(FailureReason::NotSent)?;
     let sent = channel.publish_again(copy).await;
     sent.map(drop).map_err(|error| error.reason.into())
 }

@@ -264,8 +264,9 @@ impl RequestChannel {
             request_channel: self,
             id,
         };
+        let copy = client.ready_to_send(request.clone(), Some(until)).await;
+        let mut copy = copy.map_err(|reason| AskError::Failed(not_sent(reason)))?;
         let time_left = until.saturating_duration_since(Instant::now());
-        let mut copy = request.clone();
         copy.message = copy.message.ttl(time_left);
         let confirm = timeout_at(until, self.channel.publish_again(copy)).await;
         let confirm = confirm.map_err(|_| {

@@ -154,7 +154,7 @@ impl Failures {
                     | FailureReason::Rejected
                     | FailureReason::Invalid(_)
                     // An alarm can last for long, and each requeue may count against the delivery limit.
-                    | FailureReason::NotSent(NotSentReason::Blocked)
+                    | FailureReason::NotSent(NotSentReason::Blocked | NotSentReason::NotRestored)
                     | FailureReason::Unknown(UnknownReason::TimedOut)
             );
             // A stream cannot requeue.

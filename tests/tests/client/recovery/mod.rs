@@ -9,6 +9,7 @@ use amqp_tests::Proxy;
 
 use crate::support::*;
 
+mod bindings;
 mod channels;
 mod connections;
 mod copies;

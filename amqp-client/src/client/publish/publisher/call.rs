@@ -104,9 +104,9 @@ impl<'p> Call<'p> {
         } = *self;
         let not_sent = FailureReason::NotSent;
         let pool = publisher.pool(until).await.map_err(not_sent)?;
-        // An exchange that has just come back routes wrongly until it has its bindings.
-        let exchange = Key::Exchange(publication.exchange.clone());
-        let _ = timeout_at(until, publisher.client.topology.healed(&exchange)).await;
+        // The repair may need the channel that this attempt would hold.
+        let repaired = publisher.client.repaired(publication, until).await;
+        repaired.map_err(not_sent)?;
         // The permit is held until the outcome is known.
         let mut _permit = None;
         if self.dedicated {
