@@ -13,7 +13,8 @@ use crate::api::{Channel, Committed, Mode, TxChannel};
 use crate::client::session::connections::Route;
 use crate::client::session::lazy::{Opened, Slot};
 use crate::client::session::pool::{Pool, Seat};
-use crate::error::{CommitError, Error, Operation};
+use crate::declare::QueueType;
+use crate::error::{CommitError, Error, OneLine, Operation};
 use crate::message::{Message, Publication};
 
 /// Publishes messages without confirms, for data that tolerates loss. Returned by
@@ -95,7 +96,8 @@ impl FireAndForget {
 ///
 /// RabbitMQ does not guarantee that a transaction is atomic if it involves several queues, or if a node fails.
 /// **A full quorum queue with `reject-publish` loses the messages of a transaction, and the commit succeeds**: RabbitMQ
-/// sends no sign of it. Use a [`Publisher`](crate::Publisher) for such a queue. Its confirms are also faster.
+/// sends no sign of it. Use a [`Publisher`](crate::Publisher) for such a queue. Its confirms are also faster. If a message
+/// may reach such a queue of the client's topology, the client logs a warning.
 ///
 /// ```no_run
 /// # async fn example(client: amqp_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -151,6 +153,7 @@ impl Transaction {
         let record = PublishRecord::new(&client.recorder, &publication);
         let sent = async {
             check(invalid)?;
+            warn_of_silent_loss(&client, &publication);
             if let Some((channel, _)) = &self.channel {
                 let sent = send(&client, channel, &publication).await;
                 let has_ended = channel.close_reason().is_some()
@@ -182,6 +185,9 @@ impl Transaction {
 
     /// Commits all messages published since the last commit. The next publish begins a new transaction.
     ///
+    /// `Ok` means that the broker has routed the messages, not that a queue has each of them. It drops an unroutable
+    /// message, and returns it in [`Committed`] only if it is mandatory. A full quorum queue drops a message unreported.
+    ///
     /// # Errors
     /// Returns [`CommitError::Unknown`] if the channel or connection ended after the commit was sent.
     /// [`CommitError::NotCommitted`] means that no message reached a queue. With [`CommitError::Refused`], some
@@ -206,6 +212,15 @@ impl Transaction {
     pub fn roll_back(&mut self) {
         // Closing the channel discards the open transaction.
         (self.channel, self.is_pending) = (None, false);
+    }
+}
+
+/// A queue without a type is a quorum queue if that is the default of its virtual host.
+fn warn_of_silent_loss(client: &PublishState, publication: &Publication) {
+    for (queue, facts) in client.topology.newly_reached(publication) {
+        if facts.rejects_publish && facts.queue_type != Some(QueueType::Classic) {
+            tracing::warn!(queue = %OneLine(&queue), "a commit succeeds even if a full quorum queue with reject-publish drops its messages: use a Publisher");
+        }
     }
 }
 

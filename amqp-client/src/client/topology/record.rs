@@ -1,6 +1,6 @@
 //! The items that the application has declared, and that the broker should therefore have.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use amqp_codec::ShortStr;
@@ -13,6 +13,8 @@ pub(super) struct Record {
     nodes: HashMap<Key, Node>,
     /// The bindings from and to each exchange or queue, which need not be in the record itself.
     bindings: HashMap<Key, BTreeSet<Key>>,
+    /// What [`newly_reached`](Self::newly_reached) has passed since the last declaration.
+    reached: HashSet<Key>,
     /// Counts the successful declarations.
     clock: u64,
     pub(super) has_server_named: bool,
@@ -41,6 +43,23 @@ impl Record {
         self.bindings.get(end).into_iter().flatten()
     }
 
+    /// Returns the items that a message for `target` may reach with any routing key, except those returned before.
+    pub(super) fn newly_reached(&mut self, target: Key) -> Vec<Arc<Item>> {
+        let (mut items, mut pending, mut next) = (Vec::new(), Vec::new(), Some(target));
+        while let Some(key) = next {
+            let is_known = |key| self.nodes.contains_key(key) || self.bindings.contains_key(key);
+            if !self.reached.contains(&key) && is_known(&key) {
+                items.extend(self.get(&key).map(|node| node.item.clone()));
+                let ends = self.bindings_of(&key).map(Key::ends);
+                let outgoing = ends.filter(|ends| ends.first() == Some(&key));
+                pending.extend(outgoing.filter_map(<[Key]>::last).cloned());
+                self.reached.insert(key);
+            }
+            next = pending.pop();
+        }
+        items
+    }
+
     /// All keys, each after those that it depends on.
     pub(super) fn keys(&self) -> Vec<Key> {
         let mut nodes: Vec<_> = self.nodes.iter().collect();
@@ -61,6 +80,7 @@ impl Record {
             return false;
         }
         self.clock += 1;
+        self.reached.clear();
         self.has_server_named |= item.is_server_named();
         self.has_delayed |= item.delays_messages();
         let node = Node {

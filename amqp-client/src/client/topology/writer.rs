@@ -311,6 +311,20 @@ impl Writer {
         facts.unwrap_or_default()
     }
 
+    /// Returns the queues that a publication may reach. Each is returned once, and again after a declaration.
+    pub(in crate::client) fn newly_reached(
+        &self,
+        publication: &Publication,
+    ) -> Vec<(ShortStr<'static>, QueueFacts)> {
+        let target = Key::of_target(&publication.exchange, &publication.routing_key);
+        let items = self.plan.lock().record.newly_reached(target);
+        let queues = items.iter().filter_map(|item| match &**item {
+            Item::Queue { local, declare } => Some((local.clone(), QueueFacts::of(declare))),
+            Item::Exchange(_) | Item::Binding(_) => None,
+        });
+        queues.collect()
+    }
+
     fn queue<T>(&self, local: &ShortStr<'_>, read: impl FnOnce(&Node) -> Option<T>) -> Option<T> {
         let key = Key::Queue(local.clone().into_owned());
         read(self.plan.lock().record.get(&key)?)

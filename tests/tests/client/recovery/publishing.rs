@@ -1,9 +1,10 @@
 //! One way to prepare a message, and the limit on attempts.
 
-use amqp_client::QueueOverflow;
 use amqp_client::client::FailureReason;
 use amqp_client::codec::{basic, exchange};
-use amqp_tests::Version;
+use amqp_client::{QueueOverflow, QueueType};
+use amqp_tests::{Log, Version};
+use tracing::Level;
 
 use super::*;
 
@@ -133,5 +134,36 @@ async fn a_message_that_the_delayed_message_plugin_holds_back_is_not_mandatory()
         tokio::join!(publisher.publish("later", "", message), server)
             .0
             .unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_transaction_warns_once_of_a_queue_that_can_drop_its_messages() {
+    let limited = |queue_type| {
+        let queue = QueueDeclare::new("short").durable().queue_type(queue_type);
+        queue.max_length(3).overflow(QueueOverflow::RejectPublish)
+    };
+    for (queue_type, exchange, key, warnings) in [
+        (QueueType::Quorum, "", "short", 1),
+        (QueueType::Quorum, "outer", "", 1),
+        (QueueType::Quorum, "", "work", 0),
+        (QueueType::Quorum, "x0", "", 0),
+        (QueueType::Classic, "", "short", 0),
+    ] {
+        let (_broker, client) = stage().await;
+        let topology = (exchanges(1).queue(limited(queue_type)))
+            .exchange(fanout("outer"))
+            .exchange(fanout("inner"))
+            .binding(Binding::exchange("inner").to("outer"))
+            .binding(Binding::queue("short").to("inner"));
+        client.declare(topology).await.unwrap();
+        let log = Log::of_this_thread(Level::WARN);
+        for _ in 0..3 {
+            let mut transaction = client.transaction();
+            let publish = transaction.publish(exchange, key, message("tea"));
+            publish.await.unwrap();
+            drop(transaction.commit().await.unwrap());
+        }
+        assert_eq!(log.count("queue=short"), warnings, "{exchange}/{key}");
     }
 }
