@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::config::NEVER;
@@ -68,11 +69,12 @@ impl Backoff {
     }
 }
 
-/// Limits the connections that all users of the spare connection lose together. Their own delays do not, because there
-/// may be any number of users.
+/// Limits the connections that all suspects cost together. Their own delays do not, because there may be any number of
+/// suspects.
+#[derive(Default)]
 pub(super) struct Losses {
     /// When all losses so far are forgotten.
-    forgotten_at: Instant,
+    forgotten_at: Mutex<Option<Instant>>,
 }
 
 impl Losses {
@@ -81,22 +83,15 @@ impl Losses {
     /// This many losses cause no delay, so that the culprits among many suspects are found quickly.
     const FREE: u32 = 32;
 
-    pub(super) fn new() -> Self {
-        Losses {
-            forgotten_at: Instant::now(),
-        }
+    pub(super) fn count(&self, now: Instant) {
+        let mut forgotten_at = self.forgotten_at.lock();
+        *forgotten_at = Some(forgotten_at.map_or(now, |at| at.max(now)) + Self::EACH);
     }
 
-    pub(super) fn count(&mut self) {
-        self.forgotten_at = self.forgotten_at.max(Instant::now()) + Self::EACH;
-    }
-
-    /// Waits until another connection may be lost.
-    pub(super) async fn wait(&self) {
-        let left = self.forgotten_at.saturating_duration_since(Instant::now());
-        if let Some(delay) = left.checked_sub(Self::EACH * Self::FREE) {
-            tokio::time::sleep(delay).await;
-        }
+    /// Returns how long to wait before another connection may be lost.
+    pub(super) fn delay(&self, now: Instant) -> Duration {
+        let left = (self.forgotten_at.lock()).map(|at| at.saturating_duration_since(now));
+        (left.unwrap_or_default()).saturating_sub(Self::EACH * Self::FREE)
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::backoff::{Backoff, Losses};
+use super::backoff::Backoff;
 use super::event::{ClientEvent, State};
 use super::options::{ClientOptions, Link};
 use super::parts::Parts;
@@ -93,7 +93,6 @@ fn new_session(parts: &Parts, number: u64, link: &Link) -> Arc<Session> {
 async fn recover(parts: &Parts, mut first: Option<(Link, Arc<Session>)>) {
     let (connections, options) = (&parts.connections, &parts.connections.options);
     let mut backoff = options.connect_backoff();
-    let mut losses = Losses::new();
     for number in 1.. {
         let (link, session) = match first.take() {
             Some(first) => first,
@@ -115,10 +114,10 @@ async fn recover(parts: &Parts, mut first: Option<(Link, Arc<Session>)>) {
             _ = run => {}
             never = become_ready(parts, &session) => match never {},
             never = upkeep::keep_second(parts, &session, &link.connect) => match never {},
-            never = upkeep::keep_spare(parts, &session, &link.connect, &mut losses) => match never {},
+            never = upkeep::keep_spare(parts, &session, &link.connect) => match never {},
         }
         let closed = link.connection.closed().await;
-        connections.suspects.accuse(&closed);
+        connections.quarantine.accuse(&closed);
         parts.topology.disconnected(&closed);
         parts.recorder.blocked(false);
         for connection in session.end().into_iter().flatten() {

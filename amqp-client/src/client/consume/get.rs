@@ -33,7 +33,7 @@ pub(in crate::client) async fn get(
         let get = channel.get(name.clone());
         let got = shared
             .connections
-            .suspects
+            .quarantine
             .watch(reading.clone(), name, &pool.connection, get)
             .await?;
         Ok((channel, got))

@@ -24,7 +24,7 @@ use crate::client::event::ClientEvent;
 use crate::client::session::connections::Route;
 use crate::client::session::links::Session;
 use crate::client::session::pool::Pool;
-use crate::client::session::suspects::Reading;
+use crate::client::session::quarantine::{Reading, Suspect};
 use crate::client::topology::description::QueueFacts;
 use crate::client::topology::key::Key;
 use crate::config::NEVER;
@@ -43,8 +43,6 @@ struct Owner {
     /// Waits for the channels of replaced consumers of a stream.
     retired: JoinSet<Arc<Closed>>,
     backoff: Backoff,
-    /// The delays between the attempts that cost a connection.
-    costly_backoff: Backoff,
     /// `Client::close` waits until this is dropped.
     _open: watch::Receiver<()>,
 }
@@ -75,7 +73,6 @@ pub(super) async fn start(shared: &Arc<ConsumeState>, feed: &Arc<Feed>) -> Resul
         pool,
         retired: JoinSet::new(),
         backoff: Backoff::steady(),
-        costly_backoff: Backoff::slow(),
         _open: shared.open_consumers.subscribe(),
     };
     owner.warn_unless_exclusive();
@@ -122,11 +119,9 @@ impl Owner {
             }
             // Each restart redelivers messages, so fast restarts without progress would soon reach the delivery limit
             // of a quorum queue.
-            for backoff in [&mut self.backoff, &mut self.costly_backoff] {
-                match has_acked {
-                    true => backoff.reset(),
-                    false => backoff.reset_if_lasted(started.elapsed()),
-                }
+            match has_acked {
+                true => self.backoff.reset(),
+                false => self.backoff.reset_if_lasted(started.elapsed()),
             }
             source = match self.consume_again().await {
                 Ok(source) => source,
@@ -265,11 +260,15 @@ impl Owner {
     async fn choose_connection(&mut self, until: Instant) -> Arc<Session> {
         loop {
             let mut session = wait_for_session(&self.shared).await;
-            if self.shared.connections.suspects.contains(&self.reading) {
+            let (quarantine, suspect) = (
+                &self.shared.connections.quarantine,
+                Suspect::reading(&self.reading),
+            );
+            if quarantine.contains(&suspect) {
                 // The client gets ready without this subscription.
                 self.feed.update(|status| status.tried_session = None);
                 drop(session);
-                pause(self.costly_backoff.next(), until).await;
+                pause(quarantine.delay(&suspect), until).await;
                 session = wait_for_session(&self.shared).await;
             }
             let route = Route::Reading(&self.reading);

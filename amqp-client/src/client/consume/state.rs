@@ -15,7 +15,7 @@ use crate::client::metrics::recorder::Recorder;
 use crate::client::options::ClientOptions;
 use crate::client::session::connections::{Connections, FailedCall, Route};
 use crate::client::session::pool::Pool;
-use crate::client::session::suspects::Reading;
+use crate::client::session::quarantine::Reading;
 use crate::client::topology::key::Key;
 use crate::client::topology::writer::Writer;
 use crate::error::Error;

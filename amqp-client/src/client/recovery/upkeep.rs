@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::client::backoff::Losses;
 use crate::client::broker_errors::{Verdict, missed_exchange};
 use crate::client::event::ClientEvent;
 use crate::client::parts::Parts;
@@ -64,7 +63,7 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
         loop {
             sleep(TIDY).await;
             pool.trim();
-            parts.connections.suspects.forget_old();
+            parts.connections.quarantine.forget_old();
         }
     };
     tokio::select! {
@@ -103,12 +102,12 @@ pub(super) async fn keep_spare(
     parts: &Parts,
     session: &Session,
     connect: &ConnectOptions,
-    losses: &mut Losses,
 ) -> Infallible {
     let mut backoff = parts.connections.options.connect_backoff();
+    let losses = &parts.connections.quarantine.losses;
     loop {
         session.spare.wanted().await;
-        losses.wait().await;
+        sleep(losses.delay(Instant::now())).await;
         if let Some((pool, expires)) =
             open(parts, session, &session.spare, connect, backoff.next()).await
         {
@@ -121,7 +120,7 @@ pub(super) async fn keep_spare(
             };
             tokio::select! {
                 biased;
-                () = tend(parts, session, &pool, expires) => losses.count(),
+                () = tend(parts, session, &pool, expires) => losses.count(Instant::now()),
                 () = unused => {}
             }
             // This connection is there to be lost. Those who use it have their own backoff.

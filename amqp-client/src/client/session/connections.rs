@@ -13,7 +13,7 @@ use super::lazy::runtime_ended;
 use super::links::Session;
 use super::mistakes::Failure;
 use super::pool::Pool;
-use super::suspects::{Reading, Suspects};
+use super::quarantine::{Quarantine, Reading, Suspect};
 use super::watched::Watched;
 use crate::api::Connection;
 use crate::client::backoff::{Backoff, pause};
@@ -34,6 +34,8 @@ pub(in crate::client) enum Route<'r> {
     Aside,
     /// The main connection, or the spare one if this call has cost a connection.
     Reading(&'r Reading),
+    /// The spare connection, or the main one if the broker refuses another.
+    Apart,
 }
 
 /// An attempt of a call that has failed.
@@ -61,7 +63,7 @@ pub(in crate::client) struct Connections {
     /// The current connection, set once its topology is restored. Subscriptions restart their consumers on this
     /// connection before the client becomes ready.
     pub(in crate::client) session: Watched<Option<Arc<Session>>>,
-    pub(in crate::client) suspects: Suspects,
+    pub(in crate::client) quarantine: Arc<Quarantine>,
     /// Becomes `false` when the client begins to close. Publishes go on for a while, but no queue is read any more.
     pub(in crate::client) consuming: Watched<bool>,
     /// The connections that [`Client::close`](crate::client::Client::close) closes.
@@ -78,7 +80,7 @@ impl Connections {
             is_abandoned: AtomicBool::new(false),
             state: Watched::new(State::Connecting),
             session: Watched::new(None),
-            suspects: Suspects::default(),
+            quarantine: Arc::default(),
             consuming: Watched::new(true),
             closing: tokio::sync::Mutex::default(),
             last_failure: Mutex::new(None),
@@ -233,7 +235,10 @@ impl Connections {
                 .await
                 .ok()
                 .flatten(),
-            Route::Reading(reading) if self.suspects.contains(reading) => session.spare.get().await,
+            Route::Reading(it) if self.quarantine.contains(&Suspect::reading(it)) => {
+                session.spare.get().await
+            }
+            Route::Apart => session.spare.get().await,
             Route::Publishing | Route::Reading(_) => None,
         };
         side.or_else(|| (session.main.connection.is_open()).then(|| session.main.clone()))
@@ -252,21 +257,25 @@ impl Connections {
     {
         let until = Instant::now() + self.options.call_deadline();
         let mut last: Option<Error> = None;
-        let (mut quick, mut slow) = (Backoff::quick(), Backoff::slow());
+        let mut quick = Backoff::quick();
+        let suspect = match route {
+            Route::Reading(reading) => Some(Suspect::reading(reading)),
+            Route::Publishing | Route::Aside | Route::Apart => None,
+        };
         while let Ok(pool) = timeout_at(until, self.pool(route)).await {
             let pool = pool.ok_or_else(|| self.why_closed())?;
-            let is_suspect: bool =
-                matches!(route, Route::Reading(it) if self.suspects.contains(it));
+            let is_suspect = suspect.is_some_and(|it| self.quarantine.contains(&it));
             let FailedCall { error, is_accused } = match act(pool.clone()).await {
                 Ok(done) => return Ok(done),
                 Err(failed) => failed.into(),
             };
             let is_lost = !pool.connection.is_open();
-            let has_cost = is_lost && is_accused;
+            let culprit = suspect.filter(|_| is_lost && is_accused);
             let delay = match Verdict::of(&error) {
-                _ if is_lost && !has_cost => quick.next(),
-                Verdict::Unavailable if has_cost => slow.next(),
-                Verdict::Unavailable | Verdict::Expired => quick.next(),
+                _ if is_lost && culprit.is_none() => quick.next(),
+                Verdict::Unavailable | Verdict::Expired => {
+                    culprit.map_or_else(|| quick.next(), |it| self.quarantine.delay(&it))
+                }
                 // The spare connection cannot read the client's own exclusive queue. Its answer ends the suspicion.
                 Verdict::Locked if is_suspect => quick.next(),
                 Verdict::Gone | Verdict::Locked | Verdict::Refused => return Err(error),

@@ -5,5 +5,5 @@ pub(super) mod lazy;
 pub(super) mod links;
 pub(super) mod mistakes;
 pub(super) mod pool;
-pub(super) mod suspects;
+pub(super) mod quarantine;
 pub(super) mod watched;

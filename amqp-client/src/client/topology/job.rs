@@ -7,6 +7,7 @@ use amqp_codec::{MethodId, ShortStr};
 use tokio::time::timeout;
 
 use super::description::Item;
+use super::key::Key;
 use super::order::Id;
 use crate::api::Channel;
 use crate::client::session::links::Session;
@@ -42,12 +43,14 @@ pub(super) enum Ending {
 }
 
 impl Action {
-    pub(super) fn method(self, item: &Item) -> MethodId {
-        let (declare, delete) = match item {
-            Item::Exchange(_) => (MethodId::EXCHANGE_DECLARE, MethodId::EXCHANGE_DELETE),
-            Item::Queue { .. } => (MethodId::QUEUE_DECLARE, MethodId::QUEUE_DELETE),
-            Item::Binding(it) if it.binds_queue() => (MethodId::QUEUE_BIND, MethodId::QUEUE_UNBIND),
-            Item::Binding(_) => (MethodId::EXCHANGE_BIND, MethodId::EXCHANGE_UNBIND),
+    pub(super) fn method(self, key: &Key) -> MethodId {
+        let (declare, delete) = match key {
+            Key::Exchange(_) => (MethodId::EXCHANGE_DECLARE, MethodId::EXCHANGE_DELETE),
+            Key::Queue(_) => (MethodId::QUEUE_DECLARE, MethodId::QUEUE_DELETE),
+            Key::Binding(_) if key.queue().is_some() => {
+                (MethodId::QUEUE_BIND, MethodId::QUEUE_UNBIND)
+            }
+            Key::Binding(_) => (MethodId::EXCHANGE_BIND, MethodId::EXCHANGE_UNBIND),
         };
         match self {
             Action::Declare => declare,
@@ -73,7 +76,7 @@ impl Job {
                 Some(channel) => channel,
                 None => pool.channel().await.map_err(Ending::NoChannel)?,
             };
-            let operation = Operation::Reply(self.action.method(&self.last));
+            let operation = Operation::Reply(self.action.method(&self.last.key()));
             let late = |_| Err(Error::timeout(operation, self.within));
             let sent = timeout(self.within, self.send(&channel)).await;
             Ok((sent.unwrap_or_else(late).map_err(Ending::Failed)?, channel))

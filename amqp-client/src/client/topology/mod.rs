@@ -6,7 +6,6 @@
 //! The *local name* of a queue is the name that the application uses. A server-named queue has a different name at the
 //! broker, and that name can change after a reconnect.
 
-mod culprits;
 pub(super) mod description;
 mod job;
 pub(super) mod key;

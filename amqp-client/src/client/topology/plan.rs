@@ -12,10 +12,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use amqp_codec::MethodId;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::culprits::Culprits;
 use super::description::Item;
 pub(in crate::client) use super::job::Action;
 use super::key::Key;
@@ -24,6 +24,7 @@ use super::record::Record;
 use super::repairs::Repairs;
 use crate::client::backoff::Backoff;
 use crate::client::event::{ClientEvent, NotDeclared};
+use crate::client::session::quarantine::{Quarantine, Suspect};
 use crate::error::{Error, Operation};
 
 /// The ids below are for the repairs that are made before the client is ready, which come before all calls.
@@ -51,7 +52,7 @@ pub(super) struct Plan {
     /// The deadline of a method. A call also ends if it makes no progress for this long.
     deadline: Duration,
     repairs: Repairs,
-    culprits: Culprits,
+    quarantine: Arc<Quarantine>,
     steps: BTreeMap<Id, Step>,
     /// Keyed by the id of the first step.
     calls: BTreeMap<Id, Call>,
@@ -69,7 +70,7 @@ struct Link {
     order: Order,
     /// The steps that may start.
     ready: BTreeSet<Id>,
-    /// The steps that may start and may cost a connection. They run one at a time, so that the culprit is known.
+    /// The steps that may start and are in quarantine. They run one at a time, so that the culprit is known.
     trials: BTreeSet<Id>,
     sleeping: BTreeSet<(Instant, Id)>,
     running: BTreeMap<Id, Running>,
@@ -94,23 +95,16 @@ struct Step {
     deletes_after: Option<Range<Id>>,
     /// Whether the step's own call names its queue as a server-named one.
     is_server_named: bool,
-    care: Care,
+    /// Whether the step was in quarantine when it last became ready.
+    is_trial: bool,
+    /// A job with several steps has failed.
+    runs_alone: bool,
+    /// The spare connection cannot try the step.
+    needs_main: bool,
     /// The value of `next_id` when the step was last sent, while it has no answer.
     sent_before: Option<Id>,
     first_sent: Option<Instant>,
     backoff: Backoff,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Care {
-    /// The step can share a job with others.
-    None,
-    /// A job with several steps has failed.
-    Alone,
-    /// The step may have cost a connection.
-    OnSpare,
-    /// Like `OnSpare`, but only the main connection can try it.
-    OnMain,
 }
 
 struct Running {
@@ -136,27 +130,39 @@ impl Step {
             call: None,
             deletes_after: None,
             is_server_named: false,
-            care: Care::None,
+            is_trial: false,
+            runs_alone: false,
+            needs_main: false,
             sent_before: None,
             first_sent: None,
             backoff: Backoff::steady(),
         }
     }
 
-    fn is_trial(&self) -> bool {
-        matches!(self.care, Care::OnSpare | Care::OnMain)
+    fn is_on_spare(&self) -> bool {
+        self.is_trial && !self.needs_main
+    }
+
+    fn suspect(&self) -> Suspect {
+        Suspect::new(self.action.method(&self.key), &self.key)
+    }
+
+    /// Stands for all queues that are neither durable nor exclusive, if the step declares one.
+    fn suspect_kind(&self) -> Option<Suspect> {
+        let is_of_kind = self.action == Action::Declare && self.item.is_transient_and_shared();
+        is_of_kind.then(|| Suspect::new(MethodId::QUEUE_DECLARE, ()))
     }
 }
 
 impl Plan {
-    pub(super) fn new(deadline: Duration) -> Self {
+    pub(super) fn new(deadline: Duration, quarantine: Arc<Quarantine>) -> Self {
         Plan {
             record: Record::default(),
             effects: Vec::new(),
             missed: HashMap::new(),
             deadline,
             repairs: Repairs::default(),
-            culprits: Culprits::default(),
+            quarantine,
             steps: BTreeMap::new(),
             calls: BTreeMap::new(),
             next_overdue: None,
@@ -195,10 +201,6 @@ impl Plan {
                 call: Some(first),
                 deletes_after: (action == Action::Delete).then_some(first..rank_start.1),
                 is_server_named: key.queue().is_some_and(|it| server_named.contains(it)),
-                care: match self.culprits.contains(&key, &item) {
-                    true => Care::OnSpare,
-                    false => Care::None,
-                },
                 ..Step::new(key, item, action)
             };
             self.steps.insert(id, step);
@@ -238,9 +240,13 @@ impl Plan {
         self.link.answered_at = Some(now);
         self.record.forget_exclusive_names();
         self.forget_repaired();
-        for (_, repair) in self.repairs.iter_mut() {
+        for (key, repair) in self.repairs.iter_mut() {
             repair.is_queued = false;
-            repair.has_failed &= repair.is_costly;
+            // A broker whose channels hang can reset the connection without a reason.
+            if repair.is_unanswered {
+                self.quarantine.add(&declaration_of(key));
+            }
+            repair.has_failed &= self.quarantine.contains(&declaration_of(key));
         }
         for key in self.record.keys() {
             // The client cannot tell whether the broker has restarted.
@@ -313,12 +319,12 @@ impl Plan {
             Phase::Restoring => &mut self.next_early_id,
             Phase::Ready => &mut self.next_id,
         };
-        if self.repairs.want(key) {
+        // An item in quarantine keeps to its delay.
+        let is_waiting = self.repairs.get(key).is_some_and(|it| it.is_waiting());
+        if !(is_waiting && self.quarantine.contains(&declaration_of(key))) && self.repairs.want(key)
+        {
             let id = std::mem::replace(next_id, *next_id + 1);
-            let mut step = Step::new(key.clone(), node.item.clone(), Action::Declare);
-            if self.repairs.get(key).is_some_and(|it| it.is_costly) {
-                step.care = Care::OnSpare;
-            }
+            let step = Step::new(key.clone(), node.item.clone(), Action::Declare);
             self.steps.insert(id, step);
             self.line_up(id);
         }
@@ -333,12 +339,20 @@ impl Plan {
     }
 
     fn make_ready(&mut self, id: Id) {
-        match self.steps.get(&id).map(Step::is_trial) {
-            Some(true) => self.link.trials.insert(id),
-            Some(false) => self.link.ready.insert(id),
-            None => false,
+        let Some(step) = self.steps.get_mut(&id) else {
+            return;
+        };
+        let mut suspects = step.suspect_kind().into_iter().chain([step.suspect()]);
+        step.is_trial = suspects.any(|it| self.quarantine.contains(&it));
+        match step.is_trial {
+            true => self.link.trials.insert(id),
+            false => self.link.ready.insert(id),
         };
     }
+}
+
+fn declaration_of(key: &Key) -> Suspect {
+    Suspect::new(Action::Declare.method(key), key)
 }
 
 #[cfg(test)]

@@ -43,7 +43,10 @@ pub(in crate::client) struct Writer {
 impl Writer {
     pub(in crate::client) fn new(connections: Arc<Connections>) -> Self {
         Writer {
-            plan: Mutex::new(Plan::new(connections.options.call_deadline())),
+            plan: Mutex::new(Plan::new(
+                connections.options.call_deadline(),
+                connections.quarantine.clone(),
+            )),
             connections,
             has_server_named: AtomicBool::new(false),
             has_delayed: AtomicBool::new(false),

@@ -260,7 +260,7 @@ pub(in crate::client::consume) async fn open(
     );
     let consumer = shared
         .connections
-        .suspects
+        .quarantine
         .watch(reading, name, &pool.connection, channel.consume(sent))
         .await;
     if !consumer

@@ -6,13 +6,12 @@ use std::time::Duration;
 use amqp_codec::ShortStr;
 use tokio::time::Instant;
 
-use super::{Action, Care, Effect, Link, Plan, Step};
+use super::{Action, Effect, Link, Plan, Step};
 use crate::client::broker_errors::{Verdict, accuses, gone_kinds, refuses_transient_queues};
 use crate::client::event::{ClientEvent, NotDeclared};
 use crate::client::topology::job::Ending;
 use crate::client::topology::key::Key;
 use crate::client::topology::order::Id;
-use crate::client::topology::repairs::Retry;
 use crate::error::{Closed, Error, ErrorKind, UsageError};
 
 /// How long a step waits for a locked queue. The broker releases an exclusive queue when it notices that the old
@@ -33,8 +32,10 @@ impl Plan {
                 Ending::NoChannel(error) => self.give_up(id, error.duplicate(), now),
                 Ending::Failed(error) if steps.len() == 1 => self.fail(id, error.duplicate(), now),
                 // The broker does not say which step has failed.
-                Ending::Failed(_) => self.again(id, Care::Alone),
-                Ending::NoSpare | Ending::Interrupted => self.again(id, Care::OnMain),
+                Ending::Failed(_) => self.again(id, |step| step.runs_alone = true),
+                Ending::NoSpare | Ending::Interrupted => {
+                    self.again(id, |step| step.needs_main = true)
+                }
             }
         }
     }
@@ -43,29 +44,24 @@ impl Plan {
     pub(in crate::client::topology) fn disconnected(&mut self, closed: &Arc<Closed>, now: Instant) {
         let running = self.link.running.values().flat_map(|job| &job.steps);
         let running = running.filter_map(|id| Some((*id, self.steps.get(id)?)));
-        let accused =
-            running.filter(|(_, step)| step.care != Care::OnSpare && step.may_cause(closed));
-        let accused: Vec<(Id, bool)> = accused.map(|(id, step)| (id, step.is_trial())).collect();
+        let accused = running.filter(|(_, step)| !step.is_on_spare() && step.may_cause(closed));
+        let accused: Vec<Id> = accused.map(|(id, _)| id).collect();
         let is_certain = accused.len() == 1 || refuses_transient_queues(closed);
-        for (id, is_trial) in accused {
-            let Some(step) = self.steps.get_mut(&id) else {
+        for id in accused {
+            let Some(step) = self.steps.get(&id) else {
                 continue;
             };
-            if !is_trial {
-                step.care = Care::OnSpare;
+            let kind = step
+                .suspect_kind()
+                .filter(|_| refuses_transient_queues(closed));
+            self.quarantine.add(&kind.unwrap_or(step.suspect()));
+            if step.is_trial {
+                self.quarantine.losses.count(now);
             }
             // A repair gets its first trial before the client is ready, so that one error leaves no gap.
-            if is_trial || is_certain && step.call.is_some() {
+            if step.is_trial || is_certain && step.call.is_some() {
                 self.fail(id, UsageError::ConnectionClosed(closed.clone()).into(), now);
-            } else if step.call.is_none()
-                && let Some(repair) = self.repairs.get_mut(&step.key)
-            {
-                repair.is_costly = true;
             }
-        }
-        // A broker whose channels hang can reset the connection without a reason.
-        for (_, repair) in self.repairs.iter_mut() {
-            repair.is_costly |= repair.is_unanswered;
         }
         self.link = Link::default();
         self.steps.retain(|_, step| {
@@ -81,8 +77,8 @@ impl Plan {
             return;
         };
         let (key, sent_before) = (step.key.clone(), step.sent_before.unwrap_or(id));
-        if step.is_trial() {
-            self.culprits.remove(&key, &step.item);
+        for suspect in step.suspect_kind().into_iter().chain([step.suspect()]) {
+            self.quarantine.release(&suspect);
         }
         match step.action {
             Action::Declare => self.declared(id, name),
@@ -132,12 +128,13 @@ impl Plan {
             return;
         };
         let (mut verdict, kind) = (Verdict::of(&error), error.kind());
-        if step.is_trial() && kind == ErrorKind::ChannelClosed {
+        if step.is_trial && kind == ErrorKind::ChannelClosed {
             // Only the connection that owns an exclusive queue can use it.
-            if verdict == Verdict::Locked && step.care == Care::OnSpare {
-                return self.again(id, Care::OnMain);
+            if verdict == Verdict::Locked && step.is_on_spare() {
+                return self.again(id, |step| step.needs_main = true);
             }
-            step.care = Care::Alone;
+            self.quarantine.release(&step.suspect());
+            (step.is_trial, step.runs_alone) = (false, true);
         }
         if kind == ErrorKind::ConnectionClosed
             && !error.closed().is_some_and(|it| step.may_cause(it))
@@ -149,8 +146,7 @@ impl Plan {
             && step.item.is_server_named()
             && node.is_some_and(|node| node.name.take().is_some())
         {
-            let care = step.care;
-            return self.again(id, care);
+            return self.again(id, |_| {});
         }
         let patience = match verdict {
             Verdict::Locked => LOCKED,
@@ -162,16 +158,20 @@ impl Plan {
         match step.first_sent.map(|at| at + patience) {
             Some(until) if now < until && kind != ErrorKind::Timeout => {
                 step.sent_before = None;
-                let at = until.min(now + step.backoff.next());
-                self.link.sleeping.insert((at, id));
+                let delay = match step.is_trial {
+                    true => self.quarantine.delay(&step.suspect()),
+                    false => step.backoff.next(),
+                };
+                self.link.sleeping.insert((until.min(now + delay), id));
             }
             _ => self.give_up(id, error, now),
         }
     }
 
-    fn again(&mut self, id: Id, care: Care) {
+    fn again(&mut self, id: Id, change: fn(&mut Step)) {
         if let Some(step) = self.steps.get_mut(&id) {
-            (step.care, step.sent_before) = (care, None);
+            change(step);
+            step.sent_before = None;
             self.make_ready(id);
         }
     }
@@ -208,12 +208,6 @@ impl Plan {
         let (Some(call), Some(step)) = (self.calls.get_mut(&call), self.steps.get(&id)) else {
             return;
         };
-        if let Some(closed) = error
-            .closed()
-            .filter(|_| error.kind() == ErrorKind::ConnectionClosed)
-        {
-            self.culprits.add(&step.key, closed);
-        }
         let mut failed = vec![id];
         // A silent broker must not cost one deadline for each of many items.
         if step.action == Action::Delete || now >= call.until {
@@ -235,7 +229,7 @@ impl Plan {
     fn fail_repair(&mut self, id: Id, error: &Error, now: Instant) -> Option<Instant> {
         let step = self.steps.get(&id)?;
         let repair = self.repairs.get_mut(&step.key)?;
-        (repair.is_costly, repair.is_queued) = (step.is_trial(), false);
+        repair.is_queued = false;
         repair.is_unanswered = error.kind() == ErrorKind::Timeout;
         repair.is_refused = !matches!(Verdict::of(error), Verdict::Unavailable | Verdict::Expired);
         let failure = NotDeclared::new(&step.item, error.duplicate());
@@ -244,13 +238,17 @@ impl Plan {
             false => Effect::Event(ClientEvent::NotRestored(Arc::new(failure))),
         });
         let is_refused = error.closed().map(Verdict::of_close) == Some(Verdict::Refused);
-        let retry = match step.care {
-            Care::OnMain if is_refused => Retry::Never,
-            Care::OnMain | Care::OnSpare => Retry::Slowly,
-            Care::None | Care::Alone if is_refused => Retry::Slowly,
-            Care::None | Care::Alone => Retry::Soon,
+        let delay = match (step.is_trial, is_refused) {
+            // Each attempt would cost the main connection.
+            (true, true) if step.needs_main => None,
+            (true, _) => Some(self.quarantine.delay(&step.suspect())),
+            (false, true) => Some(repair.slow.next()),
+            (false, false) => Some(repair.steady.next()),
         };
-        self.repairs.failed(&step.key, retry, now)
+        let at = delay.map(|delay| now + delay);
+        (repair.has_failed, repair.is_given_up) = (true, at.is_none());
+        self.repairs.set_timer(&step.key, at);
+        at
     }
 
     /// Returns the recorded ends of a binding that may be gone, to judge by its error.
@@ -327,7 +325,7 @@ impl Step {
             Key::Queue(name) if !self.item.is_server_named() => Some(name),
             Key::Queue(_) | Key::Exchange(_) | Key::Binding(_) => None,
         };
-        accuses(closed, self.action.method(&self.item), name)
+        accuses(closed, self.action.method(&self.key), name)
             && (!refuses_transient_queues(closed) || self.item.is_transient_and_shared())
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Action, Care, FIRST_CALL, Phase, Plan, Running};
+use super::{Action, FIRST_CALL, Phase, Plan, Running};
 use crate::client::topology::description::Item;
 use crate::client::topology::job::Job;
 use crate::client::topology::key::Key;
@@ -34,10 +34,11 @@ impl Plan {
         let busy = || running().filter(|job| now < job.since + HANGING);
         let room = WINDOW.saturating_sub(busy().map(|job| job.steps.len()).sum());
         let has_lane = busy().count() < lanes && running().count() < WINDOW && room > 0;
-        let may_try = !running().any(|job| job.is_trial);
+        let may_try =
+            !running().any(|job| job.is_trial) && self.quarantine.losses.delay(now).is_zero();
         let (mut ids, mut items) = (Vec::<Id>::new(), Vec::new());
         while ids.len() < room.clamp(1, BATCH) {
-            let trial = self.link.trials.first().filter(|_| may_try);
+            let trial = may_try.then(|| self.next_trial()).flatten();
             let next = trial.or(self.link.ready.first().filter(|_| has_lane));
             let fits =
                 |id: &Id| (ids.first()).is_none_or(|it| self.can_share(*it) && self.can_share(*id));
@@ -64,7 +65,16 @@ impl Plan {
             .repairs
             .next_due()
             .filter(|_| link.phase == Phase::Ready);
-        hanging.chain(sleeping).chain(due).min()
+        let is_trying = link.running.values().any(|job| job.is_trial);
+        let turn = link.trials.first().filter(|_| !is_trying);
+        let turn = turn.map(|_| now + self.quarantine.losses.delay(now));
+        hanging.chain(sleeping).chain(due).chain(turn).min()
+    }
+
+    /// A call has a deadline, so it goes before the repairs.
+    fn next_trial(&self) -> Option<&Id> {
+        let is_of_call = |id: &&Id| self.steps.get(id).is_some_and(|it| it.call.is_some());
+        (self.link.trials.iter().find(is_of_call)).or(self.link.trials.first())
     }
 
     fn wake(&mut self, now: Instant) {
@@ -85,7 +95,7 @@ impl Plan {
     fn can_share(&self, id: Id) -> bool {
         self.steps.get(&id).is_some_and(|step| {
             step.action == Action::Declare
-                && step.care == Care::None
+                && !(step.runs_alone || step.is_trial)
                 && !matches!(step.key, Key::Queue(_))
         })
     }
@@ -107,11 +117,8 @@ impl Plan {
             step.item = node.item.clone();
         }
         let queue = step.key.queue().and_then(|key| self.record.get(key));
-        if step.care == Care::OnSpare
-            && (step.item.is_exclusive() || queue.is_some_and(|it| it.item.is_exclusive()))
-        {
-            step.care = Care::OnMain;
-        }
+        step.needs_main |=
+            step.item.is_exclusive() || queue.is_some_and(|it| it.item.is_exclusive());
         let named = queue.filter(|queue| queue.item.is_server_named());
         let is_server_named = named.is_some() || step.is_server_named;
         let item = match (
@@ -154,14 +161,14 @@ impl Plan {
             action: step.action,
             last: items.pop()?,
             earlier: items,
-            on_spare: step.care == Care::OnSpare,
+            on_spare: step.is_on_spare(),
             // The client is not ready before the restoration has ended.
             within: self.deadline / if id < FIRST_CALL { 2 } else { 1 },
         };
         let running = Running {
             steps,
             since: now,
-            is_trial: step.is_trial(),
+            is_trial: step.is_trial,
         };
         self.link.running.insert(id, running);
         Some(job)

@@ -16,7 +16,7 @@ struct Stage {
 
 impl Stage {
     fn new() -> Self {
-        let (mut plan, now) = (Plan::new(DEADLINE), Instant::now());
+        let (mut plan, now) = (Plan::new(DEADLINE, Arc::default()), Instant::now());
         plan.connected(now);
         plan.admit_calls(now);
         Stage { plan, now }
@@ -173,4 +173,23 @@ fn a_deletion_stops_at_its_first_failure() {
     stage.answer(refusal(406));
     assert!(stage.next_job().is_none());
     assert_eq!(stage.ended_calls(), [2]);
+}
+
+#[test]
+fn trials_that_keep_costing_the_main_connection_take_turns() {
+    let crash = closed(541, "INTERNAL_ERROR", MethodId::QUEUE_DECLARE);
+    let mut stage = Stage::restoring(Topology::new().queue(QueueDeclare::new("q").exclusive()));
+    stage.next_job().unwrap();
+    stage.reconnect(&crash);
+    // Other suspects have used up all but one of the losses that cause no delay.
+    (0..32).for_each(|_| stage.plan.quarantine.losses.count(stage.now));
+    assert!(!stage.next_job().unwrap().on_spare);
+    stage.reconnect(&crash);
+    stage.plan.admit_calls(stage.now);
+    let turn = stage.now + Duration::from_secs(2);
+    stage.now += Duration::from_secs(1);
+    assert!(stage.next_job().is_none());
+    assert_eq!(stage.plan.next_wake(stage.now), Some(turn));
+    stage.now = turn;
+    assert!(stage.next_job().is_some());
 }
