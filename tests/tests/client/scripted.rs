@@ -32,8 +32,12 @@ pub(crate) struct Servers(mpsc::UnboundedReceiver<Peer<DuplexStream>>);
 impl Servers {
     /// The next connection, after its handshake.
     pub(crate) async fn accept(&mut self) -> Peer<DuplexStream> {
+        self.accept_as(Greeting::default()).await
+    }
+
+    pub(crate) async fn accept_as(&mut self, greeting: Greeting) -> Peer<DuplexStream> {
         let mut peer = soon("a connection", self.0.recv()).await.unwrap();
-        peer.handshake(Greeting::default()).await;
+        peer.handshake(greeting).await;
         peer
     }
 }

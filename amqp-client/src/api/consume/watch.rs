@@ -3,11 +3,8 @@
 use std::future::poll_fn;
 use std::sync::atomic::Ordering;
 
-use amqp_codec::basic;
-
 use super::Consumer;
 use crate::driver::{ConsumerEnd, Unread};
-use crate::error::Error;
 use crate::proto;
 
 impl Consumer {
@@ -44,14 +41,5 @@ impl Consumer {
     /// Requeues the unread deliveries that need an ack.
     pub(crate) fn give_back(&self) {
         self.core.give_back(self.id);
-    }
-
-    /// Waits until all that the broker has sent on the channel so far has arrived. `prefetch` is that of the consumer.
-    pub(crate) async fn round_trip(&self, prefetch: u16) -> Result<(), Error> {
-        let qos = basic::Qos {
-            prefetch_count: prefetch,
-            ..Default::default()
-        };
-        self.core.call(&qos).await.map(drop)
     }
 }

@@ -20,10 +20,12 @@ use crate::api::Consumer;
 use crate::client::topology::description::QueueFacts;
 use crate::error::OneLine;
 
-/// How long an ending consumer may keep unread messages from other consumers.
+/// How long an ending consumer may keep unread messages from other consumers. Nothing tells when the application will
+/// settle what it holds, and it can still do so afterwards.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// How long a queue with a backlog gets to fill the prefetch limit.
+/// How long a queue with a backlog gets to fill the prefetch limit. The broker does not say that it has no more to
+/// send. If the time is too short, only the order suffers.
 const REFILL: Duration = Duration::from_millis(500);
 
 /// The delivery limit of RabbitMQ 4, unless the queue or a policy sets another one.

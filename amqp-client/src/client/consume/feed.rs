@@ -150,12 +150,14 @@ impl Feed {
         std::mem::replace(&mut self.slot.lock().error, error)
     }
 
-    /// Whether the application expects deliveries, but the broker has no consumer for them.
+    /// Whether the application expects deliveries, but has no consumer that can get them.
     pub(in crate::client) fn lacks_consumer(&self) -> bool {
         let status = self.status();
         let is_wanted =
             status.started && !status.dropped && (!status.stopped || self.error().is_some());
-        is_wanted && !status.changing && !self.has_consumer()
+        let source = self.slot.lock().source.clone();
+        let is_waiting = source.is_some_and(|it| it.life(|life| life.phase()) == Phase::Waiting);
+        is_wanted && !status.changing && (is_waiting || !self.has_consumer())
     }
 
     pub(in crate::client) fn has_consumer(&self) -> bool {

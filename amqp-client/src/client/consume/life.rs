@@ -6,6 +6,8 @@ pub(super) enum Phase {
     /// The owner has not checked the first delivery yet.
     #[default]
     Starting,
+    /// The stream does not have the message at which the consumer is to resume, or not yet.
+    Waiting,
     /// The application can take deliveries.
     Active,
     /// The application only settles the deliveries that it holds.

@@ -52,7 +52,7 @@ pub(super) async fn start(shared: &Arc<ConsumeState>, feed: &Arc<Feed>) -> Resul
     ending::wait_for_dropped(shared, feed.queue()).await;
     let attempt = |pool: Arc<Pool>| async move {
         let since = SystemTime::now();
-        let source = stream::open(shared, &pool, &feed.consume, None).await?;
+        let source = stream::open(shared, &pool, &feed.consume).await?;
         Ok((pool, source, since))
     };
     let reading = (MethodId::BASIC_CONSUME, feed.queue().clone());
@@ -107,9 +107,6 @@ impl Owner {
             self.bookmark.rewind();
             let has_acked = source.life(|life| life.has_acked);
             ending::end_in_background(&self.shared, source, self.facts);
-            if let Some(Interruption::Cancelled) = interruption {
-                self.bookmark.cancelled();
-            }
             let may_be_replaced: bool = matches!(
                 interruption,
                 Some(Interruption::Cancelled | Interruption::Channel(_))
@@ -175,18 +172,19 @@ impl Owner {
     /// Checks where a consumer has started, and activates it. Returns `None` if that is the wrong place.
     async fn activate(&mut self, source: &Source) -> Option<()> {
         let consumer = source.consumer.as_ref()?;
-        loop {
-            // The check waits for a delivery, but the prefetch of an empty queue must change before that.
-            let is_unknown = self.bookmark.is_stream().is_none();
+        // The check waits for a delivery, but the prefetch of an empty queue must change before that.
+        while self.bookmark.is_stream().is_none() {
             tokio::select! {
                 biased;
-                checked = self.bookmark.check(&self.shared, &self.pool, source, consumer) => break checked.ok()?,
-                () = self.changes.due(&self.feed), if is_unknown => {}
+                _ = consumer.wait_for_unread(1) => break,
+                () = self.changes.due(&self.feed) => {}
             }
             if let Err(error) = self.bookmark.find_type(&self.shared, &self.pool).await {
                 self.postpone_change(&error);
             }
         }
+        let checked = (self.bookmark).check(&self.shared, &self.pool, source, consumer);
+        checked.await.ok()?;
         self.feed.activate(source);
         Some(())
     }
@@ -202,7 +200,7 @@ impl Owner {
                 end = consumer.ended() => return Step::Ended(end),
                 closed = prefetch::lost(&mut self.retired) => return Step::Ended(ConsumerEnd::ChannelClosed(closed)),
                 () = self.changes.due(&self.feed) => {}
-                never = self.bookmark.watch_gaps(&self.shared, &self.pool) => match never {},
+                never = self.bookmark.watch(&self.shared, &self.pool, source) => match never {},
             }
             if let Some(step) = self.change_prefetch(source, consumer).await {
                 return step;

@@ -17,8 +17,10 @@ pub(super) struct Source {
     pub(super) channel: Channel,
     /// `None` for basic.get.
     pub(super) consumer: Option<Consumer>,
-    /// Set before the consumer becomes active, if the queue is a stream.
+    /// Set before the consumer becomes active, if its first delivery has an offset.
     pub(super) position: OnceLock<(Arc<Mutex<Position>>, Arc<Cursor>)>,
+    /// Unset while the type of the queue is unknown. Until then, the position is kept, but no message is skipped.
+    pub(super) is_stream: OnceLock<bool>,
     life: Mutex<Life>,
     advanced: Notify,
     drained: Notify,
@@ -34,6 +36,7 @@ impl Source {
             channel,
             consumer,
             position: OnceLock::new(),
+            is_stream: OnceLock::new(),
             life: Mutex::default(),
             advanced: Notify::new(),
             drained: Notify::new(),
@@ -80,7 +83,7 @@ impl Source {
     }
 
     pub(super) fn is_stream(&self) -> bool {
-        self.position.get().is_some()
+        self.is_stream.get() == Some(&true)
     }
 
     pub(super) fn is_revoked(&self) -> bool {
@@ -122,11 +125,13 @@ impl Source {
 
     /// Skips a message of a stream that the application has settled on an earlier consumer, or still can.
     fn unless_settled_before(&self, message: api::Delivery) -> Option<Taken> {
-        let Some((position, cursor)) = self.position.get() else {
+        let may_be_stream = |_: &_| self.is_stream.get() != Some(&false);
+        let Some((position, cursor)) = self.position.get().filter(may_be_stream) else {
             return Some((message, None));
         };
         let mark = Mark::of(&message);
-        if mark.is_none_or(|mark| cursor.pass(mark) && position.lock().deliver(mark)) {
+        let is_needed = mark.is_none_or(|mark| cursor.pass(mark) && position.lock().deliver(mark));
+        if is_needed || !self.is_stream() {
             return Some((message, mark.map(|mark| mark.offset)));
         }
         // The ack only makes room for the next message, so its failure does no harm.

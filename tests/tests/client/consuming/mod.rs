@@ -3,6 +3,7 @@
 mod contract;
 mod ending;
 mod failures;
+mod positions;
 pub(crate) mod queue;
 mod reports;
 mod streams;

@@ -4,9 +4,10 @@ use std::future::ready;
 use std::time::Duration;
 
 use amqp_client::QueueType::{Classic, Quorum, Stream};
-use amqp_client::Topology;
 use amqp_client::client::{ClientEvent, Settled};
 use amqp_client::codec::ReplyCode;
+use amqp_client::{QueueDeclare, Topology};
+use amqp_tests::proxy::Ending;
 
 use super::queue::*;
 use crate::support::*;
@@ -23,7 +24,7 @@ on_each_stage!(
 );
 
 async fn a_new_stream_is_read_from_its_start(stage: Stage) {
-    for (is_connected, new) in [(true, 0..120), (false, 1000..1120), (false, 0..20)] {
+    for (is_connected, new) in [(true, 1000..1120), (false, 1000..1120), (false, 1000..1020)] {
         let queue = Queue::new(stage, Stream).await;
         let (client, mut events) = queue.client_with_events().await;
         let consume = queue
@@ -71,6 +72,29 @@ async fn nothing_is_missed_before_the_first_delivery(stage: Stage) {
         let mut subscription = queue.client().await.consume(queue.consume()).await.unwrap();
         queue.while_disconnected(queue.fill(0..3)).await;
         assert_eq!(sorted(ack(&mut subscription, 3).await), [0, 1, 2]);
+    }
+}
+
+#[tokio::test]
+async fn a_queue_without_a_type_can_be_a_stream() {
+    let definitions = r#"{"vhosts":[{"name":"/","default_queue_type":"stream"}]}"#;
+    let builder = amqp_broker::Broker::builder().definitions(definitions);
+    let broker = builder.unwrap().start().await.unwrap();
+    let proxy = amqp_tests::Proxy::start(broker.address()).await;
+    let client = connect(options(proxy.address())).await;
+    let topology = Topology::new().queue(QueueDeclare::new("log").durable());
+    client.declare(topology).await.unwrap();
+    let mut subscription = consume(&client, "log").await;
+    // One outage comes before the first delivery, and one after it.
+    for numbers in [0..10, 10..20] {
+        proxy.refuse(true).await;
+        proxy.cut_all(Ending::Reset);
+        until("the loss", || !client.state().borrow().is_ready()).await;
+        for number in numbers.clone() {
+            assert!(broker.queue("log").put(number.to_string()));
+        }
+        proxy.refuse(false).await;
+        assert_eq!(ack(&mut subscription, 10).await, Vec::from_iter(numbers));
     }
 }
 

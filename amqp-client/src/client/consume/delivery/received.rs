@@ -78,7 +78,10 @@ impl Received {
     pub(super) fn settle(&self, verdict: Verdict, progress: Progress) -> Settled {
         let span = self.span(verdict).entered();
         let settled = if self.send(verdict) {
-            self.move_past();
+            // A queue of unknown type may be a stream, which ignores a requeue.
+            if matches!(verdict, Verdict::Ack | Verdict::Reject) {
+                self.move_past();
+            }
             Settled::Sent
         } else if progress.is_kept {
             Settled::NotOutstanding

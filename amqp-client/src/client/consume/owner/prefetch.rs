@@ -162,6 +162,7 @@ impl Owner {
         self.changes.not_before = Some(Instant::now() + INTERVAL);
         self.changes.backoff.reset();
         let old = std::mem::replace(source, next);
+        self.bookmark.label(&old);
         if old.is_stream() {
             let old = old.clone();
             self.retired

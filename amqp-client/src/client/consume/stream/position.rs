@@ -3,11 +3,39 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use amqp_codec::Value;
+
+use crate::declare::StreamOffset;
 use crate::proto::{Delivery, STREAM_OFFSET};
 
 /// How many bytes of each end of a body are in its fingerprint.
 const FINGERPRINTED: usize = 128;
+
+/// Turns the argument `x-stream-offset` of a consumer that began at `since` into an offset that means the same later.
+/// Returns `None` if only the start of the stream is sure to skip nothing, as for `last`.
+pub(super) fn fixed_start(offset: Option<Value<'_>>, since: SystemTime) -> Option<StreamOffset> {
+    let time = match offset.unwrap_or("next".into()) {
+        Value::Timestamp(seconds) => UNIX_EPOCH.checked_add(Duration::from_secs(seconds))?,
+        offset => match offset.as_str() {
+            Some("next") => since,
+            Some(interval) => since.checked_sub(duration(interval)?)?,
+            None => return Some(StreamOffset::Offset(offset.as_i64()?.try_into().ok()?)),
+        },
+    };
+    (time >= UNIX_EPOCH).then_some(StreamOffset::Timestamp(time))
+}
+
+/// Reads an interval such as `7D`, with the units of RabbitMQ.
+fn duration(interval: &str) -> Option<Duration> {
+    const DAY: u64 = 86_400;
+    let seconds = [365 * DAY, 30 * DAY, DAY, 3600, 60, 1];
+    let mut units = "YMDhms".chars().zip(seconds);
+    let (count, unit) =
+        units.find_map(|(name, unit)| interval.strip_suffix(name).zip(Some(unit)))?;
+    Some(Duration::from_secs(unit.checked_mul(count.parse().ok()?)?))
+}
 
 /// Identifies a message of a stream. The offset alone does not, because a stream that is declared again starts at 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,7 +46,7 @@ pub(in crate::client::consume) struct Mark {
 
 impl Mark {
     pub(in crate::client::consume) fn of(message: &Delivery) -> Option<Mark> {
-        let offset = message.header(STREAM_OFFSET)?.as_u64()?;
+        let offset = message.header(STREAM_OFFSET)?.as_i64()?.try_into().ok()?;
         let body = message.body();
         let ends = (
             body.chunks(FINGERPRINTED).next(),
@@ -32,11 +60,6 @@ impl Mark {
             fingerprint,
         })
     }
-
-    /// Whether the two messages cannot be from the same stream.
-    pub(in crate::client::consume) fn contradicts(self, other: Mark) -> bool {
-        self.offset == other.offset && self != other
-    }
 }
 
 #[derive(Debug, Default)]
@@ -44,7 +67,7 @@ pub(in crate::client::consume) struct Position {
     /// The messages up to `last` that the application has not settled, by offset.
     unsettled: BTreeMap<u64, Mark>,
     last: Option<Mark>,
-    gaps: Option<Gaps>,
+    pub(super) gaps: Option<Gaps>,
 }
 
 /// The next offset to hand out. Consumers that follow each other without an interruption share it, because the
@@ -103,10 +126,6 @@ impl Position {
         self.unsettled.insert(mark.offset, mark);
         let before = self.last.replace(mark);
         before.map_or(0, |before| mark.offset - before.offset - 1)
-    }
-
-    pub(in crate::client::consume) fn take_gaps(&mut self) -> Option<Gaps> {
-        self.gaps.take()
     }
 
     pub(in crate::client::consume) fn settle(&mut self, offset: u64) {

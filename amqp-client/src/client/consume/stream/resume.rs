@@ -1,36 +1,32 @@
 //! Finds out whether a queue is a stream, and where each consumer of a stream starts.
 //!
 //! No method tells the type of a queue, and anybody can put the header `x-stream-offset` on a message. But RabbitMQ
-//! refuses the consumer argument `x-stream-offset` on other queues.
+//! refuses the consumer argument `x-stream-offset` on other queues. No method identifies a stream either, so the
+//! client compares messages at offsets that it knows.
 
 use std::convert::Infallible;
+use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use amqp_codec::{MethodId, ReplyCode, ShortStr};
+use amqp_codec::{MethodId, ShortStr};
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
-use super::position::{Cursor, Mark, Position};
+use super::position::{Cursor, Mark, Position, fixed_start};
 use crate::api::{Consume, Consumer};
 use crate::client::broker_errors::Verdict;
+use crate::client::consume::life::Phase;
 use crate::client::consume::source::Source;
 use crate::client::consume::state::ConsumeState;
 use crate::client::event::ClientEvent;
 use crate::client::session::pool::Pool;
 use crate::declare::StreamOffset;
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, OneLine};
 use crate::proto::STREAM_OFFSET;
 
-/// A stream that does not deliver a known message in this time no longer has it. The broker reports no error.
-const SILENCE: Duration = Duration::from_secs(3);
-
-/// The broker refuses consumers while it deletes a stream. If it still does so this long after a cancel, and the stream
-/// exists, the cancel had another reason.
-const NOT_DELETING: Duration = Duration::from_secs(30);
-
-/// The time between two checks of gaps. A check costs a consumer, and a filtered stream is full of gaps.
-const GAP_CHECKS: Duration = Duration::from_secs(1);
+/// The time between two probes. It only limits their cost: each takes a channel, and a filtered stream is full of gaps.
+const PROBES: Duration = Duration::from_secs(1);
 
 /// Starts the successive consumers of a subscription, each where the last one stopped.
 pub(in crate::client::consume) struct Bookmark {
@@ -41,11 +37,11 @@ pub(in crate::client::consume) struct Bookmark {
     cursor: Arc<Cursor>,
     /// The message at which the current consumer was asked to start.
     anchor: Option<Mark>,
-    /// Where to start while no message is known. `None` is where the application said.
-    start: Option<StreamOffset>,
-    /// When the broker has cancelled a consumer, until the reason is known. It does that when it deletes a stream. For
-    /// its other reasons, a removed replica or a lost right, it keeps refusing new consumers.
-    cancelled_at: Option<Instant>,
+    /// The oldest message of the stream when the subscription first looked.
+    origin: Option<Mark>,
+    /// Where to start while no message is known.
+    start: StreamOffset,
+    has_resumed: bool,
 }
 
 /// The stream is not the one that the last consumer has read.
@@ -68,24 +64,27 @@ impl Bookmark {
             None if may_be_stream => declared,
             None => Some(false),
         };
-        let starts_at_end = offset.is_none_or(|it| matches!(it.as_str(), Some("next" | "last")));
         Bookmark {
+            start: fixed_start(offset, since).unwrap_or(StreamOffset::First),
             consume,
             is_stream,
             position: Arc::default(),
             cursor: Arc::default(),
             anchor: None,
-            start: starts_at_end.then_some(StreamOffset::Timestamp(since)),
-            cancelled_at: None,
+            origin: None,
+            has_resumed: false,
         }
-    }
-
-    pub(in crate::client::consume) fn cancelled(&mut self) {
-        self.cancelled_at = Some(Instant::now());
     }
 
     pub(in crate::client::consume) fn is_stream(&self) -> Option<bool> {
         self.is_stream
+    }
+
+    /// Tells a consumer the type of its queue, if that is known by now.
+    pub(in crate::client::consume) fn label(&self, source: &Source) {
+        if let Some(is_stream) = self.is_stream {
+            source.is_stream.get_or_init(|| is_stream);
+        }
     }
 
     /// Asks the broker whether the queue is a stream, without waiting for a delivery.
@@ -112,36 +111,29 @@ impl Bookmark {
     ) -> Result<Arc<Source>, Error> {
         self.consume.prefetch = prefetch;
         if self.is_stream == Some(false) {
-            return open(shared, pool, &self.consume, None).await;
+            return open(shared, pool, &self.consume).await;
         }
         self.anchor = self.position.lock().anchor();
-        let offset = match self.anchor {
-            _ if self.cancelled_at.is_some() => Some(StreamOffset::First),
-            Some(anchor) => Some(StreamOffset::Offset(anchor.offset)),
-            None => self.start,
-        };
+        self.has_resumed = true;
         // A stream refuses a consumer without a limit.
         let limit = if prefetch == 0 { u16::MAX } else { prefetch };
-        let opened = open(shared, pool, &self.consume.clone().prefetch(limit), offset).await;
+        let consume = self.consume.clone().prefetch(limit);
+        let opened = open(shared, pool, &consume.stream_offset(self.offset())).await;
         match &opened {
-            Ok(_) => {
-                self.is_stream = Some(true);
-                if self.cancelled_at.is_some() {
-                    self.start_over(shared);
-                }
-            }
+            Ok(_) => self.is_stream = Some(true),
             Err(error) if is_no_stream(error) => {
-                let source = open(shared, pool, &self.consume, None).await?;
+                let source = open(shared, pool, &self.consume).await?;
                 self.is_stream = Some(false);
                 return Ok(source);
             }
-            Err(error) if Verdict::of(error) == Verdict::Gone => self.start_over(shared),
-            Err(error) if is_refused(error, ReplyCode::ACCESS_REFUSED, "") => {
-                self.cancelled_at = None
-            }
-            Err(_) => _ = self.cancelled_at.take_if(|at| at.elapsed() > NOT_DELETING),
+            Err(error) if Verdict::of(error) == Verdict::Gone => _ = self.start_over(shared),
+            Err(_) => {}
         }
         opened
+    }
+
+    fn offset(&self) -> StreamOffset {
+        (self.anchor).map_or(self.start, |anchor| StreamOffset::Offset(anchor.offset))
     }
 
     /// Unless the queue is known to be no stream, waits for the first delivery of a consumer and checks it.
@@ -155,99 +147,138 @@ impl Bookmark {
         if self.is_stream == Some(false) {
             return Ok(());
         }
-        let is_silent = self.anchor.is_some() && self.stays_silent(consumer).await;
-        if !is_silent && consumer.wait_for_unread(1).await.is_err() {
-            return Ok(());
+        tokio::select! {
+            biased;
+            _ = consumer.wait_for_unread(1) => {}
+            replaced = self.explain_silence(shared, pool, source) => return Err(replaced),
         }
-        let peeked = consumer.peek(Mark::of);
-        let first = peeked.flatten();
-        if is_silent
-            || first
-                .zip(self.anchor)
-                .is_some_and(|(it, anchor)| it.contradicts(anchor))
-        {
-            self.start_over(shared);
-            return Err(Replaced);
-        }
-        if self.is_stream.is_none() && peeked.is_some() {
-            let queue = &self.consume.method.queue;
-            self.is_stream =
-                Some(first.is_some() && takes_offset(shared, pool, queue).await.unwrap_or(true));
-        }
-        if let (Some(true), Some(first)) = (self.is_stream, first) {
-            let lost = self.position.lock().start_at(first);
-            if lost > 0 {
-                shared.report_loss(&self.consume.method.queue, Some(lost));
+        let first = match consumer.peek(Mark::of) {
+            Some(Some(first)) => first,
+            // A stream puts an offset on each message.
+            Some(None) => {
+                self.is_stream = Some(false);
+                return Ok(());
             }
-            (source.position).get_or_init(|| (self.position.clone(), self.cursor.clone()));
+            None => return Ok(()),
+        };
+        let oldest = match self.anchor {
+            Some(anchor) if first == anchor => None,
+            Some(anchor) if first.offset == anchor.offset => return Err(self.start_over(shared)),
+            _ if first.offset == 0 && self.is_stream == Some(true) => Some(first),
+            _ => self.oldest(shared, pool).await,
+        };
+        if oldest.is_some_and(|oldest| self.contradicts_origin(oldest)) {
+            return Err(self.start_over(shared));
         }
+        self.label(source);
+        self.start_at(shared, first, oldest);
+        (source.position).get_or_init(|| (self.position.clone(), self.cursor.clone()));
         Ok(())
     }
 
-    async fn stays_silent(&self, consumer: &Consumer) -> bool {
-        while timeout(SILENCE, consumer.wait_for_unread(1)).await.is_err() {
-            // The reply rules out a slow network.
-            if consumer.round_trip(self.consume.prefetch).await.is_ok() {
-                return consumer.unread().count == 0 && consumer.is_active();
-            }
-        }
-        false
-    }
-
-    /// Reports the messages that retention removes before the running consumer comes to them.
-    pub(in crate::client::consume) async fn watch_gaps(
-        &self,
+    /// Returns only if the stream is another one. A consumer at an offset beyond the end gets no error, and the stream
+    /// may be a new one, or a replica that lags.
+    async fn explain_silence(
+        &mut self,
         shared: &ConsumeState,
         pool: &Pool,
-    ) -> Infallible {
-        while self.is_stream == Some(true) {
-            sleep(GAP_CHECKS).await;
-            let Some(gaps) = self.position.lock().take_gaps() else {
+        source: &Source,
+    ) -> Replaced {
+        while let StreamOffset::Offset(offset) = self.offset() {
+            let Some(oldest) = self.oldest(shared, pool).await else {
+                sleep(PROBES).await;
                 continue;
             };
+            if self.contradicts_origin(oldest) {
+                return self.start_over(shared);
+            }
+            if self.anchor.is_some() && oldest.offset <= offset {
+                let queue = OneLine(&self.consume.method.queue);
+                tracing::warn!(%queue, offset, "waiting for an offset that the stream does not have");
+                source.advance(Phase::Waiting);
+            }
+            break;
+        }
+        pending().await
+    }
+
+    /// Only offset 0 is compared, because each replica applies the retention at its own time.
+    fn contradicts_origin(&mut self, oldest: Mark) -> bool {
+        *self.origin.get_or_insert(oldest) != oldest && oldest.offset == 0
+    }
+
+    /// Records the first message of a consumer, and reports what retention has removed before it.
+    fn start_at(&self, shared: &ConsumeState, first: Mark, oldest: Option<Mark>) {
+        let lost = self.position.lock().start_at(first);
+        let lost = match self.start {
+            _ if self.is_stream != Some(true) => Some(0),
+            _ if self.anchor.is_some() => Some(lost),
+            _ if first.offset == 0 || oldest.is_some_and(|it| it.offset < first.offset) => Some(0),
+            StreamOffset::Offset(wanted) => Some(first.offset.saturating_sub(wanted)),
+            // Nothing says at which offset the first consumer had begun.
+            _ if self.has_resumed => None,
+            _ => Some(0),
+        };
+        if lost != Some(0) {
+            shared.report_loss(&self.consume.method.queue, lost);
+        }
+    }
+
+    /// Reports the messages that retention removes before the running consumer comes to them. Also repeats the first
+    /// probe until it has an answer.
+    pub(in crate::client::consume) async fn watch(
+        &mut self,
+        shared: &ConsumeState,
+        pool: &Pool,
+        source: &Source,
+    ) -> Infallible {
+        while self.is_stream != Some(false) {
+            sleep(PROBES).await;
+            if self.origin.is_some() && self.position.lock().gaps.is_none() {
+                continue;
+            }
             let oldest = self.oldest(shared, pool).await;
-            if oldest.is_none_or(|oldest| oldest.offset >= gaps.first_end) {
+            self.origin = self.origin.or(oldest);
+            self.label(source);
+            let gaps = (self.position.lock().gaps).take_if(|_| source.is_stream());
+            if let Some(gaps) = gaps.filter(|it| oldest.is_none_or(|o| o.offset >= it.first_end)) {
                 shared.report_loss(&self.consume.method.queue, Some(gaps.offsets));
             }
         }
-        std::future::pending().await
+        pending().await
     }
 
-    async fn oldest(&self, shared: &ConsumeState, pool: &Pool) -> Option<Mark> {
+    /// Asks for the oldest message. The reply also tells the type of the queue.
+    async fn oldest(&mut self, shared: &ConsumeState, pool: &Pool) -> Option<Mark> {
         let queue = &self.consume.method.queue;
         let probe = probe(shared, pool, queue, StreamOffset::First).await.ok()?;
-        let consumer = probe.consumer.as_ref()?;
-        timeout(SILENCE, consumer.wait_for_unread(1))
-            .await
-            .ok()?
-            .ok()?;
+        self.is_stream = Some(probe.is_some());
+        let consumer = probe.as_ref()?.consumer.as_ref()?;
+        let _ = timeout(shared.options.call_deadline(), consumer.wait_for_unread(1)).await;
         consumer.peek(Mark::of)?
     }
 
-    fn start_over(&mut self, shared: &ConsumeState) {
+    fn start_over(&mut self, shared: &ConsumeState) -> Replaced {
         // Deliveries from the old stream keep the old position.
         self.position = Arc::default();
         self.rewind();
-        self.cancelled_at = None;
-        self.start = Some(StreamOffset::First);
-        if self.anchor.take().is_some() {
+        self.start = StreamOffset::First;
+        let known = self.anchor.take().or(self.origin.take());
+        if known.is_some() && self.is_stream == Some(true) {
             let queue = self.consume.method.queue.clone();
             shared.options.report(ClientEvent::StreamReplaced { queue });
         }
+        Replaced
     }
 }
 
-/// Starts a consumer on a new channel. `offset` replaces that of `consume`.
+/// Starts a consumer on a new channel.
 pub(in crate::client::consume) async fn open(
     shared: &ConsumeState,
     pool: &Pool,
     consume: &Consume,
-    offset: Option<StreamOffset>,
 ) -> Result<Arc<Source>, Error> {
-    let mut sent = match offset {
-        Some(offset) => consume.clone().stream_offset(offset),
-        None => consume.clone(),
-    };
+    let mut sent = consume.clone();
     let name = shared.topology.name(&consume.method.queue)?;
     sent.method.queue = name.clone();
     let channel = pool.channel().await?;
@@ -290,30 +321,25 @@ pub(in crate::client) async fn takes_offset(
     pool: &Pool,
     queue: &ShortStr<'static>,
 ) -> Result<bool, Error> {
-    match probe(shared, pool, queue, StreamOffset::Next).await {
-        Ok(_) => Ok(true),
-        Err(error) if is_no_stream(&error) => Ok(false),
-        Err(error) => Err(error),
-    }
+    Ok((probe(shared, pool, queue, StreamOffset::Next).await?).is_some())
 }
 
+/// Starts a consumer for one message. Returns `None` if the queue is no stream.
 async fn probe(
     shared: &ConsumeState,
     pool: &Pool,
     queue: &ShortStr<'static>,
     offset: StreamOffset,
-) -> Result<Arc<Source>, Error> {
-    open(shared, pool, &Consume::new(queue).prefetch(1), Some(offset)).await
+) -> Result<Option<Arc<Source>>, Error> {
+    let consume = Consume::new(queue).prefetch(1).stream_offset(offset);
+    match open(shared, pool, &consume).await {
+        Err(error) if is_no_stream(&error) => Ok(None),
+        opened => opened.map(Some),
+    }
 }
 
+/// Reads only the start of the text, because the name of the queue follows.
 fn is_no_stream(error: &Error) -> bool {
-    is_refused(
-        error,
-        ReplyCode::PRECONDITION_FAILED,
-        "invalid arg 'x-stream-offset'",
-    )
-}
-
-fn is_refused(error: &Error, code: ReplyCode, text: &str) -> bool {
-    (error.closed()).is_some_and(|it| it.code == code && it.text.to_string_lossy().contains(text))
+    const START: &str = "PRECONDITION_FAILED - invalid arg 'x-stream-offset'";
+    (error.closed()).is_some_and(|it| it.text.to_string_lossy().starts_with(START))
 }
