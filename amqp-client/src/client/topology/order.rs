@@ -1,4 +1,4 @@
-//! Which steps must wait for which. A step only ever waits for one with a lower id, so there are no cycles.
+//! Which steps must wait for which. A step starts after those with lower ids that it depends on, so there are no cycles.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
@@ -53,6 +53,18 @@ impl Order {
         }
         let followers = entry.followers.into_iter();
         followers.filter(|id| self.is_free(*id)).collect()
+    }
+
+    /// The steps for an item, in their order.
+    pub(super) fn line(&self, key: &Key) -> impl Iterator<Item = Id> + use<'_> {
+        self.lines.0.get(key).into_iter().flatten().copied()
+    }
+
+    /// Makes a step that has started wait once more. `leader` may come later, but must not wait for this step.
+    pub(super) fn follow(&mut self, id: Id, leader: Id) {
+        if let Some(leader) = self.steps.get_mut(&leader) {
+            leader.followers.push(id);
+        }
     }
 
     /// Returns whether a step may start. If not, makes it follow the step that it waits for.

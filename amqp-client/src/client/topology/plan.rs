@@ -101,6 +101,8 @@ struct Step {
     runs_alone: bool,
     /// The spare connection cannot try the step.
     needs_main: bool,
+    /// How often a binding has waited for a missing end.
+    missed_ends: usize,
     /// The value of `next_id` when the step was last sent, while it has no answer.
     sent_before: Option<Id>,
     first_sent: Option<Instant>,
@@ -133,6 +135,7 @@ impl Step {
             is_trial: false,
             runs_alone: false,
             needs_main: false,
+            missed_ends: 0,
             sent_before: None,
             first_sent: None,
             backoff: Backoff::steady(),

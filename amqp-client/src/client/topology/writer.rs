@@ -1,6 +1,5 @@
 //! The one writer of the topology. Calls add to its plan, and one task runs the plan's jobs.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -150,27 +149,7 @@ impl Writer {
 
     /// Adds a call to the plan, and waits for its end. The call goes on if the future is dropped.
     async fn change(&self, action: Action, topology: Topology) -> Report {
-        let mut failures = self.submit(action, topology.into_items()).await?;
-        // A binding is repeated once its missing end is back. The broker names one end at a time.
-        for _ in 0..2 {
-            let (mut again, mut ends) = (Vec::new(), BTreeSet::new());
-            failures.retain(|(item, error)| {
-                let missed = self.plan.lock().missed_ends(&item.key(), error);
-                let is_final = action == Action::Delete || missed.is_empty();
-                if !is_final {
-                    again.push((item.key(), item.clone()));
-                    ends.extend(missed);
-                }
-                is_final
-            });
-            // The steps of the bindings wait for these repairs.
-            ends.iter().for_each(|end| _ = self.check(end));
-            failures.extend(self.submit(action, again).await?);
-        }
-        Ok(failures)
-    }
-
-    async fn submit(&self, action: Action, items: Vec<(Key, Arc<Item>)>) -> Report {
+        let items = topology.into_items();
         let (reply, mut report) = oneshot::channel();
         self.update(|plan, now| plan.submit(action, items, reply, now));
         self.work.notify_one();

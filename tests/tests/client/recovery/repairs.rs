@@ -1,6 +1,6 @@
 //! What the client declares by itself, and who waits for that. The server is scripted, and time is virtual.
 
-use amqp_client::codec::{Method, ReplyCode, channel};
+use amqp_client::codec::{Method, MethodId, ReplyCode, channel};
 use amqp_tests::Peer;
 use amqp_tests::wire::Event;
 use tokio::io::DuplexStream;
@@ -81,5 +81,35 @@ async fn a_publish_waits_for_the_bindings_behind_its_exchange_unless_they_are_re
         })
         .await;
         assert_eq!(sent, [waits], "{exchange}: {error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_declaration_makes_the_binding_whose_exchange_was_gone() {
+    for is_deleted in [false, true] {
+        let (client, mut peer, _servers) = connected().await;
+        let declare = client.declare(Topology::new().exchange(fanout("x")));
+        serve(&mut peer, declare, |_| None).await.unwrap();
+        let binding = || Topology::new().binding(Binding::queue("q").to("x"));
+        let work = async {
+            assert!(futures_util::poll!(Box::pin(client.declare(binding()))).is_pending());
+            if is_deleted {
+                client.delete(binding()).await.unwrap();
+            }
+            sleep(seconds(20)).await;
+        };
+        let (mut has_exchange, mut changes) = (false, Vec::new());
+        serve(&mut peer, work, |method| {
+            match method {
+                Method::ExchangeDeclare(_) => has_exchange = true,
+                Method::QueueBind(_) if !has_exchange => return Some(NO_EXCHANGE),
+                Method::QueueBind(_) | Method::QueueUnbind(_) => changes.push(method.id()),
+                _ => {}
+            }
+            None
+        })
+        .await;
+        let both = [MethodId::QUEUE_BIND, MethodId::QUEUE_UNBIND];
+        assert_eq!(changes, both[..=usize::from(is_deleted)]);
     }
 }

@@ -124,6 +124,9 @@ impl Plan {
 
     /// Repeats a failed step, or gives it up.
     fn fail(&mut self, id: Id, error: Error, now: Instant) {
+        if let Some(repair) = self.repair_ends(id, &error) {
+            return self.link.order.follow(id, repair);
+        }
         let Some(step) = self.steps.get_mut(&id) else {
             return;
         };
@@ -168,6 +171,31 @@ impl Plan {
         }
     }
 
+    /// Repairs the recorded ends that the binding of a call has missed. Returns the step after which to bind again.
+    fn repair_ends(&mut self, id: Id, error: &Error) -> Option<Id> {
+        let step = self.steps.get(&id).filter(|it| it.call.is_some())?;
+        // The broker names one end at a time.
+        if step.action == Action::Delete || step.missed_ends == step.key.ends().len() {
+            return None;
+        }
+        // The deletion of an end waits for this binding.
+        let deletes = |id| {
+            self.steps
+                .get(&id)
+                .is_some_and(|it| it.action == Action::Delete)
+        };
+        let mut ends = self.missed_ends(&step.key, error);
+        ends.retain(|end| !self.link.order.line(end).any(deletes));
+        ends.retain(|end| self.check(end));
+        let repair = ends
+            .iter()
+            .flat_map(|end| self.link.order.line(end))
+            .max()?;
+        let step = self.steps.get_mut(&id)?;
+        (step.missed_ends, step.sent_before) = (step.missed_ends + 1, None);
+        Some(repair)
+    }
+
     fn again(&mut self, id: Id, change: fn(&mut Step)) {
         if let Some(step) = self.steps.get_mut(&id) {
             change(step);
@@ -186,15 +214,10 @@ impl Plan {
             let Some(step) = self.steps.get(&id) else {
                 return;
             };
-            let (key, action) = (step.key.clone(), step.action);
-            let retry_at = match step.call {
-                Some(call) => {
-                    self.fail_call(call, id, &error, now);
-                    Some(now)
-                }
-                None => self.fail_repair(id, &error, now),
-            };
-            if let (Action::Declare, Some(at)) = (action, retry_at) {
+            let key = step.key.clone();
+            if let Some(call) = step.call {
+                self.fail_call(call, id, &error, now);
+            } else if let Some(at) = self.fail_repair(id, &error, now) {
                 for end in self.missed_ends(&key, &error) {
                     self.miss(&end);
                     self.repairs.want_at(&end, at);
@@ -252,11 +275,7 @@ impl Plan {
     }
 
     /// Returns the recorded ends of a binding that may be gone, to judge by its error.
-    pub(in crate::client::topology) fn missed_ends(
-        &self,
-        binding: &Key,
-        error: &Error,
-    ) -> Vec<Key> {
+    fn missed_ends(&self, binding: &Key, error: &Error) -> Vec<Key> {
         let Some(closed) = error
             .closed()
             .filter(|it| Verdict::of_close(it) == Verdict::Gone)
