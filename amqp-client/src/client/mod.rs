@@ -223,7 +223,8 @@ impl Client {
     /// [finds the part gone](crate::guide::running#partial-failures).
     ///
     /// A part of the topology is not restored if it was never declared successfully, if [`delete`](Self::delete) has
-    /// deleted it, or if it is an auto-delete queue whose last subscription was dropped.
+    /// deleted it, or if it is an auto-delete queue whose last subscription was dropped. Nor is a queue that
+    /// [has expired](crate::guide::running#queues-that-expire).
     ///
     /// Many parts are declared at once. Calls of `declare` and `delete` that name the same part take effect in the
     /// order in which they began.

@@ -40,6 +40,11 @@ impl Servers {
         peer.handshake(greeting).await;
         peer
     }
+
+    /// Hangs up on the next connection.
+    pub(crate) async fn refuse(&mut self) {
+        soon("a connection", self.0.recv()).await.unwrap();
+    }
 }
 
 pub(crate) fn scripted() -> (ClientOptions, Servers) {

@@ -19,6 +19,7 @@ pub(in crate::client) async fn get(
 ) -> Result<Option<Delivery>, Error> {
     let consume = Consume::new(queue);
     let queue = &consume.method()?.queue;
+    let _use = shared.topology.use_queue(queue);
     let facts = shared.topology.facts(queue);
     if facts.is_stream == Some(true) {
         return Err(UsageError::NotForStreams(MethodId::BASIC_GET).into());

@@ -27,6 +27,7 @@ use crate::client::session::pool::Pool;
 use crate::client::session::quarantine::{Reading, Suspect};
 use crate::client::topology::description::QueueFacts;
 use crate::client::topology::key::Key;
+use crate::client::topology::writer::QueueUse;
 use crate::config::NEVER;
 use crate::driver::ConsumerEnd;
 use crate::error::{CloseCause, Closed, Error, ErrorKind};
@@ -43,6 +44,7 @@ struct Owner {
     /// Waits for the channels of replaced consumers of a stream.
     retired: JoinSet<Arc<Closed>>,
     backoff: Backoff,
+    _use: QueueUse,
     /// `Client::close` waits until this is dropped.
     _open: watch::Receiver<()>,
 }
@@ -55,6 +57,7 @@ pub(super) async fn start(shared: &Arc<ConsumeState>, feed: &Arc<Feed>) -> Resul
         let source = stream::open(shared, &pool, &feed.consume).await?;
         Ok((pool, source, since))
     };
+    let queue_use = shared.topology.use_queue(feed.queue());
     let reading = (MethodId::BASIC_CONSUME, feed.queue().clone());
     let (pool, source, since) = shared.read_queue(&reading, attempt).await?;
     feed.replace(Some(source.clone()));
@@ -73,6 +76,7 @@ pub(super) async fn start(shared: &Arc<ConsumeState>, feed: &Arc<Feed>) -> Resul
         pool,
         retired: JoinSet::new(),
         backoff: Backoff::steady(),
+        _use: queue_use,
         _open: shared.open_consumers.subscribe(),
     };
     owner.warn_unless_exclusive();

@@ -6,6 +6,7 @@ mod definitions;
 use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use amqp_codec::ShortStr;
 
@@ -200,6 +201,15 @@ impl Item {
 
     pub(super) fn is_transient_exchange(&self) -> bool {
         matches!(self, Item::Exchange(declare) if !declare.method.durable) && !self.is_passive()
+    }
+
+    /// How long the broker keeps a queue that nobody uses.
+    pub(super) fn expires(&self) -> Option<Duration> {
+        let Item::Queue { declare, .. } = self else {
+            return None;
+        };
+        let millis = declare.method.arguments.get_i64("x-expires")?;
+        millis.try_into().ok().map(Duration::from_millis)
     }
 
     pub(super) fn delays_messages(&self) -> bool {

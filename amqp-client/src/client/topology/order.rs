@@ -60,6 +60,11 @@ impl Order {
         self.lines.0.get(key).into_iter().flatten().copied()
     }
 
+    /// Whether there is a step for an item or for one of its bindings.
+    pub(super) fn concerns(&self, key: &Key) -> bool {
+        self.lines.0.contains_key(key) || self.bindings.0.contains_key(key)
+    }
+
     /// Makes a step that has started wait once more. `leader` may come later, but must not wait for this step.
     pub(super) fn follow(&mut self, id: Id, leader: Id) {
         if let Some(leader) = self.steps.get_mut(&leader) {

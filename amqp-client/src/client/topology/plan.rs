@@ -49,6 +49,8 @@ pub(super) struct Plan {
     pub(super) effects: Vec<Effect>,
     /// Each exchange or queue that was gone, with itself and the exchanges that route to it.
     pub(super) missed: HashMap<Key, HashSet<Key>>,
+    /// The number of subscriptions and gets that each queue has now.
+    pub(super) readers: HashMap<Key, usize>,
     /// The deadline of a method. A call also ends if it makes no progress for this long.
     deadline: Duration,
     repairs: Repairs,
@@ -163,6 +165,7 @@ impl Plan {
             record: Record::default(),
             effects: Vec::new(),
             missed: HashMap::new(),
+            readers: HashMap::new(),
             deadline,
             repairs: Repairs::default(),
             quarantine,
@@ -309,6 +312,17 @@ impl Plan {
         for key in self.record.forget(key) {
             self.repairs.remove(&key);
             self.missed.remove(&key);
+        }
+    }
+
+    /// Forgets the queues that the client has not declared or read for their `x-expires`.
+    pub(super) fn forget_expired(&mut self, now: Instant) {
+        while let Some(key) = self.record.take_expired(now) {
+            // A binding that is on its way would be recorded without its queue.
+            match self.readers.contains_key(&key) || self.link.order.concerns(&key) {
+                true => self.record.renew(&key, now),
+                false => self.forget(&key),
+            }
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use amqp_codec::ShortStr;
+use tokio::time::Instant;
 
 use super::description::Item;
 use super::key::Key;
@@ -15,6 +16,8 @@ pub(super) struct Record {
     bindings: HashMap<Key, BTreeSet<Key>>,
     /// What [`newly_reached`](Self::newly_reached) has passed since the last declaration.
     reached: HashSet<Key>,
+    /// When each queue with `x-expires` has been unused for that long.
+    expiring: BTreeSet<(Instant, Key)>,
     /// Counts the successful declarations.
     clock: u64,
     pub(super) has_server_named: bool,
@@ -28,6 +31,7 @@ pub(super) struct Node {
     /// When the item was first declared, and when last, by the clock of the record.
     first: u64,
     pub(super) last: u64,
+    expires_at: Option<Instant>,
 }
 
 impl Record {
@@ -88,6 +92,7 @@ impl Record {
             name,
             first: old.map_or(self.clock, |old| old.first),
             last: self.clock,
+            expires_at: old.and_then(|old| old.expires_at),
         };
         if self.nodes.insert(key.clone(), node).is_none() {
             for end in key.ends() {
@@ -96,6 +101,23 @@ impl Record {
             }
         }
         true
+    }
+
+    /// Notes that the client has used a queue.
+    pub(super) fn renew(&mut self, key: &Key, now: Instant) {
+        let Some(node) = self.nodes.get_mut(key) else {
+            return;
+        };
+        let at = node.item.expires().and_then(|it| now.checked_add(it));
+        if let Some(old) = std::mem::replace(&mut node.expires_at, at) {
+            self.expiring.remove(&(old, key.clone()));
+        }
+        self.expiring.extend(at.map(|at| (at, key.clone())));
+    }
+
+    pub(super) fn take_expired(&mut self, now: Instant) -> Option<Key> {
+        self.expiring.first().filter(|(at, _)| *at < now)?;
+        self.expiring.pop_first().map(|(_, key)| key)
     }
 
     /// The broker deletes exclusive queues with their connection. Other queues may still exist under their names.
@@ -109,7 +131,9 @@ impl Record {
     pub(super) fn forget(&mut self, key: &Key) -> Vec<Key> {
         let (mut gone, mut pending) = (Vec::new(), vec![key.clone()]);
         while let Some(key) = pending.pop() {
-            self.nodes.remove(&key);
+            if let Some(at) = self.nodes.remove(&key).and_then(|node| node.expires_at) {
+                self.expiring.remove(&(at, key.clone()));
+            }
             pending.extend(self.bindings.remove(&key).into_iter().flatten());
             for end in key.ends() {
                 if let Some(bindings) = self.bindings.get_mut(end)

@@ -39,6 +39,21 @@ pub(in crate::client) struct Writer {
     progress: Notify,
 }
 
+/// A subscription or a get that reads a queue.
+pub(in crate::client) struct QueueUse(Arc<Writer>, Key);
+
+impl Drop for QueueUse {
+    fn drop(&mut self) {
+        let QueueUse(writer, key) = self;
+        writer.update(|plan, now| {
+            if let Some(count) = plan.readers.remove(key).filter(|count| *count > 1) {
+                plan.readers.insert(key.clone(), count - 1);
+            }
+            plan.record.renew(key, now);
+        });
+    }
+}
+
 impl Writer {
     pub(in crate::client) fn new(connections: Arc<Connections>) -> Self {
         Writer {
@@ -227,10 +242,19 @@ impl Writer {
         });
     }
 
+    /// Keeps a queue with `x-expires` in the topology while the guard lives, and for that time afterwards.
+    pub(in crate::client) fn use_queue(self: &Arc<Self>, local: &ShortStr<'static>) -> QueueUse {
+        let key = Key::Queue(local.clone());
+        self.update(|plan, _| *plan.readers.entry(key.clone()).or_default() += 1);
+        QueueUse(self.clone(), key)
+    }
+
     fn update<T>(&self, change: impl FnOnce(&mut Plan, Instant) -> T) -> T {
         let (result, effects) = {
             let plan = &mut *self.plan.lock();
-            let result = change(plan, Instant::now());
+            let now = Instant::now();
+            plan.forget_expired(now);
+            let result = change(plan, now);
             (self.has_server_named).store(plan.record.has_server_named, Ordering::Relaxed);
             (self.has_delayed).store(plan.record.has_delayed, Ordering::Relaxed);
             (self.has_missed).store(!plan.missed.is_empty(), Ordering::Relaxed);

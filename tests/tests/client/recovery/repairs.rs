@@ -113,3 +113,58 @@ async fn a_dropped_declaration_makes_the_binding_whose_exchange_was_gone() {
         assert_eq!(changes, both[..=usize::from(is_deleted)]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_expiring_queue_is_restored_only_if_it_was_used_in_time() {
+    let (client, mut peer, mut servers) = connected().await;
+    let expiring = |name: &str| QueueDeclare::new(name).durable().expires(seconds(100));
+    let work = async {
+        let used = ["checked", "consumed", "declared", "left", "polled"];
+        let unused = (0..200).map(|number| format!("unused {number}"));
+        let mut topology = durable("lasting");
+        for name in unused.chain(used.map(String::from)) {
+            let binding = Binding::queue(&name).to("amq.fanout");
+            topology = topology.queue(expiring(&name)).binding(binding);
+        }
+        client.declare(topology).await.unwrap();
+        let (kept, left) = (consume(&client, "consumed"), consume(&client, "left"));
+        let (kept, left) = (kept.await, left.await);
+        drop(consume(&client, "unused 0").await);
+        sleep(seconds(60)).await;
+        let again = Topology::new().queue(expiring("declared"));
+        let again = again.queue(QueueDeclare::new("checked").passive());
+        client.declare(again).await.unwrap();
+        client.get("polled").await.unwrap();
+        sleep(seconds(50)).await;
+        drop(left);
+        sleep(seconds(10)).await;
+        kept
+    };
+    let _kept = serve(&mut peer, work, |_| None).await;
+    // The second outage is longer than the queues last.
+    let all = [
+        "checked", "consumed", "declared", "lasting", "left", "polled",
+    ];
+    for (outage, expected) in [(0, &all[..]), (200, &["consumed", "lasting"][..])] {
+        drop(peer);
+        let until = Instant::now() + seconds(outage);
+        while Instant::now() < until {
+            servers.refuse().await;
+        }
+        peer = servers.accept().await;
+        let (mut queues, mut bindings) = (Vec::new(), 0);
+        serve(&mut peer, sleep(seconds(1)), |method| {
+            match method {
+                Method::QueueDeclare(it) if !it.passive => queues.push(it.queue.to_string()),
+                Method::QueueBind(_) => bindings += 1,
+                _ => {}
+            }
+            None
+        })
+        .await;
+        queues.sort();
+        assert_eq!(queues, expected);
+        assert_eq!(bindings, expected.len() - 1);
+        assert!(client.health().is_ready());
+    }
+}

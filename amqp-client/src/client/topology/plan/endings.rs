@@ -84,6 +84,7 @@ impl Plan {
             Action::Declare => self.declared(id, name),
             Action::Delete => self.forget(&key),
         }
+        self.record.renew(&key, now);
         // One answer serves all the calls that were waiting when the step was sent.
         let mut next = Some(id);
         while let Some(id) = next.filter(|next| *next == id || *next < sent_before) {
