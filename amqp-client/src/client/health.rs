@@ -44,7 +44,8 @@ pub struct Health {
 pub enum NotReady {
     /// The client is not connected, for this reason.
     Connection(String),
-    /// A publisher has got no channel in the last ten seconds, for this reason.
+    /// In the last ten seconds a publisher has got no channel, or the broker has closed one and confirmed nothing on a
+    /// new one, for this reason. A close that only refuses a message does not count.
     Channel(String),
     /// The application has a subscription to this queue, but the subscription currently has no consumer at the broker.
     Consumer(ShortStr<'static>),

@@ -204,6 +204,7 @@ impl Transaction {
             return Ok(Committed::default());
         };
         let committed = channel.commit().await?;
+        seat.note_success();
         self.channel = Some((channel, seat));
         Ok(committed)
     }

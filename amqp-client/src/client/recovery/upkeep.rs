@@ -34,10 +34,10 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
         while let Some(event) = events.next().await {
             // A lagging subscriber can miss `Blocked` or `Unblocked`.
             note_blocked();
-            let Event::ChannelClosed { closed, .. } = event else {
+            let Event::ChannelClosed { channel, closed } = event else {
                 continue;
             };
-            pool.channel_closed();
+            pool.channel_closed(channel, &closed);
             // Not every way to publish waits for an outcome.
             if let Some(exchange) = missed_exchange(&closed) {
                 parts.topology.check(&Key::Exchange(exchange));

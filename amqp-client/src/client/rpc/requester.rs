@@ -208,7 +208,7 @@ impl fmt::Debug for Requester {
 /// A channel for requests and their replies.
 struct RequestChannel {
     channel: ConfirmChannel,
-    _seat: Seat,
+    seat: Seat,
     accepted: Arc<Accepted>,
     waiting: Arc<PendingRequests>,
     /// The task that receives the replies. Dropping the `JoinSet` aborts the task.
@@ -232,7 +232,7 @@ impl RequestChannel {
         );
         Ok(RequestChannel {
             channel,
-            _seat: seat,
+            seat,
             accepted,
             waiting,
             _reader: reader,
@@ -314,6 +314,7 @@ impl RequestChannel {
         // A reply proves that the request was delivered, even if the confirm has not arrived yet.
         record.confirmed();
         self.accepted.add(request);
+        self.seat.note_success();
         let headers = reply.headers().unwrap_or_default();
         match headers.get(REQUEST_FAILED).and_then(|it| it.as_bool()) {
             Some(true) => {

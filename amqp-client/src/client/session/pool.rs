@@ -18,8 +18,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::lazy::{Opened, Opening};
 use crate::api::{Channel, ConfirmChannel, Connection};
+use crate::client::broker_errors::Verdict;
 use crate::config::ConfirmOptions;
-use crate::error::{Error, Operation, UsageError};
+use crate::error::{Closed, Error, Initiator, Operation, UsageError};
+use crate::proto::ChannelId;
 
 /// With this many channels for publishing, the pool prefers an unused one to a new one.
 const ENOUGH: usize = 64;
@@ -46,8 +48,9 @@ pub(in crate::client) struct Pool {
     patience: Duration,
     channel_max: u16,
     state: Mutex<State>,
-    /// Counts the channels for publishing, with one more for the pool.
-    seats: Arc<()>,
+    /// Counts the channels for publishing, with one more for the pool. Its value says whether the broker has taken a
+    /// message since it last closed one of them.
+    seats: Arc<AtomicBool>,
     /// Callers wait in the order of their arrival. Consumers and the topology do not wait behind publishers.
     publishing_turn: tokio::sync::Mutex<()>,
     urgent_turn: tokio::sync::Mutex<()>,
@@ -63,19 +66,28 @@ struct State {
     last_retired: ShortStr<'static>,
     idle: VecDeque<(ConfirmOptions, ConfirmChannel, Seat)>,
     error: Option<(Instant, Error)>,
+    /// The last channel for publishing that had each number.
+    publishing: BTreeMap<u16, ChannelId>,
+    /// Why the broker has last closed one of them, unless it was for a message.
+    closed: Option<(Instant, Error)>,
 }
 
 /// Makes a channel count as one for publishing.
 #[derive(Clone)]
-pub(in crate::client) struct Seat {
-    _counted: Arc<()>,
+pub(in crate::client) struct Seat(Arc<AtomicBool>);
+
+impl Seat {
+    /// Notes a confirm or a commit. A channel that merely opens does not show that publishing works.
+    pub(in crate::client) fn note_success(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
 }
 
 /// A channel in confirm mode that goes back to the pool when it is dropped.
 pub(in crate::client) struct Lease {
     channel: ConfirmChannel,
     options: ConfirmOptions,
-    seat: Seat,
+    pub(in crate::client) seat: Seat,
     pool: Weak<Pool>,
     is_discarded: AtomicBool,
 }
@@ -122,7 +134,7 @@ impl Pool {
         let opened = async {
             let start = || self.start_for_publishing();
             let (opening, seat) = self.in_turn(&self.publishing_turn, until, start).await?;
-            Ok((opening.await?.without_returns(), seat))
+            Ok((self.for_publishing(opening.await?), seat))
         };
         self.noted(opened.await)
     }
@@ -142,7 +154,7 @@ impl Pool {
             let channel = match found {
                 Found::Idle(channel) => channel,
                 Found::New(opening) => {
-                    let channel: Channel = opening.await?.without_returns();
+                    let channel: Channel = self.for_publishing(opening.await?);
                     channel.confirm_select_with(options.clone()).await?
                 }
             };
@@ -209,15 +221,33 @@ impl Pool {
         while self.seats_taken() > ENOUGH + MAX_IDLE && self.retire(Opening::is_unused) {}
     }
 
-    pub(in crate::client) fn channel_closed(&self) {
+    pub(in crate::client) fn channel_closed(&self, id: ChannelId, closed: &Arc<Closed>) {
+        let is_for_message = [MethodId::BASIC_PUBLISH, MethodId::TX_COMMIT]
+            .map(Some)
+            .contains(&closed.method)
+            && Verdict::of_close(closed) != Verdict::Unavailable;
+        let mut state = self.state.lock();
+        if state.publishing.get(&id.number) == Some(&id)
+            && closed.initiator == Initiator::Server
+            && !is_for_message
+        {
+            state.closed = Some((
+                Instant::now(),
+                UsageError::ChannelClosed(closed.clone()).into(),
+            ));
+            self.seats.store(false, Ordering::Relaxed);
+        }
+        drop(state);
         self.freed.notify_waiters();
     }
 
-    /// Returns why a publisher got no channel, if that was recent and no other one has got one since.
+    /// Returns why a publisher got no channel or lost it, if that was recent and no other one has done better since.
     pub(in crate::client) fn recent_error(&self) -> Option<Error> {
         let state = self.state.lock();
-        let (at, error) = state.error.as_ref()?;
-        (at.elapsed() < ERROR_REPORT_TIME).then(|| error.duplicate())
+        let closed = (state.closed.iter()).filter(|_| !self.seats.load(Ordering::Relaxed));
+        let mut errors = state.error.iter().chain(closed);
+        let (_, error) = errors.find(|(at, _)| at.elapsed() < ERROR_REPORT_TIME)?;
+        Some(error.duplicate())
     }
 
     /// The error for a caller whose deadline has passed while it waited for a channel.
@@ -261,8 +291,13 @@ impl Pool {
         if is_full && self.seats_taken() > 0 && self.connection.is_open() {
             return Err(self.full());
         }
-        let _counted = self.seats.clone();
-        Ok((self.connection.start_channel()?, Seat { _counted }))
+        Ok((self.connection.start_channel()?, Seat(self.seats.clone())))
+    }
+
+    fn for_publishing(&self, channel: Channel) -> Channel {
+        let id: ChannelId = channel.id();
+        self.state.lock().publishing.insert(id.number, id);
+        channel.without_returns()
     }
 
     fn reuse(&self, options: &ConfirmOptions) -> Option<(ConfirmChannel, Seat)> {

@@ -1,7 +1,7 @@
 //! The pool of channels.
 
-use amqp_client::client::{FailureReason, RequestFailure};
-use amqp_client::codec::MethodId;
+use amqp_client::client::{FailureReason, NotReady, RequestFailure};
+use amqp_client::codec::{MethodId, ReplyCode};
 use amqp_client::{ConnectOptions, Message};
 use amqp_tests::Version;
 use futures_util::future::join_all;
@@ -146,4 +146,32 @@ async fn a_request_that_the_broker_refuses_fails_alone(version: Version) {
             .await
             .is_empty()
     );
+}
+
+#[tokio::test]
+async fn health_names_a_server_that_closes_each_publishing_channel() {
+    let (broker, client) = stage().await;
+    let publisher = client.publisher().attempts(3);
+    let publish = || publisher.publish("", "work", message("tea"));
+    // One refused message says nothing about the others.
+    let fault = broker.on_publish("work");
+    let _once = (fault.close(ReplyCode::PRECONDITION_FAILED, "bad")).once();
+    publish().await.unwrap_err();
+    client.declare(durable("other")).await.unwrap();
+    assert!(client.health().is_ready());
+
+    let text = "queue 'work' in vhost '/' process is stopped by supervisor";
+    let fault = broker.on_publish("work");
+    let fault = fault.close(ReplyCode::NOT_FOUND, text).always();
+    publish().await.unwrap_err();
+    // A channel that opens is no proof that publishing works.
+    let mut transaction = client.transaction();
+    let pending = transaction.publish("", "other", message("tea"));
+    pending.await.unwrap();
+    let health = client.health();
+    let is_named = matches!(health.not_ready(), [NotReady::Channel(why)] if why.contains(text));
+    assert!(is_named, "{health}");
+    fault.release();
+    publish().await.unwrap();
+    assert!(client.health().is_ready());
 }

@@ -16,7 +16,7 @@ pub(crate) struct Row {
     /// Cases for a `Connection`. Each connection meets the next one in its scene, and is then dropped.
     pub(super) cases: Vec<(Scene, Vec<Act>)>,
     pub(super) channel_max: u16,
-    /// Whether the client has no connection, no consumer or no topology for nearly all the time.
+    /// Whether the client has no connection, consumer, topology or channel to publish on for nearly all the time.
     pub(super) is_down: bool,
     /// The length of the early and of the late stretch, in seconds.
     pub(super) seconds: u64,
@@ -103,7 +103,7 @@ pub(crate) fn all() -> Vec<Row> {
         rows.push(row(&format!("ignores/{on}"), &[on], &[]));
     }
     for on in [open, M::CONFIRM_SELECT, M::TX_SELECT, consume] {
-        let is_down = needed.contains(&on);
+        let is_down = needed.contains(&on) || on == M::CONFIRM_SELECT;
         rows.push(row(&format!("closes_after/{on}"), &[on], &[Answer, CloseChannel(406)]).down_if(is_down));
     }
     // Each verdict of the client's table of errors is here, and a code that it does not know.

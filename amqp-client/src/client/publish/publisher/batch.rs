@@ -95,6 +95,9 @@ impl Batch {
             let result = outcome.map_err(|reason| PublishFailure::new(reason, publication));
             results.push(record.end(id, result));
         }
+        if let (Ok(channel), Some(Ok(_))) = (&channel, results.last()) {
+            channel.seat.note_success();
+        }
         results
     }
 }

@@ -122,7 +122,10 @@ impl<'p> Call<'p> {
         }
         let confirm = publisher.send(&channel, copy, until).await?;
         match timeout_at(until, confirm).await {
-            Ok(Outcome::Acked) => Ok(()),
+            Ok(Outcome::Acked) => {
+                channel.seat.note_success();
+                Ok(())
+            }
             Ok(outcome) => Err(self.record_outcome(&outcome, &channel)),
             Err(_) => {
                 self.attempts += 1;
