@@ -409,7 +409,7 @@ impl Publisher {
     }
 
     /// Returns the cached channel for the message's exchange. Returns `None` if the publish needs the slow path
-    /// (`Call`). An invalid message needs the slow path, and so does one that is not ready to be sent.
+    /// (`Call`). An invalid message needs the slow path, and so does a suspect, or one that is not ready to be sent.
     #[inline]
     fn cached_channel(
         &self,
@@ -420,20 +420,20 @@ impl Publisher {
         let sendable = invalid.is_none() && self.client.is_ready(publication);
         // With `wait_for_returns`, the outcome may come after the deadline. The fast path has no timer of its own, so
         // such a publish uses `Call`.
-        if !sendable || confirm.return_wait.is_some() {
+        if !sendable || self.client.is_suspect(publication) || confirm.return_wait.is_some() {
             return None;
         }
         let cached = |pool: &Arc<Pool>| pool.cached(&publication.exchange, confirm);
         self.client.connections.with_publishing_pool(*route, cached)
     }
 
-    /// Returns the pool of the current connection. If the client is disconnected, waits for a connection, unless
+    /// Returns the pool for this route. If the client is disconnected, waits for a connection, unless
     /// [`fail_while_disconnected`](Self::fail_while_disconnected) is set.
-    async fn pool(&self, until: Instant) -> Result<Arc<Pool>, NotSentReason> {
-        let pool = match self.options.wait_for_connection {
-            true => (timeout_at(until, self.client.connections.pool(self.options.route)).await)
-                .unwrap_or(None),
-            false => self.client.connections.pool_now(),
+    async fn pool(&self, route: Route<'_>, until: Instant) -> Result<Arc<Pool>, NotSentReason> {
+        let connections = &self.client.connections;
+        let pool = match self.options.wait_for_connection || connections.pool_now().is_some() {
+            true => (timeout_at(until, connections.pool(route)).await).unwrap_or(None),
+            false => None,
         };
         pool.ok_or_else(|| self.client.why_no_connection())
     }

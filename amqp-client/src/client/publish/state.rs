@@ -2,15 +2,19 @@
 
 use std::sync::Arc;
 
+use amqp_codec::MethodId;
 use tokio::time::{Instant, timeout_at};
 
 use super::failure::NotSentReason;
+use crate::client::broker_errors::accuses;
 use crate::client::ids::Ids;
 use crate::client::metrics::recorder::Recorder;
 use crate::client::session::connections::{Connections, Handle};
+use crate::client::session::quarantine::Suspect;
 use crate::client::topology::writer::Writer;
 use crate::error::Error;
 use crate::message::Publication;
+use crate::outcome::{Outcome, UnknownReason};
 
 /// Keeps the client open. A background task must therefore hold only the `connections`.
 pub(in crate::client) struct PublishState {
@@ -61,6 +65,37 @@ impl PublishState {
         }
     }
 
+    /// Whether a message with this exchange and routing key may have cost a connection.
+    #[inline]
+    pub(in crate::client) fn is_suspect(&self, publication: &Publication) -> bool {
+        let quarantine = &self.connections.quarantine;
+        quarantine.has_messages() && quarantine.contains(&suspect(publication))
+    }
+
+    /// Tells the quarantine the outcome of a publish. Returns whether the message may have cost the connection.
+    pub(in crate::client) fn accuse(&self, publication: &Publication, outcome: &Outcome) -> bool {
+        let quarantine = &self.connections.quarantine;
+        let closed = match outcome {
+            Outcome::Unknown {
+                reason: UnknownReason::ConnectionClosed { written: false, .. },
+                ..
+            } => None,
+            Outcome::Unknown { reason, .. } => reason.closed(),
+            Outcome::Acked | Outcome::Returned(_) | Outcome::Nacked(_) => {
+                if quarantine.has_messages() {
+                    quarantine.release(&suspect(publication));
+                }
+                None
+            }
+        };
+        let is_accused = closed
+            .is_some_and(|it| it.code.is_hard() && accuses(it, MethodId::BASIC_PUBLISH, None));
+        if is_accused {
+            quarantine.add(&suspect(publication));
+        }
+        is_accused
+    }
+
     /// Returns why a publish was not sent, after it got no channel.
     pub(in crate::client) fn why_no_channel(&self, error: Error) -> NotSentReason {
         match self.connections.pool_now() {
@@ -79,4 +114,8 @@ impl PublishState {
             None => NotSentReason::Disconnected,
         }
     }
+}
+
+fn suspect(publication: &Publication) -> Suspect {
+    Suspect::message(&publication.exchange, &publication.routing_key)
 }

@@ -177,11 +177,15 @@ impl Requester {
 
     /// Returns the shared channel, or a new one if the broker may refuse the request.
     async fn channel_for(&self, request: &Publication) -> Result<Opened<RequestChannel>, Error> {
-        let open = |accepted: Arc<Accepted>| {
+        let open = |route: Route<'static>, accepted: Arc<Accepted>| {
             let connections = self.client.connections.clone();
             let open = move |pool| RequestChannel::open(pool, accepted.clone());
-            async move { connections.on_connection(Route::Publishing, open).await }
+            async move { connections.on_connection(route, open).await }
         };
+        if self.client.is_suspect(request) {
+            return open(Route::Apart, Arc::default()).await.map(Opened::new);
+        }
+        let open = |accepted| open(Route::Publishing, accepted);
         let is_open = |it: &RequestChannel| it.channel.close_reason().is_none();
         // What the broker accepts may have changed since the last channel ended.
         let runtime = &self.client.connections.runtime;
@@ -284,6 +288,7 @@ impl RequestChannel {
         let replied = async {
             let mut confirmed = pin!(async {
                 let outcome = confirm.await;
+                client.accuse(request, &outcome);
                 if outcome.is_acked() {
                     record.confirmed();
                     self.accepted.add(request);

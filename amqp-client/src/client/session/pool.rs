@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -44,6 +44,8 @@ pub(in crate::client) struct Pool {
     pub(in crate::client) runtime: runtime::Handle,
     /// Limits the publishes that look for the cause of a closed channel.
     pub(in crate::client) dedicated: Semaphore,
+    /// Counts the suspect messages that were sent on this connection and have no answer.
+    pub(in crate::client) suspects: AtomicUsize,
     /// How long a caller without a deadline of its own waits for a channel.
     patience: Duration,
     channel_max: u16,
@@ -108,6 +110,7 @@ impl Pool {
             connection,
             runtime,
             dedicated: Semaphore::new(MAX_DEDICATED),
+            suspects: AtomicUsize::new(0),
             patience,
             state: Mutex::default(),
             seats: Arc::default(),

@@ -13,6 +13,7 @@ mod bindings;
 mod channels;
 mod connections;
 mod copies;
+mod costly_messages;
 mod errors;
 mod publishing;
 mod races;

@@ -6,6 +6,7 @@ use crate::client::publish::failure::{
     FailureReason, Invalid, PublishFailure, Published, publication,
 };
 use crate::client::publish::outcomes::PublishRecord;
+use crate::client::session::connections::Route;
 use crate::message::{Message, Publication};
 use crate::outcome::{Outcome, UnknownReason};
 
@@ -64,10 +65,20 @@ impl Batch {
             messages,
         } = self;
         let until = Instant::now() + publisher.options.deadline;
-        let channel = match publisher.pool(until).await {
+        let is_apart = messages.iter().any(|it| publisher.client.is_suspect(&it.0));
+        let route = if is_apart {
+            Route::Apart
+        } else {
+            publisher.options.route
+        };
+        let channel = match publisher.pool(route, until).await {
             Ok(pool) => publisher.channel(&pool, None, until).await,
             Err(reason) => Err(reason),
         };
+        if let (Ok(channel), true) = (&channel, is_apart) {
+            // The spare connection closes when it has no channel left.
+            channel.discard(&ShortStr::EMPTY);
+        }
         let mut sent = Vec::with_capacity(messages.len());
         for (mut publication, invalid) in messages {
             let id = (publisher.options.defaults).prepare(&publisher.client, &mut publication);
@@ -85,7 +96,9 @@ impl Batch {
         let mut results = Vec::with_capacity(sent.len());
         for (id, record, publication, confirm) in sent {
             let outcome = match confirm {
-                Ok(confirm) => match timeout_at(until, confirm).await {
+                Ok(confirm) => match (timeout_at(until, confirm).await)
+                    .inspect(|outcome| _ = publisher.client.accuse(&publication, outcome))
+                {
                     Ok(Outcome::Acked) => Ok(()),
                     Ok(outcome) => Err(FailureReason::of(&outcome)),
                     Err(_) => Err(FailureReason::Unknown(UnknownReason::TimedOut)),

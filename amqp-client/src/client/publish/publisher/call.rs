@@ -1,5 +1,7 @@
 //! The retry loop for a single call of [`Publisher::publish`].
 
+use std::sync::atomic::Ordering;
+
 use amqp_codec::{MethodId, ReplyCode, ShortStr};
 use tokio::time::{Instant, timeout_at};
 
@@ -8,6 +10,7 @@ use crate::client::backoff::{Backoff, pause};
 use crate::client::broker_errors::Verdict;
 use crate::client::publish::failure::{FailureReason, Invalid, NotSentReason, PublishFailure};
 use crate::client::publish::prepare::avoid_false_return;
+use crate::client::session::connections::Route;
 use crate::client::session::lazy::Opened;
 use crate::client::session::pool::Lease;
 use crate::client::topology::key::Key;
@@ -34,6 +37,11 @@ pub(super) struct Call<'p> {
     /// Whether the next attempt uses a dedicated channel. Set when a publish made the broker close the channel, and the
     /// client cannot tell which publish. The dedicated channel shows whether this publish was the cause.
     dedicated: bool,
+    /// Whether the message may have cost a connection. The other attempts are then made apart.
+    is_accused: bool,
+    /// Whether it has cost one again, while no other suspect waited for an answer there.
+    is_culprit: bool,
+    backoff: Backoff,
     /// The original exchange and routing key, if the message was rerouted.
     rerouted_from: Option<(ShortStr<'static>, ShortStr<'static>)>,
 }
@@ -48,6 +56,9 @@ impl<'p> Call<'p> {
             has_checked: false,
             nacked: false,
             dedicated: false,
+            is_accused: false,
+            is_culprit: false,
+            backoff: Backoff::quick(),
             rerouted_from: None,
         }
     }
@@ -68,10 +79,10 @@ impl<'p> Call<'p> {
             (None, None) => (unsent.take(), None),
             (None, Some((channel, Ok(outcome)))) => {
                 let reason = self.record_outcome(&outcome, &channel);
-                (
-                    outcome.into_publication().unwrap_or_else(empty_publication),
-                    Some(reason),
-                )
+                let publication =
+                    (outcome.clone().into_publication()).unwrap_or_else(empty_publication);
+                self.accuse(&publication, &outcome);
+                (publication, Some(reason))
             }
             (None, Some((channel, Err(reason)))) => {
                 let reason = not_sent(reason, &channel, unsent.publication());
@@ -80,12 +91,11 @@ impl<'p> Call<'p> {
                 (unsent.take(), is_final.then_some(reason))
             }
         };
-        let mut backoff = Backoff::quick();
         loop {
             if let Some(last) = reason {
                 if let Err(last) = self.reroute(last, &mut publication)
                     && !(self.should_retry(&last, &publication)
-                        && pause(backoff.next(), self.until).await)
+                        && pause(self.backoff.next(), self.until).await)
                 {
                     return Err(self.failure(last, publication));
                 }
@@ -103,7 +113,13 @@ impl<'p> Call<'p> {
             publisher, until, ..
         } = *self;
         let not_sent = FailureReason::NotSent;
-        let pool = publisher.pool(until).await.map_err(not_sent)?;
+        let is_apart = self.is_accused || publisher.client.is_suspect(publication);
+        let route = if is_apart {
+            Route::Apart
+        } else {
+            publisher.options.route
+        };
+        let pool = publisher.pool(route, until).await.map_err(not_sent)?;
         // The repair may need the channel that this attempt would hold.
         let repaired = publisher.client.repaired(publication, until).await;
         repaired.map_err(not_sent)?;
@@ -116,22 +132,40 @@ impl<'p> Call<'p> {
         let exchange = (!self.dedicated).then_some(&publication.exchange);
         let channel = publisher.channel(&pool, exchange, until).await;
         let channel = channel.map_err(not_sent)?;
+        if is_apart {
+            // The spare connection closes when it has no channel left.
+            channel.discard(&publication.exchange);
+        }
         let mut copy = publication.clone();
         if publisher.options.mark_duplicates && (self.nacked || self.unknown.is_some()) {
             copy.message = copy.message.header(POSSIBLE_DUPLICATE, true);
         }
         let confirm = publisher.send(&channel, copy, until).await?;
-        match timeout_at(until, confirm).await {
-            Ok(Outcome::Acked) => {
-                channel.seat.note_success();
-                Ok(())
-            }
-            Ok(outcome) => Err(self.record_outcome(&outcome, &channel)),
-            Err(_) => {
-                self.attempts += 1;
-                Err(self.record_unknown(UnknownReason::TimedOut))
-            }
+        pool.suspects.fetch_add(is_apart.into(), Ordering::Relaxed);
+        let Ok(outcome) = timeout_at(until, confirm).await else {
+            self.attempts += 1;
+            return Err(self.record_unknown(UnknownReason::TimedOut));
+        };
+        if self.accuse(publication, &outcome) {
+            self.is_culprit = is_apart && pool.suspects.load(Ordering::Relaxed) == 1;
+        } else {
+            pool.suspects.fetch_sub(is_apart.into(), Ordering::Relaxed);
         }
+        if outcome.is_acked() {
+            channel.seat.note_success();
+            return Ok(());
+        }
+        Err(self.record_outcome(&outcome, &channel))
+    }
+
+    /// All messages in flight are accused together. Random delays part them, so that only the culprit fails. Each call
+    /// has its own, because many may share a routing key.
+    fn accuse(&mut self, publication: &Publication, outcome: &Outcome) -> bool {
+        let is_accused = self.publisher.client.accuse(publication, outcome);
+        if is_accused && !self.is_accused {
+            (self.is_accused, self.backoff) = (true, Backoff::slow());
+        }
+        is_accused
     }
 
     /// Records an outcome other than `Acked`, and returns its failure reason. If the next attempt needs a new channel,
@@ -226,7 +260,7 @@ impl<'p> Call<'p> {
     /// Whether another attempt may succeed.
     fn should_retry(&mut self, reason: &FailureReason, publication: &Publication) -> bool {
         let Publisher { client, options } = self.publisher;
-        let may_send_again = self.attempts < options.attempts;
+        let may_send_again = self.attempts < options.attempts && !self.is_culprit;
         match reason {
             FailureReason::Invalid(UsageError::ChannelClosed(closed))
                 if Verdict::of_close(closed) == Verdict::Gone && !self.has_checked =>
