@@ -199,8 +199,10 @@ impl Item {
             && !self.is_passive()
     }
 
-    pub(super) fn is_transient_exchange(&self) -> bool {
-        matches!(self, Item::Exchange(declare) if !declare.method.durable) && !self.is_passive()
+    /// Whether the item is an exchange that a restart of the broker, or the end of a connection, may have removed.
+    pub(super) fn is_fleeting_exchange(&self) -> bool {
+        matches!(self, Item::Exchange(it) if !it.method.durable || it.method.auto_delete)
+            && !self.is_passive()
     }
 
     /// How long the broker keeps a queue that nobody uses.

@@ -255,8 +255,7 @@ impl Plan {
             repair.has_failed &= self.quarantine.contains(&declaration_of(key));
         }
         for key in self.record.keys() {
-            // The client cannot tell whether the broker has restarted.
-            if (self.record.get(&key)).is_some_and(|it| it.item.is_transient_exchange()) {
+            if (self.record.get(&key)).is_some_and(|it| it.item.is_fleeting_exchange()) {
                 self.miss(&key);
             }
             self.repair(&key);

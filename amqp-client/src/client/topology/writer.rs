@@ -125,7 +125,7 @@ impl Writer {
 
     /// Waits until each recorded item is declared or has failed, or until the broker has been silent for too long.
     pub(in crate::client) async fn restored(&self) {
-        self.wait(Plan::restoring_until).await;
+        self.wait(|plan| plan.restoring_until()).await;
     }
 
     pub(in crate::client) fn admit_calls(&self) {
@@ -192,7 +192,7 @@ impl Writer {
         routing_key: &ShortStr<'static>,
     ) -> bool {
         self.has_missed.load(Ordering::Relaxed)
-            && self.is_missed(&Key::of_target(exchange, routing_key))
+            && self.update(|plan, _| plan.is_repairing(&Key::of_target(exchange, routing_key)))
     }
 
     /// Waits until [`is_repairing`](Self::is_repairing) is false or the client is closed. The caller sets the deadline.
@@ -206,21 +206,12 @@ impl Writer {
 
     /// Like [`repaired`](Self::repaired), for an exchange or queue.
     pub(in crate::client) async fn healed(&self, key: &Key) {
-        loop {
-            let progress = self.progress.notified();
-            if !self.is_missed(key) {
-                return;
-            }
-            tokio::select! {
-                biased;
-                () = self.connections.closed() => return,
-                () = progress => {}
-            }
+        let never = Instant::now() + NEVER;
+        tokio::select! {
+            biased;
+            () = self.wait(|plan| plan.is_repairing(key).then_some(never)) => {}
+            () = self.connections.closed() => {}
         }
-    }
-
-    fn is_missed(&self, key: &Key) -> bool {
-        self.update(|plan, _| plan.is_repairing(key))
     }
 
     /// Waits for the next successful declaration of an item.
@@ -274,10 +265,10 @@ impl Writer {
     }
 
     /// Waits for as long as `until` returns a time in the future.
-    async fn wait(&self, until: impl Fn(&Plan) -> Option<Instant>) {
+    async fn wait(&self, until: impl Fn(&mut Plan) -> Option<Instant>) {
         loop {
             let progress = self.progress.notified();
-            let until = until(&self.plan.lock());
+            let until = self.update(|plan, _| until(plan));
             match until.filter(|until| Instant::now() < *until) {
                 Some(until) => drop(timeout_at(until, progress).await),
                 None => return,

@@ -10,6 +10,8 @@ use super::*;
 use crate::scripted::connected;
 
 const NO_EXCHANGE: &str = "NOT_FOUND - no exchange 'x' in vhost '/'";
+const QUEUE_DOWN: &str =
+    "NOT_FOUND - failed to perform operation on queue 'q' in vhost '/' due to timeout";
 
 /// Answers each method until `work` is done. If `refuse` returns a text, the answer is a 404.
 async fn serve<T>(
@@ -50,8 +52,7 @@ fn seconds(count: u64) -> Duration {
 
 #[tokio::test(start_paused = true)]
 async fn a_publish_waits_for_the_bindings_behind_its_exchange_unless_they_are_refused() {
-    let down = "NOT_FOUND - failed to perform operation on queue 'q' in vhost '/' due to timeout";
-    let gone = "NOT_FOUND - no queue 'q' in vhost '/'";
+    let (down, gone) = (QUEUE_DOWN, "NOT_FOUND - no queue 'q' in vhost '/'");
     for (exchange, error, waits) in [("x", down, true), ("front", down, true), ("x", gone, false)] {
         let (client, mut peer, _servers) = connected().await;
         let topology = Topology::new()
@@ -81,6 +82,35 @@ async fn a_publish_waits_for_the_bindings_behind_its_exchange_unless_they_are_re
         })
         .await;
         assert_eq!(sent, [waits], "{exchange}: {error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_reconnect_a_publish_waits_for_the_bindings_that_may_be_lost() {
+    let lasting = fanout("x").durable();
+    let cases = [
+        (fanout("x"), true),
+        (lasting.clone().auto_delete(), true),
+        (lasting, false),
+    ];
+    for (exchange, waits) in cases {
+        let (client, mut peer, mut servers) = connected().await;
+        let topology = Topology::new()
+            .exchange(exchange)
+            .binding(Binding::queue("q").to("x"));
+        serve(&mut peer, client.declare(topology), |_| None)
+            .await
+            .unwrap();
+        drop(peer);
+        let mut peer = servers.accept().await;
+        let (publisher, mut is_sent) = (client.publisher().deadline(seconds(20)), false);
+        let publish = publisher.publish("x", "", message(""));
+        let published = serve(&mut peer, publish, |method| {
+            is_sent |= method.id() == MethodId::BASIC_PUBLISH;
+            (method.id() == MethodId::QUEUE_BIND).then_some(QUEUE_DOWN)
+        });
+        published.await.unwrap_err();
+        assert_eq!(is_sent, !waits);
     }
 }
 

@@ -19,7 +19,7 @@ const BATCH: usize = 128;
 /// The number of steps in flight. After a lost connection each of them may need a trial.
 const WINDOW: usize = 256;
 
-/// A job that has run for this long no longer holds up others.
+/// A job that has run for this long no longer holds up others. No method tells that a queue has stopped answering.
 const HANGING: Duration = Duration::from_secs(2);
 
 impl Plan {
