@@ -21,7 +21,8 @@ use crate::declare::QueueDeclare;
 use crate::error::{Chain, Error, UsageError};
 use crate::message::Message;
 
-/// How long the queue of a [`Server`] exists after its last consumer has ended.
+/// How long the queue of a [`Server`] exists after its last consumer has ended, so that requests survive a restart of the
+/// server. The broker refuses to declare an existing queue with another value.
 const QUEUE_EXPIRES: Duration = Duration::from_secs(60);
 
 /// An RPC server, which answers the requests in a queue. Returned by

@@ -7,12 +7,17 @@ use tokio::time::Instant;
 use crate::api::{Channel, Delivery};
 use crate::client::backoff::{Backoff, pause};
 use crate::client::topology::description::QueueFacts;
-use crate::declare::QueueDeclare;
+use crate::declare::{QueueDeclare, QueueType};
 use crate::error::Error;
+
+/// More than a publish adds to the properties of a copy: an id, a return number and a trace context.
+const ADDED_PROPERTIES: usize = 1024;
 
 pub(super) struct Room {
     max_length: u64,
     max_bytes: Option<u64>,
+    /// A classic queue counts only the bodies. A quorum queue also counts the properties.
+    is_classic: bool,
     /// The messages and bytes that were given room since the queue was last empty.
     added: (u64, u64),
 }
@@ -24,6 +29,7 @@ impl Room {
         (is_limited && !facts.rejects_publish).then(|| Room {
             max_length: facts.max_length.unwrap_or(u64::MAX),
             max_bytes: facts.max_length_bytes,
+            is_classic: facts.queue_type == Some(QueueType::Classic),
             added: (0, 0),
         })
     }
@@ -57,7 +63,11 @@ impl Room {
             return 0;
         }
         let fits = |message: &&Delivery| {
-            let bytes = self.added.1 + message.body().len() as u64;
+            let size: usize = match self.is_classic {
+                true => message.body().len(),
+                false => message.size() + ADDED_PROPERTIES,
+            };
+            let bytes = self.added.1 + size as u64;
             let fits = ready < self.max_length && self.max_bytes.is_none_or(|max| bytes <= max);
             if fits {
                 (ready, self.added) = (ready + 1, (self.added.0 + 1, bytes));

@@ -3,6 +3,7 @@
 use std::future::ready;
 
 use amqp_client::{Consume, QueueType};
+use amqp_tests::Version;
 
 use super::*;
 
@@ -28,14 +29,16 @@ async fn the_copies_of_a_transient_message_are_persistent() {
 #[tokio::test]
 async fn a_replay_pushes_nothing_out_of_a_queue_with_a_length_limit() {
     let queue = || QueueDeclare::new("short").durable();
+    let classic = || queue().queue_type(QueueType::Classic);
     let quorum = || queue().queue_type(QueueType::Quorum);
     // The queue, the messages in it, and how many more fit. Each has 3 bytes.
     for (declare, waiting, room) in [
         (queue().max_length(10), 0, 10),
         (quorum().max_length(10), 4, 6),
         (queue().max_length(100), 0, 100),
-        (queue().max_length_bytes(31), 0, 10),
-        (queue().max_length_bytes(31), 1, 0),
+        (classic().max_length_bytes(31), 0, 10),
+        (classic().max_length_bytes(31), 1, 0),
+        (queue().max_length_bytes(31), 0, 0),
     ] {
         let (broker, client) = stage().await;
         let topology = durable("short.parked").queue(declare);
@@ -68,4 +71,32 @@ async fn a_replay_waits_for_a_consumer_to_make_room() {
     };
     let (replayed, ()) = tokio::join!(client.replay_parked("short"), consumer);
     assert_eq!(replayed.unwrap(), 40);
+}
+
+/// RabbitMQ counts a message from its confirm on. A quorum queue also counts its properties against a limit in bytes.
+#[tokio::test]
+async fn a_replay_into_a_limited_queue_loses_nothing_on_v4_3() {
+    let node = amqp_tests::Broker::shared(Version::V4_3).await;
+    let client = connect(options(node.address())).await;
+    let queue = |name: &str, queue_type| QueueDeclare::new(name).durable().queue_type(queue_type);
+    let (classic, quorum) = (QueueType::Classic, QueueType::Quorum);
+    for (name, declare, room) in [
+        ("few1", queue("few1", classic).max_length(10), 10),
+        ("few2", queue("few2", quorum).max_length(10), 10),
+        ("few3", queue("few3", classic).max_length_bytes(30), 10),
+        ("few4", queue("few4", quorum).max_length_bytes(30), 0),
+        ("few5", queue("few5", quorum).max_length_bytes(10_000), 3),
+    ] {
+        let parked = format!("{name}.parked");
+        let topology = durable(&parked).queue(declare);
+        client.declare(topology).await.unwrap();
+        let mut batch = client.publisher().batch();
+        let tea = message("tea").header("padding", "x".repeat(2000));
+        (0..30).for_each(|_| batch.add("", &parked, tea.clone()));
+        assert!(batch.commit().await.iter().all(Result::is_ok));
+        client.replay_parked(name).await.unwrap_err();
+        let count = async |queue| amqp_tests::drain(node.address(), "/", queue).await.len();
+        let counts = (count(name).await, count(&parked).await);
+        assert_eq!(counts, (room, 30 - room), "{name}");
+    }
 }
