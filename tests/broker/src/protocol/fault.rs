@@ -17,14 +17,19 @@ impl Fault {
         }
     }
 
-    /// The reply text in the format of RabbitMQ: the name of the code, and the text.
+    /// The reply text in the format of RabbitMQ: the name of the code, and the text. Three dots mark a cut.
     pub(super) fn reply_text(&self) -> ShortStr<'static> {
+        const KEPT: usize = ShortStr::MAX_LEN - "...".len();
         let text = match self.code.name() {
             Some(name) if self.text.is_empty() => name.to_owned(),
             Some(name) => format!("{name} - {}", self.text),
             None => self.text.clone(),
         };
-        ShortStr::cut(&text).into_owned()
+        if text.len() <= ShortStr::MAX_LEN {
+            return ShortStr::cut(&text).into_owned();
+        }
+        let start = (0..=KEPT).rev().find_map(|end| text.get(..end));
+        ShortStr::cut(&format!("{}...", start.unwrap_or_default())).into_owned()
     }
 }
 

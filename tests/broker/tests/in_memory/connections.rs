@@ -194,3 +194,14 @@ async fn anonymous_clients_are_guests() {
     let anonymous = options.mechanism(amqp_client::Sasl::Anonymous);
     Connection::open(anonymous).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_long_error_text_ends_with_dots() {
+    let broker = Broker::start().await.unwrap();
+    let connection = connect(&broker, "shop").await;
+    let channel = connection.open_channel().await.unwrap();
+    let missing = amqp_client::QueueDeclare::new(&"队".repeat(80)).passive();
+    let error = channel.queue_declare(missing).await.unwrap_err();
+    let expected = format!("NOT_FOUND - no queue '{}...", "队".repeat(76));
+    assert_eq!(error.closed().unwrap().text.to_string(), expected);
+}
