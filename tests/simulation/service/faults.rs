@@ -71,7 +71,7 @@ pub(super) async fn one(stage: Arc<Stage>, mut random: Random) {
             }
         }
         (3, _) => {
-            broker.restart();
+            restart(&stage);
             let down = broker.on_connect().cut_after(0).always();
             lasts("restart", 1).await;
             down.release();
@@ -125,7 +125,7 @@ pub(super) async fn one(stage: Arc<Stage>, mut random: Random) {
         (10, _) => expire_token(&stage),
         (11, _) => {
             stage.strike("restart", 1);
-            broker.restart();
+            restart(&stage);
         }
         _ => {
             let traps = [
@@ -142,10 +142,15 @@ pub(super) async fn one(stage: Arc<Stage>, mut random: Random) {
             // The traps then spring while the clients recover.
             if random.chance(600) {
                 stage.strike("restart", 1);
-                broker.restart();
+                restart(&stage);
             }
         }
     }
+}
+
+fn restart(stage: &Stage) {
+    stage.ledger().restarted_at = Some(stage.now());
+    stage.broker.restart();
 }
 
 /// A connection may learn of it much later, so the fault lasts as long as any that has the old token.

@@ -19,6 +19,7 @@ pub(super) struct Ledger {
     pub(super) faults: Vec<Span>,
     /// How many connections of one client the faults may cost.
     pub(super) reconnects: u64,
+    pub(super) restarted_at: Option<u64>,
     /// By the number of the queue.
     pub(super) queues: BTreeMap<usize, QueueHistory>,
 }
@@ -40,6 +41,7 @@ pub(super) struct Entry {
     pub(super) queue: Option<usize>,
     pub(super) exchange: String,
     pub(super) began: u64,
+    pub(super) is_transient: bool,
     pub(super) told: Told,
     /// The reader of each delivery that was handled for good.
     pub(super) handled: Vec<u64>,
@@ -138,6 +140,12 @@ impl Ledger {
                     (
                         history.deleted_at >= Some(entry.began),
                         "dropped with its queue",
+                    ),
+                    (
+                        entry.is_transient
+                            && queue.kind == Kind::Classic
+                            && self.restarted_at >= Some(entry.began),
+                        "dropped by a restart",
                     ),
                     (
                         queue.kind == Kind::ServerNamed && had_fault,

@@ -21,6 +21,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use amqp_broker::Broker;
+use amqp_broker::codec::{queue, table};
 use amqp_broker::protocol::Config;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -50,6 +51,7 @@ pub(crate) const REACHED: &[&str] = &[
     "dead letter",
     "declared and deleted",
     "deleted queue",
+    "dropped by a restart",
     "expired token",
     "explained duplicate",
     "got",
@@ -90,7 +92,13 @@ async fn set_up(journal: Arc<Journal>) -> Arc<Stage> {
     let broker = Broker::builder().version(plan.version).config(config);
     let broker = broker.start().await.unwrap();
     broker.add_password("guest", "0");
-    broker.queue(DEAD).declare();
+    // A classic queue would lose transient dead letters in a restart.
+    let dead = queue::Declare {
+        durable: true,
+        arguments: table! { "x-queue-type" => "quorum" },
+        ..Default::default()
+    };
+    broker.queue(DEAD).declare_with(dead).unwrap();
     Arc::new(Stage {
         journal,
         plan,

@@ -44,6 +44,8 @@ pub(super) struct Queue {
     pub(super) max_length: Option<u64>,
     pub(super) single_active: bool,
     pub(super) consumer_timeout: bool,
+    /// How many of a thousand messages are transient.
+    pub(super) transient: u32,
     /// The delays of its workers. `None` if they dead-letter their failures.
     pub(super) retries: Option<Vec<Duration>>,
 }
@@ -196,6 +198,7 @@ impl Queue {
             max_length: (is_plain && random.chance(100)).then(|| random.between(2, 10)),
             single_active: is_plain && random.chance(150),
             consumer_timeout: can_time_out && random.chance(200),
+            transient: random.pick(&[0, 0, 800]),
             retries: (!is_plain || random.chance(850)).then_some(delays),
         }
     }

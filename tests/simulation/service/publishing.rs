@@ -23,7 +23,11 @@ fn draw(user: &mut User, queue: usize) -> (usize, Publication) {
     } else {
         user.random.index(40)
     };
-    let (id, message) = user.stage.message(Some(queue), exchange, size);
+    let (id, mut message) = user.stage.message(Some(queue), exchange, size);
+    if user.random.chance(planned.transient) {
+        user.stage.ledger().messages[id].is_transient = true;
+        message = message.transient();
+    }
     (
         id,
         Publication::new(exchange, &planned.name, message).unwrap(),

@@ -122,6 +122,7 @@ impl Stage {
             queue,
             exchange: exchange.to_owned(),
             began: self.now(),
+            is_transient: false,
             told: Told::Unknown,
             handled: Vec::new(),
             exposed: vec![self.now()..=u64::MAX],
