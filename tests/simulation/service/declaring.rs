@@ -1,8 +1,11 @@
 //! The task that declares and deletes the same queues, many calls at once.
 
+use std::time::Duration;
+
 use amqp_client::{Binding, QueueDeclare, Topology};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
 
 use super::user::User;
 
@@ -11,7 +14,36 @@ pub(super) fn scratch(service: usize, number: usize) -> String {
     format!("scratch-{service}-{number}")
 }
 
+/// Drops the declaration of a binding whose queue an operator has deleted. The client must bring the queue back, and
+/// repeat the binding.
+async fn bind_to_deleted(user: &mut User) {
+    let (stage, client) = (user.stage.clone(), user.client.clone());
+    let name = scratch(user.service.number, 2);
+    let queue = Topology::new().queue(QueueDeclare::new(&name).durable());
+    let declared = user.call("declare", 4, client.declare(queue)).await;
+    if user.value("declare", declared).is_none() {
+        return;
+    }
+    stage.broker.queue(&name).delete();
+    let (began, patience) = (
+        stage.now(),
+        user.random.millis(4 * stage.plan.roads.latency),
+    );
+    let binding = Binding::queue(&name).to("amq.direct").key(&name);
+    let declared = timeout(patience, client.declare(Topology::new().binding(binding))).await;
+    if declared.is_err() {
+        stage.saw("binding dropped");
+    }
+    // Nobody learns whether a fault has made the call fail.
+    sleep(Duration::from_secs(2)).await;
+    let is_certain = !stage.ledger().has_fault_in(&(began..=stage.now()));
+    user.service.tally().scratch[2] = is_certain.then_some(true);
+}
+
 pub(super) async fn declarer(mut user: User) {
+    if user.random.chance(300) {
+        bind_to_deleted(&mut user).await;
+    }
     for _ in 0..4 {
         let (mut calls, mut last) = (Vec::new(), [None; 2]);
         for place in 0..user.random.index(4) + 1 {

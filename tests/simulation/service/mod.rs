@@ -39,6 +39,7 @@ pub(crate) const REACHED: &[&str] = &[
     "alarm",
     "all handles dropped",
     "bad confirms",
+    "binding dropped",
     "call dropped",
     "call not polled",
     "channel error",

@@ -30,7 +30,7 @@ pub(super) struct Tally {
     /// The queue of each subscription that runs, and that does not change its consumer.
     pub(super) reading: Vec<usize>,
     /// Whether a queue of the declarers exists after the last call on it, if that is known.
-    pub(super) scratch: [Option<bool>; 2],
+    pub(super) scratch: [Option<bool>; 3],
 }
 
 impl Service {
