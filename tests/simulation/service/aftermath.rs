@@ -8,6 +8,7 @@ use tokio::runtime::Handle;
 use tokio::time::sleep;
 
 use super::declaring::scratch;
+use super::expiring;
 use super::ledger::Told;
 use super::plan::{Kind, REQUESTS, Role, Route, Stay};
 use super::publishing::request;
@@ -75,6 +76,14 @@ pub(super) async fn recovers(user: &mut User) {
         }
     })
     .await;
+    if stage.plan.services[0].contains(&Role::Expiring(Stay::Lasting)) {
+        eventually(user, || {
+            let is_read = stage.broker.queue(expiring::USED).consumers() == 1;
+            (!is_read).then(|| "an expiring queue in use is not restored".to_owned())
+        })
+        .await;
+        expiring::probe(user).await;
+    }
     for number in 0..stage.plan.queues.len() {
         probe(user, number).await;
     }

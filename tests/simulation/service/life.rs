@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use super::plan::{Role, Stay};
 use super::stage::{Flag, Stage};
 use super::user::{Service, User};
-use super::{declaring, handling, publishing, reading, tap};
+use super::{declaring, expiring, handling, publishing, reading, tap};
 use crate::random::Random;
 
 /// A service that runs.
@@ -107,6 +107,7 @@ pub(super) async fn start(stage: Arc<Stage>, number: usize) -> Running {
         let tasks = match role {
             Role::Subscriber(_, Stay::Lasting)
             | Role::Worker(_, Stay::Lasting)
+            | Role::Expiring(Stay::Lasting)
             | Role::Server(Stay::Lasting) => &mut lasting,
             _ => &mut busy,
         };
@@ -119,6 +120,8 @@ pub(super) async fn start(stage: Arc<Stage>, number: usize) -> Running {
             Role::Worker(queue, stay) => tasks.spawn(handling::worker(user, queue, stay)),
             Role::Server(stay) => tasks.spawn(handling::server(user, stay)),
             Role::Declarer => tasks.spawn(declaring::declarer(user)),
+            Role::Expiring(Stay::Passing) => tasks.spawn(expiring::abandons(user)),
+            Role::Expiring(Stay::Lasting) => tasks.spawn(expiring::uses(user)),
         };
     }
     lasting.spawn(watch_health(user.fork()));

@@ -6,6 +6,7 @@
 
 mod aftermath;
 mod declaring;
+mod expiring;
 mod faults;
 mod handling;
 mod ledger;
@@ -63,6 +64,7 @@ pub(crate) const REACHED: &[&str] = &[
     "not sent",
     "parked",
     "prefetch changed",
+    "queue expired",
     "queued",
     "rejected",
     "replayed",

@@ -79,6 +79,8 @@ pub(super) enum Role {
     Server(Stay),
     Requester,
     Declarer,
+    /// Of a queue that expires.
+    Expiring(Stay),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -160,6 +162,11 @@ fn roles(service: usize, queues: &[Queue], random: &mut Random) -> Vec<Role> {
         ),
         (Role::Requester, if has_requests { 1000 } else { 0 }),
         (Role::Declarer, 250),
+        (Role::Expiring(Stay::Passing), 150),
+        (
+            Role::Expiring(Stay::Lasting),
+            if service == 0 { 100 } else { 0 },
+        ),
     ] {
         roles.extend(random.chance(chance).then_some(role));
     }

@@ -30,6 +30,8 @@ pub(super) struct Stage {
 #[derive(Default)]
 pub(super) struct Wires {
     pub(super) all: Vec<Wire>,
+    /// The queues that have expired unused, and that no client may bring back.
+    pub(super) expired: Vec<String>,
     /// The number of the valid password.
     pub(super) token: u64,
     /// What happens to a connection when one of these methods passes.

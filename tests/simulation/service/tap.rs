@@ -99,6 +99,16 @@ impl Tap {
             MethodId::CHANNEL_CLOSE_OK => stage.wires().all[number]
                 .channels
                 .retain(|it| *it != channel),
+            MethodId::QUEUE_DECLARE => {
+                if let Some(Method::QueueDeclare(it)) = frame.method()
+                    && stage.wires().expired.iter().any(|name| it.queue == **name)
+                {
+                    stage.fault(format_args!(
+                        "{} has expired, and is declared again",
+                        it.queue
+                    ));
+                }
+            }
             MethodId::BASIC_PUBLISH => stage.wires().all[number].publishes += 1,
             // RabbitMQ 4.3 ends a consumer that has timed out in this way.
             MethodId::BASIC_CANCEL
