@@ -57,9 +57,11 @@ pub(super) async fn recovers(user: &mut User) {
         }
     }
     for (number, queue) in stage.plan.queues.iter().enumerate() {
-        // Nor does it learn that another service has brought the queue back, and has ended before the bindings.
+        // Nor does it learn that another service has brought a queue or exchange back, and has ended before the bindings.
         let was_deleted = stage.ledger().queue(number).deleted_at.is_some();
-        if was_deleted && lasting_readers(user, number) == 0 && stage.plan.services.len() > 1 {
+        let is_unseen = was_deleted && lasting_readers(user, number) == 0
+            || stage.ledger().queue(number).has_lost_exchange;
+        if is_unseen && stage.plan.services.len() > 1 {
             let _ = client.declare(queue.add_to(Topology::new())).await;
         }
     }

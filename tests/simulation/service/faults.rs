@@ -6,7 +6,7 @@ use amqp_broker::Client;
 use amqp_client::codec::{MethodId, ReplyCode};
 use tokio::time::sleep;
 
-use super::plan::{Kind, Role};
+use super::plan::{Kind, Role, Route};
 use super::stage::{Stage, Trap};
 use crate::network::Ending;
 use crate::random::Random;
@@ -50,7 +50,7 @@ pub(super) async fn one(stage: Arc<Stage>, mut random: Random) {
     stage.note(format_args!(
         "the next fault may strike {name}, or connection {target:?}"
     ));
-    match (random.index(15), client) {
+    match (random.index(17), client) {
         (0, Some(client)) => {
             stage.strike("cut", 1);
             client.cut();
@@ -109,7 +109,9 @@ pub(super) async fn one(stage: Arc<Stage>, mut random: Random) {
                     publishes.lose()
                 }
                 2 => publishes.hold(),
-                _ => publishes.return_message(),
+                // No broker returns a message that is not mandatory.
+                _ if stage.plan.is_strict => publishes.return_message(),
+                _ => publishes.nack(),
             };
             let fault = fault.fraction(random.pick(&[0.2, 1.0]));
             lasts("bad confirms", 0).await;
@@ -126,6 +128,14 @@ pub(super) async fn one(stage: Arc<Stage>, mut random: Random) {
         (11, _) => {
             stage.strike("restart", 1);
             restart(&stage);
+        }
+        (15 | 16, _) if stage.plan.queues[number].route != Route::Default => {
+            stage.strike("deleted exchange", 0);
+            stage.ledger().queue(number).has_lost_exchange = true;
+            for exchange in stage.plan.queues[number].exchanges() {
+                broker.delete_exchange(&exchange).unwrap();
+                stage.wires().deleted.insert(exchange);
+            }
         }
         _ => {
             let traps = [

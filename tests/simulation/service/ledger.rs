@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use super::plan::{Kind, Plan};
+use super::plan::{Kind, Plan, Route};
 use crate::journal::Journal;
 
 /// How long an ack, or the news of a fault, may be on its way.
@@ -28,6 +28,7 @@ pub(super) struct Ledger {
 pub(super) struct QueueHistory {
     pub(super) deleted_at: Option<u64>,
     pub(super) unavailable_at: Option<u64>,
+    pub(super) has_lost_exchange: bool,
     pub(super) had_no_ack: bool,
     pub(super) has_reported_loss: bool,
     /// The readers of a stream that must get all its messages.
@@ -40,6 +41,7 @@ pub(super) struct Entry {
     /// `None` for a request.
     pub(super) queue: Option<usize>,
     pub(super) exchange: String,
+    pub(super) is_mandatory: bool,
     pub(super) began: u64,
     pub(super) is_transient: bool,
     pub(super) told: Told,
@@ -60,6 +62,13 @@ pub(super) enum Told {
     Committed,
     InNoQueue,
     Unknown,
+}
+
+impl QueueHistory {
+    /// Whether an operator has deleted the queue or one of its exchanges.
+    pub(super) fn was_damaged(&self) -> bool {
+        self.deleted_at.is_some() || self.has_lost_exchange
+    }
 }
 
 impl Ledger {
@@ -136,6 +145,11 @@ impl Ledger {
             {
                 let had_fault = self.has_fault_in(&(entry.began..=u64::MAX));
                 let can_refuse = queue.max_length.is_some() || history.unavailable_at.is_some();
+                // The taps check that the client waits for the bindings once it knows.
+                let was_unbound = history.was_damaged()
+                    || plan.services.len() > 1
+                        && queue.route == Route::Transient
+                        && self.restarted_at.is_some();
                 let rule = [
                     (
                         history.deleted_at >= Some(entry.began),
@@ -159,6 +173,7 @@ impl Ledger {
                         entry.told == Told::Committed && queue.kind == Kind::Quorum && can_refuse,
                         "dropped by a commit",
                     ),
+                    (!entry.is_mandatory && was_unbound, "dropped as unroutable"),
                 ];
                 match rule.iter().find(|(applies, _)| *applies) {
                     Some((_, rule)) => journal.saw(rule),

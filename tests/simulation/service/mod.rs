@@ -52,6 +52,7 @@ pub(crate) const REACHED: &[&str] = &[
     "cut",
     "dead letter",
     "declared and deleted",
+    "deleted exchange",
     "deleted queue",
     "dropped by a restart",
     "expired token",

@@ -31,6 +31,8 @@ pub(super) struct Plan {
     pub(super) faults: u64,
     /// How often in a thousand calls the user drops the future, or does not poll it for a while.
     pub(super) impatience: u32,
+    /// Whether each publish that gets a confirm or a commit is mandatory.
+    pub(super) is_strict: bool,
     pub(super) queues: Vec<Queue>,
     /// The first one outlives the faults. The others come and go.
     pub(super) services: Vec<Vec<Role>>,
@@ -116,6 +118,7 @@ impl Plan {
             busy: random.pick(&[500, 3000, 12_000]),
             faults: random.pick(&[0, 0, 1, 1, 2, 3, 5]),
             impatience: random.pick(&[0, 50, 250]),
+            is_strict: random.chance(500),
             queues,
             services,
         }

@@ -14,7 +14,7 @@ use super::stage::id_of;
 use super::user::User;
 
 /// A message that is in the ledger, with its route.
-fn draw(user: &mut User, queue: usize) -> (usize, Publication) {
+fn draw(user: &mut User, queue: usize, is_mandatory: bool) -> (usize, Publication) {
     let planned = &user.stage.plan.queues[queue];
     let exchanges = planned.exchanges();
     let exchange = &exchanges[user.random.index(exchanges.len())];
@@ -28,6 +28,7 @@ fn draw(user: &mut User, queue: usize) -> (usize, Publication) {
         user.stage.ledger().messages[id].is_transient = true;
         message = message.transient();
     }
+    user.stage.ledger().messages[id].is_mandatory = is_mandatory;
     (
         id,
         Publication::new(exchange, &planned.name, message).unwrap(),
@@ -67,10 +68,16 @@ pub(super) async fn publisher(mut user: User, queue: usize) {
         4 => publisher.in_flight(2, 1 << 20),
         _ => publisher,
     };
+    let is_mandatory = user.stage.plan.is_strict || user.random.chance(300);
+    if !is_mandatory {
+        publisher = publisher.not_mandatory();
+    }
     let is_wide = user.stage.plan.queues[queue].exchanges().len() > 1;
     for _ in 0..8 {
         let count = user.random.between(1, if is_wide { 24 } else { 5 });
-        let messages: Vec<_> = (0..count).map(|_| draw(&mut user, queue)).collect();
+        let messages: Vec<_> = (0..count)
+            .map(|_| draw(&mut user, queue, is_mandatory))
+            .collect();
         match user.random.index(10) {
             0 => batch(&mut user, &publisher, queue, messages).await,
             1 => sink(&mut user, &publisher, queue, messages).await,
@@ -159,11 +166,15 @@ async fn forget(user: &mut User, messages: Vec<(usize, Publication)>) {
 
 pub(super) async fn transactions(mut user: User, queue: usize) {
     let mut transaction = user.client.transaction();
+    let is_mandatory = user.stage.plan.is_strict || user.random.chance(300);
     for _ in 0..5 {
         let mut ids = Vec::new();
         for _ in 0..user.random.between(1, 3) {
-            let (id, it) = draw(&mut user, queue);
-            let publish = transaction.publish(it.exchange, it.routing_key, it.message.mandatory());
+            let (id, mut it) = draw(&mut user, queue, is_mandatory);
+            if is_mandatory {
+                it.message = it.message.mandatory();
+            }
+            let publish = transaction.publish(it.exchange, it.routing_key, it.message);
             let sent = user.risk("publish in a transaction", 7, publish).await;
             match sent {
                 Some(Ok(())) => {

@@ -1,5 +1,6 @@
 //! What all tasks of one simulation share.
 
+use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -34,6 +35,10 @@ pub(super) struct Wires {
     pub(super) expired: Vec<String>,
     /// The number of the valid password.
     pub(super) token: u64,
+    /// The exchanges that an operator has deleted, until a service declares them.
+    pub(super) deleted: BTreeSet<String>,
+    /// The exchanges that may have been gone when a service declared them, and whose binding it has not sent yet.
+    pub(super) unbound: BTreeSet<(usize, String)>,
     /// What happens to a connection when one of these methods passes.
     pub(super) traps: Vec<(MethodId, Trap)>,
 }
@@ -123,6 +128,7 @@ impl Stage {
         ledger.messages.push(Entry {
             queue,
             exchange: exchange.to_owned(),
+            is_mandatory: true,
             began: self.now(),
             is_transient: false,
             told: Told::Unknown,

@@ -65,6 +65,7 @@ impl Tap {
             self.follow_replays(way == 1, &frame);
             if let Some(id) = frame.as_raw().method_id() {
                 self.see(way == 1, id, &frame);
+                self.follow_bindings(id, &frame);
                 self.spring(id);
             } else if frame.kind == BODY && self.stage.is_recorded() {
                 let start = String::from_utf8_lossy(&frame.payload[..frame.payload.len().min(6)]);
@@ -121,6 +122,33 @@ impl Tap {
                 Some(Method::ConnectionClose(it)) => close(it.reply_code, it.reply_text.as_bytes()),
                 _ => {}
             },
+            _ => {}
+        }
+    }
+
+    /// An exchange without its binding drops a message that is not mandatory, and the broker reports success.
+    fn follow_bindings(&self, id: MethodId, frame: &OwnedFrame) {
+        let wires = &mut *self.stage.wires();
+        let (service, unbound) = (wires.all[self.number].service, &mut wires.unbound);
+        if unbound.is_empty() && id != MethodId::EXCHANGE_DECLARE {
+            return;
+        }
+        match frame.method() {
+            Some(Method::ExchangeDeclare(it)) if !it.passive => {
+                let name = it.exchange.to_string();
+                if wires.deleted.remove(&name) || !it.durable || it.auto_delete {
+                    unbound.insert((service, name));
+                }
+            }
+            Some(Method::QueueBind(it)) => _ = unbound.remove(&(service, it.exchange.to_string())),
+            Some(Method::BasicPublish(it))
+                if !it.mandatory && unbound.contains(&(service, it.exchange.to_string())) =>
+            {
+                let exchange = it.exchange;
+                self.stage.fault(format_args!(
+                    "service {service} publishes to {exchange} before its binding"
+                ));
+            }
             _ => {}
         }
     }

@@ -150,8 +150,8 @@ impl User {
     /// Records the error of the last call. If health was ready, only a fault during the call explains it.
     pub(super) fn failed(&self, what: &str, error: &dyn Debug) {
         let ledger = self.stage.ledger();
-        // The client learns of a deleted queue only when something names it.
-        let has_deleted = ledger.queues.values().any(|it| it.deleted_at.is_some());
+        // The client learns of a deleted queue or exchange only when something names it.
+        let has_deleted = ledger.queues.values().any(|it| it.was_damaged());
         let was_well = self
             .ready_at
             .is_some_and(|at| !has_deleted && !ledger.has_fault_in(&(at..=self.stage.now())));
