@@ -88,7 +88,7 @@ pub(super) async fn one(stage: Arc<Stage>, mut random: Random) {
             lasts("unavailable queue", 2).await;
             broker.queue(name).make_available();
         }
-        (7 | 8, _) if is_named => {
+        (7 | 8, _) if is_named && !stage.plan.queues[number].is_foreign => {
             stage.strike("deleted queue", 0);
             stage.ledger().queue(number).deleted_at = Some(stage.now());
             broker.queue(name).delete();
@@ -142,6 +142,7 @@ pub(super) async fn one(stage: Arc<Stage>, mut random: Random) {
                 Trap::Break(Ending::Reset),
                 Trap::Break(Ending::Closed),
                 Trap::InternalError,
+                Trap::Silence,
             ];
             for _ in 0..random.between(1, 3) {
                 stage

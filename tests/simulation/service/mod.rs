@@ -24,13 +24,15 @@ use std::time::Duration;
 use amqp_broker::Broker;
 use amqp_broker::codec::{queue, table};
 use amqp_broker::protocol::Config;
+use amqp_client::codec::MethodId;
+use amqp_client::{ConnectOptions, Connection};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 pub(crate) use self::faults::SECRETS;
 use self::faults::Secret;
 use self::plan::{DEAD, MESSAGE_MAX, Plan};
-use self::stage::{Flag, Stage, id_of};
+use self::stage::{Flag, Stage, Trap, id_of};
 use crate::journal::{Journal, Report};
 use crate::random::Random;
 use crate::runner;
@@ -74,6 +76,7 @@ pub(crate) const REACHED: &[&str] = &[
     "retry",
     "service dropped",
     "silence",
+    "silent trap",
     "stalled",
     "subscription not polled",
     "trap",
@@ -103,6 +106,7 @@ async fn set_up(journal: Arc<Journal>) -> Arc<Stage> {
         ..Default::default()
     };
     broker.queue(DEAD).declare_with(dead).unwrap();
+    declare_foreign_queues(&broker, &plan).await;
     Arc::new(Stage {
         journal,
         plan,
@@ -114,10 +118,36 @@ async fn set_up(journal: Arc<Journal>) -> Arc<Stage> {
     })
 }
 
+async fn declare_foreign_queues(broker: &Broker, plan: &Plan) {
+    for queue in plan.queues.iter().filter(|it| it.is_foreign) {
+        let (near, far) = tokio::io::duplex(1 << 12);
+        broker.serve(far);
+        let operator = Connection::open_over(near, ConnectOptions::new())
+            .await
+            .unwrap();
+        let channel = operator.open_channel().await.unwrap();
+        channel.queue_declare(queue.declaration()).await.unwrap();
+        operator.close().await.unwrap();
+    }
+}
+
 async fn run(journal: Arc<Journal>, secret: Option<Secret>) {
     let stage = set_up(journal).await;
     if let Some(Secret::Early(strike)) = secret {
         strike(&stage.broker);
+    }
+    if stage.plan.faults > 0
+        && stage
+            .plan
+            .queues
+            .iter()
+            .any(|it| it.is_foreign && it.is_shovelled)
+    {
+        // The first delivery makes a client wonder whether it reads a stream.
+        stage
+            .wires()
+            .traps
+            .push((MethodId::BASIC_DELIVER, Trap::Silence));
     }
     let mut others = JoinSet::new();
     for number in 0..stage.plan.faults {
@@ -139,6 +169,9 @@ async fn run(journal: Arc<Journal>, secret: Option<Secret>) {
         strike(&stage.broker);
     }
     // The last fault runs out, and its news reach the client.
+    while stage.wires().silences > 0 {
+        sleep(Duration::from_secs(1)).await;
+    }
     let ends: Vec<u64> = stage.ledger().faults.iter().map(|it| *it.end()).collect();
     let last = ends
         .into_iter()

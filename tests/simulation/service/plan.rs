@@ -43,6 +43,10 @@ pub(super) struct Queue {
     pub(super) name: String,
     pub(super) kind: Kind,
     pub(super) route: Route,
+    /// An operator has declared it, so it is in no topology.
+    pub(super) is_foreign: bool,
+    /// Its messages have the header `x-stream-offset`, as if a shovel had brought them from streams.
+    pub(super) is_shovelled: bool,
     pub(super) max_length: Option<u64>,
     pub(super) single_active: bool,
     pub(super) consumer_timeout: bool,
@@ -127,7 +131,13 @@ impl Plan {
     /// What a service declares.
     pub(super) fn topology(&self, service: usize) -> Topology {
         let queues = self.queues.iter().filter(|it| it.is_for(service));
-        queues.fold(Topology::new(), |topology, queue| queue.add_to(topology))
+        // An empty declaration would not wait for the connection.
+        let known = ExchangeDeclare::new("amq.direct", ExchangeKind::Direct).passive();
+        let start = match self.queues.iter().any(|it| it.is_foreign) {
+            true => Topology::new().exchange(known),
+            false => Topology::new(),
+        };
+        queues.fold(start, |topology, queue| queue.add_to(topology))
     }
 }
 
@@ -201,10 +211,13 @@ impl Queue {
         let delays =
             (0..random.between(0, 2)).map(|_| Duration::from_millis(random.pick(&[100, 1500])));
         let delays = delays.collect();
+        let is_foreign = kind != ServerNamed && random.chance(200);
         Queue {
             name: format!("q{number}"),
             kind,
             route,
+            is_foreign,
+            is_shovelled: is_plain && random.chance(if is_foreign { 700 } else { 100 }),
             max_length: (is_plain && random.chance(100)).then(|| random.between(2, 10)),
             single_active: is_plain && random.chance(150),
             consumer_timeout: can_time_out && random.chance(200),
@@ -229,9 +242,8 @@ impl Queue {
             .collect()
     }
 
-    pub(super) fn add_to(&self, topology: Topology) -> Topology {
-        let name = self.name.as_str();
-        let mut queue = QueueDeclare::new(name);
+    pub(super) fn declaration(&self) -> QueueDeclare {
+        let mut queue = QueueDeclare::new(&self.name);
         if self.kind != Kind::Stream {
             queue = queue.dead_letter_exchange("").dead_letter_routing_key(DEAD);
         }
@@ -246,16 +258,23 @@ impl Queue {
         if self.consumer_timeout {
             queue = queue.consumer_timeout(Duration::from_secs(2));
         }
+        match self.kind {
+            Kind::Classic => queue.durable(),
+            Kind::Quorum => queue
+                .durable()
+                .queue_type(QueueType::Quorum)
+                .delivery_limit(5),
+            Kind::Stream => queue.durable().queue_type(QueueType::Stream),
+            Kind::ServerNamed => queue.exclusive(),
+        }
+    }
+
+    pub(super) fn add_to(&self, topology: Topology) -> Topology {
+        let name = self.name.as_str();
         let mut topology = match self.kind {
-            Kind::Classic => topology.queue(queue.durable()),
-            Kind::Quorum => topology.queue(
-                queue
-                    .durable()
-                    .queue_type(QueueType::Quorum)
-                    .delivery_limit(5),
-            ),
-            Kind::Stream => topology.queue(queue.durable().queue_type(QueueType::Stream)),
-            Kind::ServerNamed => topology.server_named_queue(name, queue.exclusive()),
+            _ if self.is_foreign => topology,
+            Kind::ServerNamed => topology.server_named_queue(name, self.declaration()),
+            _ => topology.queue(self.declaration()),
         };
         for exchange in self.exchanges().iter().filter(|it| !it.is_empty()) {
             let declare = ExchangeDeclare::new(exchange, ExchangeKind::Direct);

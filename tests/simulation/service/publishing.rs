@@ -24,6 +24,9 @@ fn draw(user: &mut User, queue: usize, is_mandatory: bool) -> (usize, Publicatio
         user.random.index(40)
     };
     let (id, mut message) = user.stage.message(Some(queue), exchange, size);
+    if planned.is_shovelled {
+        message = message.header("x-stream-offset", user.random.index(10) as i64);
+    }
     if user.random.chance(planned.transient) {
         user.stage.ledger().messages[id].is_transient = true;
         message = message.transient();

@@ -41,6 +41,8 @@ pub(super) struct Wires {
     pub(super) unbound: BTreeSet<(usize, String)>,
     /// What happens to a connection when one of these methods passes.
     pub(super) traps: Vec<(MethodId, Trap)>,
+    /// How many traps keep a connection silent now.
+    pub(super) silences: usize,
 }
 
 #[derive(Default)]
@@ -68,6 +70,8 @@ pub(super) struct Taken {
 pub(super) enum Trap {
     Break(Ending),
     InternalError,
+    /// The broker neither reads nor writes until the deadline of a call has passed.
+    Silence,
 }
 
 /// Wakes its waiters in the order in which they came.

@@ -4,12 +4,14 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use amqp_client::codec::frame::{BODY, OwnedFrame};
 use amqp_client::codec::{Limits, Method, MethodId, ReplyCode};
 use amqp_client::{ConnectOptions, Connection, Error};
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::sleep;
 
 use super::stage::{Stage, Taken, Trap, Wire, id_of};
 use crate::network::{self, End};
@@ -197,7 +199,18 @@ impl Tap {
             (Trap::InternalError, Some(client)) => {
                 client.close(ReplyCode::INTERNAL_ERROR, "INTERNAL_ERROR")
             }
-            (Trap::InternalError, None) => {}
+            (Trap::Silence, Some(client)) => {
+                let (stage, fault) = (self.stage.clone(), self.stage.begin_fault("silent trap", 0));
+                stage.wires().silences += 1;
+                client.silence();
+                tokio::spawn(async move {
+                    sleep(stage.plan.deadline + Duration::from_millis(200)).await;
+                    client.resume();
+                    stage.wires().silences -= 1;
+                    stage.end_fault(fault);
+                });
+            }
+            (Trap::InternalError | Trap::Silence, None) => {}
         }
     }
 }
