@@ -67,8 +67,18 @@ pub(super) async fn recovers(user: &mut User) {
     }
     eventually(user, || {
         let health = client.health();
-        let lacks =
-            |number: &usize| user.at_broker(*number).consumers() != lasting_readers(user, *number);
+        let lacks = |number: &usize| {
+            let (queue, readers) = (user.at_broker(*number), lasting_readers(user, *number));
+            // A second consumer waits for the first message of a stream, which tells whether it is a new one.
+            let is_empty_stream =
+                stage.plan.queues[*number].kind == Kind::Stream && queue.ready() == 0;
+            let most = if is_empty_stream {
+                2 * readers
+            } else {
+                readers
+            };
+            !(readers..=most).contains(&queue.consumers())
+        };
         match (0..stage.plan.queues.len()).find(lacks) {
             Some(number) => Some(format!(
                 "q{number} has {} consumers; {health}",

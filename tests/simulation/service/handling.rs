@@ -9,7 +9,7 @@ use amqp_client::{Consume, Error, Message};
 use tokio::time::sleep;
 
 use super::plan::{Kind, REQUESTS, Stay};
-use super::reading::{begins_again, end_of, enrol};
+use super::reading::{begins_again, end_of, enrol, has_started};
 use super::stage::{Stage, id_of};
 use super::user::User;
 use crate::random::Random;
@@ -49,7 +49,7 @@ pub(super) async fn worker(mut user: User, queue: usize, stay: Stay) {
     let stage = user.stage.clone();
     let planned = &stage.plan.queues[queue];
     loop {
-        let (reader, consume) = enrol(&user, queue, stay, Consume::new(&planned.name));
+        let (reader, consume) = enrol(&mut user, queue, stay, Consume::new(&planned.name));
         let desk = Arc::new(Desk {
             stage: stage.clone(),
             queue,
@@ -79,10 +79,11 @@ pub(super) async fn worker(mut user: User, queue: usize, stay: Stay) {
                 .ledger()
                 .queue(queue)
                 .lasting_readers
-                .retain(|it| *it != reader);
+                .retain(|it, _| *it != reader);
         }
         if planned.retries.is_some()
             && planned.kind != Kind::Stream
+            && !stage.plan.defaults_to_stream
             && stay == Stay::Passing
             && user.random.chance(300)
         {
@@ -145,6 +146,7 @@ async fn handle(desk: Arc<Desk>, delivery: Arc<Delivery>) -> Result<(), HandlerE
         "message {id}: attempt {attempt} by reader {}",
         desk.reader
     ));
+    has_started(stage, desk.queue, desk.reader);
     let running = desk.begin(&delivery, id);
     let planned = &stage.plan.queues[desk.queue];
     // The same message always has the same trouble.

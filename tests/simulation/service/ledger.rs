@@ -31,8 +31,8 @@ pub(super) struct QueueHistory {
     pub(super) has_lost_exchange: bool,
     pub(super) had_no_ack: bool,
     pub(super) has_reported_loss: bool,
-    /// The readers of a stream that must get all its messages.
-    pub(super) lasting_readers: Vec<u64>,
+    /// The readers of a stream that must get its messages, each with the number of the first that is certain.
+    pub(super) lasting_readers: BTreeMap<u64, usize>,
     /// When parked messages were being moved.
     pub(super) replays: Vec<Span>,
 }
@@ -115,7 +115,8 @@ impl Ledger {
                         .filter(|it| **it == stream.name)
                         .count();
                     let is_parked = entry.found_in.len() > stored;
-                    let is_missed = history.lasting_readers.iter().any(|it| handled_by(it) == 0);
+                    let is_missed = (history.lasting_readers.iter())
+                        .any(|(reader, first)| id >= *first && handled_by(reader) == 0);
                     let copies = entry
                         .handled
                         .iter()

@@ -78,6 +78,7 @@ pub(crate) const REACHED: &[&str] = &[
     "silence",
     "silent trap",
     "stalled",
+    "streams by default",
     "subscription not polled",
     "trap",
     "unavailable queue",
@@ -96,8 +97,17 @@ async fn set_up(journal: Arc<Journal>) -> Arc<Stage> {
         .channel_max(plan.channel_max)
         .frame_max(plan.frame_max)
         .message_max(MESSAGE_MAX as u64);
-    let broker = Broker::builder().version(plan.version).config(config);
+    let mut broker = Broker::builder().version(plan.version).config(config);
+    if plan.defaults_to_stream {
+        journal.saw("streams by default");
+        let host = r#"{"vhosts": [{"name": "/", "default_queue_type": "stream"}]}"#;
+        broker = broker.definitions(host).unwrap();
+    }
     let broker = broker.start().await.unwrap();
+    // The broker's date runs in virtual time, and the client's in real time. With this lead, each date that a client
+    // reads is before all messages, however fast the machine is.
+    sleep(Duration::from_secs(100)).await;
+    journal.begin_now();
     broker.add_password("guest", "0");
     // A classic queue would lose transient dead letters in a restart.
     let dead = queue::Declare {

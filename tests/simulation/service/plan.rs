@@ -20,6 +20,8 @@ pub(super) const MESSAGE_MAX: usize = 20_000;
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) version: Version,
+    /// A durable queue that is declared without a type is a stream. So are then the queues of parked messages.
+    pub(super) defaults_to_stream: bool,
     pub(super) roads: Roads,
     pub(super) channel_max: u16,
     pub(super) frame_max: u32,
@@ -42,6 +44,7 @@ pub(super) struct Plan {
 pub(super) struct Queue {
     pub(super) name: String,
     pub(super) kind: Kind,
+    pub(super) names_its_type: bool,
     pub(super) route: Route,
     /// An operator has declared it, so it is in no topology.
     pub(super) is_foreign: bool,
@@ -102,12 +105,30 @@ impl Plan {
         let random = &mut Random::of(seed, "services", 0);
         let version = random.pick(&[Version::V4_0, Version::V4_3]);
         let queues = (0..random.between(1, 3)).map(|number| Queue::draw(number, version, random));
-        let queues: Vec<Queue> = queues.collect();
+        let mut queues: Vec<Queue> = queues.collect();
+        let defaults_to_stream =
+            queues.iter().any(|it| it.kind == Kind::Stream) && random.chance(350);
+        let default = if defaults_to_stream {
+            Kind::Stream
+        } else {
+            Kind::Classic
+        };
+        for queue in &mut queues {
+            queue.names_its_type = queue.kind != default;
+        }
         let services =
             (0..random.pick(&[1, 1, 2, 2, 3])).map(|number| roles(number, &queues, random));
-        let services = services.collect();
+        let mut services: Vec<Vec<Role>> = services.collect();
+        if defaults_to_stream {
+            // These declare queues without a type, and need them to be classic.
+            for roles in &mut services {
+                roles
+                    .retain(|it| !matches!(it, Role::Server(_) | Role::Requester | Role::Declarer));
+            }
+        }
         Plan {
             version,
+            defaults_to_stream,
             roads: Roads {
                 latency: random.pick(&[0, 1, 5, 30]),
                 window: 1 << 20,
@@ -215,6 +236,7 @@ impl Queue {
         Queue {
             name: format!("q{number}"),
             kind,
+            names_its_type: true,
             route,
             is_foreign,
             is_shovelled: is_plain && random.chance(if is_foreign { 700 } else { 100 }),
@@ -259,13 +281,14 @@ impl Queue {
             queue = queue.consumer_timeout(Duration::from_secs(2));
         }
         match self.kind {
-            Kind::Classic => queue.durable(),
+            Kind::ServerNamed => queue.exclusive(),
+            _ if !self.names_its_type => queue.durable(),
+            Kind::Classic => queue.durable().queue_type(QueueType::Classic),
             Kind::Quorum => queue
                 .durable()
                 .queue_type(QueueType::Quorum)
                 .delivery_limit(5),
             Kind::Stream => queue.durable().queue_type(QueueType::Stream),
-            Kind::ServerNamed => queue.exclusive(),
         }
     }
 

@@ -1,7 +1,7 @@
 //! The tasks that take deliveries themselves: with subscriptions, and with basic.get.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use amqp_client::client::{Delivery, Item, NotReady, Settled};
 use amqp_client::{Consume, StreamOffset, Subscription};
@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::plan::{Kind, Stay};
-use super::stage::id_of;
+use super::stage::{Stage, id_of};
 use super::user::{Service, User};
 
 /// Counts a reader as running, until it is dropped.
@@ -30,15 +30,35 @@ impl Drop for Reading {
 }
 
 /// Returns the number of a new reader, and its options.
-pub(super) fn enrol(user: &User, queue: usize, stay: Stay, consume: Consume) -> (u64, Consume) {
+pub(super) fn enrol(user: &mut User, queue: usize, stay: Stay, consume: Consume) -> (u64, Consume) {
+    use StreamOffset::{First, Last, Next, Offset, Timestamp};
     let (stage, reader) = (&user.stage, user.stage.number());
     if stage.plan.queues[queue].kind != Kind::Stream {
         return (reader, consume);
     }
+    let beginnings = [First, Offset(0), Timestamp(UNIX_EPOCH)].map(|it| (Some(it), 0));
+    let ends = [None, None, Some(Next), Some(Last)].map(|it| (it, usize::MAX));
+    let (offset, first) = user.random.pick(&[&beginnings[..], &ends].concat());
     if stay == Stay::Lasting && user.service.number == 0 {
-        stage.ledger().queue(queue).lasting_readers.push(reader);
+        stage
+            .ledger()
+            .queue(queue)
+            .lasting_readers
+            .insert(reader, first);
     }
-    (reader, consume.stream_offset(StreamOffset::First))
+    (
+        reader,
+        offset.into_iter().fold(consume, Consume::stream_offset),
+    )
+}
+
+/// Wherever a lasting reader of a stream has started, it must get the messages that are published from now on.
+pub(super) fn has_started(stage: &Stage, queue: usize, reader: u64) {
+    let mut ledger = stage.ledger();
+    let next = ledger.messages.len();
+    if let Some(first) = ledger.queue(queue).lasting_readers.get_mut(&reader) {
+        *first = next.min(*first);
+    }
 }
 
 /// Completes when a reader is to end.
@@ -100,11 +120,12 @@ pub(super) async fn subscriber(mut user: User, queue: usize, stay: Stay) {
             Habit::Settles | Habit::ChangesPrefetch | Habit::Stalls => consume,
         };
         stage.ledger().queue(queue).had_no_ack |= habit == Habit::NoAck;
-        let (reader, consume) = enrol(&user, queue, stay, consume);
+        let (reader, consume) = enrol(&mut user, queue, stay, consume);
         let client = user.client.clone();
         let started = user.risk("consume", 4, client.consume(consume)).await;
         match user.value("consume", started) {
             Some(subscription) => {
+                has_started(&stage, queue, reader);
                 let _reading =
                     (habit != Habit::ChangesPrefetch).then(|| Reading::new(&user.service, queue));
                 read(
@@ -120,7 +141,7 @@ pub(super) async fn subscriber(mut user: User, queue: usize, stay: Stay) {
                 .ledger()
                 .queue(queue)
                 .lasting_readers
-                .retain(|it| *it != reader),
+                .retain(|it, _| *it != reader),
         }
         if !begins_again(&mut user, stay).await {
             break;
