@@ -141,7 +141,7 @@ async fn probe(user: &mut User, number: usize) {
     })
     .await;
     let (id, message) = stage.message(Some(number), exchange, 0);
-    let published = publisher.publish(exchange, &queue.name, message).await;
+    let published = publisher.publish(exchange, &queue.key, message).await;
     stage.tell(
         id,
         if published.is_ok() {

@@ -11,6 +11,7 @@ mod faults;
 mod handling;
 mod ledger;
 mod life;
+mod names;
 mod plan;
 mod publishing;
 mod reading;

@@ -7,6 +7,7 @@ use amqp_client::{
     Binding, ExchangeDeclare, ExchangeKind, QueueDeclare, QueueOverflow, QueueType, Topology,
 };
 
+use super::names;
 use crate::network::Roads;
 use crate::random::Random;
 
@@ -43,6 +44,10 @@ pub(super) struct Plan {
 #[derive(Debug)]
 pub(super) struct Queue {
     pub(super) name: String,
+    /// The start of the names of its exchanges.
+    exchange: String,
+    /// The routing key that reaches it through its exchanges.
+    pub(super) key: String,
     pub(super) kind: Kind,
     pub(super) names_its_type: bool,
     pub(super) route: Route,
@@ -232,9 +237,17 @@ impl Queue {
         let delays =
             (0..random.between(0, 2)).map(|_| Duration::from_millis(random.pick(&[100, 1500])));
         let delays = delays.collect();
+        let [name, exchange, key] =
+            ["q", "x", "k"].map(|it| names::draw(&format!("{it}{number}"), random));
         let is_foreign = kind != ServerNamed && random.chance(200);
         Queue {
-            name: format!("q{number}"),
+            key: if route == Route::Default {
+                name.clone()
+            } else {
+                key
+            },
+            name,
+            exchange,
             kind,
             names_its_type: true,
             route,
@@ -252,7 +265,7 @@ impl Queue {
         service == 0 || self.kind != Kind::ServerNamed
     }
 
-    /// The exchanges through which the queue's name, as routing key, reaches it.
+    /// The exchanges through which the queue's key reaches it.
     pub(super) fn exchanges(&self) -> Vec<String> {
         let count = match self.route {
             Route::Default => return vec![String::new()],
@@ -260,7 +273,7 @@ impl Queue {
             Route::Transient | Route::AutoDelete => 1,
         };
         (0..count)
-            .map(|it| format!("{}-x{it}", self.name))
+            .map(|it| format!("{}-{it}", self.exchange))
             .collect()
     }
 
@@ -306,7 +319,7 @@ impl Queue {
                 Route::Transient => declare,
                 Route::AutoDelete => declare.durable().auto_delete(),
             });
-            topology = topology.binding(Binding::queue(name).to(exchange).key(name));
+            topology = topology.binding(Binding::queue(name).to(exchange).key(&self.key));
         }
         topology
     }

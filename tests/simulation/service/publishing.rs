@@ -34,7 +34,7 @@ fn draw(user: &mut User, queue: usize, is_mandatory: bool) -> (usize, Publicatio
     user.stage.ledger().messages[id].is_mandatory = is_mandatory;
     (
         id,
-        Publication::new(exchange, &planned.name, message).unwrap(),
+        Publication::new(exchange, &planned.key, message).unwrap(),
     )
 }
 
