@@ -7,12 +7,13 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use amqp_client::client::{Client, ClientOptions};
+use amqp_client::client::{Client, ClientOptions, Item};
 use amqp_client::codec::basic;
 use amqp_client::{ConnectOptions, QueueDeclare, QueueType, Topology};
 use amqp_tests::proxy::Ending;
 use amqp_tests::{Broker, Proxy, RawClient, Version};
 
+use crate::consuming::queue::{Queue, ack};
 use crate::load::{Load, number};
 use crate::support::*;
 
@@ -179,4 +180,26 @@ async fn probe(node: SocketAddr) -> Instant {
     let confirmed = Instant::now();
     client.close().await;
     confirmed
+}
+
+#[tokio::test]
+#[ignore = "starts a cluster of its own"]
+async fn a_stream_continues_when_another_node_loses_its_replica_on_v4_3() {
+    let first = Broker::start(Version::V4_3).await;
+    let second = first.start_another().await;
+    let _third = first.start_another().await;
+    let queue = Queue::on(first.clone(), QueueType::Stream, |it| it).await;
+    let client = queue.client().await;
+    let mut subscription = client.consume(queue.consume()).await.unwrap();
+    queue.fill(0..100).await;
+    ack(&mut subscription, 100).await;
+    let delete = format!(
+        "ok = rabbit_stream_queue:delete_replica(<<\"/\">>, <<\"{}\">>, node())",
+        queue.name
+    );
+    second.eval(&delete).await;
+    let item = soon("the cancel", subscription.next_item()).await;
+    assert!(matches!(item, Some(Item::Interrupted(_))), "{item:?}");
+    queue.fill(100..101).await;
+    assert_eq!(ack(&mut subscription, 1).await, [100]);
 }
