@@ -53,7 +53,7 @@ struct Owner {
 pub(super) async fn start(shared: &Arc<ConsumeState>, feed: &Arc<Feed>) -> Result<(), Error> {
     ending::wait_for_dropped(shared, feed.queue()).await;
     let attempt = |pool: Arc<Pool>| async move {
-        let since = SystemTime::now();
+        let since = (Instant::now(), SystemTime::now());
         let source = stream::open(shared, &pool, &feed.consume).await?;
         Ok((pool, source, since))
     };

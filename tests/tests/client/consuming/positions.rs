@@ -11,6 +11,7 @@ use amqp_tests::peer::Greeting;
 use amqp_tests::wire::Event;
 use tokio::io::DuplexStream;
 use tokio::sync::broadcast;
+use tokio::time::{Instant, sleep};
 
 use super::queue::ack;
 use crate::scripted::{Servers, scripted};
@@ -142,6 +143,12 @@ fn from(offset: StreamOffset) -> Consume {
     Consume::new("log").stream_offset(offset)
 }
 
+/// Reads an interval. Unlike a time, it does not depend on the client's clock.
+fn seconds(offset: Value<'_>) -> u64 {
+    let interval = offset.as_str().expect("an interval");
+    interval.strip_suffix('s').unwrap().parse().unwrap()
+}
+
 /// A shovel leaves the offsets of its source on the messages.
 #[tokio::test(start_paused = true)]
 async fn a_probe_without_an_answer_does_not_make_a_stream() {
@@ -230,7 +237,6 @@ async fn no_way_to_start_skips_messages_before_or_after_the_first_delivery() {
         Before(u64),
     }
     use Resumes::{At, Before};
-    let now = || SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
     let interval = |text| Consume::new("log").argument("x-stream-offset", text);
     let time = SystemTime::UNIX_EPOCH + Duration::from_secs(1000);
     for (consume, expected) in [
@@ -245,22 +251,34 @@ async fn no_way_to_start_skips_messages_before_or_after_the_first_delivery() {
         (from(StreamOffset::Last), At("first".into())),
         (interval("90s"), Before(90)),
         (interval("2D"), Before(2 * 86_400)),
-        (interval("100Y"), At("first".into())),
+        (interval("1M"), Before(30 * 86_400)),
     ] {
-        let before = now();
         let (mut server, _client, mut subscription) = Server::start(consume).await;
-        let after = now();
+        sleep(Duration::from_secs(3600)).await;
         server.reconnect().await;
         match (server.accept().await.unwrap(), expected) {
             (offset, At(expected)) => assert_eq!(offset, expected),
-            (Value::Timestamp(at), Before(age)) => assert!((before..=after).contains(&(at + age))),
-            (offset, Before(_)) => panic!("{offset:?}"),
+            (offset, Before(age)) => assert!((1..=5).contains(&(seconds(offset) - 3600 - age))),
         }
         server.deliver(7, 7).await;
         assert_eq!(ack(&mut subscription, 1).await, [7]);
         server.reconnect().await;
         assert_eq!(server.accept().await.unwrap().as_i64(), Some(7));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_interval_that_was_slow_to_arrive_is_asked_for_again() {
+    let began = Instant::now();
+    let (mut server, _client, mut subscription) = Server::start(Consume::new("log")).await;
+    server.reconnect().await;
+    let Asked { channel, consume } = server.asked().await.unwrap();
+    sleep(Duration::from_secs(4)).await;
+    server.peer.answer(channel, &consume.into()).await;
+    let interval = Duration::from_secs(seconds(server.accept().await.unwrap()));
+    assert!(interval > began.elapsed());
+    server.deliver(0, 0).await;
+    assert_eq!(ack(&mut subscription, 1).await, [0]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use amqp_codec::Value;
 
@@ -13,18 +13,29 @@ use crate::proto::{Delivery, STREAM_OFFSET};
 /// How many bytes of each end of a body are in its fingerprint.
 const FINGERPRINTED: usize = 128;
 
-/// Turns the argument `x-stream-offset` of a consumer that began at `since` into an offset that means the same later.
-/// Returns `None` if only the start of the stream is sure to skip nothing, as for `last`.
-pub(super) fn fixed_start(offset: Option<Value<'_>>, since: SystemTime) -> Option<StreamOffset> {
-    let time = match offset.unwrap_or("next".into()) {
-        Value::Timestamp(seconds) => UNIX_EPOCH.checked_add(Duration::from_secs(seconds))?,
-        offset => match offset.as_str() {
-            Some("next") => since,
-            Some(interval) => since.checked_sub(duration(interval)?)?,
-            None => return Some(StreamOffset::Offset(offset.as_i64()?.try_into().ok()?)),
-        },
-    };
-    (time >= UNIX_EPOCH).then_some(StreamOffset::Timestamp(time))
+/// Where a consumer starts, in terms that still hold after an outage.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Start {
+    At(StreamOffset),
+    /// This long before the subscription began.
+    Before(Duration),
+}
+
+impl Start {
+    /// Reads the argument `x-stream-offset`. `None` if only the start of the stream is sure to skip nothing, as for `last`.
+    pub(super) fn of(offset: Option<Value<'_>>) -> Option<Start> {
+        let offset = match offset.unwrap_or("next".into()) {
+            Value::Timestamp(seconds) => {
+                StreamOffset::Timestamp(UNIX_EPOCH.checked_add(Duration::from_secs(seconds))?)
+            }
+            offset => match offset.as_str() {
+                Some("next") => return Some(Start::Before(Duration::ZERO)),
+                Some(interval) => return duration(interval).map(Start::Before),
+                None => StreamOffset::Offset(offset.as_i64()?.try_into().ok()?),
+            },
+        };
+        Some(Start::At(offset))
+    }
 }
 
 /// Reads an interval such as `7D`, with the units of RabbitMQ.

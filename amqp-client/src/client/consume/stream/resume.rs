@@ -11,9 +11,9 @@ use std::time::{Duration, SystemTime};
 
 use amqp_codec::{MethodId, ShortStr};
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::position::{Cursor, Mark, Position, fixed_start};
+use super::position::{Cursor, Mark, Position, Start};
 use crate::api::{Consume, Consumer};
 use crate::client::broker_errors::Verdict;
 use crate::client::consume::life::Phase;
@@ -40,7 +40,9 @@ pub(in crate::client::consume) struct Bookmark {
     /// The oldest message of the stream when the subscription first looked.
     origin: Option<Mark>,
     /// Where to start while no message is known.
-    start: StreamOffset,
+    start: Start,
+    /// When the subscription began, by both clocks: one stops while the machine sleeps, and the other can be set back.
+    since: (Instant, SystemTime),
     has_resumed: bool,
 }
 
@@ -53,7 +55,7 @@ impl Bookmark {
         consume: Consume,
         declared: Option<bool>,
         pool: &Pool,
-        since: SystemTime,
+        since: (Instant, SystemTime),
     ) -> Self {
         let offset = consume.method.arguments.get(STREAM_OFFSET);
         let may_be_stream = pool.connection.server().is_rabbitmq()
@@ -65,7 +67,8 @@ impl Bookmark {
             None => Some(false),
         };
         Bookmark {
-            start: fixed_start(offset, since).unwrap_or(StreamOffset::First),
+            start: Start::of(offset).unwrap_or(Start::At(StreamOffset::First)),
+            since,
             consume,
             is_stream,
             position: Arc::default(),
@@ -118,7 +121,10 @@ impl Bookmark {
         // A stream refuses a consumer without a limit.
         let limit = if prefetch == 0 { u16::MAX } else { prefetch };
         let consume = self.consume.clone().prefetch(limit);
-        let opened = open(shared, pool, &consume.stream_offset(self.offset())).await;
+        let opened = match self.offset() {
+            Start::At(offset) => open(shared, pool, &consume.stream_offset(offset)).await,
+            Start::Before(age) => self.open_before(shared, pool, &consume, age).await,
+        };
         match &opened {
             Ok(_) => self.is_stream = Some(true),
             Err(error) if is_no_stream(error) => {
@@ -132,8 +138,40 @@ impl Bookmark {
         opened
     }
 
-    fn offset(&self) -> StreamOffset {
-        (self.anchor).map_or(self.start, |anchor| StreamOffset::Offset(anchor.offset))
+    fn offset(&self) -> Start {
+        (self.anchor).map_or(self.start, |it| Start::At(StreamOffset::Offset(it.offset)))
+    }
+
+    /// Starts a consumer at `age` before the subscription began. Asks for an interval, not for a time, because the
+    /// client's clock may be ahead of the broker's.
+    async fn open_before(
+        &self,
+        shared: &ConsumeState,
+        pool: &Pool,
+        consume: &Consume,
+        age: Duration,
+    ) -> Result<Arc<Source>, Error> {
+        // Other brokers may know no intervals.
+        if !pool.connection.server().is_rabbitmq() && age.is_zero() {
+            let time = StreamOffset::Timestamp(self.since.1);
+            return open(shared, pool, &consume.clone().stream_offset(time)).await;
+        }
+        // The broker counts back from when the request arrives. If that may have taken longer, the client asks again.
+        let mut transit = Duration::from_secs(1);
+        loop {
+            let asked = Instant::now();
+            let elapsed = (asked - self.since.0).max(self.since.1.elapsed().unwrap_or_default());
+            let seconds = age
+                .as_secs()
+                .saturating_add((elapsed + transit).as_secs() + 1);
+            let interval = format!("{seconds}s");
+            let consume = consume.clone().argument(STREAM_OFFSET, interval.as_str());
+            let source = open(shared, pool, &consume).await?;
+            if asked.elapsed() <= transit {
+                return Ok(source);
+            }
+            transit = 2 * asked.elapsed();
+        }
     }
 
     /// Unless the queue is known to be no stream, waits for the first delivery of a consumer and checks it.
@@ -184,7 +222,7 @@ impl Bookmark {
         pool: &Pool,
         source: &Source,
     ) -> Replaced {
-        while let StreamOffset::Offset(offset) = self.offset() {
+        while let Start::At(StreamOffset::Offset(offset)) = self.offset() {
             let Some(oldest) = self.oldest(shared, pool).await else {
                 sleep(PROBES).await;
                 continue;
@@ -214,7 +252,7 @@ impl Bookmark {
             _ if self.is_stream != Some(true) => Some(0),
             _ if self.anchor.is_some() => Some(lost),
             _ if first.offset == 0 || oldest.is_some_and(|it| it.offset < first.offset) => Some(0),
-            StreamOffset::Offset(wanted) => Some(first.offset.saturating_sub(wanted)),
+            Start::At(StreamOffset::Offset(wanted)) => Some(first.offset.saturating_sub(wanted)),
             // Nothing says at which offset the first consumer had begun.
             _ if self.has_resumed => None,
             _ => Some(0),
@@ -262,7 +300,7 @@ impl Bookmark {
         // Deliveries from the old stream keep the old position.
         self.position = Arc::default();
         self.rewind();
-        self.start = StreamOffset::First;
+        self.start = Start::At(StreamOffset::First);
         let known = self.anchor.take().or(self.origin.take());
         if known.is_some() && self.is_stream == Some(true) {
             let queue = self.consume.method.queue.clone();
