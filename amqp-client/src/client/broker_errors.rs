@@ -2,6 +2,7 @@
 
 use amqp_codec::{MethodId, ReplyCode, ShortStr};
 
+use crate::error::reply_text::begins_with_name;
 use crate::error::{Closed, Error, ErrorKind, Initiator};
 
 /// What an error says about the next attempt.
@@ -19,13 +20,17 @@ pub(super) enum Verdict {
     Refused,
 }
 
-/// What a reply text must have. RabbitMQ cuts a text at 255 bytes, so its start is the safest part to read.
+/// What a reply text must have. No variant reads a name that the text quotes.
 #[derive(Clone, Copy)]
 enum Text {
     Any,
     /// Follows the name of the code, as in `NOT_FOUND - no queue`.
     Starts(&'static str),
-    Contains(&'static str),
+    Ends(&'static str),
+    /// Follows the name of the user in a refusal.
+    AfterUser(&'static str),
+    /// Begins the reason that an authorisation backend gives.
+    BackendSays(&'static str),
 }
 
 const TRANSIENT_QUEUES: Text = Text::Starts("Feature `transient_nonexcl_queues`");
@@ -40,15 +45,16 @@ const TABLE: &[(ReplyCode, Text, Verdict)] = &[
     (ReplyCode::NOT_FOUND, Text::Any, Verdict::Gone),
     (ReplyCode::RESOURCE_LOCKED, Text::Any, Verdict::Locked),
     // Before 4.3, a connection outlives its token. The OAuth 2 backend reports no other error for a resource.
-    (ReplyCode::ACCESS_REFUSED, Text::Contains("backend rabbit_auth_backend_oauth2 returned"), Verdict::Expired),
-    (ReplyCode::ACCESS_REFUSED, Text::Contains("token has expired"), Verdict::Expired),
+    (ReplyCode::ACCESS_REFUSED, Text::AfterUser(", backend rabbit_auth_backend_oauth2"), Verdict::Expired),
+    (ReplyCode::ACCESS_REFUSED, Text::BackendSays("Provided JWT token has expired"), Verdict::Expired),
     // A backend that asks a server, such as LDAP, got no answer.
-    (ReplyCode::ACCESS_REFUSED, Text::Contains(" returned an error: "), Verdict::Unavailable),
-    (ReplyCode::ACCESS_REFUSED, Text::Contains(" in exclusive use"), Verdict::Locked),
+    (ReplyCode::ACCESS_REFUSED, Text::AfterUser(", backend "), Verdict::Unavailable),
+    // The queue is in exclusive use. No other refusal begins with the queue.
+    (ReplyCode::ACCESS_REFUSED, Text::Starts("queue '"), Verdict::Locked),
     (ReplyCode::ACCESS_REFUSED, Text::Any, Verdict::Refused),
     (ReplyCode::PRECONDITION_FAILED, Text::Any, Verdict::Refused),
     (ReplyCode::INTERNAL_ERROR, Text::Starts("Feature `"), Verdict::Refused),
-    (ReplyCode::INTERNAL_ERROR, Text::Contains("feature flag is disabled"), Verdict::Refused),
+    (ReplyCode::INTERNAL_ERROR, Text::Ends("feature flag is disabled"), Verdict::Refused),
     (ReplyCode::COMMAND_INVALID, Text::Any, Verdict::Refused),
     (ReplyCode::NOT_IMPLEMENTED, Text::Any, Verdict::Refused),
     // These codes say that the call is at fault, whatever the broker.
@@ -60,14 +66,15 @@ const TABLE: &[(ReplyCode, Text, Verdict)] = &[
 
 impl Text {
     fn matches(self, closed: &Closed) -> bool {
-        let text = closed.text.to_string_lossy();
         match self {
             Text::Any => true,
-            Text::Starts(start) => {
-                let reason = text.split_once(" - ").map_or(&*text, |(_, reason)| reason);
-                reason.starts_with(start)
-            }
-            Text::Contains(part) => text.contains(part),
+            Text::Starts(start) => closed.reason().starts_with(start),
+            Text::Ends(end) => closed.reason().ends_with(end),
+            Text::AfterUser(start) => closed.after_user().is_some_and(|it| it.starts_with(start)),
+            Text::BackendSays(start) => closed.after_user().is_some_and(|it| {
+                (it.split_once(": "))
+                    .is_some_and(|it| it.1.trim_start_matches(['<', '"']).starts_with(start))
+            }),
         }
     }
 }
@@ -98,10 +105,14 @@ pub(super) fn accuses(closed: &Closed, method: MethodId, queue: Option<&ShortStr
         // The process of a channel has crashed.
         None => closed.code == ReplyCode::INTERNAL_ERROR,
     };
-    let text = closed.text.to_string_lossy();
-    let fits_queue = queue.is_none_or(|queue| {
-        let name = format!("queue '{}'", queue.to_string_lossy());
-        text.contains(&name) || !text.contains("queue '") || text.ends_with("...")
+    // RabbitMQ removes line breaks from the name of a queue that it declares.
+    let plain = |text: &str| text.replace(['\r', '\n'], "");
+    let reason: String = plain(&closed.reason());
+    let named = queue.zip(reason.split_once("queue '"));
+    let fits_queue = named.is_none_or(|(queue, (_, rest))| {
+        let fits = |rest: &str| begins_with_name(rest, &plain(&queue.to_string_lossy()));
+        // Some texts have the word twice: "Cannot declare a queue 'queue 'q' in vhost '/''".
+        fits(rest) || rest.strip_prefix("queue '").is_some_and(fits)
     });
     closed.initiator == Initiator::Server
         && closed.code != ReplyCode::CONNECTION_FORCED
@@ -122,14 +133,28 @@ pub(super) fn gone_kinds(closed: &Closed) -> (bool, bool) {
     )
 }
 
-/// Returns the exchange that a publish has missed, if that is why the broker has closed a channel.
-pub(super) fn missed_exchange(closed: &Closed) -> Option<ShortStr<'static>> {
-    let text = closed.text.to_string_lossy();
-    let (_, rest) = text.split_once(" - no exchange '")?;
-    let name = ShortStr::try_from(rest.rsplit_once("' in vhost '")?.0).ok()?;
-    let is_missed = closed.method == Some(MethodId::BASIC_PUBLISH)
-        && Verdict::of_close(closed) == Verdict::Gone;
-    is_missed.then(|| name.into_owned())
+/// Returns the exchange that a publish has missed, if that is why the broker has closed a channel. If the text is cut,
+/// returns each of the `known` exchanges that fits it.
+pub(super) fn missed_exchanges(
+    closed: &Closed,
+    known: impl FnOnce() -> Vec<ShortStr<'static>>,
+) -> Vec<ShortStr<'static>> {
+    let is_missed = closed.is_about_a_publish() && closed.code == ReplyCode::NOT_FOUND;
+    match closed
+        .reason()
+        .strip_prefix("no exchange '")
+        .filter(|_| is_missed)
+    {
+        Some(rest) if rest.ends_with("...") => {
+            let fits = |name: &ShortStr<'_>| begins_with_name(rest, &name.to_string_lossy());
+            known().into_iter().filter(fits).collect()
+        }
+        rest => {
+            let name =
+                rest.and_then(|it| ShortStr::try_from(it.rsplit_once("' in vhost '")?.0).ok());
+            name.map(ShortStr::into_owned).into_iter().collect()
+        }
+    }
 }
 
 #[cfg(test)]
@@ -145,31 +170,42 @@ mod tests {
     fn the_errors_of_rabbitmq_have_their_verdicts() {
         #[rustfmt::skip]
         let errors = [
-            (404, "NOT_FOUND - no queue 'queue 'q' in vhost '/'", Gone),
-            (404, "NOT_FOUND - no exchange 'x' in vhost '/'", Gone),
+            (404, "NOT_FOUND - no queue 'q' in vhost '/'", Gone),
+            (404, "NOT_FOUND - no exchange 'q' in vhost '/'", Gone),
             (404, "NOT_FOUND - home node 'a@b' of durable queue 'q' in vhost '/' is down or inaccessible", Unavailable),
             (404, "NOT_FOUND - queue 'q' in vhost '/' process is stopped by supervisor", Unavailable),
             (404, "NOT_FOUND - queue 'q' in vhost '/' has crashed and failed to restart", Unavailable),
             (404, "NOT_FOUND - failed to perform operation on queue 'q' in vhost '/' due to timeout", Unavailable),
             (405, "RESOURCE_LOCKED - cannot obtain exclusive access to locked queue 'q' in vhost '/'", Locked),
             (403, "ACCESS_REFUSED - queue 'q' in vhost '/' in exclusive use", Locked),
-            (403, "ACCESS_REFUSED - write access to exchange 'x' in vhost '/' refused for user 'u'", Refused),
+            (403, "ACCESS_REFUSED - write access to exchange 'q' in vhost '/' refused for user 'u'", Refused),
             (403, "ACCESS_REFUSED - access to queue 'q' in vhost '/' refused for user 'u', backend rabbit_auth_backend_oauth2 returned an e...", Expired),
             (403, "ACCESS_REFUSED - access to queue 'q' in vhost '/' refused for user 'u' by backend b: Provided JWT token has expired at", Expired),
             (403, "ACCESS_REFUSED - access to queue 'q' in vhost '/' refused for user 'u', backend ldap returned an error: timeout", Unavailable),
             (406, "PRECONDITION_FAILED - inequivalent arg 'durable' for queue 'q' in vhost '/'", Refused),
-            (503, "COMMAND_INVALID - unknown exchange type 'x'", Refused),
+            (503, "COMMAND_INVALID - unknown exchange type 'q'", Refused),
             (506, "RESOURCE_ERROR - queue 'q' in vhost '/' does not have a running local replica", Unavailable),
             (540, "NOT_IMPLEMENTED - basic.get not supported by stream queues queue 'q' in vhost '/'", Refused),
             (541, "INTERNAL_ERROR - Feature `queue_master_locator` is deprecated.", Refused),
             (541, "INTERNAL_ERROR - timed out consuming from quorum queue 'q' in vhost '/'", Unavailable),
             (541, "INTERNAL_ERROR - Could not add binding due to timeout", Unavailable),
+            (541, "INTERNAL_ERROR - Cannot declare a queue 'queue 'q' in vhost '/'' of type 't' on node 'n': the corresponding feature flag is disabled", Refused),
             (320, "CONNECTION_FORCED - shutdown", Unavailable),
             (999, "", Unavailable),
         ];
-        for (code, text, verdict) in errors {
-            let closed = closed(code, text, MethodId::QUEUE_DECLARE);
-            assert_eq!(Verdict::of_close(&closed), verdict, "{text}");
+        // The queue is named after each phrase of each error, with its quotes.
+        let tails = errors
+            .iter()
+            .flat_map(|it| (0..it.1.len()).map(|at| &it.1[at..]));
+        for name in tails.chain(["q", "заказ"]) {
+            for (code, text, verdict) in errors {
+                let text = text.replace("'q'", &format!("'{name}'"));
+                let closed = closed(code, &text[..text.len().min(255)], MethodId::QUEUE_DECLARE);
+                assert!(
+                    text.len() > 255 || Verdict::of_close(&closed) == verdict,
+                    "{text}"
+                );
+            }
         }
     }
 
@@ -182,6 +218,15 @@ mod tests {
         let named = closed(541, "INTERNAL_ERROR - queue 'a' timeout", consume);
         assert!(accuses(&named, consume, "a"));
         assert!(!accuses(&named, consume, "b") && !accuses(&named, get, "a"));
+        let quoting = closed(
+            541,
+            "INTERNAL_ERROR - queue 'queue 'b' or queue 'a...",
+            consume,
+        );
+        assert!(
+            accuses(&quoting, consume, "queue 'b' or queue 'abc")
+                && !accuses(&quoting, consume, "a")
+        );
         let crash = closed(541, "INTERNAL_ERROR", MethodId::default());
         assert!(accuses(&crash, get, "b"));
         assert!(!accuses(&closed(320, "shutdown", consume), consume, "a"));

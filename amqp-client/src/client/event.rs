@@ -77,8 +77,8 @@ pub enum ClientEvent {
     Closed,
     /// Messages will never reach the application. A subscription with [`no_ack`](crate::Consume::no_ack) has exceeded
     /// its [budget](crate::Consume::budget), has ended with unread deliveries or was given up while it started, the
-    /// retention of a stream has removed unread messages, or a worker on a stream has stopped and could not park a
-    /// failed message.
+    /// retention of a stream has or may have removed unread messages, or a worker on a stream has stopped and could
+    /// not park a failed message.
     #[non_exhaustive]
     MessagesLost {
         /// The queue of the subscription.

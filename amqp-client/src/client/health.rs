@@ -47,7 +47,8 @@ pub enum NotReady {
     /// In the last ten seconds a publisher has got no channel, or the broker has closed one and confirmed nothing on a
     /// new one, for this reason. A close that only refuses a message does not count.
     Channel(String),
-    /// The application has a subscription to this queue, but the subscription currently has no consumer at the broker.
+    /// The application has a subscription to this queue, but the subscription has no consumer at the broker, or waits at
+    /// an offset that its stream does not have.
     Consumer(ShortStr<'static>),
     /// A part of the topology could not be restored.
     Topology(String),

@@ -8,7 +8,6 @@ use amqp_codec::content::ContentError;
 use amqp_codec::{DecodeError, MethodId, ReplyCode, ShortStr};
 
 use super::text::{OneLine, short_text};
-use crate::message::Publication;
 
 /// A protocol violation by the peer. The client closes the channel with [`Violation::code`]. If the violation is not
 /// confined to a channel, the client closes the connection instead.
@@ -126,6 +125,8 @@ pub struct Closed {
     pub method: Option<MethodId>,
     /// The cause that this library detected, such as a protocol violation, an I/O error or a timeout.
     pub cause: Option<CloseCause>,
+    /// Whether the channel has sent a name that can pass for the end of the text.
+    pub(crate) may_be_imitated: bool,
 }
 
 /// Why a channel or connection ended, as detected by this library rather than reported by the server.
@@ -217,6 +218,7 @@ impl Closed {
             text,
             method: None,
             cause: None,
+            may_be_imitated: false,
         }
     }
 
@@ -229,6 +231,7 @@ impl Closed {
             text,
             method: None,
             cause: Some(cause),
+            may_be_imitated: false,
         }
     }
 
@@ -245,6 +248,7 @@ impl Closed {
             text,
             method,
             cause: None,
+            may_be_imitated: false,
         }
     }
 
@@ -255,6 +259,7 @@ impl Closed {
             text: ShortStr::default(),
             method: None,
             cause: Some(cause),
+            may_be_imitated: false,
         }
     }
 
@@ -287,39 +292,6 @@ impl fmt::Display for Closed {
             // If the initiator is the library, the cause is omitted because `text` already describes it.
             (None, Some(cause)) if self.initiator != Initiator::Library => write!(f, ": {cause}"),
             (None, _) => Ok(()),
-        }
-    }
-}
-
-impl Closed {
-    /// Whether `publication` counts as the cause of this close. The server must have named basic.publish as the failed
-    /// method. If other publishes were in flight (`alone` is false), the close must also be a 403 or 404 that names the
-    /// destination of `publication`.
-    pub(crate) fn was_caused_by(&self, publication: &Publication, alone: bool) -> bool {
-        let caused_by_publish = self.method == Some(MethodId::BASIC_PUBLISH);
-        let is_destination_error =
-            matches!(self.code, ReplyCode::NOT_FOUND | ReplyCode::ACCESS_REFUSED);
-        self.initiator == Initiator::Server
-            && caused_by_publish
-            && (alone || is_destination_error && self.mentions_destination(publication))
-    }
-
-    /// Whether the reply text mentions the destination of `publication`. RabbitMQ names the exchange, as in "no
-    /// exchange 'orders' in vhost '/'". If the user lacks permission for a routing key, the text also names the routing
-    /// key: "access to topic 'order.new' in exchange 'orders' in vhost '/' refused".
-    fn mentions_destination(&self, publication: &Publication) -> bool {
-        let exchange = match publication.exchange.is_empty() {
-            true => "amq.default".into(),
-            false => publication.exchange.to_string_lossy(),
-        };
-        let exchange = format!("exchange '{exchange}'");
-        let text = self.text.to_string_lossy();
-        match text.contains("access to topic '") {
-            true => {
-                let key = publication.routing_key.to_string_lossy();
-                text.contains(&format!("access to topic '{key}' in {exchange}"))
-            }
-            false => text.contains(&exchange),
         }
     }
 }

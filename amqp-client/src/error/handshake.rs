@@ -125,8 +125,8 @@ pub enum HandshakeError {
 
 /// Explains the empty virtual host, which people name by mistake. The two texts are those of RabbitMQ.
 pub(super) fn empty_name_hint(closed: &Closed) -> &'static str {
-    let text = closed.text.to_string_lossy();
-    match text.contains("vhost  not found") || text.contains("vhost '' refused") {
+    let reason: String = closed.reason();
+    match reason == "vhost  not found" || reason.starts_with("access to vhost '' refused") {
         true => {
             "; a trailing slash in a URI names the empty virtual host: for `/`, remove the slash or write `/%2f`"
         }

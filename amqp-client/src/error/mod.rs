@@ -7,6 +7,7 @@
 mod call;
 mod closed;
 mod handshake;
+pub(crate) mod reply_text;
 mod text;
 
 pub use call::{NotSent, PublishError, RequestError, UsageError};

@@ -26,8 +26,9 @@ use super::settlements::Settlements;
 use super::transaction::Transaction;
 use crate::config::{ConfirmOptions, Deadlines, Limits};
 use crate::counts::Counts;
+use crate::error::reply_text::can_imitate_a_refusal;
 use crate::error::{Closed, UsageError};
-use crate::message::Unsent;
+use crate::message::{Publication, Unsent};
 
 mod closing;
 mod consuming;
@@ -108,6 +109,8 @@ pub(super) struct Channel<P> {
     /// Whether a message was published outside confirm mode. The client cannot tell whether the broker has handled such
     /// a message yet.
     published_without_confirms: bool,
+    /// Whether a method or an unconfirmed message had a name that can pass for the end of a reply text.
+    has_sent_imitation: bool,
 }
 
 pub(super) enum State {
@@ -181,6 +184,7 @@ impl<P: PublishData> Channel<P> {
             timer: None,
             needs_deadlines: false,
             published_without_confirms: false,
+            has_sent_imitation: false,
         };
         channel.call(request, &channel::Open::default(), shared);
         channel
@@ -263,11 +267,14 @@ impl<P: PublishData> Channel<P> {
             Mode::Tx(transaction) => transaction.held(),
             Mode::Plain | Mode::Selecting(_) | Mode::Confirm(_) => None,
         };
+        let mut put = |buf: &mut Vec<u8>| {
+            let start: usize = buf.len();
+            encode(number, method, buf);
+            self.has_sent_imitation |= can_imitate_a_refusal(&[buf.split_at(start).1]);
+        };
         match held {
-            Some(held) => encode(number, method, held),
-            None => shared
-                .outgoing
-                .frames(&mut self.backlog, |buf| encode(number, method, buf)),
+            Some(held) => put(held),
+            None => shared.outgoing.frames(&mut self.backlog, put),
         }
     }
 
@@ -353,6 +360,7 @@ impl<P: PublishData> Channel<P> {
         };
         self.send_acks(shared);
         self.settlements.method_sent(method);
+        self.has_sent_imitation |= can_imitate_a_refusal(&[&frame]);
         match prefetch {
             Some(count) if method == MethodId::BASIC_QOS => self.shared_prefetch = count,
             None if method == MethodId::BASIC_QOS => self.prefetch = None,
@@ -432,6 +440,7 @@ impl<P: PublishData> Channel<P> {
             return Some(publishes.publish(unsent, start, data));
         }
         self.published_without_confirms = true;
+        self.has_sent_imitation |= imitates(publication);
         if let Mode::Tx(transaction) = &mut self.mode {
             transaction.published(&publication.message);
         }
@@ -440,6 +449,14 @@ impl<P: PublishData> Channel<P> {
             .push(unsent.take().message.into_body());
         None
     }
+}
+
+#[inline]
+fn imitates(publication: &Publication) -> bool {
+    can_imitate_a_refusal(&[
+        publication.exchange.as_bytes(),
+        publication.routing_key.as_bytes(),
+    ])
 }
 
 /// Appends a method frame to `buf`. Encoding cannot fail, because it fails only for frames over 4 GiB and every method

@@ -118,7 +118,8 @@ impl Handshake {
             }
             Handshake::OpenOk { .. } if closed.code == ReplyCode::NOT_ALLOWED => {
                 // RabbitMQ sends 530 both for a connection limit and for a refused virtual host.
-                match closed.text.to_string_lossy().contains("connection limit (") {
+                let reason: String = closed.reason();
+                match reason.ends_with(") is reached") || reason.starts_with("connection refused") {
                     true => HandshakeError::TooManyConnections(closed),
                     false => HandshakeError::VirtualHostRefused(closed),
                 }

@@ -28,7 +28,7 @@ use super::tags::TagRing;
 use crate::config::ConfirmOptions;
 use crate::counts::Counts;
 use crate::error::{Closed, Violation};
-use crate::message::{Message, Unsent};
+use crate::message::{Message, Publication, Unsent};
 use crate::outcome::{Outcome, UnknownReason};
 
 /// The state of a channel in confirm mode.
@@ -393,6 +393,11 @@ impl<P: PublishData> Publishes<P> {
         }
     }
 
+    /// The publishes that the broker has not confirmed.
+    pub(super) fn publications(&self) -> impl Iterator<Item = &Publication> {
+        self.open.iter_after(0).map(|(_, open)| &open.publication)
+    }
+
     /// Settles all remaining publishes because the channel has ended.
     ///
     /// `is_only_publish` is true if only one publish was in flight, so that no other publish can have caused the close.
@@ -406,6 +411,7 @@ impl<P: PublishData> Publishes<P> {
         unknown_reason: impl Fn(u64) -> UnknownReason,
         report: &mut Report<'_, P>,
     ) {
+        let is_named = closed.is_about_a_publish() && closed.singles_out(self.publications());
         let (open, outcomes) = (&mut self.open, &mut self.outcomes);
         // The broker has acked the publishes in `awaiting_return`, so it cannot have refused them.
         for (seq, open) in std::mem::take(&mut outcomes.awaiting_return) {
@@ -413,7 +419,9 @@ impl<P: PublishData> Publishes<P> {
             outcomes.settle(seq, open, Ending::GaveUp(reason), report);
         }
         open.remove_all(|seq, open| {
-            let reason = match closed.was_caused_by(&open.publication, is_only_publish) {
+            let is_cause = is_only_publish && closed.is_about_a_publish()
+                || is_named && closed.may_name(&open.publication);
+            let reason = match is_cause {
                 true => UnknownReason::Refused(closed.clone()),
                 false => unknown_reason(open.start),
             };

@@ -48,6 +48,7 @@ mod frugality;
 mod live;
 mod load;
 mod missing;
+mod names;
 mod publishing;
 mod recovery;
 mod restarts;

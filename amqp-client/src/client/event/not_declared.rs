@@ -35,9 +35,10 @@ impl NotDeclared {
 /// Extracts the argument name from RabbitMQ's reply text "inequivalent arg 'durable' for queue ...".
 fn differing_argument(error: &Error) -> Option<String> {
     let closed = error.closed()?;
-    let text = closed.text.to_string_lossy();
-    let (_, rest) = text.split_once("inequivalent arg '")?;
-    let (argument, _) = rest.split_once('\'')?;
+    let reason: String = closed.reason();
+    let (argument, _) = reason
+        .strip_prefix("inequivalent arg '")?
+        .split_once('\'')?;
     (closed.code == ReplyCode::PRECONDITION_FAILED).then(|| argument.to_owned())
 }
 

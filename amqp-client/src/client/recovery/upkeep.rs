@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::client::broker_errors::{Verdict, missed_exchange};
+use crate::client::broker_errors::{Verdict, missed_exchanges};
 use crate::client::event::ClientEvent;
 use crate::client::parts::Parts;
 use crate::client::session::links::{Phase, Session, Side};
@@ -39,7 +39,7 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
             };
             pool.channel_closed(channel, &closed);
             // Not every way to publish waits for an outcome.
-            if let Some(exchange) = missed_exchange(&closed) {
+            for exchange in missed_exchanges(&closed, || parts.topology.exchanges()) {
                 parts.topology.check(&Key::Exchange(exchange));
             }
             if Verdict::of_close(&closed) == Verdict::Expired {

@@ -327,6 +327,15 @@ impl Writer {
         read(self.plan.lock().record.get(&key)?)
     }
 
+    pub(in crate::client) fn exchanges(&self) -> Vec<ShortStr<'static>> {
+        let keys: Vec<Key> = self.plan.lock().record.keys();
+        let name = |key: Key| match key {
+            Key::Exchange(name) => Some(name),
+            Key::Queue(_) | Key::Binding(_) => None,
+        };
+        keys.into_iter().filter_map(name).collect()
+    }
+
     /// Whether the client has declared this exchange as one of the delayed-message plugin.
     #[inline]
     pub(in crate::client) fn delays(&self, exchange: &ShortStr<'static>) -> bool {

@@ -443,7 +443,9 @@ impl<P: PublishData> Channel<P> {
             class: close.class_id,
             method: close.method_id,
         };
-        let closed = Closed::by_server(close.reply_code, &close.reply_text, method);
+        let mut closed = Closed::by_server(close.reply_code, &close.reply_text, method);
+        closed.may_be_imitated = self.has_sent_imitation
+            || matches!(&self.mode, Mode::Confirm(it) if it.publications().any(super::imitates));
         self.closed_by_server(&Arc::new(closed), shared);
     }
 }
