@@ -165,12 +165,11 @@ fn no_connection(client: &Connections, state: impl fmt::Display) -> NotReady {
 
 fn of_connections(client: &Connections, session: &Session) -> Vec<NotReady> {
     let mut causes = Vec::new();
-    if client.options.publishes_separately()
-        && let Some(why) = session.second.trouble()
-    {
+    let has_second = (session.second.pool()).is_some_and(|it| it.connection.is_open());
+    if client.options.publishes_separately() && !has_second {
         let why: String = client
             .last_failure()
-            .map_or(why, |error| format!("{error:#}"));
+            .map_or_else(|| "connecting".to_owned(), |error| format!("{error:#}"));
         causes.push(NotReady::Connection(format!("for publishing: {why}")));
     }
     let pools = || {

@@ -197,11 +197,6 @@ impl ClientOptions {
         let _ = self.events.send(event);
     }
 
-    pub(super) fn report_failure(&self, error: Error, retry_in: Duration) {
-        let error = Arc::new(error);
-        self.report(ClientEvent::AttemptFailed { error, retry_in });
-    }
-
     /// Returns the options for the next attempt to open a main connection.
     pub(super) fn next_addresses(&self) -> ConnectOptions {
         let mut connect = self.connect.clone();

@@ -16,7 +16,7 @@ use super::event::{ClientEvent, State};
 use super::options::{ClientOptions, Link};
 use super::parts::Parts;
 use super::session::links::Session;
-use super::session::mistakes::{Failure, is_mistake};
+use super::session::mistakes::is_mistake;
 use super::topology::plan::SILENT_QUEUE;
 use crate::error::Error;
 
@@ -140,10 +140,7 @@ async fn connect_again(parts: &Parts, backoff: &mut Backoff) -> Link {
     loop {
         let attempt = options.attempt(options.next_addresses()).await;
         let attempt: Result<Link, Arc<Error>> = attempt.map_err(Arc::new);
-        connections.set_last_failure(attempt.as_ref().err().map(|error| Failure {
-            error: error.clone(),
-            is_mistake: is_mistake(error),
-        }));
+        connections.set_last_failure(attempt.as_ref().err().cloned());
         match attempt {
             Ok(link) => return link,
             Err(error) => report_and_wait(options, error, backoff.next()).await,

@@ -32,6 +32,7 @@ struct StartBucket {
     count: u64,
 }
 
+/// The precision of the age of the oldest publish. It spares an entry for each publish.
 const BUCKET_WIDTH: Duration = Duration::from_millis(100);
 
 /// The confirm latencies of the current and the previous [`PERIOD`].
@@ -47,6 +48,7 @@ struct Latencies {
     count: u32,
 }
 
+/// Long enough for a mean, and short enough that a health check soon sees a change.
 const PERIOD: Duration = Duration::from_secs(10);
 
 impl Recorder {
@@ -76,7 +78,7 @@ impl Recorder {
         read()
     }
 
-    /// Reports the counters and gauges to the `metrics` crate every five seconds.
+    /// Reports the counters and gauges to the `metrics` crate every five seconds, which is cheaper than at each change.
     #[cfg(feature = "metrics")]
     pub(in crate::client) async fn report_regularly(&self) {
         loop {

@@ -10,13 +10,12 @@ use crate::client::broker_errors::{Verdict, missed_exchanges};
 use crate::client::event::ClientEvent;
 use crate::client::parts::Parts;
 use crate::client::session::links::{Phase, Session, Side};
-use crate::client::session::mistakes::{Failure, is_mistake};
 use crate::client::session::pool::Pool;
 use crate::client::topology::key::Key;
 use crate::config::ConnectOptions;
 use crate::driver::Event;
 
-/// The time between two looks for what nobody uses any more.
+/// The time between two looks for what nobody uses any more. What is used now and then is not opened each time.
 const TIDY: Duration = Duration::from_secs(10);
 
 /// Looks after a connection until it ends. `expires` is when its secret does.
@@ -140,13 +139,10 @@ async fn open(
     retry_in: Duration,
 ) -> Option<(Arc<Pool>, Option<Instant>)> {
     let (connections, options) = (&parts.connections, &parts.connections.options);
-    let attempt = options.attempt(connect.clone()).await;
+    let attempt = options.attempt(connect.clone()).await.map_err(Arc::new);
     // In all other cases, calls do without this connection.
     if options.publishes_separately() && std::ptr::eq(side, &session.second) {
-        connections.set_last_failure(attempt.as_ref().err().map(|error| Failure {
-            error: Arc::new(error.duplicate()),
-            is_mistake: is_mistake(error),
-        }));
+        connections.set_last_failure(attempt.as_ref().err().cloned());
     }
     match attempt {
         Ok(link) => {
@@ -155,8 +151,8 @@ async fn open(
             Some((pool, link.expires))
         }
         Err(error) => {
-            side.set(Phase::Failed(format!("{error:#}")));
-            options.report_failure(error, retry_in);
+            side.set(Phase::Failed);
+            options.report(ClientEvent::AttemptFailed { error, retry_in });
             sleep(retry_in).await;
             None
         }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::lazy::runtime_ended;
 use super::links::Session;
-use super::mistakes::Failure;
+use super::mistakes::is_mistake;
 use super::pool::Pool;
 use super::quarantine::{Quarantine, Reading, Suspect};
 use super::watched::Watched;
@@ -22,7 +22,8 @@ use crate::client::event::{ClientEvent, State};
 use crate::client::options::ClientOptions;
 use crate::error::{Closed, Error, UsageError};
 
-/// How long a caller that can do without the second connection waits for it.
+/// How long a caller that can do without the second connection waits for it. Only its deadline would end an attempt
+/// that hangs, and that is longer than the caller's.
 const SECOND_WAIT: Duration = Duration::from_secs(5);
 
 /// Decides which connection a call uses.
@@ -69,7 +70,7 @@ pub(in crate::client) struct Connections {
     /// The connections that [`Client::close`](crate::client::Client::close) closes.
     pub(in crate::client) closing: tokio::sync::Mutex<Vec<Connection>>,
     /// The last attempt to open a connection that calls wait for, unless it has succeeded.
-    last_failure: Mutex<Option<Failure>>,
+    last_failure: Mutex<Option<Arc<Error>>>,
 }
 
 impl Connections {
@@ -95,20 +96,19 @@ impl Connections {
         )
     }
 
-    pub(in crate::client) fn set_last_failure(&self, failure: Option<Failure>) {
+    pub(in crate::client) fn set_last_failure(&self, failure: Option<Arc<Error>>) {
         // An application's error is dropped outside of the lock.
-        let old: Option<Failure> = std::mem::replace(&mut self.last_failure.lock(), failure);
+        let old: Option<Arc<Error>> = std::mem::replace(&mut self.last_failure.lock(), failure);
         drop(old);
     }
 
     pub(in crate::client) fn last_failure(&self) -> Option<Arc<Error>> {
-        Some(self.last_failure.lock().as_ref()?.error.clone())
+        self.last_failure.lock().clone()
     }
 
     /// Returns the last failure if waiting cannot change it.
     pub(in crate::client) fn last_mistake(&self) -> Option<Arc<Error>> {
-        let last = self.last_failure.lock();
-        Some(last.as_ref().filter(|it| it.is_mistake)?.error.clone())
+        self.last_failure().filter(|it| is_mistake(it))
     }
 
     /// Returns the error for a call that has waited for a connection until its deadline.

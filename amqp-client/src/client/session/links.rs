@@ -29,8 +29,8 @@ pub(in crate::client) enum Phase {
     Unused,
     Wanted,
     Open(Arc<Pool>),
-    /// The last attempt has failed for this reason, and the next one is not due.
-    Failed(String),
+    /// The last attempt has failed, and the next one is not due.
+    Failed,
     Ended,
 }
 
@@ -55,7 +55,7 @@ impl Session {
     pub(in crate::client) fn end(&self) -> [Option<Connection>; 2] {
         [&self.second, &self.spare].map(|side| match side.0.replace(Phase::Ended) {
             Phase::Open(pool) => Some(pool.connection.clone()).filter(Connection::is_open),
-            Phase::Unused | Phase::Wanted | Phase::Failed(_) | Phase::Ended => None,
+            Phase::Unused | Phase::Wanted | Phase::Failed | Phase::Ended => None,
         })
     }
 }
@@ -65,24 +65,13 @@ impl Side {
     pub(in crate::client) fn pool(&self) -> Option<Arc<Pool>> {
         match &*self.0.borrow() {
             Phase::Open(pool) => Some(pool.clone()),
-            Phase::Unused | Phase::Wanted | Phase::Failed(_) | Phase::Ended => None,
-        }
-    }
-
-    /// Returns why the connection is not open, or `None` if it is.
-    pub(in crate::client) fn trouble(&self) -> Option<String> {
-        match &*self.0.borrow() {
-            Phase::Open(pool) if pool.connection.is_open() => None,
-            Phase::Failed(error) => Some(error.clone()),
-            Phase::Open(_) | Phase::Unused | Phase::Wanted | Phase::Ended => {
-                Some("connecting".to_owned())
-            }
+            Phase::Unused | Phase::Wanted | Phase::Failed | Phase::Ended => None,
         }
     }
 
     /// Opens the connection if necessary. Returns `None` if that fails, or if the session ends.
     pub(in crate::client) async fn get(&self) -> Option<Arc<Pool>> {
-        self.wait(|phase| matches!(phase, Phase::Failed(_) | Phase::Ended))
+        self.wait(|phase| matches!(phase, Phase::Failed | Phase::Ended))
             .await
     }
 
@@ -101,7 +90,7 @@ impl Side {
                 Phase::Open(pool) if pool.connection.is_open() => return Some(pool),
                 phase if gives_up(&phase) => return None,
                 Phase::Unused => continue,
-                Phase::Open(_) | Phase::Wanted | Phase::Failed(_) | Phase::Ended => {}
+                Phase::Open(_) | Phase::Wanted | Phase::Failed | Phase::Ended => {}
             }
             changed.await;
         }

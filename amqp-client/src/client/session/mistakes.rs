@@ -1,17 +1,8 @@
 //! Tells a mistake in the setup from an outage, by the error of an attempt to connect.
 
-use std::sync::Arc;
-
 use amqp_codec::ReplyCode;
 
 use crate::error::{Attempt, AttemptError, Error, ErrorKind, HandshakeError, TlsError, TlsReason};
-
-/// A failed attempt to connect, kept for the calls that get no connection.
-#[derive(Clone)]
-pub(in crate::client) struct Failure {
-    pub(in crate::client) error: Arc<Error>,
-    pub(in crate::client) is_mistake: bool,
-}
 
 /// Whether waiting cannot change the result of this attempt.
 pub(in crate::client) fn is_mistake(error: &Error) -> bool {
