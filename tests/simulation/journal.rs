@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 pub(crate) struct Journal {
     pub(crate) seed: u64,
-    began: Mutex<Instant>,
+    began: Instant,
     trace: Mutex<Trace>,
     faults: Mutex<Vec<String>>,
     /// The waiting callers, and since when they wait.
@@ -60,7 +60,7 @@ impl Journal {
     pub(crate) fn new(seed: u64, record: bool) -> Arc<Self> {
         Arc::new(Journal {
             seed,
-            began: Mutex::new(Instant::now()),
+            began: Instant::now(),
             trace: Mutex::new(Trace {
                 hash: 0xCBF2_9CE4_8422_2325,
                 events: 0,
@@ -117,12 +117,7 @@ impl Journal {
 
     /// The virtual milliseconds since the simulation began.
     pub(crate) fn now(&self) -> u64 {
-        self.began.lock().unwrap().elapsed().as_millis() as u64
-    }
-
-    /// Leaves the time of a preparation out of [`now`](Self::now).
-    pub(crate) fn begin_now(&self) {
-        *self.began.lock().unwrap() = Instant::now();
+        self.began.elapsed().as_millis() as u64
     }
 
     /// A number that is unique in this simulation.

@@ -105,10 +105,6 @@ async fn set_up(journal: Arc<Journal>) -> Arc<Stage> {
         broker = broker.definitions(host).unwrap();
     }
     let broker = broker.start().await.unwrap();
-    // The broker's date runs in virtual time, and the client's in real time. With this lead, each date that a client
-    // reads is before all messages, however fast the machine is.
-    sleep(Duration::from_secs(100)).await;
-    journal.begin_now();
     broker.add_password("guest", "0");
     // A classic queue would lose transient dead letters in a restart.
     let dead = queue::Declare {
