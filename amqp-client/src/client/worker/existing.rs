@@ -62,10 +62,10 @@ pub(super) async fn check(client: &ConsumeState, queue: QueueDeclare) -> Result<
     }
 }
 
-/// Whether a queue is known to be a stream.
-pub(super) async fn is_stream(client: &ConsumeState, queue: &ShortStr<'static>) -> bool {
+/// Whether a queue is known to be a stream. Fails if the broker does not answer, but not if the user may not ask.
+pub(super) async fn is_stream(client: &ConsumeState, queue: &ShortStr<'static>) -> Result<bool, Error> {
     if let Some(is_stream) = client.topology.facts(queue).is_stream {
-        return is_stream;
+        return Ok(is_stream);
     }
     let probe = |pool: Arc<Pool>| async move {
         if !pool.connection.server().is_rabbitmq() {
@@ -74,7 +74,10 @@ pub(super) async fn is_stream(client: &ConsumeState, queue: &ShortStr<'static>) 
         stream::takes_offset(client, &pool, queue).await
     };
     let reading = (MethodId::BASIC_CONSUME, queue.clone());
-    (client.read_queue(&reading, probe).await).unwrap_or(false)
+    match client.read_queue(&reading, probe).await {
+        Err(error) if is_refusal(&error) => Ok(false),
+        answer => answer,
+    }
 }
 
 #[derive(Debug, thiserror::Error)]

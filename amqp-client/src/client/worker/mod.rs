@@ -260,7 +260,7 @@ async fn places(
     match Places::new(client, queue, waits_in_queues.then_some(schedule)).await {
         // A stream needs no retry queue.
         Err(error)
-            if error.kind() == ErrorKind::Other && existing::is_stream(client, name).await =>
+            if error.kind() == ErrorKind::Other && existing::is_stream(client, name).await? =>
         {
             Places::new(client, queue, None).await
         }

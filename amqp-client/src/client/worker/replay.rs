@@ -35,13 +35,13 @@ pub(in crate::client) async fn replay_parked(
     queue: &str,
 ) -> Result<u64, Error> {
     let consume = Consume::new(queue);
-    if existing::is_stream(shared, &consume.method()?.queue).await {
+    // A message that is taken and put back can count against a delivery limit.
+    existing::check(shared, QueueDeclare::new(queue)).await?;
+    if existing::is_stream(shared, &consume.method()?.queue).await? {
         return Err(Error::other(
             "parked messages cannot be replayed to a stream: all its readers would get them",
         ));
     }
-    // A message that is taken and put back can count against a delivery limit.
-    existing::check(shared, QueueDeclare::new(queue)).await?;
     shared
         .connections
         .on_connection(Route::Aside, check_write_right)
