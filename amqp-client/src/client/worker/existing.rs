@@ -63,7 +63,10 @@ pub(super) async fn check(client: &ConsumeState, queue: QueueDeclare) -> Result<
 }
 
 /// Whether a queue is known to be a stream. Fails if the broker does not answer, but not if the user may not ask.
-pub(super) async fn is_stream(client: &ConsumeState, queue: &ShortStr<'static>) -> Result<bool, Error> {
+pub(super) async fn is_stream(
+    client: &ConsumeState,
+    queue: &ShortStr<'static>,
+) -> Result<bool, Error> {
     if let Some(is_stream) = client.topology.facts(queue).is_stream {
         return Ok(is_stream);
     }
