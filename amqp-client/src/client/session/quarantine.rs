@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use amqp_codec::{MethodId, ShortStr};
+use amqp_codec::{MethodId, ReplyCode, ShortStr};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -110,11 +110,15 @@ impl Quarantine {
         let suspect = Suspect::reading(&reading);
         self.note(&suspect, |entry| entry.queue = Some(name_at_broker));
         let result = call.await;
+        let closed = result.as_ref().err().and_then(Error::closed);
+        let is_wrong_argument = closed.is_some_and(|it| it.code == ReplyCode::PRECONDITION_FAILED);
         match result.as_ref().err().map(Error::kind) {
             // The error is still to come. RabbitMQ needs a minute to give up on a quorum queue, and if another channel
             // hangs too, it resets the connection without a reason.
             Some(ErrorKind::Timeout) if connection.blocked().is_none() => self.add(&suspect),
             Some(ErrorKind::Timeout | ErrorKind::ConnectionClosed) => {}
+            // The broker checks the arguments before it asks the queue, so that refusal clears no suspect.
+            Some(_) if is_wrong_argument && self.contains(&suspect) => {}
             Some(_) | None => self.release(&suspect),
         }
         result
