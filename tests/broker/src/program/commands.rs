@@ -67,6 +67,10 @@ impl<'b> Commands<'b> {
             }
             "unblock" => action!(broker.unblock()),
             "restart" => action!(broker.restart()),
+            "delete_exchange" => {
+                let Name(exchange) = request.need("exchange")?;
+                action!((broker.delete_exchange(&exchange)).map_err(|error| error.to_string())?)
+            }
             "add_password" => {
                 let (user, password) = credentials(request)?;
                 action!(broker.add_password(&user, &password))

@@ -182,6 +182,20 @@ async fn connections_are_refused_cut_and_closed() {
 }
 
 #[tokio::test]
+async fn an_exchange_is_deleted() {
+    let (mut program, channel) = shop().await;
+    let events = || amqp_client::ExchangeDeclare::fanout("events");
+    channel.exchange_declare(events()).await.unwrap();
+    program
+        .ask("delete_exchange", json!({"exchange": "events"}))
+        .await;
+    channel
+        .exchange_declare(events().passive())
+        .await
+        .unwrap_err();
+}
+
+#[tokio::test]
 async fn passwords_change_queues_fail_and_the_broker_restarts() {
     let (mut program, channel) = shop().await;
     program.ask("queue.make_unavailable", orders()).await;
