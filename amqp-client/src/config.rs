@@ -51,6 +51,8 @@ pub struct ConnectOptions {
     pub(crate) deadlines: Deadlines,
     pub(crate) tls: Option<Tls>,
     pub(crate) joins_acks: bool,
+    /// Whether the next connection may have another secret.
+    pub(crate) has_changing_secret: bool,
 }
 
 /// How long each operation may take before it fails.
@@ -122,6 +124,7 @@ impl Default for ConnectOptions {
             deadlines: Deadlines::default(),
             tls: None,
             joins_acks: true,
+            has_changing_secret: false,
         }
     }
 }

@@ -31,6 +31,8 @@ enum Text {
     AfterUser(&'static str),
     /// Begins the reason that an authorisation backend gives.
     BackendSays(&'static str),
+    /// Is cut, on a connection whose secret may have expired.
+    MayHideExpiry,
 }
 
 const TRANSIENT_QUEUES: Text = Text::Starts("Feature `transient_nonexcl_queues`");
@@ -51,6 +53,8 @@ const TABLE: &[(ReplyCode, Text, Verdict)] = &[
     (ReplyCode::ACCESS_REFUSED, Text::AfterUser(", backend "), Verdict::Unavailable),
     // The queue is in exclusive use. No other refusal begins with the queue.
     (ReplyCode::ACCESS_REFUSED, Text::Starts("queue '"), Verdict::Locked),
+    // The next attempt knows more, because the connection asks with a short name meanwhile.
+    (ReplyCode::ACCESS_REFUSED, Text::MayHideExpiry, Verdict::Unavailable),
     (ReplyCode::ACCESS_REFUSED, Text::Any, Verdict::Refused),
     (ReplyCode::PRECONDITION_FAILED, Text::Any, Verdict::Refused),
     (ReplyCode::INTERNAL_ERROR, Text::Starts("Feature `"), Verdict::Refused),
@@ -68,6 +72,7 @@ impl Text {
     fn matches(self, closed: &Closed) -> bool {
         match self {
             Text::Any => true,
+            Text::MayHideExpiry => closed.may_hide_expiry,
             Text::Starts(start) => closed.reason().starts_with(start),
             Text::Ends(end) => closed.reason().ends_with(end),
             Text::AfterUser(start) => closed.after_user().is_some_and(|it| it.starts_with(start)),

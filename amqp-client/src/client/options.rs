@@ -102,6 +102,7 @@ impl ClientOptions {
         F: Future<Output = Result<Connection, Error>> + Send + 'static,
     {
         self.open = Arc::new(move |options| Box::pin(open(options)));
+        self.connect.has_changing_secret = true;
         self
     }
 
@@ -212,6 +213,7 @@ impl ClientOptions {
         if let Some(provider) = &self.provider {
             let (secret, until) = provider.fetch(self.call_deadline()).await?;
             (login.credentials.password, expires) = (secret, Some(until));
+            login.has_changing_secret = true;
         }
         let (open, time_limit) = (
             self.open.clone(),

@@ -127,6 +127,8 @@ pub struct Closed {
     pub cause: Option<CloseCause>,
     /// Whether the channel has sent a name that can pass for the end of the text.
     pub(crate) may_be_imitated: bool,
+    /// Whether this is a refusal whose lost end may say that the secret has expired.
+    pub(crate) may_hide_expiry: bool,
 }
 
 /// Why a channel or connection ended, as detected by this library rather than reported by the server.
@@ -219,6 +221,7 @@ impl Closed {
             method: None,
             cause: None,
             may_be_imitated: false,
+            may_hide_expiry: false,
         }
     }
 
@@ -232,6 +235,7 @@ impl Closed {
             method: None,
             cause: Some(cause),
             may_be_imitated: false,
+            may_hide_expiry: false,
         }
     }
 
@@ -249,6 +253,7 @@ impl Closed {
             method,
             cause: None,
             may_be_imitated: false,
+            may_hide_expiry: false,
         }
     }
 
@@ -260,6 +265,7 @@ impl Closed {
             method: None,
             cause: Some(cause),
             may_be_imitated: false,
+            may_hide_expiry: false,
         }
     }
 

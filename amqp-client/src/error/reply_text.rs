@@ -11,6 +11,9 @@ use amqp_codec::{MethodId, ReplyCode};
 use super::{Closed, Initiator};
 use crate::message::Publication;
 
+/// No queue can have this name, and it leaves room for the end of a refusal.
+pub(crate) const SHORT_QUEUE: &str = "amq.none";
+
 /// Comes before the last name of a refusal.
 const BEFORE_USER: &str = "refused for user";
 

@@ -18,6 +18,7 @@ use super::acks::Acks;
 use super::consumers::Consumers;
 use super::delivery::DeliveryHead;
 use super::event::{Event, Events};
+use super::expiry::Expiry;
 use super::ids::{ChannelId, PublishSeq, RequestId};
 use super::publication;
 use super::publishes::{ConfirmStatus, PublishData, Publishes, Report};
@@ -52,6 +53,7 @@ pub(super) struct Shared<P> {
     pub(super) joins_acks: bool,
     /// Whether the server can discard settlements when a channel closes. See [`Settlements`].
     pub(super) holds_back_settlements: bool,
+    pub(super) expiry: Expiry,
 }
 
 impl<P> Shared<P> {

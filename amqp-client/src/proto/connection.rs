@@ -20,6 +20,7 @@ use amqp_codec::{EncodeError, LongStr, MethodFields, ProtocolHeader, ShortStr, c
 use super::after;
 use super::channel::{Bounds, Channel, Mode, Shared};
 use super::event::Events;
+use super::expiry::Expiry;
 use super::handshake::{self, Handshake, ServerInfo};
 use super::ids::{ChannelId, RequestId};
 use super::publishes::{ConfirmStatus, PublishData, Publishes};
@@ -156,6 +157,10 @@ impl<P: PublishData> Connection<P> {
                 has_acks: Vec::new(),
                 joins_acks: options.joins_acks,
                 holds_back_settlements: false,
+                expiry: match options.has_changing_secret {
+                    true => Expiry::Unknown,
+                    false => Expiry::Irrelevant,
+                },
             },
             channels: Vec::new(),
             free: VecDeque::new(),

@@ -136,6 +136,7 @@ mod connection;
 mod consumers;
 mod delivery;
 mod event;
+mod expiry;
 mod handshake;
 mod ids;
 mod input;

@@ -62,6 +62,37 @@ async fn a_forbidden_key_is_invalid_whatever_it_says() {
     }
 }
 
+/// Both texts are cut before the words that differ.
+#[tokio::test]
+async fn a_long_name_neither_hides_an_expired_token_nor_feigns_one() {
+    let (broker, _) = stage().await;
+    let token = std::sync::Arc::new(std::sync::Mutex::new("guest"));
+    let current = token.clone();
+    let options = amqp_client::ClientOptions::try_from(broker.url())
+        .unwrap()
+        .open_with(move |options| {
+            Connection::open(options.credentials("guest", *current.lock().unwrap()))
+        });
+    let client = Client::connect(options).await.unwrap();
+    let name = "x".repeat(240);
+    let exchange = Topology::new().exchange(ExchangeDeclare::new(&*name, ExchangeKind::Fanout));
+    client.declare(exchange).await.unwrap();
+
+    let text = format!("write access to topic '{}...", &name[..212]);
+    let refusal = broker.on_publish("amq.topic").key(&name);
+    let _refusal = refusal.close(ReplyCode::ACCESS_REFUSED, &text).always();
+    assert_invalid(&client, &name).await;
+    assert_eq!(client.metrics().reconnects, 0);
+
+    *token.lock().unwrap() = "new";
+    broker.add_password("guest", "new");
+    broker.expire_password("guest", "guest");
+    let publisher = client.publisher().not_mandatory();
+    let published = publisher.publish(&*name, "", message("tea"));
+    soon("the outcome", published).await.unwrap();
+    assert_eq!(client.metrics().reconnects, 1);
+}
+
 on_each_version!(a_key_that_rabbitmq_forbids_is_invalid_whatever_it_says);
 
 async fn a_key_that_rabbitmq_forbids_is_invalid_whatever_it_says(version: Version) {

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use crate::client::broker_errors::{Verdict, missed_exchanges};
@@ -14,6 +15,7 @@ use crate::client::session::pool::Pool;
 use crate::client::topology::key::Key;
 use crate::config::ConnectOptions;
 use crate::driver::Event;
+use crate::error::reply_text::SHORT_QUEUE;
 
 /// The time between two looks for what nobody uses any more. What is used now and then is not opened each time.
 const TIDY: Duration = Duration::from_secs(10);
@@ -27,6 +29,7 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
             |pool: Arc<Pool>| pool.connection.is_open() && pool.connection.blocked().is_some();
         parts.recorder.blocked(pools.any(is_blocked));
     };
+    let doubt = Notify::new();
     let watch = async {
         let mut events = connection.events();
         note_blocked();
@@ -45,6 +48,17 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
                 tracing::warn!(%closed, "closing the connection: its secret has expired");
                 // The connection is closed even if `close` returns an error.
                 let _ = connection.close().await;
+            } else if closed.may_hide_expiry {
+                doubt.notify_one();
+            }
+        }
+    };
+    let ask = async {
+        loop {
+            doubt.notified().await;
+            // The answer closes the channel, so `watch` reads it.
+            if let Ok(channel) = pool.channel().await {
+                let _ = channel.get(SHORT_QUEUE).await;
             }
         }
     };
@@ -69,6 +83,7 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
         biased;
         () = watch => {}
         never = renew => match never {},
+        () = ask => {}
         () = tidy => {}
     }
     note_blocked();

@@ -444,6 +444,7 @@ impl<P: PublishData> Channel<P> {
             method: close.method_id,
         };
         let mut closed = Closed::by_server(close.reply_code, &close.reply_text, method);
+        closed.may_hide_expiry = shared.expiry.may_be_hidden_in(&closed);
         closed.may_be_imitated = self.has_sent_imitation
             || matches!(&self.mode, Mode::Confirm(it) if it.publications().any(super::imitates));
         self.closed_by_server(&Arc::new(closed), shared);

@@ -184,7 +184,7 @@ async fn connections_are_refused_cut_and_closed() {
 #[tokio::test]
 async fn an_exchange_is_deleted() {
     let (mut program, channel) = shop().await;
-    let events = || amqp_client::ExchangeDeclare::fanout("events");
+    let events = || amqp_client::ExchangeDeclare::new("events", "fanout");
     channel.exchange_declare(events()).await.unwrap();
     program
         .ask("delete_exchange", json!({"exchange": "events"}))

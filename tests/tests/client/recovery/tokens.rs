@@ -101,13 +101,35 @@ async fn tokens_expire_under_load(version: Version) {
         };
         (fetch, fetched)
     };
-    let reconnecting = async {
+    let with_a_token_for_each_connection = async || {
         let (fetch, fetched) = counted();
         let options = options(node.address()).open_with(move |options| {
             let token = fetch();
             async move { Connection::open(options.credentials("", token.await)).await }
         });
-        load(&connect(options).await, "reconnected", &fetched, 4).await;
+        (connect(options).await, fetched)
+    };
+    let reconnecting = async {
+        let (client, fetched) = with_a_token_for_each_connection().await;
+        load(&client, "reconnected", &fetched, 4).await;
+    };
+    // The name pushes the reason out of each refusal.
+    let long_named = async {
+        let (client, fetched) = with_a_token_for_each_connection().await;
+        let name = "x".repeat(240);
+        let exchange = amqp_client::ExchangeDeclare::new(&*name, "fanout");
+        client
+            .declare(amqp_client::Topology::new().exchange(exchange))
+            .await
+            .unwrap();
+        while fetched.load(Ordering::SeqCst) < 3 {
+            let publisher = client.publisher().not_mandatory();
+            publisher
+                .publish(&*name, "", Message::new(""))
+                .await
+                .unwrap();
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
     };
     let renewing = async {
         let (fetch, fetched) = counted();
@@ -122,7 +144,7 @@ async fn tokens_expire_under_load(version: Version) {
         let metrics = client.metrics();
         assert_eq!((metrics.reconnects, metrics.retries), (0, 0));
     };
-    tokio::join!(reconnecting, renewing);
+    tokio::join!(reconnecting, soon("the long name", long_named), renewing);
 }
 
 #[tokio::test]

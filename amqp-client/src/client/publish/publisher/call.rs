@@ -216,8 +216,10 @@ impl<'p> Call<'p> {
             FailureReason::NotSent(_) | FailureReason::Unroutable { .. }
         );
         self.attempts += u32::from(!left_no_copy);
+        // The broker has refused this very message. Only the cause is in doubt.
+        let is_refused = matches!(outcome, Outcome::Unknown { reason: UnknownReason::Refused(it), .. } if it.may_hide_expiry);
         match reason {
-            FailureReason::Unknown(reason) => self.record_unknown(reason),
+            FailureReason::Unknown(reason) if !is_refused => self.record_unknown(reason),
             reason => reason,
         }
     }
