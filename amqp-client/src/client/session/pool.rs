@@ -35,7 +35,8 @@ const MAX_DEDICATED: usize = 16;
 /// A retired channel may wait long for its confirms. After this time, a waiting caller retires another one.
 const RETIRE_NEXT: Duration = Duration::from_millis(100);
 
-/// How long `Health` reports that a publisher got no channel.
+/// How long `Health` reports that a publisher got no channel, or lost it. Only another publish could show that the fault is
+/// over, and a service that is not ready may get no work to publish.
 const ERROR_REPORT_TIME: Duration = Duration::from_secs(10);
 
 pub(in crate::client) struct Pool {
