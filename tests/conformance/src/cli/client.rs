@@ -122,23 +122,18 @@ fn page(arguments: &ClientArguments, report: &Report) -> String {
         text::command_line(&["client"], common, words)
     };
     let overview = report::text::overview(None, text::shown(common, report), repeat);
-    let mut unsupported = std::collections::BTreeMap::<&str, usize>::new();
-    for result in report.results.iter().filter(|it| it.is_unsupported()) {
-        *unsupported
-            .entry(result.found.as_deref().unwrap_or_default())
-            .or_default() += 1;
-    }
-    let reasons = unsupported
+    let unsupported = report.results.iter().filter(|it| it.is_unsupported());
+    let reasons = report::count_by_found(unsupported)
         .into_iter()
         .map(|(what, checks)| format!("{what}, in {checks} checks"));
-    let not_run = report.not_run_by_reason().into_iter();
-    let not_run =
-        not_run.map(|(why, checks)| format!("not run: {checks} checks, for this reason: {why}"));
     let non_strict = report
         .results
         .iter()
         .filter(|it| it.verdict == Verdict::NonStrict && !common.strict);
     let non_strict = non_strict.map(|it| format!("non-strict: {}", it.check));
-    let notes: Vec<String> = non_strict.chain(reasons).chain(not_run).collect();
+    let notes: Vec<String> = non_strict
+        .chain(reasons)
+        .chain(text::not_run(report))
+        .collect();
     text::page(common, report, &report.broker, &overview, repeat, &notes)
 }

@@ -135,10 +135,7 @@ fn notes(arguments: &RunArguments, report: &Report, left_out: usize) -> Vec<Stri
             lines.push("--jobs 1 leaves fewer checks that can have done it".to_owned());
         }
     }
-    let reasons = report.not_run_by_reason().into_iter();
-    lines.extend(
-        reasons.map(|(why, checks)| format!("not run: {checks} checks, for this reason: {why}")),
-    );
+    lines.extend(not_run(report));
     if left_out > 0 {
         lines.push(format!(
             "left out: {left_out} checks that hurt a broker which others use; --hurt runs them"
@@ -149,6 +146,12 @@ fn notes(arguments: &RunArguments, report: &Report, left_out: usize) -> Vec<Stri
         report.closings()
     ));
     lines
+}
+
+/// A line for each reason why checks were not run.
+pub(super) fn not_run(report: &Report) -> impl Iterator<Item = String> {
+    let reasons = report.not_run_by_reason().into_iter();
+    reasons.map(|(why, checks)| format!("not run: {checks} checks, for this reason: {why}"))
 }
 
 fn sum(report: &Report) -> String {

@@ -23,7 +23,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use crate::check::{Check, Level};
-use crate::failure::{Failure, FailureKind, TIMEOUT};
+use crate::failure::{Failure, TIMEOUT};
 use crate::profile::Profile;
 use crate::report::CheckResult;
 use crate::runner::{INTERRUPTED, PANIC};
@@ -147,12 +147,9 @@ impl Run<'_> {
                 };
             }
         };
-        let broken = failure
-            .as_ref()
-            .is_some_and(|it| it.kind == FailureKind::Broken);
         let mut result = CheckResult::judge(order, check, failure, observed, self.profile);
         // A client that lacks an extension says so. One that offers it has to get it right.
-        if broken && result.verdict == Verdict::Extension {
+        if result.verdict == Verdict::Extension {
             result.verdict = Verdict::Failed;
         }
         result

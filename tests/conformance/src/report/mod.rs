@@ -263,6 +263,19 @@ impl CheckResult {
     }
 }
 
+/// How many of these results there are for each thing that was found.
+pub(crate) fn count_by_found<'a>(
+    results: impl Iterator<Item = &'a CheckResult>,
+) -> BTreeMap<&'a str, usize> {
+    let mut counts = BTreeMap::new();
+    for result in results {
+        *counts
+            .entry(result.found.as_deref().unwrap_or_default())
+            .or_default() += 1;
+    }
+    counts
+}
+
 pub(crate) fn label(check: &str, chopped: bool) -> String {
     match chopped {
         true => format!("{check} (chopped)"),
@@ -326,12 +339,7 @@ impl Report {
 
     /// Why checks were not run, and how many for each reason.
     pub fn not_run_by_reason(&self) -> BTreeMap<&str, usize> {
-        let mut reasons = BTreeMap::new();
-        for result in self.not_run() {
-            let why = result.found.as_deref().unwrap_or_default();
-            *reasons.entry(why).or_insert(0) += 1;
-        }
-        reasons
+        count_by_found(self.not_run())
     }
 
     /// The groups, in the order of the checks.

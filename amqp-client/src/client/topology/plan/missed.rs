@@ -29,11 +29,11 @@ impl Plan {
     pub(super) fn forget_repaired(&mut self) {
         let is_coming = |key| self.repairs.get(key).is_some_and(|it| !it.is_refused);
         // A binding fails for as long as its queue is missing, and is made when that is back.
-        let is_coming = |key| is_coming(key) || Key::queue(key).is_some_and(is_coming);
+        let is_awaited = |key| is_coming(key) || Key::queue(key).is_some_and(is_coming);
         self.missed.retain(|key, _| match self.repairs.get(key) {
             // One broken queue must not stop the publishes for all others.
             Some(repair) => key.queue().is_none() || !repair.has_failed,
-            None => self.record.bindings_of(key).any(is_coming),
+            None => self.record.bindings_of(key).any(is_awaited),
         });
     }
 }
