@@ -291,6 +291,18 @@ fn check_prefix(kind: u8, size: u32, limits: &Limits) -> Result<(), DecodeError>
     let size = u64::from(size).saturating_add(FRAME_OVERHEAD as u64);
     match size <= u64::from(max) {
         true => Ok(()),
+        false => check_oversized(kind, size, max, limits),
+    }
+}
+
+#[cold]
+fn check_oversized(kind: u8, size: u64, max: u32, limits: &Limits) -> Result<(), DecodeError> {
+    let max: u32 = match kind {
+        BODY => max.max(limits.body_frame_max),
+        _ => max,
+    };
+    match size <= u64::from(max) {
+        true => Ok(()),
         false => Err(DecodeError {
             kind: DecodeErrorKind::FrameTooLarge { size, max },
             offset: 3,

@@ -53,6 +53,9 @@ limits! {
         table_entries: u32 = 65_536,
         /// The largest content body in bytes that an [`Assembler`](crate::Assembler) accepts. Default: 128 MiB.
         body_max: u64 = 128 << 20,
+        /// Accepts body frames up to this size in bytes even if they exceed `frame_max`, for peers that do not split
+        /// large bodies. Default: 0.
+        body_frame_max: u32 = 0,
     }
 }
 

@@ -149,12 +149,13 @@ impl Access {
         &self.0.user
     }
 
-    /// Checks a permission on a queue or exchange.
+    /// Checks a permission on a queue or exchange. An empty name stands for `default_exchange`.
     pub(crate) fn check(
         &self,
         right: Right,
         kind: &str,
         name: &(impl Display + ?Sized),
+        default_exchange: &str,
         host: &str,
     ) -> Result<(), Refusal> {
         let permissions = &self.0.permissions;
@@ -168,7 +169,7 @@ impl Access {
         };
         let mut name = name.to_string();
         if name.is_empty() {
-            name.push_str("amq.default");
+            name.push_str(default_exchange);
         }
         if pattern.is_match(&name) {
             return Ok(());

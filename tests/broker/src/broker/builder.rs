@@ -86,7 +86,7 @@ impl Builder {
         self
     }
 
-    /// Chooses the RabbitMQ that the broker behaves like. Default: 4.0.
+    /// Chooses the broker to behave like. Default: RabbitMQ 4.0.
     pub fn version(mut self, version: Version) -> Self {
         self.version = version;
         self

@@ -165,6 +165,8 @@ impl Broker {
     }
 
     /// Blocks all publishers, like a broker that is low on memory. Clients are told at their next publish.
+    ///
+    /// [`Version::LavinMq`] is low on disk instead: it closes the channel of each publish and of each new queue with 406.
     pub fn block(&self, reason: &str) {
         self.shared.block(Some(reason.to_owned()));
     }

@@ -160,7 +160,7 @@ impl Queue {
         let taken = self.change(|host, now| {
             let id = host.queue_id(self.name.as_bytes());
             let route = id.and_then(|id| host.address(id, message).ok());
-            route.is_some_and(|route| host.put(&route, Sender::Patient, now))
+            route.is_some_and(|route| host.put(&route, Sender::Patient, now) == 0)
         });
         taken == Some(true)
     }

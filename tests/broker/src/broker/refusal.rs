@@ -18,6 +18,18 @@ impl Refusal {
         Self { code, text }
     }
 
+    /// Replaces the text by the second text of the row whose first text it starts with. `{0}`, `{1}` and so on stand for the
+    /// names that the old text has in quotes.
+    pub(crate) fn reworded(mut self, texts: &[(&str, &str)]) -> Self {
+        if let Some((_, words)) = texts.iter().find(|(start, _)| self.text.starts_with(start)) {
+            let names = self.text.split('\'').skip(1).step_by(2).take(3).enumerate();
+            self.text = names.fold((*words).to_owned(), |text, (number, name)| {
+                text.replacen(&format!("{{{number}}}"), name, 1)
+            });
+        }
+        self
+    }
+
     /// 530: the broker has no such virtual host.
     pub(crate) fn no_host(name: &str) -> Self {
         Self::new(ReplyCode::NOT_ALLOWED, format!("vhost {name} not found"))

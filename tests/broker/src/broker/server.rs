@@ -1,9 +1,9 @@
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 use std::time::SystemTime;
 
-use amqp_codec::ReplyCode;
+use amqp_codec::{ReplyCode, Table};
 use tokio::sync::Notify;
 
 use super::access::Users;
@@ -31,6 +31,8 @@ pub(crate) struct Shared {
     gauge: Gauge,
     memory_max: usize,
     blocks: Mutex<Blocks>,
+    /// Set by [`Broker::block`](crate::Broker::block), if this broker refuses instead of blocking.
+    pub(crate) is_low_on_disk: AtomicBool,
     /// Wakes the task that waits for the next deadline of a virtual host.
     timer: Arc<Notify>,
 }
@@ -81,6 +83,7 @@ impl Shared {
             gauge,
             memory_max,
             blocks: Mutex::default(),
+            is_low_on_disk: AtomicBool::new(false),
             timer,
         }
     }
@@ -180,6 +183,11 @@ impl Shared {
 
     /// Blocks all connections for this reason, or unblocks them.
     pub(crate) fn block(&self, reason: Option<String>) {
+        if self.version.rules().refuses_when_blocked {
+            return self
+                .is_low_on_disk
+                .store(reason.is_some(), Ordering::Relaxed);
+        }
         let mut blocks = lock(&self.blocks);
         blocks.asked = reason;
         self.tell(&blocks);
@@ -248,12 +256,15 @@ impl Shared {
     }
 }
 
-/// Tells clients which RabbitMQ to expect, unless the test has given the broker another product name.
+/// Tells clients which broker to expect, unless the test has given the broker another product name.
 fn with_compatibility(mut config: Config, version: Version) -> Config {
     let properties = &mut config.server_properties;
     if properties.get_str("product") == Some(env!("CARGO_PKG_NAME")) {
-        // The key is short enough.
-        let _ = properties.insert("behaves_like", format!("RabbitMQ {version}"));
+        match version.rules().behaves_like {
+            // The key is short enough.
+            Some(name) => _ = properties.insert("behaves_like", name),
+            None => (*properties, config.mechanisms) = (Table::default(), "PLAIN".to_owned()),
+        }
     }
     config
 }

@@ -18,6 +18,9 @@ use super::sync::now;
 use crate::protocol::{ChannelEnded, ChannelId, ConsumerId, Event, Input, Outcome, Redelivered};
 use publishing::Posted;
 
+/// How a broker refuses publishes instead of blocking them.
+const LOW_ON_DISK: &str = "Server low on disk space";
+
 /// The state of a client that the protocol layer does not keep.
 pub(crate) struct Session {
     broker: Arc<Shared>,
@@ -111,10 +114,14 @@ impl Session {
                     self.refuse(channel, &refusal);
                 }
             }
+            Event::Publish(publish) if self.is_low_on_disk() => {
+                let refusal: Refusal = Refusal::precondition(LOW_ON_DISK);
+                self.refuse(publish.id.channel(), &refusal);
+            }
             Event::Publish(publish) => {
                 let channel = publish.id.channel();
                 if let Err(refusal) = self.publish(&host, &client, publish) {
-                    self.refuse(channel, &refusal);
+                    self.refuse_publish(channel, refusal);
                 }
             }
             Event::Settled {
@@ -162,6 +169,10 @@ impl Session {
         }
     }
 
+    fn is_low_on_disk(&self) -> bool {
+        self.broker.is_low_on_disk.load(Ordering::Relaxed)
+    }
+
     fn remote(&self, id: ConsumerId) -> Remote {
         let link = Arc::clone(&self.link);
         Remote { link, id }
@@ -197,6 +208,14 @@ impl Session {
                 };
                 host.with(|host, _| host.exchange_bind(client, &bind, false))?;
                 exchange::UnbindOk {}.into()
+            }
+            Method::QueueDeclare(declare)
+                if self.is_low_on_disk()
+                    && !declare.passive
+                    && host.look(|host| host.queue_id(declare.queue.as_bytes()).is_none()) =>
+            {
+                let text: String = format!("{LOW_ON_DISK}, can not create queue");
+                return Err(Refusal::precondition(text));
             }
             Method::QueueDeclare(declare) => host
                 .with(|host, now| host.queue_declare(client, &declare, now))?

@@ -12,11 +12,19 @@ use tracing::{Event, Level, Metadata, Subscriber};
 
 use crate::json::printable;
 
-pub(super) struct Log;
+pub(super) enum Log {
+    Everything,
+    /// Only the warnings about definitions, which come before the broker is ready.
+    Definitions,
+}
 
 impl Subscriber for Log {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_event() && *metadata.level() <= Level::INFO
+        let is_wanted: bool = match self {
+            Self::Everything => *metadata.level() <= Level::INFO,
+            Self::Definitions => metadata.target() == "amqp_broker::definitions",
+        };
+        metadata.is_event() && is_wanted
     }
 
     fn event(&self, event: &Event<'_>) {

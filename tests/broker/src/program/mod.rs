@@ -20,9 +20,11 @@ pub(crate) use options::Task;
 
 /// Runs until the process is killed, or until the commands end.
 pub(crate) async fn run(options: Options) -> Result<(), String> {
-    if options.log {
-        tracing::subscriber::set_global_default(log::Log).map_err(|error| error.to_string())?;
-    }
+    let log: log::Log = match options.log {
+        true => log::Log::Everything,
+        false => log::Log::Definitions,
+    };
+    tracing::subscriber::set_global_default(log).map_err(|error| error.to_string())?;
     let broker = start(&options).await?;
     writeln!(io::stdout(), "{}", broker.url())
         .map_err(|error| format!("cannot print the URL: {error}"))?;

@@ -16,6 +16,7 @@ Arguments:
 
 Options:
       --rabbitmq <VERSION>   Behave like RabbitMQ 4.0 or 4.3 [default: 4.0]
+      --like <BROKER>        Play some differences of lavinmq or robustmq instead
       --definitions <FILE>   Load an export of RabbitMQ. May be repeated
       --virtual-host <NAME>  Where the export of a single virtual host goes
       --partial              List the definitions that cannot be honoured, and start without them
@@ -68,6 +69,11 @@ impl Task {
                 Long("rabbitmq") => {
                     once(&mut options.version, "--rabbitmq", parser.value()?.parse()?)?
                 }
+                Long("like") => once(
+                    &mut options.version,
+                    "--like or --rabbitmq",
+                    parser.value()?.parse()?,
+                )?,
                 Long("definitions") => options.definitions.push(parser.value()?.into()),
                 Long("virtual-host") => once(
                     &mut options.virtual_host,

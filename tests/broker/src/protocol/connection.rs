@@ -480,7 +480,9 @@ impl<D> Connection<D> {
         let Some(Slot::Open(mut channel)) = self.channels.remove(&number) else {
             return;
         };
-        channel.flush_confirms(&mut self.outgoing);
+        if !self.dialect.drops_confirms_at_close {
+            channel.flush_confirms(&mut self.outgoing);
+        }
         // No method may follow a part of a message.
         while !channel.backlog.is_empty() {
             self.outgoing.pump(number, &mut channel.backlog, |_, _| {});

@@ -55,6 +55,13 @@ impl Consumers {
         self.by_serial.insert(serial, consumer);
     }
 
+    /// Gives the prefetch for new consumers to those that exist.
+    pub(super) fn apply_prefetch(&mut self) {
+        for consumer in self.by_serial.values_mut() {
+            consumer.prefetch = self.prefetch;
+        }
+    }
+
     pub(super) fn get(&self, serial: u64) -> Option<&Consumer> {
         self.by_serial.get(&serial)
     }

@@ -94,6 +94,17 @@ async fn the_version_of_rabbitmq_is_chosen() {
 }
 
 #[tokio::test]
+async fn another_broker_is_chosen() {
+    for (broker, announced) in [("lavinmq", Some("LavinMQ 2.9.1")), ("robustmq", None)] {
+        let program = Program::start(&format!("0 --control --like {broker}")).await;
+        let connection = program.connect("first").await.unwrap();
+        let properties = connection.server().properties;
+        assert_eq!(properties.get_str("behaves_like"), announced);
+        assert_eq!(properties.is_empty(), announced.is_none());
+    }
+}
+
+#[tokio::test]
 async fn the_log_shows_names_as_text() {
     let program = Program::start("0 --control --log").await;
     program.connect("a\n\x1b[2J\u{9b}\u{202e}z").await.unwrap();

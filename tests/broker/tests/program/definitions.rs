@@ -140,13 +140,99 @@ async fn files_add_up_as_people_write_and_save_them() {
     }
 }
 
+/// The results are those of RabbitMQ 4.3.
+#[tokio::test]
+async fn a_hash_is_read_by_its_algorithm_or_by_the_version_of_the_file() {
+    // The password "stamp" with the salt 1, 2, 3, 4.
+    let md5 = "AQIDBEFd17sS8Tc2V2CBuHZ/8OY=";
+    let sha256 = "AQIDBPG0ENo6kG4+EJsYO6WIXytYoD2K73fFz4eM6s/i7JaP";
+    let wrapped = "AQIDBFKvzy0HmldW5cj9VBzp4TrWuIDb30eJ8hIuKLWuqXBOtNwn0gFSkRc0HdoBX2YEgJbVbxDQ\naRfYwuyzC6sljW0=\n";
+    let old = json!({"rabbit_version": "3.5.7"});
+    for (mut file, hash, algorithm, logs_in) in [
+        (old.clone(), md5, None, true),
+        (old.clone(), sha256, None, false),
+        (old, sha256, Some("rabbit_password_hashing_sha256"), true),
+        (
+            json!({"rabbitmq_version": "3.0.1", "rabbit_version": "4.0.0"}),
+            md5,
+            None,
+            true,
+        ),
+        (json!({"rabbit_version": "3.6.0"}), sha256, None, true),
+        (json!({"rabbit_version": 3.5}), sha256, None, true),
+        (json!({}), md5, None, false),
+        (json!({}), md5, Some("undefined"), true),
+        (
+            json!({}),
+            wrapped,
+            Some("rabbit_password_hashing_sha512"),
+            true,
+        ),
+    ] {
+        file["users"] =
+            json!([{"name": "clerk", "password_hash": hash, "hashing_algorithm": algorithm}]);
+        file["permissions"] = json!([{"user": "clerk", "configure": "", "write": "", "read": ""}]);
+        let broker = with(file.to_string()).start().await.unwrap();
+        let login = log_in(&broker, "clerk:stamp", "%2f").await;
+        assert_eq!(login.is_ok(), logs_in, "{file}");
+        log_in(&broker, "clerk:stamP", "%2f").await.unwrap_err();
+    }
+}
+
+#[tokio::test]
+async fn what_rabbitmq_imports_or_skips_loads() {
+    let binding = |source| json!({"source": source, "destination": "q", "destination_type": "queue", "properties_key": "~"});
+    let file = json!({
+        "users": [{
+            "name": "clerk", "password": "stamp", "administrator": true,
+            "permissions": {"/": {"configure": "", "write": "", "read": ""}},
+        }],
+        "exchanges": [
+            {"name": "amq.direct", "type": "topic"},
+            {"name": "amq.rabbitmq.event", "type": "topic"},
+            {"name": "twice", "type": "direct"},
+            {"name": "twice", "type": "topic"},
+        ],
+        "queues": [
+            {"name": "amq.gen-1"},
+            {"name": "q", "exclusive": false, "arguments": {"x-max-length": 1}},
+            {"name": "q", "arguments": {"x-max-length": 2}},
+            {"name": "vans", "type": "classic", "arguments": {"x-queue-type": "quorum"}},
+        ],
+        "bindings": [binding(""), binding("amq.rabbitmq.log"), binding("twice")],
+    });
+    let broker = with(file.to_string()).start().await.unwrap();
+    log_in(&broker, "clerk:stamp", "%2f").await.unwrap();
+    let queue = broker.queue("q");
+    assert!(queue.put("1") && queue.put("2") && queue.ready() == 1);
+    assert!(broker.queue("vans").exists() && !broker.queue("amq.gen-1").exists());
+}
+
+#[tokio::test]
+async fn the_program_warns_of_what_loads_but_may_surprise() {
+    let program = crate::Program::start("0 --control --definitions ../surprises.json").await;
+    let (code, _, said) = crate::end(program.child).await;
+    let expected = [
+        r#"user "clerk": nobody can log in"#,
+        r#"queue "amq.gen-1" in "/": it is skipped"#,
+        r#"queue "both" in "/": `type` is ignored"#,
+        r#"queue "vans" in "/": RabbitMQ's import ignores `type`, and makes a classic queue"#,
+        r#"queue "old" in "shop": RabbitMQ's import ignores `type`, and makes a quorum queue"#,
+        r#"queue "old" in "/": the first definition counts"#,
+    ];
+    assert_eq!((code, said.lines().count()), (0, expected.len()), "{said}");
+    for warning in expected {
+        assert!(said.contains(warning), "{warning}: {said}");
+    }
+}
+
 #[tokio::test]
 async fn all_that_is_not_honoured_is_named() {
     let all = |user, host, read| json!({"user": user, "vhost": host, "configure": "", "write": "", "read": read});
     let file = json!({
         "vhosts": [{"name": "/", "limits": {"max-queues": 1}, "tracing": true}],
         "users": [
-            {"name": "a", "password_hash": "c2VjcmV0", "tags": ["impersonator"]},
+            {"name": "a", "password_hash": "secret!", "tags": ["impersonator"]},
             {"name": "b", "password_hash": "c2VjcmV0", "hashing_algorithm": "bcrypt"},
         ],
         "permissions": [all("nobody", "/", ""), all("a", "nowhere", ""), all("a", "/", "^(?!amq)")],

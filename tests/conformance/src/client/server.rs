@@ -464,6 +464,11 @@ fn stateless_answer(method: &Method<'static>) -> Option<Method<'static>> {
             consumer_tag: cancel.consumer_tag.clone(),
         }
         .into(),
+        Method::ChannelFlow(flow) if flow.active => channel::FlowOk {
+            active: true,
+            ..Default::default()
+        }
+        .into(),
         Method::BasicGet(_) => basic::GetEmpty::default().into(),
         Method::BasicQos(_) => basic::QosOk {}.into(),
         Method::ExchangeDeclare(_) => exchange::DeclareOk {}.into(),

@@ -1,13 +1,14 @@
 //! Users and their permissions.
 
-use amqp_codec::Value;
+use amqp_codec::{Table, Value};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::super::access::Permissions;
 use super::super::hashes::{Hashing, Password};
 use super::file::Reader;
-use crate::json::Object;
+use super::warn;
+use crate::json::{FromJson as _, Object, printable};
 
 impl Reader<'_> {
     pub(super) fn user(&mut self, mut item: Object) -> Result<(), String> {
@@ -19,7 +20,9 @@ impl Reader<'_> {
             item.get::<String>("password_hash")?,
         ) {
             (Some(_), Some(_)) => Err("it has both a password and a hash".to_owned()),
-            (None, Some(hash)) if !hash.is_empty() => hashed(&hash, algorithm.as_deref()),
+            (None, Some(hash)) if !hash.is_empty() => {
+                hashed(&label, &hash, algorithm.as_deref(), self.hashing)
+            }
             // Nobody can log in with an empty password.
             (plain, _) => Ok(Password::Plain(plain.unwrap_or_default())),
         };
@@ -28,7 +31,15 @@ impl Reader<'_> {
             Password::Plain(String::new())
         });
         self.users.define(&name, password);
-        // The other tags are rights in the management interface.
+        let permissions: Table<'_> = item.get("permissions")?.unwrap_or_default();
+        for (host, patterns) in &permissions {
+            let patterns = Table::from_json(patterns.into_owned())
+                .ok_or_else(|| item.wrong("permissions", "an object for each virtual host"))?;
+            let path: String = printable(&format!("{label}.permissions.{host}."));
+            self.permit(&name, &host.to_string(), Object::new(path, &patterns))?;
+        }
+        // This key and the other tags are rights in the management interface.
+        item.get::<Value<'_>>("administrator")?;
         if item
             .get("tags")?
             .is_some_and(|tags| has_tag(&tags, "impersonator"))
@@ -43,6 +54,10 @@ impl Reader<'_> {
 
     pub(super) fn permission(&mut self, mut item: Object) -> Result<(), String> {
         let (user, host): (String, _) = (item.need("user")?, self.host_of(&mut item)?);
+        self.permit(&user, &host, item)
+    }
+
+    fn permit(&mut self, user: &str, host: &str, mut item: Object) -> Result<(), String> {
         let label = format!("permissions of {user:?} in {host:?}");
         // To RabbitMQ, an empty pattern matches no name.
         let mut pattern = |key| {
@@ -60,10 +75,10 @@ impl Reader<'_> {
             &pattern("read")?,
         );
         match permissions {
-            _ if !self.users.has(&user) => {
+            _ if !self.users.has(user) => {
                 self.definitions.leave_out(&label, "there is no such user")
             }
-            _ if !self.hosts.contains(&host) => self
+            _ if !self.hosts.contains(host) => self
                 .definitions
                 .leave_out(&label, "there is no such virtual host"),
             _ if host == "*" => self
@@ -72,7 +87,7 @@ impl Reader<'_> {
             Err(error) => self
                 .definitions
                 .leave_out(&label, &format!("a pattern is not supported: {error}")),
-            Ok(permissions) => self.users.permit(&user, &host, permissions),
+            Ok(permissions) => self.users.permit(user, host, permissions),
         }
         self.finish(&label, item);
         Ok(())
@@ -89,20 +104,32 @@ impl Reader<'_> {
     }
 }
 
-fn hashed(hash: &str, algorithm: Option<&str>) -> Result<Password, String> {
+fn hashed(
+    label: &str,
+    hash: &str,
+    algorithm: Option<&str>,
+    default: Hashing,
+) -> Result<Password, String> {
     let hashing = match algorithm {
-        None | Some("rabbit_password_hashing_sha256") => Hashing::Sha256,
+        None => default,
+        Some("rabbit_password_hashing_sha256") => Hashing::Sha256,
         Some("rabbit_password_hashing_sha512") => Hashing::Sha512,
-        Some("rabbit_password_hashing_md5") => Hashing::Md5,
+        // A user who was created before 3.6 has no algorithm.
+        Some("rabbit_password_hashing_md5" | "undefined") => Hashing::Md5,
         Some(other) => return Err(format!("the hashing algorithm {other:?} is not supported")),
     };
-    let password = STANDARD
-        .decode(hash)
-        .ok()
-        .and_then(|salted| Password::hashed(hashing, &salted));
-    password.ok_or_else(|| {
-        format!("the password hash is not base64 of a salt and a hash by {hashing:?}")
-    })
+    // The program `base64` breaks its lines, and RabbitMQ skips white space.
+    let digits: String = hash.split_ascii_whitespace().collect();
+    let salted: Vec<u8> = STANDARD
+        .decode(digits)
+        .map_err(|_| "the password hash is not base64")?;
+    Ok(Password::hashed(hashing, &salted).unwrap_or_else(|| {
+        let text: String = format!(
+            "nobody can log in with this hash, because it is not a salt and a hash by {hashing:?}: check `hashing_algorithm`"
+        );
+        warn(label, &text);
+        Password::Plain(String::new())
+    }))
 }
 
 /// Tags are an array, or one string with commas.

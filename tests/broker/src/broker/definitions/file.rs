@@ -7,6 +7,7 @@ use amqp_codec::{Array, ShortStr, Table, Value};
 
 use super::super::access::Users;
 use super::super::builder::Builder;
+use super::super::hashes::Hashing;
 use super::{Definitions, DefinitionsError, Item, Step};
 use crate::json::{FromJson as _, Object};
 
@@ -31,14 +32,12 @@ const LISTS: [(&str, Read); 10] = [
 ];
 
 /// Keys that describe an export, and ask for nothing.
-const DESCRIPTIONS: [&str; 7] = [
+const DESCRIPTIONS: [&str; 5] = [
     "explanation",
     "original_cluster_name",
     "product_name",
     "product_version",
-    "rabbit_version",
     "rabbitmq_definition_format",
-    "rabbitmq_version",
 ];
 
 /// Adds a file to what a builder has. Its errors are those of a malformed file.
@@ -46,6 +45,8 @@ pub(super) struct Reader<'b> {
     pub(super) definitions: &'b mut Definitions,
     pub(super) users: &'b mut Users,
     pub(super) hosts: BTreeSet<String>,
+    /// The algorithm of password hashes that name none.
+    pub(super) hashing: Hashing,
     /// The virtual host for everything, if the caller has chosen one.
     chosen: Option<&'b str>,
     /// The virtual hosts that the file has named so far. If it is one, items without `vhost` belong to it.
@@ -59,14 +60,18 @@ pub(in super::super) fn read(
     users: &mut Users,
     hosts: &mut Vec<String>,
 ) -> Result<(), DefinitionsError> {
+    let mut file = parse(json)?;
+    let versions: [Option<Value<'_>>; 2] =
+        ["rabbitmq_version", "rabbit_version"].map(|key| file.get(key).unwrap_or_default());
+    let version: Option<&str> = versions.iter().flatten().find_map(Value::as_str);
     let mut reader = Reader {
         definitions,
         users,
         hosts: hosts.iter().cloned().collect(),
+        hashing: default_hashing(version.unwrap_or_default()),
         chosen,
         named: BTreeSet::new(),
     };
-    let mut file = parse(json)?;
     let mut lists = Vec::new();
     for (key, read) in LISTS {
         let list: Option<Array<'_>> = file.get(key).map_err(DefinitionsError::Malformed)?;
@@ -85,6 +90,14 @@ pub(in super::super) fn read(
         .map_err(DefinitionsError::Malformed)?;
     *hosts = reader.hosts.into_iter().collect();
     Ok(())
+}
+
+/// The algorithm of a hash that names none. RabbitMQ used MD5 before 3.6.
+fn default_hashing(version: &str) -> Hashing {
+    match version.as_bytes() {
+        [b'3', b'.', b'0'..=b'5', b'.', ..] => Hashing::Md5,
+        _ => Hashing::Sha256,
+    }
 }
 
 fn parse(json: &[u8]) -> Result<Object, DefinitionsError> {
@@ -243,7 +256,7 @@ impl Reader<'_> {
     }
 }
 
-fn ignore(item: &mut Object, keys: &[&str]) -> Result<(), String> {
+pub(super) fn ignore(item: &mut Object, keys: &[&str]) -> Result<(), String> {
     keys.iter()
         .try_for_each(|key| item.get::<Value<'_>>(key).map(drop))
 }

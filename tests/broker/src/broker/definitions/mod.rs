@@ -6,7 +6,7 @@ mod topology;
 
 use std::fmt::Write as _;
 
-use amqp_codec::{exchange, queue};
+use amqp_codec::{exchange, queue, short};
 
 use super::access::Access;
 use super::host::{Client, ConnectionId, Policy};
@@ -72,7 +72,8 @@ enum Step {
     DefaultQueueType(String),
     Policy(Policy),
     Exchange(exchange::Declare<'static>),
-    Queue(queue::Declare<'static>),
+    /// With its `type`, if it has no `x-queue-type`.
+    Queue(queue::Declare<'static>, Option<String>),
     BindExchange(exchange::Bind<'static>),
     BindQueue(queue::Bind<'static>),
 }
@@ -82,7 +83,7 @@ impl Step {
     fn rank(&self) -> u8 {
         match self {
             Self::DefaultQueueType(_) | Self::Policy(_) => 0,
-            Self::Exchange(_) | Self::Queue(_) => 1,
+            Self::Exchange(_) | Self::Queue(..) => 1,
             Self::BindExchange(_) | Self::BindQueue(_) => 2,
         }
     }
@@ -100,7 +101,7 @@ impl Definitions {
         let mut items = std::mem::take(&mut self.items);
         items.sort_by_key(|item| item.step.rank());
         for Item { host, label, step } in items {
-            match take(step, broker, &host, &client) {
+            match take(step, &label, broker, &host, &client) {
                 Ok(keys) if keys.is_empty() => {}
                 Ok(keys) => self.leave_out(&label, &format!("unsupported keys: {keys:?}")),
                 Err(refusal) => self.leave_out(&label, &refusal.text),
@@ -110,8 +111,27 @@ impl Definitions {
     }
 }
 
+/// Logs what loads, but not as the author of the file may expect. The program shows this target without `--log`.
+fn warn(label: &str, text: &str) {
+    tracing::warn!(target: "amqp_broker::definitions", "{}", printable(&format!("{label}: {text}")));
+}
+
+/// RabbitMQ's import leaves an exchange or queue alone if it exists.
+fn keep_first(label: &str, refusal: &Refusal) {
+    warn(
+        label,
+        &format!("the first definition counts: {}", refusal.text),
+    );
+}
+
 /// Returns the keys of a policy that have no effect.
-fn take(step: Step, broker: &Shared, host: &str, client: &Client) -> Result<Vec<String>, Refusal> {
+fn take(
+    step: Step,
+    label: &str,
+    broker: &Shared,
+    host: &str,
+    client: &Client,
+) -> Result<Vec<String>, Refusal> {
     let host = broker
         .hosts
         .get(host)
@@ -120,8 +140,24 @@ fn take(step: Step, broker: &Shared, host: &str, client: &Client) -> Result<Vec<
         match step {
             Step::Policy(policy) => return host.add_policy(policy),
             Step::DefaultQueueType(kind) => host.set_default_queue_type(&kind)?,
-            Step::Exchange(declare) => host.exchange_declare(client, &declare)?,
-            Step::Queue(declare) => drop(host.queue_declare(client, &declare, now)?),
+            Step::Exchange(declare) => match host.exchange_declare(client, &declare) {
+                Err(refusal) if host.has_exchange(&declare.exchange) => keep_first(label, &refusal),
+                declared => declared?,
+            },
+            Step::Queue(mut declare, kind) => {
+                let imported: &str = host.default_queue_type(&declare);
+                if kind.as_ref().is_some_and(|kind| kind != imported) {
+                    let text: String = format!(
+                        "RabbitMQ's import ignores `type`, and makes a {imported} queue: add the argument x-queue-type"
+                    );
+                    warn(label, &text);
+                }
+                declare.arguments.extend(kind.map(|kind| (short!("x-queue-type"), kind)));
+                match host.queue_declare(client, &declare, now) {
+                    Err(refusal) if host.queue_id(declare.queue.as_bytes()).is_some() => keep_first(label, &refusal),
+                    declared => drop(declared?),
+                }
+            }
             Step::BindExchange(bind) => host.exchange_bind(client, &bind, true)?,
             Step::BindQueue(bind) => host.queue_bind(client, &bind)?,
         }

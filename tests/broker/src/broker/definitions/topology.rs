@@ -1,11 +1,11 @@
 //! Policies, exchanges, queues and bindings.
 
-use amqp_codec::{ShortStr, Table, exchange, queue, short};
+use amqp_codec::{ShortStr, Table, exchange, queue};
 use regex_lite::Regex;
 
 use super::super::host::Policy;
-use super::Step;
-use super::file::Reader;
+use super::file::{Reader, ignore};
+use super::{Step, warn};
 use crate::json::{Object, whole};
 
 type Name = ShortStr<'static>;
@@ -76,8 +76,8 @@ impl Reader<'_> {
     pub(super) fn exchange(&mut self, mut item: Object) -> Result<(), String> {
         let (name, host): (Name, _) = (item.need("name")?, self.host_of(&mut item)?);
         let label = format!("exchange {name:?} in {host:?}");
-        // These are the node's own, and its import skips them too. Every export of 4.3 has the second.
-        if name.is_empty() || name == "amq.rabbitmq.log" {
+        // These are the node's own, and its import skips them too. Every export of 4.3 has `amq.rabbitmq.log`.
+        if name.is_empty() || is_reserved(&name) {
             return Ok(());
         }
         let declare = exchange::Declare {
@@ -100,20 +100,26 @@ impl Reader<'_> {
             return Err(item.wrong("name", "a name that is not empty"));
         }
         let label = format!("queue {name:?} in {host:?}");
-        let mut arguments = with_integers(&item.get("arguments")?.unwrap_or_default());
-        // Without the argument, the queue would get the default type of the virtual host.
-        if let Some(kind) = item.get::<String>("type")? {
-            match arguments.get_str("x-queue-type") {
-                Some(argument) if argument != kind => {
-                    self.definitions.leave_out(
-                        &label,
-                        &format!("the type {kind:?} differs from x-queue-type"),
-                    );
-                }
-                _ if arguments.contains_key("x-queue-type") => {}
-                _ => arguments.extend([(short!("x-queue-type"), kind)]),
-            }
+        if is_reserved(&name) {
+            warn(
+                &label,
+                "it is skipped, because its name begins with \"amq.\"",
+            );
+            return Ok(());
         }
+        let arguments = with_integers(&item.get("arguments")?.unwrap_or_default());
+        let mut kind: Option<String> = item.get("type")?;
+        if let Some(argument) = arguments.get("x-queue-type")
+            && let Some(kind) = kind.take()
+            && argument.as_str() != Some(&kind)
+        {
+            warn(
+                &label,
+                "`type` is ignored, because x-queue-type differs from it",
+            );
+        }
+        // An imported queue has no connection that could own it.
+        ignore(&mut item, &["exclusive"])?;
         let declare = queue::Declare {
             queue: name,
             durable: item.get("durable")?.unwrap_or(true),
@@ -121,7 +127,7 @@ impl Reader<'_> {
             arguments,
             ..Default::default()
         };
-        self.add(&host, &label, Step::Queue(declare));
+        self.add(&host, &label, Step::Queue(declare, kind));
         self.finish(&label, item);
         Ok(())
     }
@@ -132,12 +138,16 @@ impl Reader<'_> {
         let kind: String = item.need("destination_type")?;
         let routing_key: Name = item.get("routing_key")?.unwrap_or_default();
         let arguments = item.get("arguments")?.unwrap_or_default();
+        // The management interface names a binding by this key.
+        ignore(&mut item, &["properties_key"])?;
         let label = format!(
             "binding of {kind} {destination:?} to {source:?} with key {routing_key:?} in {host:?}"
         );
         let step = match kind.as_str() {
-            // Every queue has this binding.
-            "queue" if source.is_empty() && routing_key == destination => return Ok(()),
+            // The default exchange does not look at bindings, and this broker publishes no log.
+            "queue" | "exchange" if source.is_empty() || source == "amq.rabbitmq.log" => {
+                return Ok(());
+            }
             "queue" => Step::BindQueue(queue::Bind {
                 queue: destination,
                 exchange: source,
@@ -158,6 +168,10 @@ impl Reader<'_> {
         self.finish(&label, item);
         Ok(())
     }
+}
+
+fn is_reserved(name: &Name) -> bool {
+    name.as_bytes().starts_with(b"amq.")
 }
 
 fn with_integers(table: &Table<'static>) -> Table<'static> {

@@ -184,7 +184,7 @@ impl Subject<'_> {
                 return Err(self.invalid(name, reason));
             }
         }
-        for (name, _) in arguments {
+        for (name, _) in arguments.iter().filter(|_| !rules.ignores_other_arguments) {
             let takes_it = |rules: &Rules| of(rules).iter().any(|known| name == *known);
             if !takes_it(rules) && self.version.queue_types().iter().any(takes_it) {
                 return Err(Refusal::precondition(format!(

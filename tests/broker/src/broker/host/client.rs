@@ -40,6 +40,8 @@ pub(crate) struct Client {
     pub(crate) access: Access,
     /// Its credentials have expired, so that it has no rights.
     pub(crate) has_expired: bool,
+    /// The name of the default exchange in its permissions.
+    pub(crate) default_exchange: &'static str,
 }
 
 impl Client {
@@ -48,6 +50,7 @@ impl Client {
             connection,
             access,
             has_expired: false,
+            default_exchange: "amq.default",
         }
     }
 
@@ -60,11 +63,13 @@ impl Client {
         host: &str,
     ) -> Result<(), Refusal> {
         if !self.has_expired {
-            return self.access.check(right, kind, name, host);
+            return self
+                .access
+                .check(right, kind, name, self.default_exchange, host);
         }
         let (name, user) = (name.to_string(), self.access.user());
         let name = if name.is_empty() {
-            "amq.default"
+            self.default_exchange
         } else {
             &name
         };

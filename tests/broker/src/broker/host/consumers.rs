@@ -240,6 +240,11 @@ impl<S: Subscriber> Consumers<S> {
         }
     }
 
+    /// Where this consumer of a stream reads, if it has not ended.
+    pub(super) fn cursor(&self, number: u64) -> Option<&Cursor> {
+        self.place(number).map(|place| &self.all[place].cursor)
+    }
+
     /// Lets the consumer of a stream read again from this offset.
     pub(super) fn rewind(&mut self, number: u64, offset: u64) {
         if let Some(place) = self.place(number) {

@@ -6,10 +6,10 @@ use amqp_codec::{ReplyCode, Value, basic};
 
 use super::super::access::Right;
 use super::super::refusal::Refusal;
-use super::arguments::{Subject, is_offset};
+use super::arguments::{Subject, age, is_offset};
 use super::consumers::{Consumer, Load, Tag};
 use super::queue::{Got, Queue};
-use super::rules::Turns;
+use super::rules::{Offsets, Turns};
 use super::{Client, Held, Origin, QueueId, Settlement, Subscriber, VirtualHost, replies};
 use crate::protocol::{Delivered, Prefetch};
 
@@ -27,7 +27,8 @@ impl<S: Subscriber> VirtualHost<S> {
         now: Instant,
     ) -> Result<QueueId, Refusal> {
         let (name, arguments) = (&consume.queue, &consume.arguments);
-        if replies::is_pseudo_queue(name) {
+        let node = self.version.rules();
+        if node.replies_directly && replies::is_pseudo_queue(name) {
             self.replies.add(consume, origin, to)?;
             return Ok(QueueId::NONE);
         }
@@ -54,11 +55,13 @@ impl<S: Subscriber> VirtualHost<S> {
                 priority: arguments.get_i64("x-priority").unwrap_or(0),
                 exclusive: consume.exclusive && !rules.is_replicated,
                 prefetch: match (prefetch.consumer, rules.turns) {
+                    // Only the connection knows the current limit.
+                    _ if node.dialect.changes_running_consumers => usize::MAX,
                     (0, Turns::Classic) => usize::MAX,
                     (0, Turns::Quorum { .. }) => QUORUM_PREFETCH,
                     (limit, _) => limit.into(),
                 },
-                cursor: queue.log.cursor(arguments, now, unix_time),
+                cursor: queue.log.cursor(consume, now, unix_time),
                 load: Load::default(),
             });
         }
@@ -163,6 +166,9 @@ impl<S: Subscriber> VirtualHost<S> {
             queue.used = now;
             got = queue.take(origin, get, delivery_tag, now);
         });
+        if let Some(got) = got.as_mut().filter(|_| !self.version.rules().counts_in_get) {
+            got.ready = 0;
+        }
         Ok(got)
     }
 
@@ -196,6 +202,12 @@ fn check_consumer<S: Subscriber>(
 ) -> Result<(), Refusal> {
     let rules = queue.settings.rules;
     let offset = consume.arguments.get("x-stream-offset");
+    let interval: Option<Duration> = offset.as_ref().and_then(Value::as_str).and_then(age);
+    if rules.offsets == Offsets::FromOne && interval.is_some() {
+        let text: &str =
+            "x-stream-offset must be an integer, a timestamp, 'first', 'next' or 'last'";
+        return Err(Refusal::precondition(text));
+    }
     let offset = offset.filter(|offset| queue.is_stream() && !is_offset(offset));
     let text = offset.as_ref().and_then(Value::as_str);
     let is_word = text.is_some_and(|text| !text.starts_with(|it: char| it.is_ascii_digit()));

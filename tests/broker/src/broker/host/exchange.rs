@@ -1,4 +1,5 @@
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use amqp_codec::{ShortStr, Table, Value, exchange};
 
@@ -6,6 +7,7 @@ use super::super::refusal::Refusal;
 use super::gauge::Gauge;
 use super::held::QueueId;
 use super::name::Name;
+use super::rules::Version;
 use super::topic;
 use super::value::{erlang, same_value, type_name};
 
@@ -30,6 +32,10 @@ pub(super) enum Kind {
     Fanout,
     Topic,
     Headers,
+    /// Any one of the classic queues that are up.
+    LocalRandom,
+    /// One destination, by a hash of the routing keys.
+    ModulusHash,
 }
 
 /// The destination of a binding.
@@ -47,22 +53,28 @@ struct Binding {
 }
 
 impl Kind {
-    fn from_name(name: &ShortStr<'_>) -> Option<Self> {
+    fn from_name(name: &ShortStr<'_>, version: Version) -> Option<Self> {
+        let is_built_in: bool = version.rules().exchange_types.iter().any(|it| *name == *it);
         Some(match name.as_bytes() {
             b"direct" => Self::Direct,
             b"fanout" => Self::Fanout,
             b"topic" => Self::Topic,
             b"headers" => Self::Headers,
+            b"x-local-random" if is_built_in => Self::LocalRandom,
+            b"x-modulus-hash" if is_built_in => Self::ModulusHash,
             _ => return None,
         })
     }
 
+    /// The name in an error text. Erlang quotes a name with a hyphen.
     fn name(self) -> &'static str {
         match self {
             Self::Direct => "direct",
             Self::Fanout => "fanout",
             Self::Topic => "topic",
             Self::Headers => "headers",
+            Self::LocalRandom => "'x-local-random'",
+            Self::ModulusHash => "'x-modulus-hash'",
         }
     }
 }
@@ -82,8 +94,12 @@ impl Exchange {
     }
 
     /// Makes the exchange that a client declares.
-    pub(super) fn declared(declare: &exchange::Declare<'_>, host: &str) -> Result<Self, Refusal> {
-        let kind = Kind::from_name(&declare.kind).ok_or_else(|| {
+    pub(super) fn declared(
+        declare: &exchange::Declare<'_>,
+        host: &str,
+        version: Version,
+    ) -> Result<Self, Refusal> {
+        let kind = Kind::from_name(&declare.kind, version).ok_or_else(|| {
             Refusal::precondition(format!("unknown exchange type '{}'", declare.kind))
         })?;
         let alternate = match declare.arguments.get("alternate-exchange") {
@@ -216,33 +232,48 @@ impl Exchange {
     }
 
     /// Calls `found` with the destination of each matching binding. The same destination can come several times.
-    pub(super) fn route(
+    pub(super) fn route<'k>(
         &self,
-        key: &[u8],
+        keys: impl Iterator<Item = &'k [u8]>,
         headers: &Table<'_>,
+        is_up: impl Fn(QueueId) -> bool,
         mut found: impl FnMut(&Destination),
     ) {
-        let mut all = |bindings: &[Binding]| {
-            for binding in bindings {
-                found(&binding.destination);
-            }
-        };
+        let all = self.bindings.values().flatten();
+        let mut found = |binding: &Binding| found(&binding.destination);
         match self.kind {
-            Kind::Direct => all(self.bindings.get(key).map_or(&[], Vec::as_slice)),
-            Kind::Fanout => self.bindings.values().for_each(|same| all(same)),
+            Kind::Direct => keys
+                .filter_map(|key| self.bindings.get(key))
+                .flatten()
+                .for_each(found),
+            Kind::Fanout => all.for_each(found),
             Kind::Topic => {
-                let matching = self
-                    .bindings
-                    .iter()
-                    .filter(|(pattern, _)| topic::matches(pattern.as_bytes(), key));
-                matching.for_each(|(_, same)| all(same));
-            }
-            Kind::Headers => {
-                let bindings = self.bindings.values().flatten();
-                for binding in bindings.filter(|binding| headers_match(&binding.arguments, headers))
-                {
-                    found(&binding.destination);
+                for key in keys {
+                    let matching = self
+                        .bindings
+                        .iter()
+                        .filter(|(pattern, _)| topic::matches(pattern.as_bytes(), key));
+                    matching.flat_map(|(_, same)| same).for_each(&mut found);
                 }
+            }
+            Kind::Headers => all
+                .filter(|it| headers_match(&it.arguments, headers))
+                .for_each(found),
+            Kind::LocalRandom => {
+                let up: Vec<&Binding> = all
+                    .filter(|it| matches!(it.destination, Destination::Queue(id) if is_up(id)))
+                    .collect();
+                fastrand::choice(up).into_iter().for_each(found);
+            }
+            Kind::ModulusHash => {
+                let mut hasher = DefaultHasher::new();
+                keys.for_each(|key| key.hash(&mut hasher));
+                let index: Option<usize> =
+                    (hasher.finish() as usize).checked_rem(all.clone().count());
+                index
+                    .and_then(|index| all.clone().nth(index))
+                    .into_iter()
+                    .for_each(found);
             }
         }
     }

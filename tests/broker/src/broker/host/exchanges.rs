@@ -4,8 +4,9 @@ use amqp_codec::{ReplyCode, ShortStr, Table, exchange as method, queue};
 
 use super::super::access::Right;
 use super::super::refusal::Refusal;
-use super::exchange::{Destination, Exchange};
+use super::exchange::{Destination, Exchange, Kind};
 use super::name::{Name, cleaned};
+use super::rules::Rules;
 use super::{Client, Subscriber, VirtualHost};
 
 impl<S: Subscriber> VirtualHost<S> {
@@ -32,14 +33,14 @@ impl<S: Subscriber> VirtualHost<S> {
         let allowed = client.check(Right::Configure, "exchange", &name, host);
         if let Some(current) = self.exchanges.get(&name) {
             allowed?;
-            let asked = Exchange::declared(declare, host)?;
+            let asked = Exchange::declared(declare, host, self.version)?;
             return current.check_equivalent(&asked, &name, host);
         }
         if name.as_bytes().starts_with(b"amq.") {
             return Err(Refusal::reserved("exchange", name));
         }
         allowed?;
-        let mut exchange = Exchange::declared(declare, host)?;
+        let mut exchange = Exchange::declared(declare, host, self.version)?;
         if let Some(alternate) = &exchange.alternate {
             client.check(Right::Read, "exchange", &name, host)?;
             client.check(Right::Write, "exchange", alternate, host)?;
@@ -47,6 +48,10 @@ impl<S: Subscriber> VirtualHost<S> {
         exchange.memory = self.topology.add_topology(1024 + 2 * name.len())?;
         self.exchanges.insert(name, exchange);
         Ok(())
+    }
+
+    pub(crate) fn has_exchange(&self, name: &ShortStr<'_>) -> bool {
+        self.exchanges.contains_key(name.as_bytes())
     }
 
     /// Answers exchange.delete. It is no error if there is no such exchange.
@@ -175,6 +180,13 @@ impl<S: Subscriber> VirtualHost<S> {
             };
         };
         if adds {
+            if exchange.kind == Kind::LocalRandom {
+                let queue = match &destination {
+                    Destination::Queue(id) => self.queues.get(id),
+                    Destination::Exchange(_) => None,
+                };
+                check_local(key, queue.map(|queue| queue.settings.rules))?;
+            }
             return exchange.bind(key, destination, arguments, &self.topology);
         }
         let unbound = exchange.unbind(key, &destination, arguments) && !exchange.is_bound();
@@ -197,4 +209,17 @@ impl<S: Subscriber> VirtualHost<S> {
             });
         }
     }
+}
+
+/// Checks a binding to an exchange of the type `x-local-random`. `queue` is `None` if the destination is an exchange.
+fn check_local(key: &ShortStr<'_>, queue: Option<&Rules>) -> Result<(), Refusal> {
+    Err(Refusal::precondition(match queue {
+        _ if !key.is_empty() => format!("Non empty binding '{key}' key not permitted"),
+        None => "Destination not found".to_owned(),
+        Some(rules) if rules.is_replicated => format!(
+            "Queue type rabbit_{}_queue not valid for this exchange type",
+            rules.name
+        ),
+        Some(_) => return Ok(()),
+    }))
 }

@@ -9,7 +9,7 @@ use super::gauge::Gauge;
 use super::held::QueueId;
 use super::name::Name;
 use super::settings::DeadLetters;
-use super::value::type_name;
+use super::value::{plain, type_name};
 use crate::protocol::Message;
 
 /// How much memory a message takes beside its bytes.
@@ -236,6 +236,19 @@ impl Letter {
     /// Counts the memory that the message takes in so many queues.
     pub(super) fn count_places(&mut self, queues: usize) {
         self.gauge.grow(PLACE * queues);
+    }
+
+    pub(super) fn turn_headers_into_text(&mut self) {
+        let headers: Table<'_> = self.message.headers();
+        let texts = headers.iter().map(|(name, value)| match value {
+            Value::Timestamp(seconds) => (name, Value::from(seconds.to_string())),
+            Value::F32(number) => (name, Value::from(number.to_string())),
+            Value::F64(number) => (name, Value::from(number.to_string())),
+            value => (name, Value::from(plain(&value))),
+        });
+        if !headers.is_empty() {
+            self.message = with_headers(&self.message, texts.collect(), false);
+        }
     }
 
     /// When the message expires in a queue with this time to live.

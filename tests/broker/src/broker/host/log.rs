@@ -1,20 +1,27 @@
 //! The messages of a stream, and where its consumers read.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use amqp_codec::{Table, Value};
+use amqp_codec::{Table, Value, basic};
 
 use super::arguments::age;
 use super::letter::Letter;
+use super::name::Name;
+use super::rules::Offsets;
 use super::settings::Settings;
 
 /// About what RabbitMQ stores beside a message.
 const OVERHEAD: usize = 100;
+/// For how many consumer tags a stream stores an offset.
+const STORED_MAX: usize = 4096;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Log {
+    offsets: Offsets,
+    /// Where a consumer without an offset begins, by its tag. Only for [`Offsets::FromOne`].
+    stored: BTreeMap<Name, u64>,
     records: VecDeque<Record>,
     /// The offset of the next record.
     end: u64,
@@ -45,9 +52,24 @@ pub(super) struct Cursor {
     /// The wanted values of the header `x-stream-filter-value`.
     filter: Option<Vec<Vec<u8>>>,
     wants_unfiltered: bool,
+    /// The tag under which an ack stores `offset`.
+    tag: Option<Name>,
+    /// It counts each offset one too low, and does not see the newest message.
+    lags: bool,
 }
 
 impl Log {
+    pub(super) fn new(offsets: Offsets) -> Self {
+        Self {
+            offsets,
+            stored: BTreeMap::new(),
+            records: VecDeque::new(),
+            end: (offsets == Offsets::FromOne).into(),
+            segments: VecDeque::new(),
+            bytes: 0,
+        }
+    }
+
     pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<Letter>> {
         self.records.iter().map(|record| &record.letter)
     }
@@ -60,7 +82,7 @@ impl Log {
             .back()
             .is_some_and(|last| last.bytes >= settings.segment_bytes);
         // RabbitMQ begins each further segment with a record of its own, so that offsets have gaps.
-        let offset = self.end + u64::from(is_full);
+        let offset = self.end + u64::from(is_full && self.offsets == Offsets::FromZero);
         self.records.push_back(Record {
             offset,
             time: now,
@@ -97,20 +119,36 @@ impl Log {
 
     /// Removes all messages. Offsets go on.
     pub(super) fn clear(&mut self) {
-        let end = self.end;
-        *self = Self {
-            end,
-            ..Self::default()
-        };
+        self.records.clear();
+        self.segments.clear();
+        self.bytes = 0;
+    }
+
+    /// Stores where a consumer reads that has just acked a message.
+    pub(super) fn remember(&mut self, cursor: &Cursor) {
+        if let Some(tag) = &cursor.tag {
+            if self.stored.len() >= STORED_MAX {
+                self.stored.pop_first();
+            }
+            self.stored.insert(tag.clone(), cursor.offset);
+        }
     }
 
     /// Where a consumer with these checked arguments begins. `unix_time` is `now`, counted from 1970.
     pub(super) fn cursor(
         &self,
-        arguments: &Table<'_>,
+        consume: &basic::Consume<'_>,
         now: Instant,
         unix_time: Duration,
     ) -> Cursor {
+        let (arguments, tag): (&Table<'_>, _) = (&consume.arguments, &consume.consumer_tag);
+        let is_from_one: bool = self.offsets == Offsets::FromOne;
+        let is_tracked: bool = is_from_one
+            && !arguments.contains_key("x-stream-offset")
+            && !tag.as_bytes().starts_with(b"amq.ctag-");
+        let lags: bool = is_from_one
+            && self.records.is_empty()
+            && matches!(arguments.get_str("x-stream-offset"), Some("first" | "last"));
         let since = |age: Duration| {
             let older = self
                 .records
@@ -120,6 +158,7 @@ impl Log {
                 .map_or(self.end, |record| record.offset)
         };
         let offset = match arguments.get("x-stream-offset") {
+            None if is_from_one => self.stored.get(tag.as_bytes()).copied().unwrap_or(0),
             None => self.end,
             Some(Value::Timestamp(seconds)) => {
                 let age = unix_time.checked_sub(Duration::from_secs(seconds));
@@ -143,7 +182,13 @@ impl Log {
                 value => Some(vec![bytes(value)?]),
             });
         Cursor {
-            offset,
+            offset: if is_from_one {
+                offset.min(self.end)
+            } else {
+                offset
+            },
+            tag: is_tracked.then(|| tag.clone().into_owned()),
+            lags,
             filter,
             wants_unfiltered: arguments.get_bool("x-stream-match-unfiltered") == Some(true),
         }
@@ -151,14 +196,19 @@ impl Log {
 
     /// Moves the cursor to the next message that it wants, and returns that.
     pub(super) fn seek(&self, cursor: &mut Cursor) -> Option<&Arc<Letter>> {
+        let lag: u64 = cursor.lags.into();
+        let end: u64 = self.end - lag;
         let passed = self
             .records
-            .partition_point(|record| record.offset < cursor.offset);
+            .partition_point(|record| record.offset - lag < cursor.offset);
         let found = self
             .records
             .range(passed..)
-            .find(|record| cursor.wants(&record.letter));
-        cursor.offset = found.map_or(self.end.max(cursor.offset), |record| record.offset);
+            .find(|record| record.offset < end && cursor.wants(&record.letter));
+        let next: u64 = found
+            .map_or(end, |record| record.offset)
+            .saturating_sub(lag);
+        cursor.offset = cursor.offset.max(next);
         found.map(|record| &record.letter)
     }
 }

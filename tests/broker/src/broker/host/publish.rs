@@ -55,7 +55,9 @@ impl<S: Subscriber> VirtualHost<S> {
             }
             Some(_) => {}
         }
-        let wants_reply = |name: &ShortStr<'_>| replies::is_pseudo_queue(name);
+        let wants_reply = |name: &ShortStr<'_>| {
+            self.version.rules().replies_directly && replies::is_pseudo_queue(name)
+        };
         let message = match message.properties() {
             mut properties if properties.reply_to.as_ref().is_some_and(wants_reply) => {
                 properties.reply_to = Some(self.replies.key_for(origin)?);
@@ -75,7 +77,7 @@ impl<S: Subscriber> VirtualHost<S> {
         Ok(Route::new(letter, vec![id]))
     }
 
-    fn routed(&self, letter: Letter, copies: &[Name]) -> Route {
+    fn routed(&self, mut letter: Letter, copies: &[Name]) -> Route {
         let message = &letter.message;
         let (exchange, key) = (message.exchange(), message.routing_key());
         let mut queues = Vec::new();
@@ -91,6 +93,9 @@ impl<S: Subscriber> VirtualHost<S> {
         let keys = keys.filter(|key| replies::is_reply_key(key));
         let replies: BTreeSet<Name> = keys.map(|key| key.clone().into_owned()).collect();
         let replies = replies.into_iter().collect();
+        if self.version.rules().stores_headers_as_text {
+            letter.turn_headers_into_text();
+        }
         Route {
             replies,
             ..Route::new(letter, queues)
@@ -114,16 +119,16 @@ impl<S: Subscriber> VirtualHost<S> {
                 let named = keys.clone().filter_map(|key| self.queue_id(key.as_bytes()));
                 queues.extend(named.inspect(|_| found += 1));
             } else if let Some(exchange) = self.exchanges.get(&name) {
-                for key in keys.clone() {
-                    exchange.route(key.as_bytes(), headers, |destination| {
-                        found += 1;
-                        match destination {
-                            Destination::Queue(id) => queues.push(*id),
-                            Destination::Exchange(name) if exchanges.contains(name) => {}
-                            Destination::Exchange(name) => exchanges.push(name.clone()),
-                        }
-                    });
-                }
+                let is_up = |id| self.queues.get(&id).is_some_and(|it| it.is_available);
+                let keys = keys.clone().map(|key| key.as_bytes());
+                exchange.route(keys, headers, is_up, |destination| {
+                    found += 1;
+                    match destination {
+                        Destination::Queue(id) => queues.push(*id),
+                        Destination::Exchange(name) if exchanges.contains(name) => {}
+                        Destination::Exchange(name) => exchanges.push(name.clone()),
+                    }
+                });
             }
             let alternate = (found == 0).then(|| self.alternate(&name)).flatten();
             exchanges.extend(alternate.filter(|it| !exchanges.contains(it)));
@@ -156,17 +161,17 @@ impl<S: Subscriber> VirtualHost<S> {
         queue.is_some_and(|id| route.queues.contains(&id))
     }
 
-    /// Puts a message into its queues. Returns whether all of them took it.
-    pub(crate) fn put(&mut self, route: &Route, sender: Sender, now: Instant) -> bool {
+    /// Puts a message into its queues. Returns how many of them refused it.
+    pub(crate) fn put(&mut self, route: &Route, sender: Sender, now: Instant) -> usize {
         for key in &route.replies {
             self.replies.deliver(key, &route.letter);
         }
-        let mut taken = true;
+        let mut refusals: usize = 0;
         for id in &route.queues {
-            taken &= self.offer(*id, &route.letter, sender, now);
+            refusals += usize::from(!self.offer(*id, &route.letter, sender, now));
         }
         self.send_dead_letters(now);
-        taken
+        refusals
     }
 
     /// Returns false if the queue refuses the message. Leaves dead letters in `with_dead_letters`.

@@ -89,10 +89,10 @@ impl<S: Subscriber> Queue<S> {
             name: settings.declared.queue.clone(),
             ready: Ready::new(settings.rules.order, settings.max_priority),
             consumers: Consumers::new(settings.rules.turns, settings.single_active),
+            log: Log::new(settings.rules.offsets),
             settings,
             owner,
             is_available: true,
-            log: Log::default(),
             out: BTreeMap::new(),
             first_due: None,
             first_expiry: None,
@@ -159,7 +159,9 @@ impl<S: Subscriber> Queue<S> {
         }
         let priority = letter.priority;
         let mut entry = Entry::new(letter, self.next_number());
-        entry.expires = entry.letter.expires(self.settings.ttl, now);
+        if self.settings.rules.heeds("x-message-ttl") {
+            entry.expires = entry.letter.expires(self.settings.ttl, now);
+        }
         if self.settings.rules.weighs_properties {
             entry.weight += entry.letter.properties_len;
         }

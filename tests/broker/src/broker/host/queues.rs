@@ -23,7 +23,7 @@ impl<S: Subscriber> VirtualHost<S> {
         now: Instant,
     ) -> Result<method::DeclareOk<'static>, Refusal> {
         let name = cleaned(&declare.queue);
-        if self.replies.is_known(&name) {
+        if self.version.rules().replies_directly && self.replies.is_known(&name) {
             return Ok(method::DeclareOk {
                 queue: name,
                 message_count: 0,
@@ -68,8 +68,7 @@ impl<S: Subscriber> VirtualHost<S> {
     ) -> Result<method::Declare<'static>, Refusal> {
         declare.durable &= !declare.exclusive;
         if !declare.arguments.contains_key("x-queue-type") {
-            let fits = declare.durable && !declare.auto_delete;
-            let name = if fits { self.default_type } else { "classic" };
+            let name = self.default_queue_type(&declare);
             // RabbitMQ sorts the table here, which decides the argument that an error names.
             let mut sorted: Vec<_> = declare.arguments.iter().collect();
             sorted.push((short!("x-queue-type"), name.into()));
@@ -140,6 +139,12 @@ impl<S: Subscriber> VirtualHost<S> {
             }
         });
         declared
+    }
+
+    /// The type of a queue that is declared without `x-queue-type`.
+    pub(crate) fn default_queue_type(&self, declare: &method::Declare<'_>) -> &'static str {
+        let fits = declare.durable && !declare.auto_delete;
+        if fits { self.default_type } else { "classic" }
     }
 
     /// Answers queue.purge.

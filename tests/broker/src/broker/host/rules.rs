@@ -1,4 +1,4 @@
-//! What differs between the types of queues and between the versions of RabbitMQ. No other file asks for either.
+//! What differs between the types of queues and between the brokers that this one plays. No other file asks for either.
 
 use std::fmt::{self, Display};
 use std::str::FromStr;
@@ -6,7 +6,7 @@ use std::str::FromStr;
 use super::held::Settlement;
 use crate::protocol::{Dialect, GlobalPrefetch};
 
-/// The RabbitMQ that a broker behaves like. The text form is `4.0` or `4.3`.
+/// The broker to behave like. The text form is `4.0`, `4.3`, `lavinmq` or `robustmq`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Version {
@@ -15,11 +15,15 @@ pub enum Version {
     V4_0,
     /// RabbitMQ 4.3. It refuses queues that are neither durable nor exclusive.
     V4_3,
+    /// RabbitMQ 4.0 with [some differences](crate#lavinmq-and-robustmq) of LavinMQ 2.9.1.
+    LavinMq,
+    /// RabbitMQ 4.0 with [some differences](crate#lavinmq-and-robustmq) of RobustMQ 0.4.11.
+    RobustMq,
 }
 
 /// A text names no [`Version`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the broker behaves like RabbitMQ 4.0 or 4.3, not like {0:?}")]
+#[error("the broker behaves like RabbitMQ 4.0 or 4.3, lavinmq or robustmq, not like {0:?}")]
 pub struct UnknownVersion(String);
 
 impl FromStr for Version {
@@ -29,6 +33,8 @@ impl FromStr for Version {
         match text {
             "4.0" => Ok(Self::V4_0),
             "4.3" => Ok(Self::V4_3),
+            "lavinmq" => Ok(Self::LavinMq),
+            "robustmq" => Ok(Self::RobustMq),
             _ => Err(UnknownVersion(text.to_owned())),
         }
     }
@@ -39,6 +45,8 @@ impl Display for Version {
         f.pad(match self {
             Self::V4_0 => "4.0",
             Self::V4_3 => "4.3",
+            Self::LavinMq => "lavinmq",
+            Self::RobustMq => "robustmq",
         })
     }
 }
@@ -46,6 +54,8 @@ impl Display for Version {
 /// The rules of a version that hold for all types of queues.
 #[derive(Debug)]
 pub(crate) struct NodeRules {
+    /// The server property of this name. `None` for a broker that has no properties, and no mechanism but `PLAIN`.
+    pub(crate) behaves_like: Option<&'static str>,
     pub(crate) dialect: Dialect,
     /// Refuses transient queues that are not exclusive, and `x-queue-master-locator`.
     pub(super) refuses_deprecated: bool,
@@ -65,43 +75,37 @@ pub(crate) struct NodeRules {
     pub(super) checks_offset: bool,
     /// How two error texts spell "quorum" and the space before `x-stream-filter-size-bytes`.
     pub(super) spelling: (&'static str, &'static str),
+    /// The name of the default exchange in permissions.
+    pub(crate) default_exchange: &'static str,
+    /// The ack of an unroutable message comes before its basic.return.
+    pub(crate) acks_before_return: bool,
+    /// A mandatory message that all its queues refuse is returned before its nack. A commit succeeds all the same.
+    pub(crate) returns_refused: bool,
+    /// [`Broker::block`](crate::Broker::block) blocks nobody. Publishes and new queues get 406 instead.
+    pub(crate) refuses_when_blocked: bool,
+    /// A 406 for the properties of a message names class 0 and method 0.
+    pub(crate) hides_refused_method: bool,
+    /// Other words for a refused publish, for `Refusal::reworded`.
+    pub(crate) publish_texts: &'static [(&'static str, &'static str)],
+    /// The value of each header becomes a text.
+    pub(super) stores_headers_as_text: bool,
+    /// A publish to the default exchange creates its queue.
+    pub(crate) creates_missing_queues: bool,
+    /// It has direct reply-to.
+    pub(super) replies_directly: bool,
+    /// basic.get-ok says how many messages are left. Otherwise it says 0.
+    pub(super) counts_in_get: bool,
+    /// The types of exchanges that it has besides the four of AMQP.
+    pub(super) exchange_types: &'static [&'static str],
 }
 
 impl Version {
     pub(crate) fn rules(self) -> &'static NodeRules {
         match self {
-            Self::V4_0 => &NodeRules {
-                dialect: Dialect {
-                    global_prefetch: GlobalPrefetch::UntilNextQos,
-                    frame_min: 4096,
-                    tells_nack_from_reject: false,
-                },
-                refuses_deprecated: false,
-                guards_passive: false,
-                closes_when_expired: false,
-                oldest_storage: 1,
-                routes_replies: false,
-                compares_ages: false,
-                ignores_mode: false,
-                checks_offset: false,
-                spelling: ("quorum", "  "),
-            },
-            Self::V4_3 => &NodeRules {
-                dialect: Dialect {
-                    global_prefetch: GlobalPrefetch::PerConsumer,
-                    frame_min: 8192,
-                    tells_nack_from_reject: true,
-                },
-                refuses_deprecated: true,
-                guards_passive: true,
-                closes_when_expired: true,
-                oldest_storage: 2,
-                routes_replies: true,
-                compares_ages: true,
-                ignores_mode: true,
-                checks_offset: true,
-                spelling: ("<<\"quorum\">>", " "),
-            },
+            Self::V4_0 => &NODE_4_0,
+            Self::V4_3 => &NODE_4_3,
+            Self::LavinMq => &NODE_LAVINMQ,
+            Self::RobustMq => &NODE_ROBUSTMQ,
         }
     }
 
@@ -110,9 +114,102 @@ impl Version {
         match self {
             Self::V4_0 => &[CLASSIC_4_0, QUORUM_4_0, STREAM_4_0],
             Self::V4_3 => &[CLASSIC_4_3, QUORUM_4_3, STREAM_4_3],
+            Self::LavinMq => &[CLASSIC_LAVINMQ, QUORUM_LAVINMQ, STREAM_LAVINMQ],
+            Self::RobustMq => &[CLASSIC_ROBUSTMQ, QUORUM_ROBUSTMQ, STREAM_ROBUSTMQ],
         }
     }
 }
+
+const NODE_4_0: NodeRules = NodeRules {
+    behaves_like: Some("RabbitMQ 4.0"),
+    dialect: Dialect {
+        global_prefetch: GlobalPrefetch::UntilNextQos,
+        frame_min: 4096,
+        tells_nack_from_reject: false,
+        sends_one_body_frame: false,
+        changes_running_consumers: false,
+        ignores_transactions: false,
+        drops_confirms_at_close: false,
+    },
+    refuses_deprecated: false,
+    guards_passive: false,
+    closes_when_expired: false,
+    oldest_storage: 1,
+    routes_replies: false,
+    compares_ages: false,
+    ignores_mode: false,
+    checks_offset: false,
+    spelling: ("quorum", "  "),
+    default_exchange: "amq.default",
+    acks_before_return: false,
+    returns_refused: false,
+    refuses_when_blocked: false,
+    hides_refused_method: false,
+    publish_texts: &[],
+    stores_headers_as_text: false,
+    creates_missing_queues: false,
+    replies_directly: true,
+    counts_in_get: true,
+    exchange_types: &["x-local-random"],
+};
+
+const NODE_4_3: NodeRules = NodeRules {
+    behaves_like: Some("RabbitMQ 4.3"),
+    dialect: Dialect {
+        global_prefetch: GlobalPrefetch::PerConsumer,
+        frame_min: 8192,
+        tells_nack_from_reject: true,
+        ..NODE_4_0.dialect
+    },
+    refuses_deprecated: true,
+    guards_passive: true,
+    closes_when_expired: true,
+    oldest_storage: 2,
+    routes_replies: true,
+    compares_ages: true,
+    ignores_mode: true,
+    checks_offset: true,
+    spelling: ("<<\"quorum\">>", " "),
+    exchange_types: &["x-local-random", "x-modulus-hash"],
+    ..NODE_4_0
+};
+
+#[rustfmt::skip]
+const NODE_LAVINMQ: NodeRules = NodeRules {
+    behaves_like: Some("LavinMQ 2.9.1"),
+    dialect: Dialect { changes_running_consumers: true, drops_confirms_at_close: true, ..NODE_4_0.dialect },
+    routes_replies: true,
+    checks_offset: true,
+    default_exchange: "",
+    returns_refused: true,
+    refuses_when_blocked: true,
+    hides_refused_method: true,
+    exchange_types: &[],
+    publish_texts: &[
+        ("no exchange", "No exchange '{0}' in vhost '{1}'"),
+        ("cannot publish to internal", "Exchange '{0}' in vhost '{1}' is internal"),
+        ("write access", "User '{2}' not allowed to publish to exchange '{0}'"),
+        ("user_id", "Message's user_id property '{0}' doesn't match actual user '{1}'"),
+    ],
+    ..NODE_4_0
+};
+
+const NODE_ROBUSTMQ: NodeRules = NodeRules {
+    behaves_like: None,
+    dialect: Dialect {
+        sends_one_body_frame: true,
+        changes_running_consumers: true,
+        ignores_transactions: true,
+        ..NODE_4_0.dialect
+    },
+    acks_before_return: true,
+    stores_headers_as_text: true,
+    creates_missing_queues: true,
+    replies_directly: false,
+    counts_in_get: false,
+    exchange_types: &[],
+    ..NODE_4_0
+};
 
 /// The rules of one type of queue in one version.
 #[derive(Debug)]
@@ -125,6 +222,8 @@ pub(super) struct Rules {
     pub(super) arguments: &'static [&'static str],
     /// The arguments of a consumer. Those of other types are refused.
     pub(super) consumer_arguments: &'static [&'static str],
+    /// Arguments outside these two lists, and their keys in policies, are accepted and have no effect.
+    pub(super) ignores_other_arguments: bool,
     /// A policy with one of these keys does not apply at all.
     pub(super) foreign_keys: &'static [&'static str],
     /// The queue must have a name, be durable, and be neither exclusive nor auto-delete. It keeps transient messages over
@@ -147,6 +246,25 @@ pub(super) struct Rules {
     /// A purge also removes the at-least-once dead letters that wait for their target.
     pub(super) purges_dead_letters: bool,
     pub(super) outage: Outage,
+    pub(super) offsets: Offsets,
+}
+
+impl Rules {
+    /// Whether this argument of a declaration has an effect, if it is accepted.
+    pub(super) fn heeds(&self, argument: &str) -> bool {
+        !self.ignores_other_arguments || self.arguments.contains(&argument)
+    }
+}
+
+/// How a stream numbers its messages, and where a consumer begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Offsets {
+    /// With a gap after each segment. A consumer without an offset begins at the end.
+    FromZero,
+    /// Without gaps. A consumer without an offset begins at the oldest message, or behind all that its tag had received at
+    /// its last ack. An interval is no offset. After `first` or `last` on an empty stream, a consumer sees offsets from 0,
+    /// and does not get the newest message.
+    FromOne,
 }
 
 /// The order of deliveries.
@@ -240,6 +358,7 @@ const CLASSIC_4_0: Rules = Rules {
         "x-single-active-consumer", "x-queue-type", "x-queue-master-locator", "x-queue-leader-locator",
     ],
     consumer_arguments: &["x-priority"],
+    ignores_other_arguments: false,
     foreign_keys: &[
         "max-age", "stream-max-segment-size-bytes", "initial-cluster-size", "delivery-limit", "dead-letter-strategy",
         "max-in-memory-length", "max-in-memory-bytes", "target-group-size",
@@ -257,6 +376,7 @@ const CLASSIC_4_0: Rules = Rules {
     policy_decides_overflow: false,
     purges_dead_letters: false,
     outage: Outage::NodeDown,
+    offsets: Offsets::FromZero,
 };
 
 const CLASSIC_4_3: Rules = Rules {
@@ -280,6 +400,7 @@ const QUORUM_4_0: Rules = Rules {
         "x-queue-leader-locator",
     ],
     consumer_arguments: &["x-priority"],
+    ignores_other_arguments: false,
     foreign_keys: &[
         "max-priority", "queue-mode", "ha-mode", "ha-params", "ha-sync-mode", "ha-promote-on-shutdown",
         "ha-promote-on-failure", "queue-master-locator", "max-age", "stream-max-segment-size-bytes",
@@ -298,6 +419,7 @@ const QUORUM_4_0: Rules = Rules {
     policy_decides_overflow: true,
     purges_dead_letters: false,
     outage: Outage::NoMajority,
+    offsets: Offsets::FromZero,
 };
 
 #[rustfmt::skip]
@@ -330,6 +452,7 @@ const STREAM_4_0: Rules = Rules {
         "x-queue-leader-locator",
     ],
     consumer_arguments: &["x-stream-offset", "x-stream-filter", "x-stream-match-unfiltered"],
+    ignores_other_arguments: false,
     foreign_keys: &[
         "expires", "message-ttl", "dead-letter-exchange", "dead-letter-routing-key", "max-length",
         "max-in-memory-length", "max-in-memory-bytes", "max-priority", "overflow", "queue-mode", "delivery-limit",
@@ -349,6 +472,7 @@ const STREAM_4_0: Rules = Rules {
     policy_decides_overflow: false,
     purges_dead_letters: false,
     outage: Outage::NoReplica,
+    offsets: Offsets::FromZero,
 };
 
 #[rustfmt::skip]
@@ -359,4 +483,43 @@ const STREAM_4_3: Rules = Rules {
     ],
     timeout: Timeout::Nothing,
     ..STREAM_4_0
+};
+
+#[rustfmt::skip]
+const CLASSIC_LAVINMQ: Rules = Rules {
+    arguments: &[
+        "x-expires", "x-message-ttl", "x-dead-letter-exchange", "x-dead-letter-routing-key", "x-max-length",
+        "x-max-length-bytes", "x-max-priority", "x-overflow", "x-single-active-consumer", "x-queue-type",
+        "x-delivery-limit", "x-consumer-timeout",
+    ],
+    ignores_other_arguments: true,
+    foreign_keys: &[],
+    ..CLASSIC_4_0
+};
+
+const QUORUM_LAVINMQ: Rules = Rules {
+    name: "quorum",
+    ..CLASSIC_LAVINMQ
+};
+
+const STREAM_LAVINMQ: Rules = Rules {
+    offsets: Offsets::FromOne,
+    ..STREAM_4_0
+};
+
+const CLASSIC_ROBUSTMQ: Rules = Rules {
+    arguments: &[],
+    consumer_arguments: &[],
+    ignores_other_arguments: true,
+    ..CLASSIC_4_0
+};
+
+const QUORUM_ROBUSTMQ: Rules = Rules {
+    name: "quorum",
+    ..CLASSIC_ROBUSTMQ
+};
+
+const STREAM_ROBUSTMQ: Rules = Rules {
+    name: "stream",
+    ..CLASSIC_ROBUSTMQ
 };

@@ -66,6 +66,7 @@ pub(super) struct Retry {
 
 /// Where settings come from. Keys are those of arguments; a policy has them without `x-`.
 struct Sources<'s> {
+    rules: &'static Rules,
     arguments: &'s Table<'s>,
     policy: Applied<'s>,
 }
@@ -73,7 +74,8 @@ struct Sources<'s> {
 impl Sources<'_> {
     fn numbers(&self, key: &str) -> impl Iterator<Item = i64> {
         let own = self.arguments.get_i64(key);
-        self.policy.numbers(key.trim_start_matches("x-")).chain(own)
+        let numbers = self.policy.numbers(key.trim_start_matches("x-")).chain(own);
+        numbers.filter(move |_| self.rules.heeds(key))
     }
 
     /// The lowest value that is not negative.
@@ -95,21 +97,23 @@ impl Sources<'_> {
     }
 
     fn argument_first(&self, key: &str) -> Option<&str> {
-        self.arguments.get_str(key).or(self.by_policy(key))
+        let text: Option<&str> = self.arguments.get_str(key).or(self.by_policy(key));
+        text.filter(|_| self.rules.heeds(key))
     }
 
     fn policy_first(&self, key: &str) -> Option<&str> {
-        self.by_policy(key).or(self.arguments.get_str(key))
+        let text: Option<&str> = self.by_policy(key).or(self.arguments.get_str(key));
+        text.filter(|_| self.rules.heeds(key))
     }
 
-    fn overflow(&self, rules: &Rules) -> Overflow {
-        let chosen = match rules.policy_decides_overflow {
+    fn overflow(&self) -> Overflow {
+        let chosen = match self.rules.policy_decides_overflow {
             true => self.policy_first("x-overflow"),
             false => self.argument_first("x-overflow"),
         };
         match chosen {
             Some("reject-publish") => Overflow::Reject,
-            Some("reject-publish-dlx") if rules.limit == Limit::Exact => {
+            Some("reject-publish-dlx") if self.rules.limit == Limit::Exact => {
                 Overflow::RejectAndDeadLetter
             }
             _ => Overflow::DropHead,
@@ -149,14 +153,19 @@ impl Settings {
         policy: Applied<'_>,
     ) -> Self {
         let arguments = &declared.arguments;
-        let sources = Sources { arguments, policy };
-        let overflow = sources.overflow(rules);
+        let sources = Sources {
+            rules,
+            arguments,
+            policy,
+        };
+        let overflow = sources.overflow();
         let delivery_limit = match sources.numbers("x-delivery-limit").next() {
-            None => Some(DELIVERY_LIMIT),
+            None => (rules.returns != Returns::ToPlace).then_some(DELIVERY_LIMIT),
             Some(_) => sources.number("x-delivery-limit"),
         };
         let max_priority = arguments
             .get_u64("x-max-priority")
+            .filter(|_| rules.heeds("x-max-priority"))
             .map_or(0, |max| max.max(1));
         let has_retry = rules.arguments.contains(&"x-delayed-retry-type");
         Self {
@@ -172,8 +181,9 @@ impl Settings {
             overflow,
             dead_letters: sources.dead_letters(overflow),
             max_priority: max_priority.try_into().unwrap_or(u8::MAX),
-            single_active: arguments.get_bool("x-single-active-consumer") == Some(true),
-            delivery_limit: delivery_limit.filter(|_| rules.returns != Returns::ToPlace),
+            single_active: arguments.get_bool("x-single-active-consumer") == Some(true)
+                && rules.heeds("x-single-active-consumer"),
+            delivery_limit,
             consumer_timeout: sources
                 .time("x-consumer-timeout")
                 .unwrap_or(CONSUMER_TIMEOUT),

@@ -138,7 +138,7 @@ impl World {
             &route.expect("the message is fine"),
             Sender::Channel(CHANNEL),
             self.now,
-        )
+        ) == 0
     }
 
     fn consume(

@@ -92,8 +92,11 @@ impl Session {
             return self.refuse(ChannelId::CONNECTION, &refusal);
         };
         let _ = self.link.host.set(Arc::downgrade(host));
-        let connection = self.link.id;
-        self.place = Some((Arc::clone(host), Client::new(connection, access)));
+        let client: Client = Client {
+            default_exchange: self.broker.version.rules().default_exchange,
+            ..Client::new(self.link.id, access)
+        };
+        self.place = Some((Arc::clone(host), client));
         self.news.push(format!(
             "the user '{user}' has opened the virtual host '{name}'"
         ));

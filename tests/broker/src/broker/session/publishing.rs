@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use amqp_codec::ReplyCode;
+use amqp_codec::{ReplyCode, queue};
 
 use super::super::faults::{Fault, PublishFault};
 use super::super::host::{Client, Route, Sender};
 use super::super::link::Host;
 use super::super::refusal::Refusal;
 use super::Session;
-use crate::protocol::{ChannelId, Publish, PublishId};
+use crate::protocol::{ChannelId, Message, Publish, PublishId};
 
 /// How much memory the messages may take that a connection publishes in transactions and has not committed, in bytes.
 const TRANSACTIONS_MAX: usize = 256 << 20;
@@ -35,6 +35,9 @@ impl Session {
             in_transaction,
         } = publish;
         let origin = self.origin(id.channel());
+        if self.broker.version.rules().creates_missing_queues && message.exchange().is_empty() {
+            create_queue(host, client, &message);
+        }
         let posted = Posted {
             id,
             mandatory,
@@ -54,6 +57,17 @@ impl Session {
             }
             false => Ok(()),
         }
+    }
+
+    pub(super) fn refuse_publish(&self, channel: ChannelId, refusal: Refusal) {
+        let rules = self.broker.version.rules();
+        let Refusal { code, text } = refusal.reworded(rules.publish_texts);
+        let hides_method: bool =
+            rules.hides_refused_method && code == ReplyCode::PRECONDITION_FAILED;
+        self.link.tell(|protocol| match hides_method {
+            true => protocol.fail_by_itself(channel, code, &text),
+            false => protocol.fail(channel, code, &text),
+        });
     }
 
     /// Ends a transaction and returns its publishes.
@@ -78,7 +92,7 @@ impl Session {
         }
     }
 
-    /// Puts a message into its queues, and confirms, returns or rejects it. Returns false if it was rejected.
+    /// Puts a message into its queues, and confirms, returns or rejects it. Returns false if that fails a commit.
     fn take(&mut self, host: &Host, posted: &Posted, sender: Sender) -> bool {
         let (id, letter) = (posted.id, &posted.route.letter);
         let fault = self.fault(host, &posted.route);
@@ -87,7 +101,11 @@ impl Session {
                 .iter()
                 .map(|(fault, _)| format!("a fault strikes a publish: {fault:?}")),
         );
+        let rules = self.broker.version.rules();
         let return_it = || {
+            if rules.acks_before_return {
+                self.link.confirm(id);
+            }
             self.link
                 .tell(|protocol| protocol.return_message(id, ReplyCode::NO_ROUTE, &letter.message));
         };
@@ -123,9 +141,13 @@ impl Session {
         {
             return_it();
         }
-        if !host.with(|host, now| host.put(&posted.route, sender, now)) {
+        let refusals: usize = host.with(|host, now| host.put(&posted.route, sender, now));
+        if refusals > 0 {
+            if rules.returns_refused && posted.mandatory && refusals == posted.route.queues.len() {
+                return_it();
+            }
             self.link.tell(|protocol| protocol.reject(id));
-            return false;
+            return rules.returns_refused;
         }
         match fault {
             Some((PublishFault::HoldConfirm, fault)) => {
@@ -159,4 +181,19 @@ impl Session {
                     .is_none_or(|name| name == self.link.name())
         })
     }
+}
+
+/// Creates the queue that a message for the default exchange names, if there is none.
+fn create_queue(host: &Host, client: &Client, message: &Message) {
+    let declare: queue::Declare<'_> = queue::Declare {
+        queue: message.routing_key(),
+        durable: true,
+        ..Default::default()
+    };
+    host.with(|host, now| {
+        if !declare.queue.is_empty() && host.queue_id(declare.queue.as_bytes()).is_none() {
+            // If the queue is refused, the message is unroutable.
+            let _ = host.queue_declare(client, &declare, now);
+        }
+    });
 }

@@ -2,14 +2,17 @@
 
 use amqp_codec::link::Outgoing;
 use amqp_codec::{
-    Method, MethodFields, MethodId, ReplyCode, ShortStr, Table, basic, channel, connection, content,
+    Method, MethodFields, MethodId, ReplyCode, ShortStr, Table, basic, channel, connection,
+    content, frame,
 };
 
 use super::{Blocked, Connection, by_id, put};
 use crate::protocol::channel::{Channel, Mode, Request, Slot};
 use crate::protocol::fault::Fault;
 use crate::protocol::unsettled::Delivery;
-use crate::protocol::{ChannelId, ConsumerId, Delivered, Event, Message, PublishId, Redelivered};
+use crate::protocol::{
+    ChannelId, ConsumerId, Delivered, Dialect, Event, Message, PublishId, Redelivered,
+};
 
 /// The broker's commands. Those for a channel, consumer or publish that has ended do nothing.
 impl<D> Connection<D> {
@@ -112,7 +115,7 @@ impl<D> Connection<D> {
             message_count: ready,
             ..Default::default()
         };
-        send_owed(&mut self.outgoing, channel, &get_ok, message);
+        send_owed(&mut self.outgoing, self.dialect, channel, &get_ok, message);
         if request.no_ack {
             return Delivered::Settled(keep);
         }
@@ -196,7 +199,13 @@ impl<D> Connection<D> {
             exchange: message.exchange(),
             routing_key: message.routing_key(),
         };
-        send_owed(&mut self.outgoing, channel, &returned, message);
+        send_owed(
+            &mut self.outgoing,
+            self.dialect,
+            channel,
+            &returned,
+            message,
+        );
     }
 
     /// Whether [`deliver`](Self::deliver) would send a message with a body of this size now.
@@ -247,6 +256,7 @@ impl<D> Connection<D> {
         let number = consumer.channel.number;
         send(
             &mut self.outgoing,
+            self.dialect,
             &mut channel.backlog,
             number,
             &deliver,
@@ -366,13 +376,21 @@ impl<D> Connection<D> {
 /// Sends a message that counts as a reply, see [`Outgoing::has_too_many_replies`].
 fn send_owed<D>(
     outgoing: &mut Outgoing,
+    dialect: Dialect,
     channel: &mut Channel<D>,
     method: &impl MethodFields,
     message: &Message,
 ) {
     let backlog = &mut channel.backlog;
     let before = outgoing.waiting();
-    send(outgoing, backlog, channel.id.number, method, message);
+    send(
+        outgoing,
+        dialect,
+        backlog,
+        channel.id.number,
+        method,
+        message,
+    );
     outgoing.count_as_reply(backlog, outgoing.waiting().saturating_sub(before));
 }
 
@@ -380,6 +398,7 @@ fn send_owed<D>(
 /// on RabbitMQ.
 fn send(
     outgoing: &mut Outgoing,
+    dialect: Dialect,
     backlog: &mut amqp_codec::link::Backlog,
     number: u16,
     method: &impl MethodFields,
@@ -394,6 +413,9 @@ fn send(
         let properties = message.raw_properties();
         content::relay_head(number, method, properties, body.len() as u64, buf)
             .expect("a vector has room");
+        if dialect.sends_one_body_frame && body.is_empty() {
+            frame::encode_body(number, &[], buf).expect("a vector has room");
+        }
     };
     outgoing.content(number, backlog, None, encode, &body);
 }

@@ -83,7 +83,11 @@ impl<D> Connection<D> {
             let fault = format!("frame_max is below {}", self.dialect.frame_min);
             return self.end(Ended::InvalidHandshake(fault));
         }
-        self.outgoing.set_frame_max(self.frame_max());
+        let frame_max: u32 = match self.dialect.sends_one_body_frame {
+            true => u32::MAX,
+            false => self.frame_max(),
+        };
+        self.outgoing.set_frame_max(frame_max);
         self.heartbeat.start(self.now, tune_ok.heartbeat);
         self.phase = Phase::ConnectionOpen;
     }

@@ -218,6 +218,7 @@ impl<D> Connection<D> {
             }
             Method::TxSelect(_) => {
                 match channel.mode {
+                    _ if self.dialect.ignores_transactions => {}
                     Mode::Plain => channel.mode = Mode::Transaction(Vec::new()),
                     Mode::Transaction(_) => {}
                     Mode::Confirm(_) => return Err(no_switch("confirm", "tx")),
@@ -225,7 +226,8 @@ impl<D> Connection<D> {
                 channel.send(&mut self.outgoing, &tx::SelectOk {});
             }
             Method::TxCommit(_) | Method::TxRollback(_)
-                if !matches!(channel.mode, Mode::Transaction(_)) =>
+                if !matches!(channel.mode, Mode::Transaction(_))
+                    && !self.dialect.ignores_transactions =>
             {
                 return Err(Fault::new(
                     ReplyCode::PRECONDITION_FAILED,
@@ -274,10 +276,15 @@ impl<D> Connection<D> {
             channel.consumers.channel_prefetch = qos.prefetch_count;
         } else {
             channel.consumers.prefetch = qos.prefetch_count;
-            if global != GlobalPrefetch::UntilNextQos || channel.consumers.channel_prefetch == 0 {
+            if self.dialect.changes_running_consumers {
+                channel.consumers.apply_prefetch();
+            } else if global == GlobalPrefetch::UntilNextQos
+                && channel.consumers.channel_prefetch != 0
+            {
+                channel.consumers.channel_prefetch = 0;
+            } else {
                 return Ok(());
             }
-            channel.consumers.channel_prefetch = 0;
         }
         let gained = channel.consumers.all_that_gain_room();
         let channel = channel.id;

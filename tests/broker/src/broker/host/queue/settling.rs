@@ -111,6 +111,12 @@ impl<S: Subscriber> Queue<S> {
     ) {
         self.consumers.released(holder.number);
         let returns = self.settings.rules.returns;
+        if how == Settlement::Acked
+            && self.is_stream()
+            && let Some(cursor) = self.consumers.cursor(holder.number)
+        {
+            self.log.remember(cursor);
+        }
         if how == Settlement::Acked || returns == Returns::Ignored {
             return;
         }
@@ -118,10 +124,10 @@ impl<S: Subscriber> Queue<S> {
         entry.was_delayed = false;
         entry.returns = entry.returns.saturating_add(1);
         entry.failures = entry.failures.saturating_add(has_failed.into());
-        let counted = if returns == Returns::AllCount {
-            entry.returns
-        } else {
+        let counted = if returns == Returns::FailuresCount {
             entry.failures
+        } else {
+            entry.returns
         };
         let limit = self.settings.delivery_limit;
         if matches!(how, Settlement::Dropped | Settlement::Rejected) {

@@ -116,7 +116,7 @@ fn returns() -> Vec<Row> {
         ("returns/added-header", "matches by equal properties", matches_returns_by_properties(), "publish 1: acked"),
         ("returns/return-then-nack", "keeps a return until an ack", stays_returned(), "publish 2: returned"),
         ("returns/without-confirms", "keeps a return until a confirm", postpones(Client, Id::BASIC_RETURN), "no: a returned message"),
-        ("returns/ack-then-return", "guesses", tells("publish", "acked", "returned"), "the publish is returned"),
+        ("returns/ack-then-return", "believes the ack", tells("publish", "returned", "acked"), "the publish is acked"),
         ("returns/next-publish-is-acked", "never forgets a return", stays_returned(), "publish 2: returned"),
         ("returns/second-of-two-equal", "blames the oldest before it has handled the acks",
             postpones(Client, Id::BASIC_ACK).and(oldest()), "publish 1: returned"),
