@@ -9,10 +9,12 @@ use amqp_codec::{ShortStr, Table, Value, short, table};
 
 use crate::auth::{Credentials, Mechanism, Sasl, Secret};
 
+mod broker;
 mod confirm;
 mod limits;
 mod tls;
 
+pub use broker::BrokerKind;
 pub use confirm::ConfirmOptions;
 #[cfg(feature = "tokio")]
 pub(crate) use confirm::DEFAULT_WAIT;
@@ -51,6 +53,8 @@ pub struct ConnectOptions {
     pub(crate) deadlines: Deadlines,
     pub(crate) tls: Option<Tls>,
     pub(crate) joins_acks: bool,
+    pub(crate) has_lenient_body_frames: bool,
+    pub(crate) broker: Option<BrokerKind>,
     /// Whether the next connection may have another secret.
     pub(crate) has_changing_secret: bool,
 }
@@ -124,6 +128,8 @@ impl Default for ConnectOptions {
             deadlines: Deadlines::default(),
             tls: None,
             joins_acks: true,
+            has_lenient_body_frames: false,
+            broker: None,
             has_changing_secret: false,
         }
     }
@@ -266,6 +272,24 @@ impl ConnectOptions {
     /// write become one frame with `multiple`, up to the first delivery that is still unsettled.
     pub fn without_joined_acks(mut self) -> Self {
         self.joins_acks = false;
+        self
+    }
+
+    /// Accepts body frames that the protocol forbids, but that RobustMQ sends: an empty one after an empty body, and
+    /// one above the negotiated `frame_max`. The smaller of [`Limits::message_bytes`] and [`Limits::assembly_bytes`]
+    /// then limits a body frame. By default, such a frame closes the connection.
+    pub fn lenient_body_frames(mut self) -> Self {
+        self.has_lenient_body_frames = true;
+        self
+    }
+
+    /// Says which broker this is, for example because a proxy hides it. Default: the client recognizes the broker by
+    /// the properties that it announces.
+    ///
+    /// The client then relies on the behaviour of that broker. If you name the wrong one, messages can be lost without
+    /// a report. [`BrokerKind::Other`] is right for every broker.
+    pub fn broker(mut self, broker: BrokerKind) -> Self {
+        self.broker = Some(broker);
         self
     }
 

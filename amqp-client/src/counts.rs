@@ -1,6 +1,6 @@
 //! Counts of publishes.
 
-use crate::outcome::Outcome;
+use crate::outcome::{FollowedBy, Outcome};
 
 /// The number of publishes with each outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -56,6 +56,7 @@ impl Counts {
     pub(crate) fn add(&mut self, outcome: &Outcome) {
         let count = match outcome {
             Outcome::Acked => &mut self.acked,
+            Outcome::Returned(it) if it.followed_by == FollowedBy::Nack => &mut self.nacked,
             Outcome::Returned(_) => &mut self.returned,
             Outcome::Nacked(_) => &mut self.nacked,
             Outcome::Unknown { .. } => &mut self.unknown,

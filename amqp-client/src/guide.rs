@@ -7,6 +7,7 @@
 //! | store an order in a database and publish it, so that both happen or neither does | [`outbox`] |
 //! | consume, and handle each message once | [`consuming`] |
 //! | see what differs by queue type and RabbitMQ version | [`queues`] |
+//! | see what works on LavinMQ, RobustMQ and other brokers | [`brokers`] |
 //! | retry messages after a failure | [`retries`] |
 //! | send a request to another service, and wait for the reply | [`requests`] |
 //! | survive lost connections, and stop without losing work | [`running`] |
@@ -26,6 +27,6 @@ macro_rules! pages {
 }
 
 pages! {
-    publishing outbox consuming queues retries requests running configuring security observing testing tuning protocol
-    from_lapin from_amqprs
+    publishing outbox consuming queues brokers retries requests running configuring security observing testing tuning
+    protocol from_lapin from_amqprs
 }

@@ -137,7 +137,7 @@ pub use auth::{AuthError, Credentials, Login, Mechanism, Sasl, Secret};
 pub use client::{Client, ClientOptions, Publisher, Subscription, Topology};
 pub use codec::connection::TuneOk;
 pub use codec::content::Property;
-pub use config::{ConfirmOptions, ConnectOptions, Limits};
+pub use config::{BrokerKind, ConfirmOptions, ConnectOptions, Limits};
 pub use counts::Counts;
 pub use declare::{
     Binding, DeadLetterStrategy, ExchangeDeclare, ExchangeDelete, ExchangeKind, HeadersMatch,

@@ -21,7 +21,8 @@ pub enum Outcome {
     /// The message was mandatory and could not be routed to any queue. A retry helps only after the topology changes.
     Returned(Box<Returned>),
     /// The broker nacked the message, because of an internal failure or because a full queue rejects publishes. Retry
-    /// after a delay. If the message was routed to several queues, some of those queues may have it.
+    /// after a delay. If the message was routed to several queues, some of those queues may have it. This is also the
+    /// outcome if the broker returned the message before the nack, as LavinMQ does for a full queue.
     Nacked(Box<Publication>),
     /// It is unknown whether the broker has the message. A retry can create a duplicate, so keep the same message id to
     /// let consumers detect the duplicate. If the reason is [`UnknownReason::Refused`], correct the publish before you
@@ -111,7 +112,8 @@ pub enum UnknownReason {
     },
     /// The broker returned a message without the header [`RETURN_NUMBER`](crate::RETURN_NUMBER), or without the id
     /// that stood for it. The client therefore cannot tell whether the return belongs to this publish or to another
-    /// mandatory publish that was in flight.
+    /// mandatory publish. If some publishes in flight have the exchange, routing key and body of the returned message,
+    /// only they get this outcome.
     UnknownReturn,
     /// This library has no record of the publish. That is a bug; please report it.
     Untracked,
@@ -186,7 +188,8 @@ impl fmt::Display for Returned {
 pub enum FollowedBy {
     /// The broker acked the publish. RabbitMQ always acks a returned publish.
     Ack,
-    /// The broker nacked the publish. Brokers other than RabbitMQ may do so.
+    /// The broker nacked the publish. Its outcome is then [`Outcome::Nacked`], so this value occurs only for a
+    /// publish whose outcome the program has dropped.
     Nack,
     /// No ack or nack arrived, because the confirm timed out, the channel or connection ended first, or the channel is
     /// not in confirm mode.

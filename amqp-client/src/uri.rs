@@ -10,6 +10,9 @@
 //! A text may also be a list of URIs that differ only in their hosts and ports, separated by commas, semicolons or white
 //! space. A byte order mark, white space and quotation marks around the text are ignored.
 //!
+//! Copying can add a character that cannot be seen, such as a no-break space. If the URI is faulty, the error names that
+//! character. If it is valid, for example because the character ends the virtual host, a warning is logged.
+//!
 //! A host name that is not ASCII needs the feature `tokio`. Without it, write the name in its `xn--` form.
 
 // The `url` crate only converts international host names, because it follows the rules of web browsers. It does not
@@ -25,6 +28,7 @@ use crate::auth::Secret;
 
 mod address;
 mod error;
+mod invisible;
 mod list;
 mod options;
 mod parameters;
@@ -125,6 +129,22 @@ impl Uri {
         Ok(Uri { addresses, ..first })
     }
 
+    fn parse_all(whole: Piece<'_>) -> Result<Uri, UriError> {
+        let (first, Some(rest)) = whole.split_first() else {
+            return Uri::parse_one(whole);
+        };
+        let pieces = iter::successors(Some((first, Some(rest))), |(_, rest)| {
+            rest.map(Piece::split_first)
+        });
+        Uri::join(pieces.map(|(piece, _)| Uri::parse_one(piece))).or_else(|error| {
+            // The value of a parameter may contain `,amqp://`. With an `@` it may hold a password, and values are shown.
+            match rest.text.contains('@') {
+                true => Err(error),
+                false => Uri::parse_one(whole).or(Err(error)),
+            }
+        })
+    }
+
     fn parse_one(piece: Piece<'_>) -> Result<Uri, UriError> {
         let split: Result<(Scheme, Components<'_>), UriError> =
             split_scheme(piece.text).map(|(scheme, rest)| (scheme, Components::split(rest)));
@@ -217,19 +237,14 @@ impl FromStr for Uri {
 
     fn from_str(text: &str) -> Result<Self, UriError> {
         let whole: Piece<'_> = Piece::trimmed(text);
-        let (first, Some(rest)) = whole.split_first() else {
-            return Uri::parse_one(whole);
-        };
-        let pieces = iter::successors(Some((first, Some(rest))), |(_, rest)| {
-            rest.map(Piece::split_first)
-        });
-        Uri::join(pieces.map(|(piece, _)| Uri::parse_one(piece))).or_else(|error| {
-            // The value of a parameter may contain `,amqp://`. With an `@` it may hold a password, and values are shown.
-            match rest.text.contains('@') {
-                true => Err(error),
-                false => Uri::parse_one(whole).or(Err(error)),
+        match Uri::parse_all(whole) {
+            Ok(uri) => {
+                invisible::warn(whole);
+                Ok(uri)
             }
-        })
+            Err(error @ UriError::Character { .. }) => Err(error),
+            Err(error) => Err(invisible::find(whole).unwrap_or(error)),
+        }
     }
 }
 

@@ -84,9 +84,9 @@ fn check_outcome(end: ConfirmEnd, known: Option<&PublishTruth>) -> Result<(), St
     };
     let agrees = match end {
         ConfirmEnd::Acked => known.acked == Some(true) && !known.returned,
-        ConfirmEnd::Nacked => known.acked == Some(false) && !known.returned,
+        ConfirmEnd::Nacked => known.acked == Some(false),
         ConfirmEnd::Returned(FollowedBy::Ack) => known.acked == Some(true) && known.returned,
-        ConfirmEnd::Returned(FollowedBy::Nack) => known.acked == Some(false) && known.returned,
+        ConfirmEnd::Returned(FollowedBy::Nack) => false,
         ConfirmEnd::Returned(FollowedBy::Nothing) => known.returned,
         ConfirmEnd::TimedOut | ConfirmEnd::Unknown { .. } | ConfirmEnd::Dropped => true,
     };
@@ -151,7 +151,7 @@ fn check_returns(world: &World, token: u64, log: &Log, truth: &Truth) {
         }
     }
     let claimed = log.publishes.iter().filter(|one| one.token == token);
-    for published in claimed {
+    for published in claimed.clone() {
         if let (
             Some(id),
             PublishEnd::Confirmed {
@@ -171,6 +171,14 @@ fn check_returns(world: &World, token: u64, log: &Log, truth: &Truth) {
                 world,
                 format_args!("message {id} is among the returns, more often than it came back"),
             );
+        }
+    }
+    // A return that a nack follows is told as that nack.
+    for published in claimed {
+        if let (Some(id), PublishEnd::Confirmed { end, .. }) = (published.id, published.end)
+            && matches!(end, ConfirmEnd::Nacked)
+        {
+            left.remove(&id);
         }
     }
     let lost = left.iter().find(|(_, left)| **left > 0);

@@ -72,6 +72,8 @@ impl Default for Greeting {
                 },
                 "product" => "Scripted peer",
                 "version" => "0.0.0",
+                // With this broker, the client sends no methods of its own accord, which each script would have to answer.
+                "behaves_like" => "LavinMQ 2.9.1",
             },
             mechanisms: "PLAIN AMQPLAIN",
             tune: connection::Tune {

@@ -12,6 +12,8 @@ use crate::config::ConnectOptions;
 use crate::driver::{self, ConnectionCore, close_result};
 use crate::error::{Closed, Error, UsageError};
 use crate::names::short;
+#[cfg(feature = "client")]
+use crate::proto::Behaviour;
 use crate::proto::ServerInfo;
 
 /// An open connection to a broker.
@@ -198,6 +200,11 @@ impl Connection {
     /// Returns the information that the server sent about itself during the handshake.
     pub fn server(&self) -> ServerInfo {
         self.core.server()
+    }
+
+    #[cfg(feature = "client")]
+    pub(crate) fn broker(&self) -> Behaviour {
+        self.core.broker()
     }
 
     /// The limits and the heartbeat interval that client and server have agreed on.

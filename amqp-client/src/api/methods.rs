@@ -274,6 +274,16 @@ impl<M> Channel<M> {
         Ok(())
     }
 
+    /// Changes the prefetch limit of the running consumers, on a broker that can.
+    #[cfg(feature = "client")]
+    pub(crate) async fn change_prefetch(&self, deliveries: u16) -> Result<(), Error> {
+        let qos = basic::Qos {
+            prefetch_count: deliveries,
+            ..basic::Qos::default()
+        };
+        self.core.call(&qos).await.map(drop)
+    }
+
     /// Starts a consumer (basic.consume), which is a stream of deliveries. By default up to 100 deliveries may be
     /// unsettled at a time. See [`Consume::prefetch`].
     ///

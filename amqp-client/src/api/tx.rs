@@ -22,6 +22,10 @@ pub struct Committed {
 /// acks since the last commit are rolled back.
 ///
 /// RabbitMQ does not guarantee that a transaction is atomic if it involves several queues, or if a node fails.
+///
+/// **RobustMQ answers these methods, but applies each publish and ack at once.** The client allows for that on every
+/// broker that it does not [know](crate::ConnectOptions::broker): a failed commit is never `NotCommitted`, and a
+/// rollback logs a warning.
 impl TxChannel {
     /// Commits all publishes and acks since the last commit or rollback (tx.commit).
     ///
@@ -32,6 +36,15 @@ impl TxChannel {
     /// # Cancel safety
     /// Dropping the future closes the channel. It is then unknown whether the transaction was committed.
     pub async fn commit(&mut self) -> Result<Committed, CommitError> {
+        self.send_commit().await.map_err(|error| match error {
+            CommitError::NotCommitted(cause) if !self.core.rolls_back() => {
+                CommitError::unknown(cause)
+            }
+            error => error,
+        })
+    }
+
+    async fn send_commit(&mut self) -> Result<Committed, CommitError> {
         let send = |view: &mut View<'_>, request| view.commit(request);
         let call = self.core.send(send).map_err(CommitError::NotCommitted)?;
         match call.answer(MethodId::TX_COMMIT).await {
@@ -53,11 +66,25 @@ impl TxChannel {
     /// # Cancel safety
     /// Dropping the future closes the channel, which also rolls back the transaction.
     pub async fn rollback(&mut self) -> Result<Vec<Returned>, Error> {
+        if !self.core.rolls_back() {
+            tracing::warn!(
+                "this broker is not known to roll back: the transaction may have taken effect"
+            );
+        }
         let send = |view: &mut View<'_>, request| view.rollback(request);
         let call = self.core.send(send)?;
         match call.answer(MethodId::TX_ROLLBACK).await? {
             Reply::RolledBack(returned) => Ok(returned),
             _ => Ok(Vec::new()),
         }
+    }
+
+    /// Fails if the channel has ended, or if the message can never be sent. Sends nothing.
+    #[cfg(feature = "client")]
+    pub(crate) fn check(&self, message: &crate::message::Message) -> Result<(), UsageError> {
+        self.core.with(|view| match view.permit(message) {
+            Err(crate::error::NotSent::Usage(error)) => Err(error),
+            Ok(_) | Err(_) => Ok(()),
+        })
     }
 }

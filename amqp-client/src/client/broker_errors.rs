@@ -36,10 +36,12 @@ enum Text {
 }
 
 const TRANSIENT_QUEUES: Text = Text::Starts("Feature `transient_nonexcl_queues`");
+const LOW_ON_DISK: Text = Text::Starts("Server low on disk space");
 
 /// The first matching row counts. An error without a row is temporary.
 #[rustfmt::skip]
 const TABLE: &[(ReplyCode, Text, Verdict)] = &[
+    (ReplyCode::NOT_FOUND, Text::Ends("' not found"), Verdict::Gone),
     // The queue exists, but its node or its process is down.
     (ReplyCode::NOT_FOUND, Text::Starts("home node '"), Verdict::Unavailable),
     (ReplyCode::NOT_FOUND, Text::Starts("queue '"), Verdict::Unavailable),
@@ -53,9 +55,12 @@ const TABLE: &[(ReplyCode, Text, Verdict)] = &[
     (ReplyCode::ACCESS_REFUSED, Text::AfterUser(", backend "), Verdict::Unavailable),
     // The queue is in exclusive use. No other refusal begins with the queue.
     (ReplyCode::ACCESS_REFUSED, Text::Starts("queue '"), Verdict::Locked),
+    (ReplyCode::ACCESS_REFUSED, Text::Starts("Queue '"), Verdict::Locked),
     // The next attempt knows more, because the connection asks with a short name meanwhile.
     (ReplyCode::ACCESS_REFUSED, Text::MayHideExpiry, Verdict::Unavailable),
     (ReplyCode::ACCESS_REFUSED, Text::Any, Verdict::Refused),
+    // LavinMQ has no other sign of a full disk.
+    (ReplyCode::PRECONDITION_FAILED, LOW_ON_DISK, Verdict::Unavailable),
     (ReplyCode::PRECONDITION_FAILED, Text::Any, Verdict::Refused),
     (ReplyCode::INTERNAL_ERROR, Text::Starts("Feature `"), Verdict::Refused),
     (ReplyCode::INTERNAL_ERROR, Text::Ends("feature flag is disabled"), Verdict::Refused),
@@ -130,6 +135,11 @@ pub(super) fn refuses_transient_queues(closed: &Closed) -> bool {
     closed.code == ReplyCode::INTERNAL_ERROR && TRANSIENT_QUEUES.matches(closed)
 }
 
+/// Whether the broker refuses all publishes and new queues until it has more disk space.
+pub(super) fn is_low_on_disk(closed: &Closed) -> bool {
+    closed.code == ReplyCode::PRECONDITION_FAILED && LOW_ON_DISK.matches(closed)
+}
+
 /// Whether a [`Verdict::Gone`] can be about a queue, and whether it can be about an exchange.
 pub(super) fn gone_kinds(closed: &Closed) -> (bool, bool) {
     (
@@ -138,28 +148,21 @@ pub(super) fn gone_kinds(closed: &Closed) -> (bool, bool) {
     )
 }
 
-/// Returns the exchange that a publish has missed, if that is why the broker has closed a channel. If the text is cut,
-/// returns each of the `known` exchanges that fits it.
+/// Returns the exchanges that a publish may have missed, if that is why the broker has closed a channel. `used` are those
+/// that the channel has published to. The text only narrows them down.
 pub(super) fn missed_exchanges(
     closed: &Closed,
-    known: impl FnOnce() -> Vec<ShortStr<'static>>,
+    used: impl FnOnce() -> Vec<ShortStr<'static>>,
 ) -> Vec<ShortStr<'static>> {
-    let is_missed = closed.is_about_a_publish() && closed.code == ReplyCode::NOT_FOUND;
-    match closed
-        .reason()
-        .strip_prefix("no exchange '")
-        .filter(|_| is_missed)
-    {
-        Some(rest) if rest.ends_with("...") => {
-            let fits = |name: &ShortStr<'_>| begins_with_name(rest, &name.to_string_lossy());
-            known().into_iter().filter(fits).collect()
-        }
-        rest => {
-            let name =
-                rest.and_then(|it| ShortStr::try_from(it.rsplit_once("' in vhost '")?.0).ok());
-            name.map(ShortStr::into_owned).into_iter().collect()
-        }
+    if !closed.is_about_a_publish() || closed.code != ReplyCode::NOT_FOUND {
+        return Vec::new();
     }
+    let reason: String = closed.reason();
+    let named = (reason.split_once('\'')).filter(|it| it.0.eq_ignore_ascii_case("no exchange "));
+    let fits = |name: &ShortStr<'_>| {
+        named.is_none_or(|(_, rest)| begins_with_name(rest, &name.to_string_lossy()))
+    };
+    used().into_iter().filter(fits).collect()
 }
 
 #[cfg(test)]
@@ -172,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn the_errors_of_rabbitmq_have_their_verdicts() {
+    fn the_errors_of_brokers_have_their_verdicts() {
         #[rustfmt::skip]
         let errors = [
             (404, "NOT_FOUND - no queue 'q' in vhost '/'", Gone),
@@ -197,6 +200,14 @@ mod tests {
             (541, "INTERNAL_ERROR - Cannot declare a queue 'queue 'q' in vhost '/'' of type 't' on node 'n': the corresponding feature flag is disabled", Refused),
             (320, "CONNECTION_FORCED - shutdown", Unavailable),
             (999, "", Unavailable),
+            // GarageMQ
+            (404, "NOT_FOUND - queue 'q' not found", Gone),
+            // LavinMQ
+            (406, "PRECONDITION_FAILED - Server low on disk space, can not create queue", Unavailable),
+            (404, "NOT_FOUND - Queue 'q' not declared", Gone),
+            (404, "NOT_FOUND - No exchange 'q' in vhost '/'", Gone),
+            (403, "ACCESS_REFUSED - Queue 'q' in vhost '/' in exclusive use", Locked),
+            (403, "ACCESS_REFUSED - User 'u' doesn't have permissions to queue 'q'", Refused),
         ];
         // The queue is named after each phrase of each error, with its quotes.
         let tails = errors
@@ -211,6 +222,23 @@ mod tests {
                     "{text}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn a_text_only_narrows_down_the_missing_exchange() {
+        let used = || {
+            ["a", "b"]
+                .map(|it| ShortStr::try_from(it).unwrap())
+                .to_vec()
+        };
+        for (text, missed) in [
+            ("NOT_FOUND - no exchange 'a' in vhost '/'", &used()[..1]),
+            ("NOT_FOUND - No exchange 'b' in vhost '/'", &used()[1..]),
+            ("unknown destination", &used()[..]),
+        ] {
+            let closed = closed(404, text, MethodId::BASIC_PUBLISH);
+            assert_eq!(missed_exchanges(&closed, used), missed, "{text}");
         }
     }
 

@@ -52,7 +52,7 @@ pub enum NotReady {
     Consumer(ShortStr<'static>),
     /// A part of the topology could not be restored.
     Topology(String),
-    /// The broker has blocked the connection, for this reason.
+    /// The broker has blocked the connection, or refuses all publishes for lack of disk space, for this reason.
     Blocked(ShortStr<'static>),
     /// The number of publishes in flight exceeds the limit. Contains that number.
     InFlight(u64),
@@ -72,6 +72,9 @@ pub enum NotReady {
     Stalled(ShortStr<'static>),
     /// A worker holds a failed message that no queue takes, or a server may not reply. The text says why.
     Handling(String),
+    /// The client is connected, but the broker has just cost it a connection by violating the protocol, and may do so
+    /// again. The text names the violation. The report ends after ten seconds without another one.
+    Violation(String),
 }
 
 impl Health {
@@ -172,12 +175,14 @@ fn of_connections(client: &Connections, session: &Session) -> Vec<NotReady> {
             .map_or_else(|| "connecting".to_owned(), |error| format!("{error:#}"));
         causes.push(NotReady::Connection(format!("for publishing: {why}")));
     }
+    let violation = client.recent_violation();
+    causes.extend(violation.map(|closed| NotReady::Violation(closed.to_string())));
     let pools = || {
         session
             .publishing_pools()
             .filter(|it| it.connection.is_open())
     };
-    let blocked = pools().find_map(|pool| pool.connection.blocked());
+    let blocked = pools().find_map(|pool| pool.blocked());
     causes.extend(blocked.map(NotReady::Blocked));
     let error = pools().find_map(|pool| pool.recent_error());
     causes.extend(error.map(|error| NotReady::Channel(format!("{error:#}"))));
@@ -207,6 +212,12 @@ impl fmt::Display for NotReady {
                 OneLine(queue)
             ),
             NotReady::Handling(why) => f.write_str(why),
+            NotReady::Violation(closed) => {
+                write!(
+                    f,
+                    "the broker has violated the protocol (a connection was {closed})"
+                )
+            }
             NotReady::Topology(what) => write!(f, "not restored: {what}"),
             NotReady::Blocked(reason) => {
                 write!(f, "the broker blocks publishers ({})", OneLine(reason))

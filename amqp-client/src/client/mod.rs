@@ -37,6 +37,7 @@
 //! | the connection is lost | is repeated with the same id on the next connection | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on the next connection |
 //! | the broker restarts | as above, after the topology is restored | as above, if queue and message are durable | as above, after the topology is restored |
 //! | the broker blocks publishers | waits; fails at the deadline with [`NotSentReason::Blocked`], or with `Unknown` if it was sent before connection.blocked arrived | can be acked, but see below | continues, but see below |
+//! | LavinMQ is low on disk space | as in the row above | stays valid | continues |
 //! | the client closes | is confirmed if it is in flight, and otherwise fails with [`NotSentReason::ClientClosed`] | the client waits until its ack is in effect | ends, and requeues its unread deliveries |
 //!
 //! A subscription does not hand out the unread deliveries of a consumer that has ended, unless they need no ack. What
@@ -61,7 +62,7 @@
 //! |---|---|---|
 //! | [`Publisher`] | a queue has the message | are independent |
 //! | [`Batch`] of a publisher | a queue has the message | are in order, but not atomic |
-//! | [`Transaction`] | the commit succeeded, and all messages are in effect | are atomic if all go to the same queue |
+//! | [`Transaction`] | the broker has routed all messages; a full queue may have dropped them | are atomic if all go to the same queue, except on RobustMQ |
 //! | [`FireAndForget`] | the message is in the outgoing buffer | are independent |
 //!
 //! # Watching a client

@@ -3,6 +3,7 @@
 //! The task sets `Connections::session` after it has restored the topology, so that the subscriptions can restart their
 //! consumers.
 
+mod disk_probe;
 mod upkeep;
 
 use std::convert::Infallible;
@@ -158,8 +159,14 @@ async fn become_ready(parts: &Parts, session: &Arc<Session>) -> Infallible {
         wait_for_consume_attempts(parts, session.number).await;
         connections.wait_for_second(session).await;
     }
+    let state: State = connections.state.borrow().clone();
+    if let State::Recovering(closed) = &state {
+        // The report must outlast the recovery, however long that has taken.
+        connections.note_violation(closed);
+    }
     // The state is already ready if `Client::connect` opened this connection.
-    let is_ready = connections.state.borrow().is_ready();
+    let is_ready: bool = state.is_ready();
+    drop(state);
     if is_ready || connection.is_open() && connections.set_state(State::Ready(connection.clone())) {
         if session.number > 1 {
             parts.recorder.reconnected();

@@ -75,20 +75,20 @@ impl ConfirmOptions {
     /// returned message. By default, the client therefore puts the publish sequence number into that header of each
     /// mandatory message. Without the header, each mandatory publish has to wait until the previous mandatory publish
     /// on the channel is confirmed.
-    ///
-    /// Do not use this option with a broker that sends the ack before the basic.return. The client would match the late
-    /// return to the next mandatory message.
     #[must_use]
     pub fn without_return_numbers(mut self) -> Self {
         self.adds_return_number = false;
         self
     }
 
-    /// How long to wait for a basic.return after the ack of a mandatory message. Use this option with brokers that send
-    /// the ack first. The outcome is [`Returned`](Outcome::Returned) if the return arrives in time, and
-    /// [`Acked`](Outcome::Acked) otherwise. The publish counts as in flight during the wait.
+    /// How much longer to wait for a basic.return after the ack of a mandatory message. The outcome is
+    /// [`Returned`](Outcome::Returned) if the return arrives in time, and [`Acked`](Outcome::Acked) otherwise. The
+    /// publish counts as in flight during the wait.
     ///
-    /// Default: no wait, because RabbitMQ sends the return before the ack. A return that arrives too late is reported
+    /// Few brokers need this. RabbitMQ and LavinMQ send the return before the ack. With any other broker, the client
+    /// sends a channel.flow after the ack, and holds the outcome until the reply. This wait begins after that reply.
+    ///
+    /// Default: no wait. A return that arrives too late is reported
     /// by [`Event::Returned`](crate::Event::Returned) and counted in
     /// [`Counts::late_returns`](crate::Counts::late_returns).
     #[must_use]

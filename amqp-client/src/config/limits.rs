@@ -1,4 +1,4 @@
-use amqp_codec::frame::FRAME_MIN_SIZE;
+use amqp_codec::frame::{FRAME_MIN_SIZE, FRAME_OVERHEAD};
 
 use super::ConfigError;
 
@@ -142,6 +142,12 @@ impl Limits {
             .table_depth(self.table_depth)
             .table_entries(self.table_entries)
             .body_max(self.message_bytes)
+    }
+
+    /// The size of a frame with the largest body that these limits allow.
+    pub(crate) fn whole_body_frame(&self) -> u32 {
+        let body: u64 = self.message_bytes.min(self.assembly_bytes as u64);
+        u32::try_from(body.saturating_add(FRAME_OVERHEAD as u64)).unwrap_or(u32::MAX)
     }
 
     pub(super) fn validate(&self) -> Result<(), ConfigError> {

@@ -16,6 +16,8 @@ use crate::config::Deadlines;
 use crate::error::{Closed, Error, NotSent, UsageError};
 use crate::message::Unsent;
 use crate::outcome::{Outcome, Returned};
+#[cfg(feature = "client")]
+use crate::proto::Behaviour;
 use crate::proto::{
     ChannelId, ChannelView, ConfirmStatus, Delivery, PublishId, PublishSeq, RequestId, ServerInfo,
 };
@@ -99,6 +101,11 @@ impl ConnectionCore {
         self.shared.read(|state| state.conn.server().clone())
     }
 
+    #[cfg(feature = "client")]
+    pub(crate) fn broker(&self) -> Behaviour {
+        self.shared.read(|state| state.conn.broker())
+    }
+
     pub(crate) fn negotiated(&self) -> Option<TuneOk> {
         self.shared.read(|state| state.conn.negotiated())
     }
@@ -168,6 +175,10 @@ impl ChannelCore {
 
     pub(crate) fn id(&self) -> ChannelId {
         self.id
+    }
+
+    pub(crate) fn rolls_back(&self) -> bool {
+        self.shared().read(|state| state.conn.broker().rolls_back)
     }
 
     pub(crate) fn deadlines(&self) -> &Deadlines {

@@ -121,7 +121,8 @@ pub struct Closed {
     pub code: ReplyCode,
     /// The reply text of the close method. It is usually, but not always, valid UTF-8.
     pub text: ShortStr<'static>,
-    /// The method that caused the close, if the server named a method.
+    /// The method that caused the close, if the server named a method. If it named none for a 406 or 311 on a channel
+    /// that has only published, this is basic.publish.
     pub method: Option<MethodId>,
     /// The cause that this library detected, such as a protocol violation, an I/O error or a timeout.
     pub cause: Option<CloseCause>,

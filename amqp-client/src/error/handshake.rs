@@ -7,6 +7,7 @@ use amqp_codec::link::TuneError;
 use amqp_codec::{DecodeError, ProtocolHeader};
 
 use super::Closed;
+use super::text::{Invisible, is_invisible};
 use crate::auth::AuthError;
 use crate::config::ConfigError;
 
@@ -64,7 +65,7 @@ pub enum HandshakeError {
     #[error("the stream ended after the credentials were sent: probably the server refused them")]
     CredentialsProbablyRefused(#[source] Arc<Closed>),
     /// The virtual host does not exist, or the user has no permission to use it.
-    #[error("the server refused the virtual host: {}{}", .0, empty_name_hint(.0))]
+    #[error("the server refused the virtual host: {}{}{}", .0, empty_name_hint(.0), invisible_hint(.0))]
     VirtualHostRefused(Arc<Closed>),
     /// The server's connection limit for the node, the virtual host or the user has been reached.
     #[error("the server allows no more connections: {0}")]
@@ -132,6 +133,14 @@ pub(super) fn empty_name_hint(closed: &Closed) -> &'static str {
         }
         false => "",
     }
+}
+
+/// Names an invisible character in the virtual host, if the broker quotes that name.
+pub(super) fn invisible_hint(closed: &Closed) -> String {
+    let found: Option<char> = closed.reason().chars().find(|it| is_invisible(*it));
+    found.map_or_else(String::new, |it| {
+        format!("; its name contains {}", Invisible(it))
+    })
 }
 
 impl HandshakeError {

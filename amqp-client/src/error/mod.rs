@@ -15,7 +15,7 @@ pub use closed::{CloseCause, Closed, Initiator, IoError, Violation};
 pub use handshake::{HandshakeError, Step};
 #[cfg(feature = "tokio")]
 pub(crate) use text::Chain;
-pub(crate) use text::{NoControls, OneLine, short_text};
+pub(crate) use text::{Invisible, NoControls, OneLine, is_invisible, short_text};
 
 pub use amqp_codec::link::TuneError;
 

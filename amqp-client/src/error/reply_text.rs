@@ -1,4 +1,4 @@
-//! Reads the reply texts of RabbitMQ.
+//! Reads the reply texts of RabbitMQ and LavinMQ.
 //!
 //! A text quotes names without escaping them, and ends with `...` after 255 bytes. A name can therefore contain any
 //! phrase, and can push out all that follows it. So a reader looks only at the words before the first name or after the
@@ -62,13 +62,14 @@ impl Closed {
         rest.strip_prefix('\'').map(str::to_owned)
     }
 
-    /// Whether the server has named basic.publish as the method that failed.
+    /// Whether basic.publish is the method that failed.
     pub(crate) fn is_about_a_publish(&self) -> bool {
         self.initiator == Initiator::Server && self.method == Some(MethodId::BASIC_PUBLISH)
     }
 
     /// Whether this is a 403 or 404 that can be about the destination of `publication`. RabbitMQ names the exchange, as
     /// in "no exchange 'orders' in vhost '/'", or the key too: "access to topic 'order.new' in exchange 'orders'".
+    /// LavinMQ also says "Exchange 'orders' in vhost '/' is internal".
     pub(crate) fn may_name(&self, publication: &Publication) -> bool {
         if ![ReplyCode::NOT_FOUND, ReplyCode::ACCESS_REFUSED].contains(&self.code) {
             return false;
@@ -82,8 +83,15 @@ impl Closed {
                 let key = publication.routing_key.to_string_lossy();
                 begins_with_name(rest, &format!("{key}' in exchange '{exchange}"))
             }
+            Some(("User ", rest)) => {
+                let exchange = publication.exchange.to_string_lossy();
+                rest.ends_with(&format!(
+                    "' not allowed to publish to exchange '{exchange}'"
+                ))
+            }
             Some((words, rest)) => {
-                words.ends_with("exchange ") && begins_with_name(rest, &exchange)
+                (words.ends_with("exchange ") || words == "Exchange ")
+                    && begins_with_name(rest, &exchange)
             }
             None => false,
         }

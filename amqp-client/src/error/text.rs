@@ -41,10 +41,39 @@ pub(crate) struct NoControls<T>(pub(crate) T);
 impl<T: fmt::Display> fmt::Display for NoControls<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text: String = self.0.to_string();
-        text.chars().try_for_each(|char| match char.is_control() {
-            true => write!(f, "{}", char.escape_debug()),
-            false => write!(f, "{char}"),
+        text.chars().try_for_each(|char| match char {
+            _ if char.is_control() => write!(f, "{}", char.escape_debug()),
+            _ if is_invisible(char) => write!(f, "{}", char.escape_unicode()),
+            _ => write!(f, "{char}"),
         })
+    }
+}
+
+/// White space and control characters beyond ASCII, and the code points that Unicode calls default ignorable.
+pub(crate) fn is_invisible(character: char) -> bool {
+    !character.is_ascii() && (character.is_whitespace() || character.is_control())
+        || matches!(character,
+            '\u{ad}' | '\u{34f}' | '\u{61c}' | '\u{115f}'..='\u{1160}' | '\u{17b4}'..='\u{17b5}'
+            | '\u{180b}'..='\u{180f}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}'
+            | '\u{2060}'..='\u{206f}' | '\u{3164}' | '\u{fe00}'..='\u{fe0f}' | '\u{feff}' | '\u{ffa0}'
+            | '\u{fff0}'..='\u{fff8}' | '\u{1bca0}'..='\u{1bca3}' | '\u{1d173}'..='\u{1d17a}'
+            | '\u{e0000}'..='\u{e0fff}')
+}
+
+/// Displays the code point of an invisible character, and what it is.
+pub(crate) struct Invisible(pub(crate) char);
+
+impl fmt::Display for Invisible {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name: &str = match self.0 {
+            '\u{a0}' | '\u{202f}' => "no-break space",
+            '\u{ad}' => "soft hyphen",
+            '\u{200b}' => "zero-width space",
+            '\u{feff}' => "byte order mark",
+            other if other.is_whitespace() => "white space",
+            _ => "invisible character",
+        };
+        write!(f, "U+{:04X} ({name})", u32::from(self.0))
     }
 }
 

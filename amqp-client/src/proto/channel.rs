@@ -15,6 +15,7 @@ use amqp_codec::link::{Backlog, Outgoing};
 use amqp_codec::{MethodFields, MethodId, ReplyCode, ShortStr, basic, channel, confirm, frame, tx};
 
 use super::acks::Acks;
+use super::brokers::Behaviour;
 use super::consumers::Consumers;
 use super::delivery::DeliveryHead;
 use super::event::{Event, Events};
@@ -36,6 +37,7 @@ mod consuming;
 mod content;
 mod deadlines;
 mod recv;
+mod round_trip;
 
 /// The parts of a connection that its channels use.
 pub(super) struct Shared<P> {
@@ -48,11 +50,10 @@ pub(super) struct Shared<P> {
     /// The numbers of the channels that have publishes, requests or a deferred close whose timeout has not started yet.
     /// 0 stands for the connection's own requests.
     pub(super) needs_deadlines: Vec<u16>,
-    /// The numbers of the channels that may have acks for the next write.
+    /// The numbers of the channels that may have acks, or a round trip to start, for the next write.
     pub(super) has_acks: Vec<u16>,
     pub(super) joins_acks: bool,
-    /// Whether the server can discard settlements when a channel closes. See [`Settlements`].
-    pub(super) holds_back_settlements: bool,
+    pub(super) broker: Behaviour,
     pub(super) expiry: Expiry,
 }
 
@@ -73,6 +74,7 @@ pub(super) struct Bounds {
     pub(super) limits: Limits,
     /// The limits for decoding.
     pub(super) decoding: amqp_codec::Limits,
+    pub(super) has_lenient_body_frames: bool,
     /// The number of bytes buffered for partly received messages on all channels.
     pub(super) assembling: usize,
 }
@@ -83,6 +85,8 @@ pub(super) struct Channel<P> {
     pub(super) mode: Mode<P>,
     /// Whether the server accepts publishes (channel.flow).
     pub(super) flow: bool,
+    /// What the program has last asked for with its own channel.flow.
+    pub(super) wants_deliveries: bool,
     /// The prefetch count that the server applies to new consumers, or `None` if the count is unknown.
     prefetch: Option<u16>,
     /// The prefetch count of the last basic.qos with `global` set. 0 means no limit.
@@ -113,6 +117,8 @@ pub(super) struct Channel<P> {
     published_without_confirms: bool,
     /// Whether a method or an unconfirmed message had a name that can pass for the end of a reply text.
     has_sent_imitation: bool,
+    /// Whether the server can have no late objection but to a publish: it has answered each method, and waits for no ack.
+    has_only_published: bool,
 }
 
 pub(super) enum State {
@@ -170,6 +176,7 @@ impl<P: PublishData> Channel<P> {
             state: State::Opening,
             mode: Mode::Plain,
             flow: true,
+            wants_deliveries: true,
             prefetch: None,
             shared_prefetch: 0,
             rpcs: RpcQueue::default(),
@@ -187,6 +194,7 @@ impl<P: PublishData> Channel<P> {
             needs_deadlines: false,
             published_without_confirms: false,
             has_sent_imitation: false,
+            has_only_published: true,
         };
         channel.call(request, &channel::Open::default(), shared);
         channel
@@ -231,8 +239,7 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
-    /// Whether the outcome of any acked publish is delayed because a late basic.return may still arrive. The delay has
-    /// its own deadline, separate from the confirm timeout.
+    /// Whether the outcome of any acked publish is delayed because a late basic.return may still arrive.
     #[inline]
     pub(super) fn awaits_returns(&self) -> bool {
         matches!(&self.mode, Mode::Confirm(publishes) if publishes.awaits_returns())
@@ -264,6 +271,7 @@ impl<P: PublishData> Channel<P> {
     /// Sends a method without waiting for a reply. While a commit or rollback is pending, buffers the method instead.
     pub(super) fn send(&mut self, method: &impl MethodFields, shared: &mut Shared<P>) {
         self.send_acks(shared);
+        self.has_only_published = false;
         let number = self.id.number;
         let held = match &mut self.mode {
             Mode::Tx(transaction) => transaction.held(),
@@ -291,6 +299,8 @@ impl<P: PublishData> Channel<P> {
     }
 
     fn queue(&mut self, rpc: Rpc, shared: &mut Shared<P>) {
+        let is_reading = matches!(rpc.method, MethodId::BASIC_CONSUME | MethodId::BASIC_GET);
+        self.has_only_published &= !is_reading || rpc.no_ack;
         self.rpcs.push(rpc);
         self.ask_for_deadlines(shared);
         self.send_next_rpc(shared);

@@ -18,6 +18,7 @@ use amqp_codec::link::{Heartbeat, Outgoing};
 use amqp_codec::{EncodeError, LongStr, MethodFields, ProtocolHeader, ShortStr, connection, frame};
 
 use super::after;
+use super::brokers::Behaviour;
 use super::channel::{Bounds, Channel, Mode, Shared};
 use super::event::Events;
 use super::expiry::Expiry;
@@ -26,7 +27,7 @@ use super::ids::{ChannelId, RequestId};
 use super::publishes::{ConfirmStatus, PublishData, Publishes};
 use super::rpc::{Rpc, RpcQueue};
 use super::view::{ChannelView, Refusal, frame_max};
-use crate::config::{ConnectOptions, Limits};
+use crate::config::{BrokerKind, ConnectOptions, Limits};
 use crate::error::{Closed, HandshakeError, UsageError};
 
 mod closing;
@@ -49,6 +50,8 @@ pub struct Connection<P = ()> {
     id: u64,
     state: State,
     server: ServerInfo,
+    /// The broker that the user has named.
+    named_broker: Option<BrokerKind>,
     negotiated: Option<TuneOk>,
     shared: Shared<P>,
     /// The channels, ordered by channel number. Channel 1 has index 0.
@@ -142,6 +145,7 @@ impl<P: PublishData> Connection<P> {
                 deadline,
             },
             server: ServerInfo::default(),
+            named_broker: options.broker,
             negotiated: None,
             shared: Shared {
                 outgoing,
@@ -149,6 +153,7 @@ impl<P: PublishData> Connection<P> {
                 bounds: Bounds {
                     limits: options.limits,
                     decoding: options.limits.before_tune(),
+                    has_lenient_body_frames: options.has_lenient_body_frames,
                     assembling: 0,
                 },
                 deadlines: options.deadlines,
@@ -156,7 +161,7 @@ impl<P: PublishData> Connection<P> {
                 needs_deadlines: Vec::new(),
                 has_acks: Vec::new(),
                 joins_acks: options.joins_acks,
-                holds_back_settlements: false,
+                broker: Behaviour::default(),
                 expiry: match options.has_changing_secret {
                     true => Expiry::Unknown,
                     false => Expiry::Irrelevant,
@@ -181,6 +186,11 @@ impl<P: PublishData> Connection<P> {
     /// Returns the information that the server sent in connection.start. It is empty until that method arrives.
     pub fn server(&self) -> &ServerInfo {
         &self.server
+    }
+
+    #[cfg(feature = "tokio")]
+    pub(crate) fn broker(&self) -> Behaviour {
+        self.shared.broker
     }
 
     /// Returns the negotiated limits, or `None` if connection.tune has not arrived yet.

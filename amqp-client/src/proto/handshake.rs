@@ -54,28 +54,6 @@ impl ServerInfo {
         let capabilities = self.properties.get_table("capabilities");
         capabilities.is_some_and(|capabilities| capabilities.get_bool(name) == Some(true))
     }
-
-    /// The version of a RabbitMQ, or of the one that `amqp-broker` behaves like.
-    fn rabbitmq_version(&self) -> Option<&str> {
-        let text = |key| self.properties.get_str(key).unwrap_or_default();
-        match text("product").contains("RabbitMQ") {
-            true => Some(text("version")),
-            false => text("behaves_like").strip_prefix("RabbitMQ "),
-        }
-    }
-
-    pub(crate) fn is_rabbitmq(&self) -> bool {
-        self.rabbitmq_version().is_some()
-    }
-
-    /// Whether a basic.cancel from this server can mean that it has requeued deliveries. RabbitMQ does that since 4.3,
-    /// after a consumer timeout. By the specification, deliveries stay valid.
-    #[cfg(feature = "tokio")]
-    pub(crate) fn requeues_before_cancel(&self) -> bool {
-        let version = self.rabbitmq_version().unwrap_or_default();
-        let numbers = version.split('.').map_while(|it| it.parse::<u32>().ok());
-        numbers.ge([4, 3])
-    }
 }
 
 /// Sets up the codec's handshake from the options.

@@ -4,8 +4,7 @@
 /// Replies that do not change the client's state.
 macro_rules! plain_replies {
     () => {
-        Method::ChannelFlowOk(_)
-            | Method::AccessRequestOk(_)
+        Method::AccessRequestOk(_)
             | Method::ExchangeDeclareOk(_)
             | Method::ExchangeDeleteOk(_)
             | Method::ExchangeBindOk(_)
@@ -55,6 +54,7 @@ macro_rules! sent_by_servers {
             | Method::ChannelClose(_)
             | Method::ChannelCloseOk(_)
             | Method::ChannelFlow(_)
+            | Method::ChannelFlowOk(_)
             | Method::BasicDeliver(_)
             | Method::BasicReturn(_)
             | Method::BasicAck(_)

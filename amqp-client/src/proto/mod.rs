@@ -131,6 +131,7 @@ use std::time::{Duration, Instant};
 use crate::config::NEVER;
 
 mod acks;
+mod brokers;
 mod channel;
 mod connection;
 mod consumers;
@@ -155,6 +156,8 @@ mod view;
 
 pub use crate::error::RequestError;
 pub use amqp_codec::link::Batch;
+#[cfg(feature = "client")]
+pub(crate) use brokers::Behaviour;
 pub use connection::Connection;
 #[cfg(feature = "tokio")]
 pub(crate) use delivery::STREAM_OFFSET;

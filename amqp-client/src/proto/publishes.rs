@@ -11,17 +11,19 @@
 
 mod outcomes;
 mod returns;
+mod round_trip;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
 pub use self::outcomes::PublishData;
-use self::outcomes::{COMPACTION_THRESHOLD, Ending, Open, Outcomes};
+use self::outcomes::{COMPACTION_THRESHOLD, Ending, Hold, Open, Outcomes};
 pub(crate) use self::outcomes::{Report, Verdict};
 use self::returns::ById;
 pub(crate) use self::returns::{IncomingReturn, ReturnOf};
 use super::after;
+use super::brokers::Behaviour;
 use super::ids::PublishSeq;
 use super::numbers::Numbers;
 use super::tags::TagRing;
@@ -64,6 +66,11 @@ pub(crate) struct Publishes<P> {
     /// The sequence number of the last mandatory publish, or 0 if there has been none.
     last_mandatory: u64,
     by_id: ById,
+    /// Whether a return without a number has had the exchange, routing key and body of a publish.
+    has_seen_alike_return: bool,
+    hold: Option<Hold>,
+    /// Whether a round trip has been started and has not ended.
+    is_in_round_trip: bool,
 }
 
 /// The state of a publish.
@@ -77,8 +84,14 @@ pub enum PublishState<'a, P> {
 }
 
 impl<P: PublishData> Publishes<P> {
-    pub(crate) fn new(options: ConfirmOptions) -> Self {
+    pub(crate) fn new(options: ConfirmOptions, broker: Behaviour) -> Self {
         Publishes {
+            hold: match broker.returns_before_ack {
+                true => options.return_wait.map(Hold::For),
+                false => Some(Hold::RoundTrip),
+            },
+            is_in_round_trip: false,
+            has_seen_alike_return: false,
             by_id: ById::new(&options),
             options,
             open: TagRing::new(),
@@ -87,6 +100,7 @@ impl<P: PublishData> Publishes<P> {
                 settled: BTreeMap::new(),
                 awaiting_return: BTreeMap::new(),
                 return_deadlines: VecDeque::new(),
+                unproven: BTreeMap::new(),
                 bytes: 0,
                 counts: Counts::default(),
             },
@@ -162,7 +176,7 @@ impl<P: PublishData> Publishes<P> {
     /// Whether acked publishes wait for a possible late basic.return.
     #[inline]
     pub(crate) fn awaits_returns(&self) -> bool {
-        !self.outcomes.return_deadlines.is_empty()
+        !self.outcomes.awaiting_return.is_empty()
     }
 
     /// Whether every publish up to and including `seq` has its outcome.
@@ -180,6 +194,7 @@ impl<P: PublishData> Publishes<P> {
             + self.deadlines.capacity()
             + self.outcomes.settled.len()
             + self.outcomes.return_deadlines.len()
+            + self.outcomes.unproven.len()
     }
 
     // ----- calls from the owner -----
@@ -231,7 +246,7 @@ impl<P: PublishData> Publishes<P> {
             return PublishState::Settled(Outcome::Acked);
         }
         if let Some(outcome) = self.outcomes.settled.remove(&seq.0) {
-            return PublishState::Settled(outcome);
+            return PublishState::Settled(outcomes::for_the_owner(outcome));
         }
         match self.unsettled_mut(seq.0) {
             Some(open) => PublishState::Open(&mut open.data),
@@ -253,7 +268,9 @@ impl<P: PublishData> Publishes<P> {
             open.forgotten = true;
             return std::mem::take(&mut open.data);
         }
-        if let PublishState::Settled(outcome) = self.publish_state(seq) {
+        if !self.take_acked(seq)
+            && let Some(outcome) = self.outcomes.settled.remove(&seq.0)
+        {
             report.discard(outcome);
         }
         P::default()
@@ -280,18 +297,18 @@ impl<P: PublishData> Publishes<P> {
             1.. if tag <= last => tag,
             _ => return Err(Violation::UnknownConfirm { tag, last }),
         };
-        let return_deadline = self.options.return_wait.map(|wait| after(now, wait));
+        let hold: Option<(&Hold, Instant)> = self.hold.as_ref().map(|hold| (hold, now));
         // If `tag` is the oldest unconfirmed publish, the confirm has the same effect with or without `multiple`.
         let first = self.open.first().unwrap_or(u64::MAX);
         if multiple || tag == first {
             let (open, outcomes) = (&mut self.open, &mut self.outcomes);
             open.remove_through_in_place(tag, |seq, entry| {
-                outcomes.confirm(seq, entry, verdict, return_deadline, report);
+                outcomes.confirm(seq, entry, verdict, hold, report);
             });
         } else {
             let mut entry = self.open.remove(tag);
             self.outcomes
-                .confirm(tag, &mut entry, verdict, return_deadline, report);
+                .confirm(tag, &mut entry, verdict, hold, report);
         }
         if !self.late.is_empty() {
             self.recv_late_confirm(tag, multiple);
@@ -317,6 +334,7 @@ impl<P: PublishData> Publishes<P> {
         let first_open = self.open.first().unwrap_or(u64::MAX);
         while let Some((last_seq, _)) = self.deadlines.front()
             && *last_seq < first_open
+            && (self.outcomes.unproven.first_key_value()).is_none_or(|(first, _)| last_seq < first)
         {
             self.deadlines.pop_front();
         }
@@ -340,13 +358,16 @@ impl<P: PublishData> Publishes<P> {
     /// from the front of the list. Without compaction, one unconfirmed publish would keep all later deadlines in
     /// memory.
     fn compact_deadlines(&mut self) {
-        if self.deadlines.len() <= COMPACTION_THRESHOLD + 2 * self.open.len() {
+        if self.deadlines.len() <= COMPACTION_THRESHOLD + 2 * self.unsettled() {
             return;
         }
         let mut open = self.open.iter_after(0).map(|(seq, _)| seq).peekable();
+        let mut unproven = self.outcomes.unproven.keys().copied().peekable();
         self.deadlines.retain(|(last_seq, _)| {
             let mut needed = false;
-            while open.next_if(|seq| seq <= last_seq).is_some() {
+            while open.next_if(|seq| seq <= last_seq).is_some()
+                || unproven.next_if(|seq| seq <= last_seq).is_some()
+            {
                 needed = true;
             }
             needed
@@ -364,8 +385,8 @@ impl<P: PublishData> Publishes<P> {
         confirm_deadline.into_iter().chain(return_deadline).min()
     }
 
-    /// Handles deadlines up to `now`: publishes without a confirm time out, and acked publishes no longer wait for a
-    /// return.
+    /// Handles deadlines up to `now`: publishes time out if their confirm or their round trip is missing, and
+    /// `wait_for_returns` ends.
     pub(crate) fn expire(&mut self, now: Instant, report: &mut Report<'_, P>) {
         while let Some(&(last_seq, _)) = self.deadlines.front().filter(|(_, at)| *at <= now) {
             self.deadlines.pop_front();
@@ -379,6 +400,12 @@ impl<P: PublishData> Publishes<P> {
                 late.insert(seq);
                 outcomes.settle(seq, open, Ending::GaveUp(UnknownReason::TimedOut), report);
             });
+            while let Some(first) = outcomes.unproven.first_entry()
+                && *first.key() <= last_seq
+            {
+                let (seq, _) = first.remove_entry();
+                outcomes.settle_held(seq, Ending::GaveUp(UnknownReason::TimedOut), report);
+            }
         }
         while let Some(&(seq, _)) = self
             .outcomes
@@ -387,9 +414,7 @@ impl<P: PublishData> Publishes<P> {
             .filter(|(_, return_deadline)| *return_deadline <= now)
         {
             self.outcomes.return_deadlines.pop_front();
-            if let Some(open) = self.outcomes.awaiting_return.remove(&seq) {
-                self.outcomes.settle(seq, open, Ending::Ack, report);
-            }
+            self.outcomes.settle_held(seq, Ending::Ack, report);
         }
     }
 
@@ -427,6 +452,7 @@ impl<P: PublishData> Publishes<P> {
             };
             outcomes.settle(seq, open, Ending::GaveUp(reason), report);
         });
+        outcomes.unproven.clear();
         self.late.clear();
         self.deadlines.clear();
     }

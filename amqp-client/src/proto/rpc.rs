@@ -23,6 +23,8 @@ pub(super) struct Rpc {
     pub(super) method: MethodId,
     /// The `no_ack` flag of a basic.consume or basic.get.
     pub(super) no_ack: bool,
+    /// Whether the method is a channel.flow whose reply only shows that no return is still to come.
+    pub(super) is_round_trip: bool,
     /// The consumer's prefetch if the method is basic.consume, or the whole channel's prefetch if the method is
     /// basic.qos.
     pub(super) prefetch: Option<u16>,
@@ -39,6 +41,7 @@ impl Rpc {
             request,
             method,
             no_ack: false,
+            is_round_trip: false,
             prefetch: None,
             consumer_tag: ShortStr::EMPTY,
             frame,

@@ -39,6 +39,8 @@ struct Ending {
     held_through: Option<u64>,
     /// How many bytes of `held` are the client's replies to server methods.
     held_reply_bytes: usize,
+    /// Whether commit-ok has arrived, and the channel waits for returns that may follow it.
+    is_in_round_trip: bool,
 }
 
 /// A transaction that was committed or rolled back.
@@ -107,6 +109,17 @@ impl Transaction {
         })
     }
 
+    /// Handles commit-ok from a broker that may return messages after it. Returns whether a round trip has to follow.
+    pub(super) fn start_round_trip(&mut self) -> bool {
+        let is_needed: bool = self.returnable > 0;
+        (self.ending.as_mut())
+            .is_some_and(|it| is_needed && !std::mem::replace(&mut it.is_in_round_trip, true))
+    }
+
+    pub(super) fn is_in_round_trip(&self) -> bool {
+        self.ending.as_ref().is_some_and(|it| it.is_in_round_trip)
+    }
+
     pub(super) fn is_ending(&self) -> bool {
         self.ending.is_some()
     }
@@ -120,6 +133,7 @@ impl Transaction {
             held: Vec::new(),
             held_through: None,
             held_reply_bytes: 0,
+            is_in_round_trip: false,
         });
     }
 

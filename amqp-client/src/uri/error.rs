@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+use super::invisible::REMEDY;
+use crate::error::Invisible;
+
 /// The reason why a string is not a usable URI. The error never contains text that could be part of a password.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -93,6 +96,20 @@ pub enum UriError {
     /// A list of hosts has an empty entry.
     #[error("the list of hosts in the URI has an empty entry: remove the comma, or add the host")]
     EmptyAddress,
+    /// The URI has the parameter `password`. To RabbitMQ, that is the password of an encrypted `keyfile`.
+    #[error(
+        "URI parameter `password` is for an encrypted key, which the client cannot read: remove it, and decrypt the key with `openssl pkey -in FILE -out plain.key`"
+    )]
+    KeyPassword,
+    /// The URI is faulty, and has a character that cannot be seen or looks like a space.
+    #[error("{} at byte {offset} of the URI: {REMEDY}", Invisible(*character))]
+    #[non_exhaustive]
+    Invisible {
+        /// The character.
+        character: char,
+        /// The offset of the character in bytes.
+        offset: usize,
+    },
 }
 
 /// The part of a URI that an error refers to.

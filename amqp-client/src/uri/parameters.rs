@@ -7,7 +7,19 @@ use super::{Part, Scheme, UriError, decode};
 use crate::auth::Sasl;
 use crate::config::{ServerName, Verify};
 
+/// How many intermediate certificates rustls allows in the chain of a server.
+const DEPTH: u32 = 6;
+
 /// The query parameters. A parameter that the URI does not have is `None`, or an empty list.
+///
+/// RabbitMQ's own parser knows four more parameters for `amqps`. They have no field here:
+///
+/// | parameter | what the client does |
+/// |---|---|
+/// | `fail_if_no_peer_cert` | Accepts `true` and `false`. It is a setting for servers, and has no effect on a client. |
+/// | `customize_hostname_check` | Accepts `https`. The client always allows wildcard certificates. |
+/// | `depth` | Accepts 6 or more. The client allows up to 6 intermediate certificates, and refuses a lower limit because it cannot enforce one. |
+/// | `password` | Refuses it, because the client cannot read an encrypted key. |
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Parameters {
@@ -19,7 +31,7 @@ pub struct Parameters {
     pub channel_max: Option<u16>,
     /// `frame_max`, in bytes: at least 4096, or 0 for the server's limit.
     pub frame_max: Option<u32>,
-    /// The values of `auth_mechanism`, in the order given. Only this parameter may be repeated.
+    /// The values of `auth_mechanism`, in the order given. This parameter may be repeated.
     pub auth_mechanisms: Vec<Sasl>,
     /// `cacertfile`: a PEM file with the certificate authorities to trust. This parameter and the following ones
     /// require the scheme `amqps`.
@@ -102,6 +114,22 @@ impl Parameters {
                     _ => Ok(ServerName::Name(value)),
                 },
             ),
+            "fail_if_no_peer_cert" => check(
+                tls("fail_if_no_peer_cert")?,
+                matches!(value.as_str(), "true" | "false").then_some(()),
+                "true or false",
+            ),
+            "customize_hostname_check" => check(
+                tls("customize_hostname_check")?,
+                (value == "https").then_some(()),
+                "https",
+            ),
+            "depth" => check(
+                tls("depth")?,
+                number::<u32>(&value).filter(|depth| *depth >= DEPTH),
+                "6 or more: the client allows 6 intermediate certificates, and cannot enforce a lower limit",
+            ),
+            "password" => Err(UriError::KeyPassword),
             _ => Err(UriError::UnknownParameter {
                 name: name.to_owned(),
             }),
@@ -156,6 +184,13 @@ fn set_once<T>(
     }
     *slot = Some(parse().map_err(|expected| UriError::ParameterValue { name, expected })?);
     Ok(())
+}
+
+/// Checks a parameter whose valid values ask for nothing that the client does not do anyway.
+fn check<T>(name: &'static str, valid: Option<T>, expected: &'static str) -> Result<(), UriError> {
+    valid
+        .map(drop)
+        .ok_or(UriError::ParameterValue { name, expected })
 }
 
 /// Parses a number that consists only of digits. `str::parse` alone would also accept a sign.

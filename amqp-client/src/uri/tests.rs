@@ -339,6 +339,44 @@ fn what_surrounds_a_saved_uri_is_ignored() {
     }
 }
 
+#[test]
+fn errors_name_an_invisible_character() {
+    let characters = [
+        ('\u{a0}', "U+00A0 (no-break space)"),
+        ('\u{200b}', "U+200B (zero-width space)"),
+        ('\u{200e}', "U+200E (invisible character)"),
+        ('\u{3000}', "U+3000 (white space)"),
+        ('\u{feff}', "U+FEFF (byte order mark)"),
+    ];
+    for (before, after) in [
+        ("amqp://u:p@host:5672", ""),
+        (" amqp://[::1]", "\r\n"),
+        ("amqp://host?heartbeat=5", ""),
+        ("amqp://host?", "heartbeat=5"),
+        ("\"amqp://u:p@host\"", ""),
+        ("amqp", "://u:p@host"),
+        ("amqp://u:p\u{2003}@host:", "5672"),
+        ("amqp://u:p@a:1,", "amqp://u:p@b:1"),
+        ("amqp://u:p@a/v,amqp://u:p@b/v", ""),
+    ] {
+        for (character, name) in characters {
+            let text: String = format!("{before}{character}{after}");
+            let shown: String = error(&text).to_string();
+            let expected: String = format!("{name} at byte {}", before.len());
+            assert!(shown.contains(&expected), "{text:?}: {shown}");
+        }
+    }
+    // These may be parts of a password.
+    for (text, expected) in [
+        ("amqp://u:p\u{a0}@host:x", UriError::Port),
+        ("amqp://u:p/\u{a0}@host", UriError::UnescapedUserInfo),
+        ("u:p\u{a0}@host", UriError::Scheme),
+        ("amqps://host?password=\u{a0}#", UriError::Fragment),
+    ] {
+        assert_eq!(error(text), expected, "{text:?}");
+    }
+}
+
 fn addresses(options: &ConnectOptions) -> Vec<String> {
     let addresses = options.addresses_or_default().into_iter();
     addresses
@@ -497,6 +535,9 @@ fn errors_name_parameters_with_invalid_values() {
         ("keyfile", &[""]),
         ("verify", &["", "peer", "true", "VERIFY_NONE"]),
         ("server_name_indication", &[""]),
+        ("fail_if_no_peer_cert", &["", "1", "True"]),
+        ("customize_hostname_check", &["", "none"]),
+        ("depth", &["", "-1", "0", "5"]),
     ];
     for (name, values) in faulty {
         for value in values {
@@ -537,14 +578,7 @@ fn errors_name_repeated_and_unknown_parameters() {
         let error = error(&format!("amqps://host/?{query}"));
         assert_eq!(error, UriError::RepeatedParameter { name }, "{query}");
     }
-    for name in [
-        "hartbeat",
-        "Heartbeat",
-        "heartbeat[]",
-        "password",
-        "depth",
-        "",
-    ] {
+    for name in ["hartbeat", "Heartbeat", "heartbeat[]", ""] {
         let error = error(&format!("amqps://host/?{name}=5"));
         assert_eq!(
             error,
@@ -556,6 +590,30 @@ fn errors_name_repeated_and_unknown_parameters() {
 }
 
 #[test]
+fn parameters_that_ask_for_what_the_client_does_anyway_change_nothing() {
+    let clean: &str = "amqps://host?certfile=/c.pem&auth_mechanism=external";
+    for parameter in [
+        "fail_if_no_peer_cert=true",
+        "fail_if_no_peer_cert=false",
+        "customize_hostname_check=https",
+        "depth=6",
+        "depth=10",
+    ] {
+        assert_eq!(parse(&format!("{clean}&{parameter}")), parse(clean));
+    }
+}
+
+#[test]
+fn the_password_of_a_key_is_refused_with_the_remedy() {
+    for scheme in ["amqp", "amqps"] {
+        let error: UriError = error(&format!("{scheme}://host?password=hunter2\u{a0}&hunter3"));
+        let shown: String = format!("{error} {error:?}");
+        assert!(shown.contains("openssl pkey"), "{shown}");
+        assert!(!shown.contains("hunter"), "{shown}");
+    }
+}
+
+#[test]
 fn tls_parameters_without_tls_are_refused() {
     for (name, value) in [
         ("cacertfile", "a"),
@@ -563,6 +621,9 @@ fn tls_parameters_without_tls_are_refused() {
         ("keyfile", "a"),
         ("verify", "verify_none"),
         ("server_name_indication", "a"),
+        ("fail_if_no_peer_cert", "true"),
+        ("customize_hostname_check", "https"),
+        ("depth", "10"),
     ] {
         let error = error(&format!("amqp://host/?{name}={value}"));
         assert_eq!(error, UriError::TlsParameter { name });

@@ -365,9 +365,12 @@ impl Connection {
             capabilities.extend(*b"t\x01");
         }
         let mut properties = Vec::new();
-        wire::put_short(&mut properties, b"product");
-        properties.push(b'S');
-        wire::put_long(&mut properties, b"null broker");
+        // The benchmarks measure what the client does with RabbitMQ.
+        for (name, value) in [("product", "null broker"), ("behaves_like", "RabbitMQ 4.3")] {
+            wire::put_short(&mut properties, name.as_bytes());
+            properties.push(b'S');
+            wire::put_long(&mut properties, value.as_bytes());
+        }
         wire::put_short(&mut properties, b"capabilities");
         properties.push(b'F');
         wire::put_long(&mut properties, &capabilities);

@@ -232,7 +232,7 @@ impl Accounts {
                 assert!(self.words.returned(number, since));
                 match returned.followed_by {
                     FollowedBy::Ack => assert_eq!(verdict, Some(Verdict::Ack)),
-                    FollowedBy::Nack => assert_eq!(verdict, Some(Verdict::Nack)),
+                    FollowedBy::Nack => panic!("{seq} was nacked"),
                     FollowedBy::Nothing => {}
                 }
             }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use amqp_client::error::CloseCause;
 use amqp_client::proto::{Authenticator, Batch, ChannelId, Connection, Event, Input, PublishState};
-use amqp_client::{ConnectOptions, Limits};
+use amqp_client::{BrokerKind, ConnectOptions, Limits};
 use amqp_codec::basic::{self, Properties};
 use amqp_codec::conversation::{Peer, Violation};
 use amqp_codec::{ContentHeader, Frame, ReplyCode, ShortStr, channel, connection, frame, short};
@@ -150,7 +150,9 @@ impl Session {
     fn new(setup: &Setup, peer: Option<Peer>, violation: Option<Violation>) -> Self {
         let memory = Memory::now();
         let limits = setup.limits();
-        let options = ConnectOptions::new().limits(limits);
+        // The accounts expect each outcome with its confirm, and a close without a pause.
+        let options = ConnectOptions::new().broker(BrokerKind::LavinMq);
+        let options = options.limits(limits);
         assert_eq!(options.validate(), Ok(()));
         let now = Instant::now();
         let mut accounts = Accounts::new();

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use amqp_broker::Version;
 use amqp_client::{Message, Topology};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
@@ -61,7 +62,8 @@ pub(super) async fn recovers(user: &mut User) {
         let was_deleted = stage.ledger().queue(number).deleted_at.is_some();
         let is_unseen = was_deleted && lasting_readers(user, number) == 0
             || stage.ledger().queue(number).has_lost_exchange;
-        if is_unseen && stage.plan.services.len() > 1 {
+        // RobustMQ brings it back itself, for the publish above.
+        if is_unseen && (stage.plan.services.len() > 1 || stage.plan.version == Version::RobustMq) {
             let _ = client.declare(queue.add_to(Topology::new())).await;
         }
     }

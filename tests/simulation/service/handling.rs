@@ -181,7 +181,7 @@ async fn handle(desk: Arc<Desk>, delivery: Arc<Delivery>) -> Result<(), HandlerE
                 stage.handled(id, desk.reader, running.began);
             }
         }
-        8 if can_refuse => drop(delivery.reject()),
+        8 if stage.plan.dead_letters(desk.queue) => drop(delivery.reject()),
         9 if can_refuse && !delivery.redelivered() => drop(delivery.requeue()),
         _ => {
             stage.handled(id, desk.reader, running.began);

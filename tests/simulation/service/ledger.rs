@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use amqp_broker::Version;
+
 use super::plan::{Kind, Plan, Route};
 use crate::journal::Journal;
 
@@ -171,7 +173,15 @@ impl Ledger {
                         "dropped by no_ack",
                     ),
                     (
-                        entry.told == Told::Committed && queue.kind == Kind::Quorum && can_refuse,
+                        entry.told == Told::Committed
+                            && (queue.kind == Kind::Quorum || plan.version == Version::LavinMq)
+                            && can_refuse,
+                        "dropped by a commit",
+                    ),
+                    (
+                        entry.told == Told::Committed
+                            && plan.version == Version::RobustMq
+                            && had_fault,
                         "dropped by a commit",
                     ),
                     (!entry.is_mandatory && was_unbound, "dropped as unroutable"),

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use amqp_broker::Version;
 use amqp_client::client::ClientEvent;
 use amqp_client::{Client, ClientOptions, ConnectOptions};
 use tokio::sync::broadcast::{self, error::RecvError};
@@ -27,10 +28,13 @@ pub(super) struct Running {
 
 fn options(stage: &Arc<Stage>, service: usize, random: &mut Random) -> ClientOptions {
     let plan = &stage.plan;
-    let connect = ConnectOptions::new()
+    let mut connect = ConnectOptions::new()
         .heartbeat(plan.heartbeat)
         .rpc_deadline(plan.deadline)
         .close_deadline(plan.deadline);
+    if plan.version == Version::RobustMq {
+        connect = connect.lenient_body_frames();
+    }
     let (mut options, has_provider) = (ClientOptions::new(connect), random.chance(200));
     if has_provider {
         let stage = stage.clone();

@@ -22,9 +22,9 @@ mod user;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use amqp_broker::Broker;
 use amqp_broker::codec::{queue, table};
 use amqp_broker::protocol::Config;
+use amqp_broker::{Broker, Version};
 use amqp_client::codec::MethodId;
 use amqp_client::{ConnectOptions, Connection};
 use tokio::task::JoinSet;
@@ -40,6 +40,10 @@ use crate::runner;
 
 /// What some hundred seeds have [seen](Journal::saw).
 pub(crate) const REACHED: &[&str] = &[
+    "LavinMQ",
+    "RabbitMQ",
+    "RobustMQ",
+    "a hidden RabbitMQ",
     "alarm",
     "all handles dropped",
     "bad confirms",
@@ -94,10 +98,22 @@ pub(crate) fn simulate(seed: u64, secret: Option<Secret>, record: bool) -> Repor
 async fn set_up(journal: Arc<Journal>) -> Arc<Stage> {
     let plan = Plan::of(journal.seed);
     journal.note(format_args!("seed {}: {plan:?}", journal.seed));
-    let config = Config::default()
+    let mut config = Config::default()
         .channel_max(plan.channel_max)
         .frame_max(plan.frame_max)
         .message_max(MESSAGE_MAX as u64);
+    if plan.hides_its_name {
+        config
+            .server_properties
+            .insert("product", "a proxy")
+            .unwrap();
+    }
+    journal.saw(match plan.version {
+        _ if plan.hides_its_name => "a hidden RabbitMQ",
+        Version::LavinMq => "LavinMQ",
+        Version::RobustMq => "RobustMQ",
+        _ => "RabbitMQ",
+    });
     let mut broker = Broker::builder().version(plan.version).config(config);
     if plan.defaults_to_stream {
         journal.saw("streams by default");

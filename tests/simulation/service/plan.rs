@@ -21,6 +21,8 @@ pub(super) const MESSAGE_MAX: usize = 20_000;
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) version: Version,
+    /// The broker has another product name, so that clients do not recognize it.
+    pub(super) hides_its_name: bool,
     /// A durable queue that is declared without a type is a stream. So are then the queues of parked messages.
     pub(super) defaults_to_stream: bool,
     pub(super) roads: Roads,
@@ -131,8 +133,9 @@ impl Plan {
                     .retain(|it| !matches!(it, Role::Server(_) | Role::Requester | Role::Declarer));
             }
         }
-        Plan {
+        let mut plan: Plan = Plan {
             version,
+            hides_its_name: false,
             defaults_to_stream,
             roads: Roads {
                 latency: random.pick(&[0, 1, 5, 30]),
@@ -151,7 +154,52 @@ impl Plan {
             is_strict: random.chance(500),
             queues,
             services,
+        };
+        match seed % 10 {
+            7 => plan.hides_its_name = true,
+            8 => plan.version = Version::LavinMq,
+            9 => plan.version = Version::RobustMq,
+            _ => return plan,
         }
+        plan.fit_to_broker();
+        plan
+    }
+
+    /// Leaves out what the broker does not have, and dead-lettering on a broker that the client does not know.
+    fn fit_to_broker(&mut self) {
+        let is_robustmq: bool = self.version == Version::RobustMq;
+        for queue in &mut self.queues {
+            if self.version != Version::LavinMq {
+                queue.retries.get_or_insert_default();
+            }
+            if !self.hides_its_name && queue.kind == Kind::Quorum
+                || is_robustmq && queue.kind == Kind::Stream
+            {
+                (queue.kind, queue.names_its_type) = (Kind::Classic, true);
+            }
+            if !self.hides_its_name {
+                // Without a quorum queue for them, a restart would drop transient dead letters.
+                queue.transient = 0;
+            }
+            if is_robustmq {
+                (
+                    queue.max_length,
+                    queue.single_active,
+                    queue.consumer_timeout,
+                ) = (None, false, false);
+            }
+        }
+        if is_robustmq {
+            self.defaults_to_stream = false;
+            for roles in &mut self.services {
+                roles.retain(|it| !matches!(it, Role::Expiring(_)));
+            }
+        }
+    }
+
+    /// Whether a rejected message of this queue goes to [`DEAD`].
+    pub(super) fn dead_letters(&self, queue: usize) -> bool {
+        self.version != Version::RobustMq && self.queues[queue].kind != Kind::Stream
     }
 
     /// What a service declares.

@@ -237,7 +237,7 @@ fn settle(user: &mut User, delivery: &Delivery, queue: usize, reader: u64) {
     let (settled, is_ack) = match user.random.index(24) {
         0 if may_refuse => (delivery.requeue(), false),
         1 if may_refuse => (delivery.requeue_as_failed(), false),
-        2 if may_refuse => (delivery.reject(), false),
+        2 if may_refuse && stage.plan.dead_letters(queue) => (delivery.reject(), false),
         3 => (delivery.acker().ack(), true),
         _ => (delivery.ack(), true),
     };

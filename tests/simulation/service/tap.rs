@@ -143,6 +143,8 @@ impl Tap {
                 }
             }
             Some(Method::QueueBind(it)) => _ = unbound.remove(&(service, it.exchange.to_string())),
+            // The question whether the broker has disk space again, which the client rolls back.
+            Some(Method::BasicPublish(it)) if it.routing_key == "amq.none" => {}
             Some(Method::BasicPublish(it))
                 if !it.mandatory && unbound.contains(&(service, it.exchange.to_string())) =>
             {
@@ -215,9 +217,12 @@ impl Tap {
     }
 }
 
-/// Consumer tags come from the operating system, so the trace leaves them out.
+/// Consumer tags and the names of reply queues come from the operating system, so the trace leaves them out.
 fn details(method: Method<'_>) -> String {
+    let is_for_replies = |queue: &[u8]| queue.starts_with(b"replies.");
     match method {
+        Method::QueueDeclare(it) if is_for_replies(it.queue.as_bytes()) => String::new(),
+        Method::BasicConsume(it) if is_for_replies(it.queue.as_bytes()) => String::new(),
         Method::QueueDeclare(it) => it.queue.to_string(),
         Method::QueueDelete(it) => it.queue.to_string(),
         Method::QueueBind(it) => format!("{} to {}", it.queue, it.exchange),

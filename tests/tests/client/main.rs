@@ -52,6 +52,7 @@ mod names;
 mod publishing;
 mod recovery;
 mod restarts;
+mod returns;
 mod rules;
 mod runtimes;
 mod scripted;

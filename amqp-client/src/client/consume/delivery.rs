@@ -178,6 +178,27 @@ impl Delivery {
         self.received().is_some_and(|it| it.source.is_stream())
     }
 
+    /// The offset of a message that is from a stream, or from a queue of unknown type that may be one.
+    pub(in crate::client) fn offset_in_stream(&self) -> Option<u64> {
+        let received = self.received()?;
+        (received.offset).filter(|_| received.source.is_stream.get() != Some(&false))
+    }
+
+    /// Changes the prefetch limit of the consumer that has received this message.
+    pub(in crate::client) async fn add_prefetch(&self, deliveries: i16) {
+        if let Some(received) = self.received() {
+            received.source.add_prefetch(deliveries).await;
+        }
+    }
+
+    /// Waits until the end of its channel has put the message back into its queue.
+    pub(in crate::client) async fn taken_back(&self) {
+        match self.received().filter(|it| !it.source.is_stream()) {
+            Some(received) => drop(received.source.channel.closed().await),
+            None => std::future::pending().await,
+        }
+    }
+
     /// Begins an attempt. The failure of an earlier one is forgotten.
     pub(in crate::client) fn set_attempt(&self, attempt: u32) {
         self.attempt.store(attempt, Ordering::Relaxed);

@@ -4,7 +4,6 @@ mod exclusive;
 mod prefetch;
 
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use amqp_codec::MethodId;
 use tokio::sync::watch;
@@ -17,7 +16,7 @@ use super::ending;
 use super::feed::{Feed, Interruption};
 use super::source::Source;
 use super::state::ConsumeState;
-use super::stream::{self, Bookmark};
+use super::stream::Bookmark;
 use crate::client::backoff::{Backoff, pause};
 use crate::client::broker_errors::Verdict;
 use crate::client::event::ClientEvent;
@@ -53,13 +52,12 @@ struct Owner {
 pub(super) async fn start(shared: &Arc<ConsumeState>, feed: &Arc<Feed>) -> Result<(), Error> {
     ending::wait_for_dropped(shared, feed.queue()).await;
     let attempt = |pool: Arc<Pool>| async move {
-        let since = (Instant::now(), SystemTime::now());
-        let source = stream::open(shared, &pool, &feed.consume).await?;
-        Ok((pool, source, since))
+        let (bookmark, source) = Bookmark::begin(shared, &pool, &feed.consume).await?;
+        Ok((pool, bookmark, source))
     };
     let queue_use = shared.topology.use_queue(feed.queue());
     let reading = (MethodId::BASIC_CONSUME, feed.queue().clone());
-    let (pool, source, since) = shared.read_queue(&reading, attempt).await?;
+    let (pool, bookmark, source) = shared.read_queue(&reading, attempt).await?;
     feed.replace(Some(source.clone()));
     feed.update(|status| {
         (status.started, status.queue_was_used) = (true, true);
@@ -70,7 +68,7 @@ pub(super) async fn start(shared: &Arc<ConsumeState>, feed: &Arc<Feed>) -> Resul
         shared: shared.clone(),
         feed: feed.clone(),
         facts,
-        bookmark: Bookmark::new(feed.consume.clone(), facts.is_stream, &pool, since),
+        bookmark,
         changes: Changes::new(feed.consume.prefetch),
         reading,
         pool,
@@ -177,7 +175,7 @@ impl Owner {
     async fn activate(&mut self, source: &Source) -> Option<()> {
         let consumer = source.consumer.as_ref()?;
         // The check waits for a delivery, but the prefetch of an empty queue must change before that.
-        while self.bookmark.is_stream().is_none() {
+        while self.bookmark.can_find_type() {
             tokio::select! {
                 biased;
                 _ = consumer.wait_for_unread(1) => break,

@@ -22,6 +22,8 @@ pub(super) struct Source {
     /// Unset while the type of the queue is unknown. Until then, the position is kept, but no message is skipped.
     pub(super) is_stream: OnceLock<bool>,
     life: Mutex<Life>,
+    /// What the prefetch limit is above that of `consume`. The lock keeps the changes in order.
+    extra_prefetch: tokio::sync::Mutex<u16>,
     advanced: Notify,
     drained: Notify,
 }
@@ -38,6 +40,7 @@ impl Source {
             position: OnceLock::new(),
             is_stream: OnceLock::new(),
             life: Mutex::default(),
+            extra_prefetch: tokio::sync::Mutex::default(),
             advanced: Notify::new(),
             drained: Notify::new(),
         })
@@ -90,6 +93,15 @@ impl Source {
         self.consumer.as_ref().is_some_and(Consumer::is_revoked)
     }
 
+    /// Changes the prefetch limit of the running consumer.
+    pub(super) async fn add_prefetch(&self, deliveries: i16) {
+        let mut extra = self.extra_prefetch.lock().await;
+        *extra = extra.saturating_add_signed(deliveries);
+        let limit: u16 = self.consume.prefetch.saturating_add(*extra);
+        // If the channel has ended, so has its limit.
+        let _ = self.channel.change_prefetch(limit).await;
+    }
+
     /// Sends basic.cancel, once.
     pub(super) fn cancel(&self) {
         if self.advance(Phase::Cancelled)
@@ -131,6 +143,9 @@ impl Source {
         };
         let mark = Mark::of(&message);
         let is_needed = mark.is_none_or(|mark| cursor.pass(mark) && position.lock().deliver(mark));
+        if self.is_stream.get().is_none() && position.lock().outgrows_a_stream() {
+            self.is_stream.get_or_init(|| false);
+        }
         if is_needed || !self.is_stream() {
             return Some((message, mark.map(|mark| mark.offset)));
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use amqp_codec::{ReplyCode, ShortStr, TooLong};
 
 use crate::api::Connection;
-use crate::client::broker_errors::Verdict;
+use crate::client::broker_errors::{Verdict, is_low_on_disk};
 use crate::error::{Chain, Error, NotSent, OneLine, UsageError};
 use crate::message::{Message, Publication};
 use crate::names::owned;
@@ -82,7 +82,8 @@ pub enum NotSentReason {
     Disconnected,
     /// The client is closed.
     ClientClosed,
-    /// The broker has blocked the connection, usually because it lacks memory or disk space.
+    /// The broker has blocked the connection, usually because it lacks memory or disk space. LavinMQ refuses each
+    /// publish instead, and has then not stored the message.
     Blocked,
     /// Too many messages or bytes are in flight, or the outgoing buffer is full.
     Full,
@@ -146,6 +147,9 @@ impl FailureReason {
             },
             Outcome::Nacked(_) => FailureReason::Rejected,
             Outcome::Unknown { reason, .. } => match reason {
+                UnknownReason::Refused(closed) if is_low_on_disk(closed) => {
+                    FailureReason::NotSent(NotSentReason::Blocked)
+                }
                 UnknownReason::Refused(closed) => match Verdict::of_close(closed) {
                     Verdict::Gone | Verdict::Locked | Verdict::Refused => {
                         FailureReason::Invalid(UsageError::ChannelClosed(closed.clone()))

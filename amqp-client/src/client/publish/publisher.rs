@@ -220,9 +220,9 @@ impl Publisher {
         })
     }
 
-    /// Sets how long to wait for a basic.return after the ack has arrived. Some brokers ack an unroutable message
-    /// before they return it. Without this wait, such a message counts as confirmed. Default: no wait, because RabbitMQ
-    /// returns the message first. See [`ConfirmOptions::wait_for_returns`].
+    /// Sets how long to wait for a basic.return after the ack has arrived. Default: no wait. Only a broker that
+    /// returns a message even after its reply to a later method needs one; no [known broker](crate::guide::brokers) does.
+    /// See [`ConfirmOptions::wait_for_returns`].
     #[must_use]
     pub fn wait_for_returns(self, wait: Duration) -> Self {
         self.with(|options| options.confirm = options.confirm.clone().wait_for_returns(wait))
@@ -466,7 +466,9 @@ impl Publisher {
         publication: Publication,
         until: Instant,
     ) -> Result<Confirm, FailureReason> {
-        let ready = self.client.ready_to_send(publication, Some(until)).await;
+        let ready = (self.client)
+            .ready_to_send(&channel.seat, publication, Some(until))
+            .await;
         let publication = ready.map_err(FailureReason::NotSent)?;
         match timeout_at(until, channel.publish_again(publication)).await {
             Ok(Ok(confirm)) => Ok(confirm.needed()),

@@ -10,6 +10,7 @@ use crate::client::broker_errors::accuses;
 use crate::client::ids::Ids;
 use crate::client::metrics::recorder::Recorder;
 use crate::client::session::connections::{Connections, Handle};
+use crate::client::session::pool::Seat;
 use crate::client::session::quarantine::Suspect;
 use crate::client::topology::writer::Writer;
 use crate::error::Error;
@@ -34,18 +35,22 @@ impl PublishState {
             && !topology.may_rename(&publication.message)
     }
 
-    /// The last step before any publish is sent. Waits for a [repair](Self::repaired), and inserts the current name of a
+    /// The last step before any publish is sent. Waits for the broker's disk and for a [repair](Self::repaired), and inserts the current name of a
     /// server-named `reply_to`. Without `until`, the RPC deadline applies.
     pub(in crate::client) async fn ready_to_send(
         &self,
+        seat: &Seat,
         publication: Publication,
         until: Option<Instant>,
     ) -> Result<Publication, NotSentReason> {
-        if self.is_ready(&publication) {
+        seat.note_exchange(&publication.exchange);
+        if self.is_ready(&publication) && !seat.low_disk.is_low() {
             return Ok(publication);
         }
         let until =
             until.unwrap_or_else(|| Instant::now() + self.connections.options.call_deadline());
+        let has_room = Box::pin(timeout_at(until, seat.low_disk.ended())).await;
+        has_room.map_err(|_| NotSentReason::Blocked)?;
         Box::pin(self.repaired(&publication, until)).await?;
         (self.topology.rename(publication)).ok_or(NotSentReason::Disconnected)
     }

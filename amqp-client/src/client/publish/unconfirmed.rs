@@ -1,6 +1,7 @@
 //! Publishing without confirms: fire and forget, and transactions.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use amqp_codec::{ShortStr, TooLong};
 use tokio::time::timeout;
@@ -14,8 +15,15 @@ use crate::client::session::connections::Route;
 use crate::client::session::lazy::{Opened, Slot};
 use crate::client::session::pool::{Pool, Seat};
 use crate::declare::QueueType;
-use crate::error::{CommitError, Error, OneLine, Operation};
+use crate::error::{CommitError, Error, NotSent, OneLine, Operation};
 use crate::message::{Message, Publication};
+use crate::proto::Behaviour;
+
+/// A transaction that the client keeps takes no further message at this size.
+const MAX_HELD: usize = 64 << 20;
+
+/// What a small message counts towards [`MAX_HELD`].
+const MIN_SIZE: usize = 1 << 10;
 
 /// Publishes messages without confirms, for data that tolerates loss. Returned by
 /// [`Client::fire_and_forget`](crate::client::Client::fire_and_forget).
@@ -40,7 +48,7 @@ impl FireAndForget {
     /// Puts a message into the outgoing buffer. Even if this method returns `Ok`, the message can still be lost on the
     /// way to the broker, or be dropped as unroutable.
     ///
-    /// The publish first waits for an open channel and for a repair of its exchange, each at most until the [RPC
+    /// The publish first waits for an open channel, and for a repair of its exchange or for the broker's disk, each at most until the [RPC
     /// deadline](crate::ConnectOptions::rpc_deadline). It then waits at most 30 seconds for room in the buffer.
     ///
     /// # Errors
@@ -66,7 +74,7 @@ impl FireAndForget {
             check(invalid)?;
             let channel = self.channel().await;
             let channel = channel.map_err(|error| no_channel(&self.client, error))?;
-            send(&self.client, &channel.0, &publication).await
+            send(&self.client, &channel, &publication).await
         };
         end(record, sent.await, publication)
     }
@@ -95,9 +103,13 @@ impl FireAndForget {
 /// failed commit, or if the channel has ended with nothing to commit, the next publish opens a new channel.
 ///
 /// RabbitMQ does not guarantee that a transaction is atomic if it involves several queues, or if a node fails.
-/// **A full quorum queue with `reject-publish` loses the messages of a transaction, and the commit succeeds**: RabbitMQ
-/// sends no sign of it. Use a [`Publisher`](crate::Publisher) for such a queue. Its confirms are also faster. If a message
-/// may reach such a queue of the client's topology, the client logs a warning.
+/// **A full queue with `reject-publish` can lose the messages of a transaction, although the commit succeeds.** On
+/// RabbitMQ a quorum queue does that, and on LavinMQ every queue. Use a [`Publisher`](crate::Publisher) for such a queue.
+/// Its confirms are also faster. If a message may reach such a queue of the client's topology, the client logs a warning.
+///
+/// RobustMQ applies each publish at once. On every broker that the client does not [know](crate::ConnectOptions::broker),
+/// it therefore keeps the messages until the commit, up to 64 MiB or 65,536 messages. A rollback or a drop then
+/// publishes nothing, but a commit with an unknown outcome may have published only some of the messages.
 ///
 /// ```no_run
 /// # async fn example(client: amqp_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -115,8 +127,12 @@ pub struct Transaction {
     client: Arc<PublishState>,
     /// The channel of the transaction. `None` before the first publish, and after a failed commit or a rollback.
     channel: Option<(TxChannel, Seat)>,
-    /// Whether a message was sent since the last commit.
+    /// Whether a message was added since the last commit.
     is_pending: bool,
+    /// The broker of `channel`.
+    broker: Behaviour,
+    /// The messages that wait for the commit because the broker may not roll back, and their size.
+    held: (Vec<Publication>, usize),
 }
 
 impl Transaction {
@@ -125,6 +141,8 @@ impl Transaction {
             client,
             channel: None,
             is_pending: false,
+            broker: Behaviour::default(),
+            held: Default::default(),
         }
     }
 
@@ -153,9 +171,9 @@ impl Transaction {
         let record = PublishRecord::new(&client.recorder, &publication);
         let sent = async {
             check(invalid)?;
-            warn_of_silent_loss(&client, &publication);
-            if let Some((channel, _)) = &self.channel {
-                let sent = send(&client, channel, &publication).await;
+            if let Some(opened) = &self.channel {
+                let (channel, held) = (&opened.0, &mut self.held);
+                let sent = add(&client, self.broker, opened, held, &publication).await;
                 let has_ended = channel.close_reason().is_some()
                     || matches!(
                         sent,
@@ -169,14 +187,16 @@ impl Transaction {
             }
             let open = |pool: Arc<Pool>| async move {
                 let (channel, seat) = pool.publishing_channel().await?;
-                Ok::<_, Error>((channel.tx_select().await?, seat))
+                Ok::<_, Error>(((channel.tx_select().await?, seat), pool.connection.broker()))
             };
             let opened = client
                 .connections
                 .on_connection(Route::Publishing, open)
                 .await;
-            let opened = opened.map_err(|error| no_channel(&client, error))?;
-            send(&client, &self.channel.insert(opened).0, &publication).await
+            let (opened, broker) = opened.map_err(|error| no_channel(&client, error))?;
+            self.broker = broker;
+            let opened = self.channel.insert(opened);
+            add(&client, broker, opened, &mut self.held, &publication).await
         };
         let sent = sent.await;
         self.is_pending |= sent.is_ok();
@@ -186,7 +206,7 @@ impl Transaction {
     /// Commits all messages published since the last commit. The next publish begins a new transaction.
     ///
     /// `Ok` means that the broker has routed the messages, not that a queue has each of them. It drops an unroutable
-    /// message, and returns it in [`Committed`] only if it is mandatory. A full quorum queue drops a message unreported.
+    /// message, and returns it in [`Committed`] only if it is mandatory. A full queue can drop a message unreported.
     ///
     /// # Errors
     /// Returns [`CommitError::Unknown`] if the channel or connection ended after the commit was sent.
@@ -200,9 +220,20 @@ impl Transaction {
             return Ok(Committed::default());
         }
         // The channel is only kept if the commit succeeds. If this future is dropped, the channel closes.
-        let Some((mut channel, seat)) = self.channel.take() else {
+        let Some(opened) = self.channel.take() else {
             return Ok(Committed::default());
         };
+        let (held, _) = std::mem::take(&mut self.held);
+        if let Some(first) = held.first() {
+            (opened.0.check(&first.message)).map_err(CommitError::NotCommitted)?;
+        }
+        for publication in held {
+            if let Err(reason) = send(&self.client, &opened, &publication).await {
+                let failure = PublishFailure::new(reason, publication);
+                return Err(CommitError::unknown(Error::other(failure)));
+            }
+        }
+        let (mut channel, seat) = opened;
         let committed = channel.commit().await?;
         seat.note_success();
         self.channel = Some((channel, seat));
@@ -213,14 +244,47 @@ impl Transaction {
     pub fn roll_back(&mut self) {
         // Closing the channel discards the open transaction.
         (self.channel, self.is_pending) = (None, false);
+        self.held = Default::default();
     }
 }
 
+/// Sends a message of a transaction, or adds it to `held` if the broker might apply it at once.
+async fn add(
+    client: &PublishState,
+    broker: Behaviour,
+    opened: &(TxChannel, Seat),
+    (held, size): &mut (Vec<Publication>, usize),
+    publication: &Publication,
+) -> Result<(), FailureReason> {
+    warn_of_silent_loss(client, broker, publication);
+    // A channel that has ended need not wait for the disk.
+    if !broker.rolls_back || opened.1.low_disk.is_low() {
+        (opened.0.check(&publication.message)).map_err(NotSent::Usage)?;
+    }
+    if broker.rolls_back {
+        return send(client, opened, publication).await;
+    }
+    if *size >= MAX_HELD {
+        return Err(FailureReason::NotSent(NotSentReason::Full));
+    }
+    *size += publication.message.body().len().max(MIN_SIZE);
+    held.push(publication.clone());
+    Ok(())
+}
+
 /// A queue without a type is a quorum queue if that is the default of its virtual host.
-fn warn_of_silent_loss(client: &PublishState, publication: &Publication) {
+fn warn_of_silent_loss(client: &PublishState, broker: Behaviour, publication: &Publication) {
+    static HAS_WARNED: AtomicBool = AtomicBool::new(false);
+    if !broker.rolls_back && !HAS_WARNED.swap(true, Ordering::Relaxed) {
+        tracing::warn!(
+            "this broker may only pretend to have transactions, so a commit can succeed without its messages: use a Publisher, or ConnectOptions::broker"
+        );
+    }
     for (queue, facts) in client.topology.newly_reached(publication) {
-        if facts.rejects_publish && facts.queue_type != Some(QueueType::Classic) {
-            tracing::warn!(queue = %OneLine(&queue), "a commit succeeds even if a full quorum queue with reject-publish drops its messages: use a Publisher");
+        let fails_commit: bool =
+            broker.refuses_commit_when_full && facts.queue_type == Some(QueueType::Classic);
+        if facts.rejects_publish && !fails_commit {
+            tracing::warn!(queue = %OneLine(&queue), "a commit can succeed although this queue is full and rejects its messages: use a Publisher");
         }
     }
 }
@@ -250,10 +314,10 @@ fn cut_off(client: &PublishState, channel: &TxChannel, reason: FailureReason) ->
 /// Sends a copy of the message.
 async fn send<M: Mode>(
     client: &PublishState,
-    channel: &Channel<M>,
+    (channel, seat): &(Channel<M>, Seat),
     publication: &Publication,
 ) -> Result<(), FailureReason> {
-    let copy = client.ready_to_send(publication.clone(), None).await;
+    let copy = client.ready_to_send(seat, publication.clone(), None).await;
     let copy = copy.map_err(FailureReason::NotSent)?;
     let sent = channel.publish_again(copy).await;
     sent.map(drop).map_err(|error| error.reason.into())

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
+use super::disk_probe::watch_disk;
 use crate::client::broker_errors::{Verdict, missed_exchanges};
 use crate::client::event::ClientEvent;
 use crate::client::parts::Parts;
@@ -25,8 +26,7 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
     let (connection, options) = (&pool.connection, &parts.connections.options);
     let note_blocked = || {
         let mut pools = session.publishing_pools();
-        let is_blocked =
-            |pool: Arc<Pool>| pool.connection.is_open() && pool.connection.blocked().is_some();
+        let is_blocked = |pool: Arc<Pool>| pool.connection.is_open() && pool.blocked().is_some();
         parts.recorder.blocked(pools.any(is_blocked));
     };
     let doubt = Notify::new();
@@ -41,7 +41,9 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
             };
             pool.channel_closed(channel, &closed);
             // Not every way to publish waits for an outcome.
-            for exchange in missed_exchanges(&closed, || parts.topology.exchanges()) {
+            let used =
+                || (pool.exchanges_of(channel)).unwrap_or_else(|| parts.topology.exchanges());
+            for exchange in missed_exchanges(&closed, used) {
                 parts.topology.check(&Key::Exchange(exchange));
             }
             if Verdict::of_close(&closed) == Verdict::Expired {
@@ -83,10 +85,12 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
         biased;
         () = watch => {}
         never = renew => match never {},
+        never = watch_disk(pool, note_blocked) => match never {},
         () = ask => {}
         () = tidy => {}
     }
     note_blocked();
+    parts.connections.note_violation(&connection.closed().await);
 }
 
 /// Opens the second connection when it is wanted, and keeps it. `connect` leads to the node of the main connection.

@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use amqp_codec::{MethodId, ShortStr, TooLong};
+use amqp_codec::{MethodId, ShortStr, TooLong, Value};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -22,6 +22,7 @@ use crate::client::publish::state::PublishState;
 use crate::client::session::connections::Route;
 use crate::client::session::lazy::{Opened, Slot};
 use crate::client::session::pool::{Pool, Seat};
+use crate::declare::QueueDeclare;
 use crate::error::{Chain, Closed, Error, OneLine, Operation, UsageError, short_text};
 use crate::message::{MAX_TTL, Message, Publication};
 use crate::names::owned;
@@ -35,7 +36,7 @@ pub const REQUEST_FAILED: &str = "x-request-failed";
 /// [`Client::requester`](crate::client::Client::requester).
 ///
 /// Clones share a channel. Replies arrive on that channel through [`DIRECT_REPLY_TO`], so no reply queue is needed.
-/// After a reconnect, requests wait until replies can be received again.
+/// If the broker lacks that, the requester declares a temporary queue. After a reconnect, requests wait until replies can be received again.
 ///
 /// A request that the broker refuses closes its channel. A request therefore gets a channel of its own if it is larger
 /// than 16 KiB and than all that the broker has accepted, or if it has a new `user_id` or exchange. It then fails
@@ -178,8 +179,8 @@ impl Requester {
     /// Returns the shared channel, or a new one if the broker may refuse the request.
     async fn channel_for(&self, request: &Publication) -> Result<Opened<RequestChannel>, Error> {
         let open = |route: Route<'static>, accepted: Arc<Accepted>| {
-            let connections = self.client.connections.clone();
-            let open = move |pool| RequestChannel::open(pool, accepted.clone());
+            let (connections, ids) = (self.client.connections.clone(), self.client.ids.clone());
+            let open = move |pool| RequestChannel::open(pool, accepted.clone(), ids.next());
             async move { connections.on_connection(route, open).await }
         };
         if self.client.is_suspect(request) {
@@ -213,6 +214,8 @@ impl fmt::Debug for Requester {
 struct RequestChannel {
     channel: ConfirmChannel,
     seat: Seat,
+    /// `None` with direct reply-to.
+    reply_queue: Option<ShortStr<'static>>,
     accepted: Arc<Accepted>,
     waiting: Arc<PendingRequests>,
     /// The task that receives the replies. Dropping the `JoinSet` aborts the task.
@@ -223,11 +226,28 @@ struct RequestChannel {
 type PendingRequests = Mutex<Option<HashMap<ShortStr<'static>, oneshot::Sender<api::Delivery>>>>;
 
 impl RequestChannel {
-    async fn open(pool: Arc<Pool>, accepted: Arc<Accepted>) -> Result<RequestChannel, Error> {
+    /// `id` names the reply queue, if the broker needs one.
+    async fn open(
+        pool: Arc<Pool>,
+        accepted: Arc<Accepted>,
+        id: ShortStr<'static>,
+    ) -> Result<RequestChannel, Error> {
         let (channel, seat) = pool.publishing_channel().await?;
         let channel = channel.confirm_select().await?;
         // The consumer must exist before the first request is sent.
-        let replies = channel.consume(Consume::direct_reply_to()).await?;
+        let connection = &pool.connection;
+        let reply_queue: Option<ShortStr<'static>> = if connection.broker().replies_directly
+            || connection.server().has_capability("direct_reply_to")
+        {
+            None
+        } else {
+            let queue = QueueDeclare::new(format!("replies.{}", id.to_string_lossy()));
+            let queue = queue.exclusive().auto_delete();
+            Some(channel.queue_declare(queue).await?.name)
+        };
+        let consume = (reply_queue.as_ref())
+            .map_or_else(Consume::direct_reply_to, |it| Consume::new(it).no_ack());
+        let replies = channel.consume(consume).await?;
         let waiting = Arc::new(Mutex::new(Some(HashMap::new())));
         let mut reader = JoinSet::new();
         reader.spawn_on(
@@ -237,6 +257,7 @@ impl RequestChannel {
         Ok(RequestChannel {
             channel,
             seat,
+            reply_queue,
             accepted,
             waiting,
             _reader: reader,
@@ -268,10 +289,15 @@ impl RequestChannel {
             request_channel: self,
             id,
         };
-        let copy = client.ready_to_send(request.clone(), Some(until)).await;
+        let copy = client
+            .ready_to_send(&self.seat, request.clone(), Some(until))
+            .await;
         let mut copy = copy.map_err(|reason| AskError::Failed(not_sent(reason)))?;
         let time_left = until.saturating_duration_since(Instant::now());
         copy.message = copy.message.ttl(time_left);
+        if let Some(queue) = &self.reply_queue {
+            copy.message = copy.message.reply_to(queue);
+        }
         let confirm = timeout_at(until, self.channel.publish_again(copy)).await;
         let confirm = confirm.map_err(|_| {
             let blocked = client
@@ -321,7 +347,9 @@ impl RequestChannel {
         self.accepted.add(request);
         self.seat.note_success();
         let headers = reply.headers().unwrap_or_default();
-        match headers.get(REQUEST_FAILED).and_then(|it| it.as_bool()) {
+        // RobustMQ turns each value into a text.
+        let as_bool = |it: Value<'_>| it.as_bool().or_else(|| it.as_str()?.parse().ok());
+        match headers.get(REQUEST_FAILED).and_then(as_bool) {
             Some(true) => {
                 let error = String::from_utf8_lossy(reply.body()).into_owned();
                 Err(AskError::Failed(RequestFailure::Failed(error)))

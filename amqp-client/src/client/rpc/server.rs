@@ -17,6 +17,7 @@ use crate::client::worker::existing::{self, Presence};
 use crate::client::worker::handling::{self, Handling};
 use crate::client::worker::obstacles::Obstacle;
 use crate::client::worker::state::WorkerState;
+use crate::client::worker::waiting_room::Door;
 use crate::declare::QueueDeclare;
 use crate::error::{Chain, Error, UsageError};
 use crate::message::Message;
@@ -143,7 +144,8 @@ impl Server {
             )
             .instrument(span)
         };
-        handling::each(&client, consume, handling.concurrency, handle, stop).await
+        let tasks = (handling.concurrency, Door::default());
+        handling::each(&client, consume, tasks, handle, stop).await
     }
 }
 

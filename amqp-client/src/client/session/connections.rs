@@ -20,11 +20,15 @@ use crate::client::backoff::{Backoff, pause};
 use crate::client::broker_errors::Verdict;
 use crate::client::event::{ClientEvent, State};
 use crate::client::options::ClientOptions;
-use crate::error::{Closed, Error, UsageError};
+use crate::error::{CloseCause, Closed, Error, UsageError};
 
 /// How long a caller that can do without the second connection waits for it. Only its deadline would end an attempt
 /// that hangs, and that is longer than the caller's.
 const SECOND_WAIT: Duration = Duration::from_secs(5);
+
+/// How long `Health` reports a protocol violation. A new connection proves nothing, because the message that has ended
+/// the last one is usually delivered again.
+const VIOLATION_REPORT_TIME: Duration = Duration::from_secs(10);
 
 /// Decides which connection a call uses.
 #[derive(Clone, Copy)]
@@ -71,6 +75,8 @@ pub(in crate::client) struct Connections {
     pub(in crate::client) closing: tokio::sync::Mutex<Vec<Connection>>,
     /// The last attempt to open a connection that calls wait for, unless it has succeeded.
     last_failure: Mutex<Option<Arc<Error>>>,
+    /// The last end of a connection whose broker has violated the protocol, and when its report began.
+    violation: Mutex<Option<(Instant, Arc<Closed>)>>,
 }
 
 impl Connections {
@@ -85,6 +91,7 @@ impl Connections {
             consuming: Watched::new(true),
             closing: tokio::sync::Mutex::default(),
             last_failure: Mutex::new(None),
+            violation: Mutex::new(None),
         }
     }
 
@@ -104,6 +111,18 @@ impl Connections {
 
     pub(in crate::client) fn last_failure(&self) -> Option<Arc<Error>> {
         self.last_failure.lock().clone()
+    }
+
+    /// Begins to report this end of a connection, if the broker has violated the protocol.
+    pub(in crate::client) fn note_violation(&self, closed: &Arc<Closed>) {
+        if matches!(closed.cause, Some(CloseCause::Violation(_))) {
+            *self.violation.lock() = Some((Instant::now(), closed.clone()));
+        }
+    }
+
+    pub(in crate::client) fn recent_violation(&self) -> Option<Arc<Closed>> {
+        let (at, closed) = self.violation.lock().clone()?;
+        (at.elapsed() < VIOLATION_REPORT_TIME).then_some(closed)
     }
 
     /// Returns the last failure if waiting cannot change it.

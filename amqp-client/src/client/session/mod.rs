@@ -3,6 +3,7 @@
 pub(super) mod connections;
 pub(super) mod lazy;
 pub(super) mod links;
+pub(super) mod low_disk;
 pub(super) mod mistakes;
 pub(super) mod pool;
 pub(super) mod quarantine;

@@ -4,7 +4,7 @@
 //! channel is *retired* when another caller needs its place: it takes no new publishes, and becomes *idle* when its
 //! last user is done. An idle channel can serve any exchange without a round trip.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -17,10 +17,11 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::lazy::{Opened, Opening};
+use super::low_disk::{LowDisk, Refusal};
 use crate::api::{Channel, ConfirmChannel, Connection};
-use crate::client::broker_errors::Verdict;
+use crate::client::broker_errors::{Verdict, is_low_on_disk};
 use crate::config::ConfirmOptions;
-use crate::error::{Closed, Error, Initiator, Operation, UsageError};
+use crate::error::{Closed, Error, Initiator, Operation, UsageError, short_text};
 use crate::proto::ChannelId;
 
 /// With this many channels for publishing, the pool prefers an unused one to a new one.
@@ -31,6 +32,9 @@ const MAX_IDLE: usize = 16;
 
 /// The number of publishes that are retried on channels of their own at the same time.
 const MAX_DEDICATED: usize = 16;
+
+/// The number of exchanges that a channel remembers.
+const MAX_EXCHANGES: usize = 256;
 
 /// A retired channel may wait long for its confirms. After this time, a waiting caller retires another one.
 const RETIRE_NEXT: Duration = Duration::from_millis(100);
@@ -47,6 +51,7 @@ pub(in crate::client) struct Pool {
     pub(in crate::client) dedicated: Semaphore,
     /// Counts the suspect messages that were sent on this connection and have no answer.
     pub(in crate::client) suspects: AtomicUsize,
+    pub(in crate::client) low_disk: Arc<LowDisk>,
     /// How long a caller without a deadline of its own waits for a channel.
     patience: Duration,
     channel_max: u16,
@@ -70,19 +75,34 @@ struct State {
     idle: VecDeque<(ConfirmOptions, ConfirmChannel, Seat)>,
     error: Option<(Instant, Error)>,
     /// The last channel for publishing that had each number.
-    publishing: BTreeMap<u16, ChannelId>,
+    publishing: BTreeMap<u16, (ChannelId, Arc<Exchanges>)>,
     /// Why the broker has last closed one of them, unless it was for a message.
     closed: Option<(Instant, Error)>,
 }
 
 /// Makes a channel count as one for publishing.
 #[derive(Clone)]
-pub(in crate::client) struct Seat(Arc<AtomicBool>);
+pub(in crate::client) struct Seat {
+    seats: Arc<AtomicBool>,
+    exchanges: Arc<Exchanges>,
+    pub(in crate::client) low_disk: Arc<LowDisk>,
+}
+
+/// The first [`MAX_EXCHANGES`] exchanges that a channel has published to.
+type Exchanges = Mutex<BTreeSet<ShortStr<'static>>>;
 
 impl Seat {
+    /// Notes that the channel is about to publish to this exchange.
+    pub(in crate::client) fn note_exchange(&self, exchange: &ShortStr<'static>) {
+        let mut exchanges = self.exchanges.lock();
+        if !exchanges.contains(exchange) && exchanges.len() < MAX_EXCHANGES {
+            exchanges.insert(exchange.clone());
+        }
+    }
+
     /// Notes a confirm or a commit. A channel that merely opens does not show that publishing works.
     pub(in crate::client) fn note_success(&self) {
-        self.0.store(true, Ordering::Relaxed);
+        self.seats.store(true, Ordering::Relaxed);
     }
 }
 
@@ -112,6 +132,7 @@ impl Pool {
             runtime,
             dedicated: Semaphore::new(MAX_DEDICATED),
             suspects: AtomicUsize::new(0),
+            low_disk: Arc::default(),
             patience,
             state: Mutex::default(),
             seats: Arc::default(),
@@ -123,6 +144,11 @@ impl Pool {
 
     pub(in crate::client) fn channel_max(&self) -> usize {
         self.channel_max.into()
+    }
+
+    /// Returns why the broker takes no publishes on this connection, if it has said so.
+    pub(in crate::client) fn blocked(&self) -> Option<ShortStr<'static>> {
+        self.connection.blocked().or_else(|| self.low_disk.reason())
     }
 
     /// Opens a channel for a consumer or for the topology.
@@ -138,7 +164,7 @@ impl Pool {
         let opened = async {
             let start = || self.start_for_publishing();
             let (opening, seat) = self.in_turn(&self.publishing_turn, until, start).await?;
-            Ok((self.for_publishing(opening.await?), seat))
+            Ok((self.for_publishing(opening.await?, &seat), seat))
         };
         self.noted(opened.await)
     }
@@ -158,7 +184,7 @@ impl Pool {
             let channel = match found {
                 Found::Idle(channel) => channel,
                 Found::New(opening) => {
-                    let channel: Channel = self.for_publishing(opening.await?);
+                    let channel: Channel = self.for_publishing(opening.await?, &seat);
                     channel.confirm_select_with(options.clone()).await?
                 }
             };
@@ -173,13 +199,17 @@ impl Pool {
         self.noted(leased.await)
     }
 
-    /// Returns the shared channel for this exchange, without checking that it is still open.
+    /// Returns the shared channel for this exchange, without checking that it is still open. Returns `None` while
+    /// publishes wait for the broker's disk.
     #[inline]
     pub(in crate::client) fn cached(
         &self,
         exchange: &ShortStr<'static>,
         options: &ConfirmOptions,
     ) -> Option<Opened<Lease>> {
+        if self.low_disk.is_low() {
+            return None;
+        }
         let state = self.state.lock();
         let channels = state.shared.get(exchange)?;
         channels.iter().find(|it| it.0 == *options)?.1.opened()
@@ -225,15 +255,27 @@ impl Pool {
         while self.seats_taken() > ENOUGH + MAX_IDLE && self.retire(Opening::is_unused) {}
     }
 
+    /// Returns the exchanges that a channel has published to, or `None` if they are not all known.
+    pub(in crate::client) fn exchanges_of(&self, id: ChannelId) -> Option<Vec<ShortStr<'static>>> {
+        let exchanges: Arc<Exchanges> = self.state.lock().exchanges_of(id)?.clone();
+        let exchanges = exchanges.lock();
+        (1..MAX_EXCHANGES)
+            .contains(&exchanges.len())
+            .then(|| exchanges.iter().cloned().collect())
+    }
+
     pub(in crate::client) fn channel_closed(&self, id: ChannelId, closed: &Arc<Closed>) {
         let is_for_message = [MethodId::BASIC_PUBLISH, MethodId::TX_COMMIT]
             .map(Some)
             .contains(&closed.method)
             && Verdict::of_close(closed) != Verdict::Unavailable;
         let mut state = self.state.lock();
-        if state.publishing.get(&id.number) == Some(&id)
+        let exchanges: Option<Arc<Exchanges>> = state.exchanges_of(id).cloned();
+        let is_low: bool = is_low_on_disk(closed);
+        if exchanges.is_some()
             && closed.initiator == Initiator::Server
             && !is_for_message
+            && !is_low
         {
             state.closed = Some((
                 Instant::now(),
@@ -242,6 +284,11 @@ impl Pool {
             self.seats.store(false, Ordering::Relaxed);
         }
         drop(state);
+        if let Some(exchanges) = exchanges.filter(|_| is_low) {
+            let exchange = exchanges.lock().first().cloned().unwrap_or_default();
+            let reason: ShortStr<'static> = short_text(&closed.reason());
+            self.low_disk.set(Some(Refusal { reason, exchange }));
+        }
         self.freed.notify_waiters();
     }
 
@@ -295,12 +342,18 @@ impl Pool {
         if is_full && self.seats_taken() > 0 && self.connection.is_open() {
             return Err(self.full());
         }
-        Ok((self.connection.start_channel()?, Seat(self.seats.clone())))
+        let seat = Seat {
+            seats: self.seats.clone(),
+            exchanges: Arc::default(),
+            low_disk: self.low_disk.clone(),
+        };
+        Ok((self.connection.start_channel()?, seat))
     }
 
-    fn for_publishing(&self, channel: Channel) -> Channel {
+    fn for_publishing(&self, channel: Channel, seat: &Seat) -> Channel {
         let id: ChannelId = channel.id();
-        self.state.lock().publishing.insert(id.number, id);
+        let record = (id, seat.exchanges.clone());
+        self.state.lock().publishing.insert(id.number, record);
         channel.without_returns()
     }
 
@@ -362,6 +415,12 @@ impl Pool {
 }
 
 impl State {
+    /// Returns `None` unless the channel is one for publishing.
+    fn exchanges_of(&self, id: ChannelId) -> Option<&Arc<Exchanges>> {
+        let (last, exchanges) = self.publishing.get(&id.number)?;
+        (*last == id).then_some(exchanges)
+    }
+
     fn take(
         &mut self,
         exchange: &ShortStr<'static>,
@@ -393,7 +452,7 @@ impl Opened<Lease> {
     }
 
     pub(in crate::client) fn is_blocked(&self) -> bool {
-        (self.pool.upgrade()).is_some_and(|pool| pool.connection.blocked().is_some())
+        (self.pool.upgrade()).is_some_and(|pool| pool.blocked().is_some())
     }
 }
 

@@ -62,23 +62,23 @@ pub(super) async fn check(client: &ConsumeState, queue: QueueDeclare) -> Result<
     }
 }
 
-/// Whether a queue is known to be a stream. Fails if the broker does not answer, but not if the user may not ask.
+/// Whether a queue is a stream. `None` if the broker cannot tell, or the user may not ask. Fails if it does not answer.
 pub(super) async fn is_stream(
     client: &ConsumeState,
     queue: &ShortStr<'static>,
-) -> Result<bool, Error> {
+) -> Result<Option<bool>, Error> {
     if let Some(is_stream) = client.topology.facts(queue).is_stream {
-        return Ok(is_stream);
+        return Ok(Some(is_stream));
     }
     let probe = |pool: Arc<Pool>| async move {
-        if !pool.connection.server().is_rabbitmq() {
-            return Ok(false);
+        if !pool.connection.broker().refuses_offset_without_stream {
+            return Ok(None);
         }
-        stream::takes_offset(client, &pool, queue).await
+        stream::takes_offset(client, &pool, queue).await.map(Some)
     };
     let reading = (MethodId::BASIC_CONSUME, queue.clone());
     match client.read_queue(&reading, probe).await {
-        Err(error) if is_refusal(&error) => Ok(false),
+        Err(error) if is_refusal(&error) => Ok(None),
         answer => answer,
     }
 }

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use super::failure::Failed;
 use super::state::WorkerState;
+use super::waiting_room::Door;
 use crate::api::Consume;
 use crate::client::consume::delivery::Delivery;
 use crate::client::consume::subscription::Subscription;
@@ -54,8 +55,8 @@ impl Handling {
     }
 }
 
-/// Consumes, and spawns a task for each delivery. At most `tasks` tasks run at the same time. When `stop` completes,
-/// stops taking deliveries and waits for the running tasks and the end of the consumer.
+/// Consumes, and spawns a task for each delivery. At most `tasks` tasks run at the same time, apart from those behind
+/// `door`. When `stop` completes, stops taking deliveries and waits for the running tasks and the end of the consumer.
 ///
 /// # Errors
 /// Fails if the consumer cannot be started, or if the broker refuses to restart it for longer than
@@ -63,7 +64,7 @@ impl Handling {
 pub(in crate::client) async fn each<F>(
     client: &WorkerState,
     consume: Consume,
-    tasks: u16,
+    (tasks, door): (u16, Door),
     mut handle: impl FnMut(Delivery) -> F,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Error>
@@ -76,16 +77,17 @@ where
     // A worker's tasks retry refused publishes until `stop` is dropped (see `Worker::run`). This block therefore drops
     // `stop` before the tasks are joined. Otherwise the join could wait for ever.
     {
-        let mut stop = pin!(stop);
+        let (mut stop, mut door) = (pin!(stop), door);
         let mut closing = pin!(client.consume.connections.stopped_consuming());
         loop {
             while running.try_join_next().is_some() {}
-            let has_room: bool = running.len() < tasks.into();
+            let has_room: bool = door.has_room(running.len(), tasks.into());
             tokio::select! {
                 // `stop` is polled first, so that no delivery is taken after it has completed.
                 biased;
                 () = &mut stop => break,
                 () = &mut closing => break,
+                () = door.visited() => {}
                 // While there is room, the end of a task need not wake this one, which may be on another thread.
                 Some(_) = running.join_next(), if !has_room => {}
                 // The prefetch alone does not limit the number of tasks, because old tasks may still be running when

@@ -12,12 +12,14 @@ mod retry_queues;
 mod room;
 mod route;
 pub(super) mod state;
+pub(super) mod waiting_room;
 
 use std::fmt::Display;
 use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
+use amqp_codec::MethodId;
 use tokio::sync::mpsc;
 use tracing::Instrument;
 
@@ -26,12 +28,14 @@ use self::key_order::{KeyOf, Turns};
 use self::retries::Failures;
 use self::retry_queues::{Places, Schedule};
 use self::state::WorkerState;
+use self::waiting_room::WaitingRoom;
 use super::consume::delivery::Delivery;
 use super::consume::state::ConsumeState;
+use super::session::pool::Pool;
 use crate::api::Consume;
 use crate::declare::QueueDeclare;
-use crate::error::{Error, ErrorKind};
-use crate::proto::STREAM_OFFSET;
+use crate::error::{Error, ErrorKind, OneLine};
+use crate::proto::{Behaviour, STREAM_OFFSET};
 
 /// Handles the messages of a queue. Returned by [`Client::worker`](crate::client::Client::worker).
 ///
@@ -46,7 +50,8 @@ use crate::proto::STREAM_OFFSET;
 /// [`concurrency`](Self::concurrency) until it has been moved.
 ///
 /// The handler sees the first exchange and routing key at each attempt. If the handler settles a delivery itself, the
-/// worker makes no copy, whatever the handler returns. A message from a stream waits for its retries in the worker. The
+/// worker makes no copy, whatever the handler returns. A message from a stream waits for its retries in the worker, and
+/// so does every message on a [broker other than RabbitMQ](crate::guide::retries#other-brokers). The
 /// [guide](crate::guide::retries) has the details.
 ///
 /// The worker may be unable to publish the headers of a failed message, for example if they leave no room in a frame
@@ -144,6 +149,9 @@ impl Worker {
     ///
     /// There are no retries unless you set some. They wait in the worker, and count towards the concurrency. A stop
     /// requeues them.
+    ///
+    /// On a broker that is [not known to dead-letter](crate::guide::brokers), the worker parks the message instead, and
+    /// logs a warning at its start.
     pub fn dead_letter_failures(mut self) -> Self {
         self.dead_letters = true;
         self
@@ -194,10 +202,25 @@ impl Worker {
             retries: if dead_letters { 0 } else { 5 },
             delays: vec![Duration::from_secs(30)],
         });
-        let places = match dead_letters {
+        let behaviour = |pool: Arc<Pool>| async move { Ok::<_, Error>(pool.connection.broker()) };
+        let reading = (MethodId::BASIC_CONSUME, consume.method.queue.clone());
+        let broker: Behaviour = client.consume.read_queue(&reading, behaviour).await?;
+        if dead_letters && !broker.dead_letters {
+            let queue = OneLine(&consume.method.queue);
+            tracing::warn!(%queue, "the worker parks its failures, because the broker is not known to dead-letter them: see ConnectOptions::broker");
+        }
+        let places = match dead_letters && broker.dead_letters {
             true => None,
-            false => Some(places(&client.consume, &handling.queue, &consume, &schedule).await?),
+            false => {
+                let in_queues: Option<&Schedule> = broker.keeps_dead_letters.then_some(&schedule);
+                Some(places(&client.consume, &handling.queue, &consume, in_queues).await?)
+            }
         };
+        // A retry that keeps its place in an order also keeps its handler.
+        let (waiting_room, door) =
+            (!broker.keeps_dead_letters && !dead_letters && key_of.is_none())
+                .then(|| WaitingRoom::new(broker))
+                .unzip();
         let (stopped, running) = mpsc::channel(1);
         let stop = async move {
             stop.await;
@@ -209,6 +232,7 @@ impl Worker {
             queue: handling.queue,
             schedule,
             places,
+            waiting_room,
             stopped,
         });
         let tasks = match key_of {
@@ -236,16 +260,23 @@ impl Worker {
                 }
             }
         };
-        handling::each(&client, consume, tasks, handle, stop).await
+        handling::each(
+            &client,
+            consume,
+            (tasks, door.unwrap_or_default()),
+            handle,
+            stop,
+        )
+        .await
     }
 }
 
-/// Declares or finds the queues for the failed messages of `queue`.
+/// Declares or finds the queues for the failed messages of `queue`. Without a `schedule`, no retry waits in a queue.
 async fn places(
     client: &ConsumeState,
     queue: &str,
     consume: &Consume,
-    schedule: &Schedule,
+    schedule: Option<&Schedule>,
 ) -> Result<Places, Error> {
     let (topology, name) = (&client.topology, &consume.method.queue);
     if topology.server_named(name).is_some() {
@@ -256,11 +287,12 @@ async fn places(
     existing::check(client, QueueDeclare::new(queue)).await?;
     let is_stream = topology.facts(name).is_stream == Some(true)
         || consume.method.arguments.contains_key(STREAM_OFFSET);
-    let waits_in_queues = schedule.retries > 0 && !is_stream;
-    match Places::new(client, queue, waits_in_queues.then_some(schedule)).await {
+    let schedule: Option<&Schedule> = schedule.filter(|it| it.retries > 0 && !is_stream);
+    match Places::new(client, queue, schedule).await {
         // A stream needs no retry queue.
         Err(error)
-            if error.kind() == ErrorKind::Other && existing::is_stream(client, name).await? =>
+            if error.kind() == ErrorKind::Other
+                && existing::is_stream(client, name).await? == Some(true) =>
         {
             Places::new(client, queue, None).await
         }

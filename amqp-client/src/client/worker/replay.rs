@@ -27,6 +27,9 @@ const ROUND: (u64, usize) = (64, 8 << 20);
 /// it in turn, and a requeue remains.
 const PUT_BACK: Duration = Duration::from_secs(2);
 
+const TO_A_STREAM: &str =
+    "parked messages cannot be replayed to a stream: all its readers would get them";
+
 const DELIVERY_COUNT: &str = "x-delivery-count";
 
 pub(in crate::client) async fn replay_parked(
@@ -37,10 +40,9 @@ pub(in crate::client) async fn replay_parked(
     let consume = Consume::new(queue);
     // A message that is taken and put back can count against a delivery limit.
     existing::check(shared, QueueDeclare::new(queue)).await?;
-    if existing::is_stream(shared, &consume.method()?.queue).await? {
-        return Err(Error::other(
-            "parked messages cannot be replayed to a stream: all its readers would get them",
-        ));
+    let is_stream: Option<bool> = existing::is_stream(shared, &consume.method()?.queue).await?;
+    if is_stream == Some(true) {
+        return Err(Error::other(TO_A_STREAM));
     }
     shared
         .connections
@@ -50,12 +52,18 @@ pub(in crate::client) async fn replay_parked(
     let replay = &Replay {
         publisher: publisher.aside(),
         queue,
+        may_be_stream: is_stream.is_none(),
         progress: Mutex::default(),
     };
     let reading = (MethodId::BASIC_GET, parked.method()?.queue.clone());
     let facts = shared.topology.facts(&consume.method()?.queue);
     let attempt = |pool: Arc<Pool>| async move {
         let channel = pool.channel().await?;
+        if !pool.connection.broker().counts_in_get {
+            let parked = QueueDeclare::new(retry_queues::parked_name(queue)).passive();
+            let count: u32 = channel.queue_declare(parked).await?.message_count;
+            replay.progress.lock().total.get_or_insert(count.into());
+        }
         let moved = replay.run(&channel, Room::of(facts)).await;
         // The close makes the last ack take effect.
         moved.and(channel.close().await)
@@ -66,7 +74,7 @@ pub(in crate::client) async fn replay_parked(
 
 /// RabbitMQ checks the right when a message arrives, and routes it only at the commit.
 async fn check_write_right(pool: Arc<Pool>) -> Result<(), Error> {
-    if pool.connection.server().is_rabbitmq() {
+    if pool.connection.broker().rolls_back {
         let mut channel = pool.channel().await?.tx_select().await?;
         channel.publish("", "", Message::new("")).await?;
         channel.rollback().await?;
@@ -85,6 +93,7 @@ struct Stopped {
 struct Replay<'q> {
     publisher: Publisher,
     queue: &'q str,
+    may_be_stream: bool,
     progress: Mutex<Progress>,
 }
 
@@ -102,6 +111,11 @@ impl Replay<'_> {
         loop {
             if taken.is_empty() {
                 taken = self.take(channel).await?;
+            }
+            let has_offset = |it: &api::Delivery| it.header(route::OFFSET).is_some();
+            if self.may_be_stream && taken.iter().any(has_offset) {
+                let hint: &str = "if the queue is none, name its type in the topology";
+                return Err(Error::other(format!("{TO_A_STREAM} ({hint})")));
             }
             let patience = self.publisher.options.deadline;
             let fitting = match &mut room {

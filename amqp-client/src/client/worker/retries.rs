@@ -13,6 +13,7 @@ use super::obstacles::Obstacle;
 use super::retry_queues::{Place, Places, Schedule};
 use super::route;
 use super::state::WorkerState;
+use super::waiting_room::WaitingRoom;
 use crate::client::backoff::Backoff;
 use crate::client::consume::delivery::Delivery;
 use crate::client::publish::failure::{FailureReason, NotSentReason, PublishFailure, Published};
@@ -38,6 +39,8 @@ pub(super) struct Failures {
     pub(super) schedule: Schedule,
     /// `None` if failed messages are left to the queue's dead-letter exchange.
     pub(super) places: Option<Places>,
+    /// For a broker whose queues cannot keep a retry.
+    pub(super) waiting_room: Option<WaitingRoom>,
     /// The stop signal. Its receiver is dropped when the worker must stop.
     pub(super) stopped: mpsc::Sender<()>,
 }
@@ -45,7 +48,8 @@ pub(super) struct Failures {
 impl Failures {
     /// A copy of a message from a stream would be appended to the stream, for all its readers.
     fn waits_in_worker(&self, delivery: &Delivery) -> bool {
-        self.places.is_none() || delivery.is_from_stream()
+        !self.places.as_ref().is_some_and(Places::takes_retries)
+            || delivery.offset_in_stream().is_some()
     }
 
     pub(super) fn is_stopping(&self) -> bool {
@@ -88,10 +92,11 @@ impl Failures {
             .delay(retried)
             .filter(|_| !failed.is_permanent);
         if let Some(delay) = delay.take_if(|_| self.waits_in_worker(delivery)) {
-            if self.pause(delay).await {
+            if self.wait_for_retry(delivery, delay).await {
                 return delivery.is_outstanding();
             }
-            if self.places.is_none() {
+            // The next worker gets the message, but not from a stream.
+            if self.places.is_none() || delivery.offset_in_stream().is_none() {
                 delivery.give_up();
                 return false;
             }
@@ -102,6 +107,29 @@ impl Failures {
             None => _ = delivery.reject(),
         }
         false
+    }
+
+    /// Returns `false` if the worker stops before it is the message's turn again.
+    async fn wait_for_retry(&self, delivery: &Delivery, delay: Duration) -> bool {
+        let wait = async || {
+            tokio::select! {
+                biased;
+                is_over = self.pause(delay) => is_over,
+                () = delivery.taken_back() => true,
+            }
+        };
+        let Some(room) = &self.waiting_room else {
+            return wait().await;
+        };
+        if let Some(is_due) = room.wait(delivery, wait()).await {
+            return is_due;
+        }
+        let why = format!(
+            "the worker of {:?} has no room for more retries",
+            self.queue
+        );
+        let _obstacle: Obstacle = self.client.obstacles.report(why);
+        wait().await
     }
 
     /// Returns `false` if the worker stops before the delay is over.
@@ -197,7 +225,6 @@ impl Failures {
     ) -> Result<Published, PublishFailure> {
         let mut queues = queues.iter().peekable();
         let failure = loop {
-            // A message must go somewhere, even if it is from a queue that was declared as a stream and is none.
             let (queue, ttl) = queues.next().copied().unwrap_or(places.parked());
             let message = ttl.into_iter().fold(message.clone(), Message::ttl);
             match self.publisher.publish("", queue, message).await {
@@ -257,7 +284,7 @@ pub(super) fn copy(delivery: &proto::Delivery, headers: Option<Table<'_>>) -> Me
     };
     // If the copy kept `CC`, the broker would also route it to the queues listed there. If the copy kept `x-death`,
     // RabbitMQ before 4.0 could detect a dead-letter cycle when the copy leaves the retry queue, and drop the copy.
-    for header in ["CC", "x-death", STREAM_OFFSET] {
+    for header in ["CC", "x-death", STREAM_OFFSET, route::OFFSET] {
         headers.remove(header);
     }
     message.headers(headers)

@@ -158,6 +158,10 @@ impl Places {
         Ok(presence)
     }
 
+    pub(super) fn takes_retries(&self) -> bool {
+        self.fixed.is_some() || !self.numbered.is_empty()
+    }
+
     /// The queues in which a retry can wait, best first. A user without rights on them cannot ask which exist.
     pub(super) fn for_retry(&self, delay: Duration) -> Vec<Place<'_>> {
         let numbered = (self.numbered.iter().rev()).filter(|(step, _)| *step <= delay);

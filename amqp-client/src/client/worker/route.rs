@@ -7,11 +7,20 @@ use crate::client::consume::delivery::Delivery;
 use crate::message::Message;
 use crate::proto;
 
+/// The header that holds the offset of a parked message that may be from a stream.
+pub(super) const OFFSET: &str = "x-first-offset";
 const EXCHANGE: &str = "x-first-exchange";
 const ROUTING_KEY: &str = "x-first-routing-key";
 
 /// Writes the route of `delivery` into the headers of its copy, in place of any that a publisher has put there.
 pub(super) fn record(copy: Message, delivery: &Delivery) -> Message {
+    let offset: Option<i64> = delivery
+        .offset_in_stream()
+        .and_then(|it| it.try_into().ok());
+    let copy: Message = match offset {
+        Some(offset) => copy.header(OFFSET, offset),
+        None => copy,
+    };
     copy.header(EXCHANGE, LongStr::from(delivery.exchange().as_bytes()))
         .header(
             ROUTING_KEY,

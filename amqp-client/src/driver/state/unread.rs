@@ -30,7 +30,7 @@ impl State {
 
     /// Empties the buffer of a consumer that the server has cancelled, if the server may have requeued its deliveries.
     pub(super) fn cancelled_by_server(&mut self, consumer: ConsumerId) {
-        if self.conn.server().requeues_before_cancel()
+        if self.conn.broker().requeues_before_cancel
             && let Some(slot) = self.consumers.get(&consumer)
         {
             slot.taken.revoked().store(true, Ordering::Relaxed);
@@ -52,7 +52,7 @@ impl State {
     /// Ends the consumers of a channel that is about to close gracefully. A quorum queue of RabbitMQ needs that: a
     /// close alone can discard acks, and counts against the delivery limit of each unread message.
     pub(in crate::driver) fn cancel_before_close(&mut self, slot: usize) {
-        if !self.conn.server().is_rabbitmq() {
+        if !self.conn.broker().holds_back_settlements {
             return;
         }
         for consumer in self.channels[slot].consumers.clone() {

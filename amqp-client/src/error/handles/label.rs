@@ -9,7 +9,7 @@ use amqp_codec::ReplyCode;
 
 use super::CommitError;
 use crate::config::{ConfigError, TlsConfigError};
-use crate::error::handshake::empty_name_hint;
+use crate::error::handshake::{empty_name_hint, invisible_hint};
 use crate::error::{
     Attempt, AttemptError, CloseCause, Closed, HandshakeError, Initiator, NotSent, Phase, Step,
     TlsReason, UsageError,
@@ -23,6 +23,7 @@ pub(super) fn uri(error: &UriError) -> &'static str {
     match error {
         UriError::Scheme => "wrong scheme",
         UriError::Character { .. } => "stray character",
+        UriError::Invisible { .. } => "invisible character",
         UriError::Host => "bad host",
         UriError::Port => "bad port",
         UriError::PercentEncoding { .. }
@@ -33,6 +34,7 @@ pub(super) fn uri(error: &UriError) -> &'static str {
         UriError::UnknownParameter { .. }
         | UriError::RepeatedParameter { .. }
         | UriError::ParameterValue { .. }
+        | UriError::KeyPassword
         | UriError::TlsParameter { .. } => "bad parameter",
         UriError::Differs { .. } | UriError::EmptyList | UriError::EmptyAddress => "bad list",
     }
@@ -117,6 +119,9 @@ pub(super) fn handshake(error: &HandshakeError) -> Label {
         HandshakeError::CredentialsProbablyRefused(_) => "login probably refused",
         HandshakeError::VirtualHostRefused(end) if !empty_name_hint(end).is_empty() => {
             "empty virtual host refused: a trailing slash in place of /%2f"
+        }
+        HandshakeError::VirtualHostRefused(end) if !invisible_hint(end).is_empty() => {
+            "virtual host refused: its name has an invisible character"
         }
         HandshakeError::VirtualHostRefused(_) => "virtual host refused",
         HandshakeError::TooManyConnections(_) => "too many connections",

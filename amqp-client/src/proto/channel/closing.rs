@@ -69,7 +69,7 @@ impl<P: PublishData> Channel<P> {
 
     /// Returns what a graceful close of the channel or its connection still has to wait for.
     pub(in crate::proto) fn wait_before_close(&self, shared: &Shared<P>) -> Option<Wait> {
-        let needs_care = shared.holds_back_settlements && matches!(self.state, State::Open);
+        let needs_care = shared.broker.holds_back_settlements && matches!(self.state, State::Open);
         if self.has_unsettled() || (needs_care && self.rpcs.has_cancel()) {
             return Some(Wait::Reply);
         }

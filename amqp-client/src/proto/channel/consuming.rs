@@ -167,14 +167,23 @@ impl<P: PublishData> Channel<P> {
         self.acks.push(delivery_tag, self.consumers.settled_below());
         if self.acks.is_full() {
             self.send_acks(shared);
-        } else if !std::mem::replace(&mut self.acks.is_listed, true) {
+        } else {
+            self.list_for_next_write(shared);
+        }
+    }
+
+    /// Makes the connection call [`before_write`](Self::before_write).
+    #[inline]
+    pub(in crate::proto) fn list_for_next_write(&mut self, shared: &mut Shared<P>) {
+        if !std::mem::replace(&mut self.acks.is_listed, true) {
             shared.has_acks.push(self.id.number);
         }
     }
 
-    pub(in crate::proto) fn send_listed_acks(&mut self, shared: &mut Shared<P>) {
+    pub(in crate::proto) fn before_write(&mut self, shared: &mut Shared<P>) {
         self.acks.is_listed = false;
         self.send_acks(shared);
+        self.start_round_trip(shared);
     }
 
     /// Makes frames of the waiting acks. Call this before the channel adds any other frame.

@@ -122,6 +122,9 @@ impl<P: PublishData> Channel<P> {
         source: Option<&Bytes>,
         shared: &mut Shared<P>,
     ) -> Result<Next, Violation> {
+        if payload.is_empty() && shared.bounds.has_lenient_body_frames && self.incoming.is_idle() {
+            return Ok(Next::Stays);
+        }
         // The last body frame is not charged to `assembly_bytes`, because it completes the message.
         let missing_body_bytes = self.missing_body_bytes.saturating_sub(payload.len() as u64);
         if missing_body_bytes > 0 {
@@ -277,6 +280,8 @@ impl<P: PublishData> Channel<P> {
                 text: short(content.string(2)).into_owned(),
                 number: return_number(&content, &shared.bounds.decoding),
                 id: content.raw_properties().short_str(Property::MessageId),
+                route: [content.string(0), content.string(1)],
+                body: content.body(),
                 next_seq,
             };
             number = match publishes.recv_return(incoming, &mut shared.report(self.id)) {
@@ -308,8 +313,9 @@ fn delivery_strings<'a>(deliver: &'a basic::Deliver<'_>) -> [&'a [u8]; 2] {
 fn return_number(content: &Content<DeliveryHead>, limits: &Limits) -> Option<u64> {
     let number = content
         .raw_properties()
-        .header(RETURN_NUMBER.as_bytes(), limits);
-    number?.as_u64()
+        .header(RETURN_NUMBER.as_bytes(), limits)?;
+    // RobustMQ turns every header into text.
+    number.as_u64().or_else(|| number.as_str()?.parse().ok())
 }
 
 /// Builds the [`Returned`] for a basic.return that matches no publish in flight. The result contains the message as the

@@ -140,7 +140,9 @@ impl<P: PublishData> Channel<P> {
             Method::ConfirmSelectOk(_) | Method::TxSelectOk(_) => {
                 self.recv_select_ok(method, shared)?;
             }
-            Method::TxCommitOk(_) => self.recv_commit_ok(method, shared)?,
+            Method::TxCommitOk(_) if self.start_round_trip_after_commit(shared) => {}
+            Method::TxCommitOk(_) => self.finish_commit(shared)?,
+            Method::ChannelFlowOk(_) => self.recv_flow_ok(method, shared)?,
             Method::TxRollbackOk(_) => self.recv_rollback_ok(method, shared)?,
             Method::BasicConsumeOk(ok) => self.recv_consume_ok(ok, method, shared)?,
             Method::BasicCancelOk(ok) => self.recv_cancel_ok(ok, method, shared)?,
@@ -185,7 +187,7 @@ impl<P: PublishData> Channel<P> {
     // ----- replies -----
 
     /// Removes and returns the pending RPC that `reply` answers.
-    fn take_answered_rpc(&mut self, reply: &Method<'_>) -> Result<Rpc, Violation> {
+    pub(super) fn take_answered_rpc(&mut self, reply: &Method<'_>) -> Result<Rpc, Violation> {
         let rpc = self.rpcs.recv_reply(reply.id());
         rpc.ok_or_else(|| self.unexpected(reply.id()))
     }
@@ -198,7 +200,7 @@ impl<P: PublishData> Channel<P> {
         self.send_next_rpc(shared);
     }
 
-    fn reply_as_is(&mut self, rpc: &Rpc, method: &Method<'_>, shared: &mut Shared<P>) {
+    pub(super) fn reply_as_is(&mut self, rpc: &Rpc, method: &Method<'_>, shared: &mut Shared<P>) {
         self.reply(rpc, Reply::Method(method.clone().into_owned()), shared);
     }
 
@@ -236,7 +238,9 @@ impl<P: PublishData> Channel<P> {
         let rpc = self.take_answered_rpc(method)?;
         if let Mode::Selecting(select) = &mut self.mode {
             self.mode = match std::mem::take(select) {
-                Select::Confirm(options) => Mode::Confirm(Box::new(Publishes::new(options))),
+                Select::Confirm(options) => {
+                    Mode::Confirm(Box::new(Publishes::new(options, shared.broker)))
+                }
                 Select::Tx => Mode::Tx(Transaction::default()),
             };
         }
@@ -244,12 +248,8 @@ impl<P: PublishData> Channel<P> {
         Ok(())
     }
 
-    fn recv_commit_ok(
-        &mut self,
-        method: &Method<'_>,
-        shared: &mut Shared<P>,
-    ) -> Result<(), Violation> {
-        let rpc = self.take_answered_rpc(method)?;
+    pub(super) fn finish_commit(&mut self, shared: &mut Shared<P>) -> Result<(), Violation> {
+        let rpc = self.take_answered_rpc(&amqp_codec::tx::CommitOk {}.into())?;
         let Ended { returned, held, .. } = self.end_transaction();
         self.send_held(&held, shared);
         self.reply(&rpc, Reply::Committed(returned), shared);
@@ -444,6 +444,14 @@ impl<P: PublishData> Channel<P> {
             method: close.method_id,
         };
         let mut closed = Closed::by_server(close.reply_code, &close.reply_text, method);
+        // LavinMQ names no method if it refuses the properties or the size of a message.
+        if [ReplyCode::PRECONDITION_FAILED, ReplyCode::CONTENT_TOO_LARGE].contains(&closed.code)
+            && self.has_only_published
+            && self.publishes_in_flight() > 0
+            && self.rpcs.awaited().is_none()
+        {
+            closed.method.get_or_insert(MethodId::BASIC_PUBLISH);
+        }
         closed.may_hide_expiry = shared.expiry.may_be_hidden_in(&closed);
         closed.may_be_imitated = self.has_sent_imitation
             || matches!(&self.mode, Mode::Confirm(it) if it.publications().any(super::imitates));

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use amqp_codec::{ReplyCode, ShortStr, connection};
+use amqp_codec::{ContentError, DecodeErrorKind, ReplyCode, ShortStr, connection};
 
 use super::{Connection, State};
-use crate::error::{Closed, RequestError, Violation};
+use crate::error::{Closed, RequestError, Violation, short_text};
 use crate::proto::after;
 use crate::proto::event::Event;
 use crate::proto::handshake::Handshake;
@@ -70,7 +70,7 @@ impl<P: PublishData> Connection<P> {
 
     /// Handles a protocol violation by the peer. Closes the connection with the violation's reply code.
     pub(super) fn fail(&mut self, now: Instant, violation: Violation) {
-        let closed = Arc::new(Closed::by_violation(violation));
+        let closed = Arc::new(self.closed_by_violation(violation));
         match &self.state {
             State::Handshake { step, .. } => {
                 // If an error occurs before connection.open, the socket must be closed without sending anything
@@ -109,6 +109,26 @@ impl<P: PublishData> Connection<P> {
             }
             State::Closed(_) => {}
         }
+    }
+
+    /// Names the option that may accept what the peer has sent.
+    fn closed_by_violation(&self, violation: Violation) -> Closed {
+        let frame_max: Option<u32> = self.negotiated.map(|it| it.frame_max);
+        let is_about_a_body_frame: bool = match &violation {
+            Violation::Content(error) => *error == ContentError::UnexpectedBody,
+            Violation::Decode(error) => {
+                matches!(error.kind, DecodeErrorKind::FrameTooLarge { max, .. } if Some(max) == frame_max)
+            }
+            _ => false,
+        };
+        let mut closed = Closed::by_violation(violation);
+        if is_about_a_body_frame && !self.shared.bounds.has_lenient_body_frames {
+            closed.text = short_text(&format!(
+                "{}; if the broker sends empty or oversized body frames, use ConnectOptions::lenient_body_frames",
+                closed.text
+            ));
+        }
+        closed
     }
 
     fn close_channels(&mut self, closed: &Arc<Closed>, written: u64) {

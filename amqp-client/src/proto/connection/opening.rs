@@ -10,7 +10,9 @@ use amqp_codec::{Frame, Method, ReplyCode, connection};
 use super::recv::unexpected;
 use super::{Connection, State};
 use crate::auth::AuthError;
+use crate::config::BrokerKind;
 use crate::error::{Closed, HandshakeError, Initiator, Step, Violation, short_text};
+use crate::proto::brokers::{self, Behaviour};
 use crate::proto::event::Event;
 use crate::proto::handshake::{Handshake, LOGIN_MAX, ServerInfo};
 use crate::proto::login::{Answer, Challenge};
@@ -97,6 +99,10 @@ impl<P: PublishData> Connection<P> {
                 Ok(ClientStep::Challenge(data)) => break Some(Challenge::Secure(data)),
                 Ok(ClientStep::Done(negotiated)) => {
                     self.state = State::Open;
+                    let bounds = &mut self.shared.bounds;
+                    if bounds.has_lenient_body_frames {
+                        bounds.decoding.body_frame_max = bounds.limits.whole_body_frame();
+                    }
                     self.heartbeat.start(now, negotiated.tune.heartbeat);
                     return self.shared.events.push_back(Event::Opened);
                 }
@@ -119,7 +125,8 @@ impl<P: PublishData> Connection<P> {
             mechanisms: start.mechanisms.clone(),
             locales: start.locales,
         };
-        self.shared.holds_back_settlements = self.server.is_rabbitmq();
+        let announced: BrokerKind = brokers::recognize(&self.server.properties);
+        self.shared.broker = Behaviour::of(self.named_broker.unwrap_or(announced));
         Challenge::Start(start.mechanisms)
     }
 

@@ -58,7 +58,7 @@ impl<P: PublishData> Connection<P> {
         let mut numbers: Vec<u16> = std::mem::take(&mut self.shared.has_acks);
         for number in numbers.drain(..) {
             if let Some(Some(channel)) = self.channels.get_mut(index(number)) {
-                channel.send_listed_acks(&mut self.shared);
+                channel.before_write(&mut self.shared);
             }
         }
         self.shared.has_acks = numbers;

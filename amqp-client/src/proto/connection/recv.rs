@@ -270,6 +270,8 @@ impl<P: PublishData> Connection<P> {
         match next {
             Ok(Next::Stays) => {
                 if channel.awaits_returns() {
+                    // One round trip then serves all the acks of this input.
+                    channel.list_for_next_write(&mut self.shared);
                     self.set_timer(number);
                 }
                 Ok(())

@@ -1,7 +1,7 @@
 //! Gives each publish its outcome, and stores the outcome until the owner takes it.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use amqp_codec::{ReplyCode, ShortStr};
 use bytes::Bytes;
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use crate::counts::Counts;
 use crate::message::Publication;
 use crate::outcome::{FollowedBy, Outcome, Returned, UnknownReason};
+use crate::proto::after;
 use crate::proto::event::{Event, Events};
 use crate::proto::ids::{ChannelId, PublishId, PublishSeq};
 use crate::proto::numbers::Numbers;
@@ -54,6 +55,14 @@ pub(crate) enum Verdict {
     Nack,
 }
 
+/// What an acked mandatory publish waits for, because the broker may still return it.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Hold {
+    /// The reply to a method that is sent after the ack.
+    RoundTrip,
+    For(Duration),
+}
+
 /// Stores the outcomes of publishes until the owner takes them. Also counts all outcomes.
 #[derive(Debug)]
 pub(super) struct Outcomes<P> {
@@ -65,6 +74,8 @@ pub(super) struct Outcomes<P> {
     pub(super) awaiting_return: BTreeMap<u64, Open<P>>,
     /// The deadlines for `awaiting_return`, in ack order. An entry may remain after its publish was returned.
     pub(super) return_deadlines: VecDeque<(u64, Instant)>,
+    /// The publishes in `awaiting_return` that wait for a round trip, and whether it has been started.
+    pub(super) unproven: BTreeMap<u64, bool>,
     /// The total body size of the publishes that have no outcome yet.
     pub(super) bytes: usize,
     pub(super) counts: Counts,
@@ -101,8 +112,8 @@ pub(crate) struct Report<'a, P> {
 }
 
 impl<P: PublishData> Outcomes<P> {
-    /// Handles the ack or nack of one publish. If `return_deadline` is set, an acked mandatory publish waits in
-    /// `awaiting_return` until that time, because a basic.return may still arrive.
+    /// Handles the ack or nack of one publish. If `hold` is set, an acked mandatory publish waits in
+    /// `awaiting_return`. Its second part is the present time.
     ///
     /// Forced inlining saves 33 instructions for each publish.
     #[inline(always)]
@@ -111,18 +122,14 @@ impl<P: PublishData> Outcomes<P> {
         seq: u64,
         entry: &mut Option<Open<P>>,
         verdict: Verdict,
-        return_deadline: Option<Instant>,
+        hold: Option<(&Hold, Instant)>,
         report: &mut Report<'_, P>,
     ) {
         match entry {
-            Some(open)
-                if verdict == Verdict::Ack
-                    && open.returned.is_none()
-                    && return_deadline.is_none() =>
-            {
+            Some(open) if verdict == Verdict::Ack && open.returned.is_none() && hold.is_none() => {
                 self.ack(seq, open, report);
             }
-            _ => self.confirm_slow(seq, entry, verdict, return_deadline, report),
+            _ => self.confirm_slow(seq, entry, verdict, hold, report),
         }
     }
 
@@ -149,27 +156,40 @@ impl<P: PublishData> Outcomes<P> {
         seq: u64,
         entry: &mut Option<Open<P>>,
         verdict: Verdict,
-        return_deadline: Option<Instant>,
+        hold: Option<(&Hold, Instant)>,
         report: &mut Report<'_, P>,
     ) {
         let Some(open) = entry.take() else { return };
-        match return_deadline {
-            Some(return_deadline)
+        match hold {
+            Some((hold, now))
                 if verdict == Verdict::Ack
                     && open.returned.is_none()
                     && open.publication.message.is_mandatory() =>
             {
                 self.awaiting_return.insert(seq, open);
-                self.return_deadlines.push_back((seq, return_deadline));
-                if self.return_deadlines.len()
-                    > COMPACTION_THRESHOLD + 2 * self.awaiting_return.len()
-                {
-                    let awaiting = &self.awaiting_return;
-                    self.return_deadlines
-                        .retain(|(seq, _)| awaiting.contains_key(seq));
+                match *hold {
+                    Hold::RoundTrip => _ = self.unproven.insert(seq, false),
+                    Hold::For(wait) => self.hold_until(seq, after(now, wait)),
                 }
             }
             _ => self.settle(seq, open, Ending::of(verdict), report),
+        }
+    }
+
+    pub(super) fn hold_until(&mut self, seq: u64, deadline: Instant) {
+        self.return_deadlines.push_back((seq, deadline));
+        if self.return_deadlines.len() > COMPACTION_THRESHOLD + 2 * self.awaiting_return.len() {
+            let awaiting = &self.awaiting_return;
+            self.return_deadlines
+                .retain(|(seq, _)| awaiting.contains_key(seq));
+        }
+    }
+
+    /// Gives a publish its outcome if it is in `awaiting_return`.
+    pub(super) fn settle_held(&mut self, seq: u64, ending: Ending, report: &mut Report<'_, P>) {
+        self.unproven.remove(&seq);
+        if let Some(open) = self.awaiting_return.remove(&seq) {
+            self.settle(seq, open, ending, report);
         }
     }
 
@@ -214,6 +234,17 @@ impl<P: PublishData> Outcomes<P> {
             Outcome::Acked => self.acked.insert(seq),
             outcome => _ = self.settled.insert(seq, outcome),
         }
+    }
+}
+
+/// A return that a nack follows is a nack: LavinMQ answers like that when a queue is full. The stored outcome keeps the
+/// return, which is reported if the owner forgets the publish.
+pub(super) fn for_the_owner(stored: Outcome) -> Outcome {
+    match stored {
+        Outcome::Returned(it) if it.followed_by == FollowedBy::Nack => {
+            Outcome::Nacked(Box::new(it.publication))
+        }
+        other => other,
     }
 }
 

@@ -10,7 +10,7 @@ use amqp_codec::{ReplyCode, ShortStr};
 use super::outcomes::{Ending, Open, ReturnReason};
 use super::{PublishData, Publishes, Report};
 use crate::config::ConfirmOptions;
-use crate::message::{ID_PREFIX_LEN, Message, Unsent};
+use crate::message::{ID_PREFIX_LEN, Message, Publication, Unsent};
 use crate::outcome::UnknownReason;
 use crate::proto::ids::PublishSeq;
 
@@ -24,9 +24,20 @@ pub(crate) struct IncomingReturn<'a> {
     /// The value of the message's `x-return-number` header.
     pub(crate) number: Option<u64>,
     pub(crate) id: Option<ShortStr<'a>>,
+    /// The exchange and the routing key.
+    pub(crate) route: [&'a [u8]; 2],
+    pub(crate) body: &'a [u8],
     /// The value of `Publishes::next_seq` when basic.return arrived. The return must belong to a publish with a lower
     /// sequence number.
     pub(crate) next_seq: u64,
+}
+
+impl IncomingReturn<'_> {
+    /// Compares the parts that brokers leave as they are.
+    fn looks_like(&self, sent: &Publication) -> bool {
+        self.route == [sent.exchange.as_bytes(), sent.routing_key.as_bytes()]
+            && self.body == &sent.message.body()[..]
+    }
 }
 
 /// The publish to which a return belongs.
@@ -116,9 +127,9 @@ impl<P: PublishData> Publishes<P> {
         };
         let IncomingReturn { code, text, .. } = returned;
         let return_reason = Some(Box::new(ReturnReason { code, text }));
-        if let Some(mut open) = self.outcomes.awaiting_return.remove(&number) {
+        if let Some(open) = self.outcomes.awaiting_return.get_mut(&number) {
             open.returned = return_reason;
-            self.outcomes.settle(number, open, Ending::Ack, report);
+            self.outcomes.settle_held(number, Ending::Ack, report);
             return ReturnOf::Open;
         }
         match self.open.get_mut(number) {
@@ -148,9 +159,19 @@ impl<P: PublishData> Publishes<P> {
                 && open.returned.is_none()
                 && (id.is_none() || id_of(message).as_ref() == id)
         };
-        let candidates: Vec<(u64, bool)> = (self.open.iter_after(0))
-            .take_while(|(seq, _)| *seq < returned.next_seq)
-            .filter(|(_, open)| may_match(open))
+        let held = self.outcomes.awaiting_return.iter();
+        let (alike, others): (Vec<_>, Vec<_>) = (held.map(|(seq, open)| (*seq, open)))
+            .chain(self.open.iter_after(0))
+            .filter(|(seq, open)| *seq < returned.next_seq && may_match(open))
+            .partition(|(_, open)| returned.looks_like(&open.publication));
+        // An unknown outcome leads to a retry, so it must spare the messages that were routed. But if no return has
+        // ever been alike, the broker may change more than the properties.
+        self.has_seen_alike_return |= !alike.is_empty();
+        let suspects: Vec<(u64, &Open<P>)> = match self.has_seen_alike_return {
+            true => alike,
+            false => others,
+        };
+        let candidates: Vec<(u64, bool)> = (suspects.into_iter())
             .map(|(seq, open)| (seq, open.is_known_by_id))
             .collect();
         match (id, candidates.as_slice()) {
@@ -163,10 +184,9 @@ impl<P: PublishData> Publishes<P> {
             if let Some(open) = self.open.remove(seq) {
                 self.late.insert(seq);
                 self.outcomes.settle(seq, open, gave_up(), report);
+            } else {
+                self.outcomes.settle_held(seq, gave_up(), report);
             }
-        }
-        for (seq, open) in std::mem::take(&mut self.outcomes.awaiting_return) {
-            self.outcomes.settle(seq, open, gave_up(), report);
         }
         self.drop_settled_deadlines();
         None

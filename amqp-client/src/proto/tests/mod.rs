@@ -29,6 +29,7 @@ mod cuts;
 mod flow;
 mod handshake;
 mod hostile;
+mod other_brokers;
 mod owner;
 mod properties;
 mod publishes;
@@ -169,11 +170,16 @@ fn numbered_headers(message: &Message, number: u64) -> Vec<u8> {
     [number.as_bytes(), others].concat()
 }
 
+/// With the broker that this server names, the client sends no methods of its own accord.
 fn start() -> connection::Start<'static> {
     connection::Start {
         version_major: 0,
         version_minor: 9,
-        server_properties: table! { "product" => "Double", "capabilities" => table! { "basic.nack" => true } },
+        server_properties: table! {
+            "product" => "Double",
+            "behaves_like" => "LavinMQ 2.9.1",
+            "capabilities" => table! { "basic.nack" => true },
+        },
         mechanisms: LongStr::from("AMQPLAIN PLAIN"),
         locales: LongStr::from("en_US"),
     }

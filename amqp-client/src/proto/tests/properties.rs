@@ -76,7 +76,8 @@ impl Model {
         let sent = self.sent.get_mut(&tag).expect("published");
         if !sent.settled {
             sent.settled = true;
-            let name = if sent.returned { "returned" } else { name };
+            let is_returned: bool = sent.returned && name != "nacked";
+            let name = if is_returned { "returned" } else { name };
             self.expected.insert(sent.publish_number, name);
         }
     }

@@ -34,7 +34,7 @@ struct Fixture {
 impl Fixture {
     fn new(count: u64) -> Self {
         let mut fixture = Fixture {
-            publishes: publishes::Publishes::new(ConfirmOptions::default()),
+            publishes: publishes::Publishes::new(ConfirmOptions::default(), returns_first()),
             events: Events::new(),
             spent: Vec::new(),
             now: Instant::now(),
@@ -88,6 +88,8 @@ impl Fixture {
 
     fn returned(&mut self, number: u64) {
         let returned = IncomingReturn {
+            route: [b"", b""],
+            body: b"",
             id: None,
             code: ReplyCode::NO_ROUTE,
             text: ShortStr::EMPTY,
@@ -269,7 +271,7 @@ fn deadlines_of_settled_publishes_are_freed() {
 fn a_return_frees_its_wait_for_returns_deadline() {
     let mut fixture = Fixture::new(0);
     let options = ConfirmOptions::default().wait_for_returns(seconds(60));
-    fixture.publishes = publishes::Publishes::new(options);
+    fixture.publishes = publishes::Publishes::new(options, returns_first());
     for number in 1..=10_000 {
         fixture.publish(number, false);
         fixture.ack(number, false);
@@ -327,4 +329,8 @@ fn deadlines_are_freed_after_a_burst() {
     }
     let footprint = fixture.publishes.footprint();
     assert!(footprint < 5_000, "{footprint}");
+}
+
+fn returns_first() -> brokers::Behaviour {
+    brokers::Behaviour::of(crate::BrokerKind::LavinMq)
 }

@@ -94,18 +94,23 @@ fn one_multiple_ack_settles_several_returned_publishes() {
 }
 
 #[test]
-fn the_outcome_records_a_nack_that_follows_the_return() {
+fn a_return_and_a_nack_are_a_nack() {
     let (mut session, id) = confirm_session();
     let same = mandatory("same");
     publish_all(&mut session, id, &vec![same.clone(); 2]);
+    session.conn.forget(PublishId {
+        channel: id,
+        seq: PublishSeq(2),
+    });
     session.feed(wire().returned(1, &same, 1).nack(1, 1, false));
     session.feed(wire().returned(1, &same, 2).nack(1, 2, true));
+    // Nobody takes the second outcome, so its message is reported.
     assert_eq!(
-        returns(&mut session),
-        [(1, FollowedBy::Nack), (2, FollowedBy::Nack)]
+        outcomes_and_late_returns(&mut session),
+        (vec![(1, "nacked")], vec![Some(2)])
     );
     let counts = session.status(id).counts;
-    assert_eq!((counts.returned, counts.nacked), (2, 0));
+    assert_eq!((counts.returned, counts.nacked), (0, 2));
 }
 
 #[test]

@@ -51,6 +51,7 @@ impl<P: PublishData> ChannelView<'_, P> {
             (Some(Method::BasicQos(qos)), _) if qos.global && qos.prefetch_size == 0 => {
                 return self.set_shared_prefetch(request, qos.prefetch_count);
             }
+            (Some(Method::ChannelFlow(flow)), _) => self.channel.wants_deliveries = flow.active,
             (Some(Method::ChannelClose(close)), _) => {
                 self.close(
                     Some(request),

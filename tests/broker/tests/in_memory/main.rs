@@ -6,5 +6,7 @@ mod access;
 mod client;
 mod connections;
 mod deliveries;
+mod exchanges;
+mod other_brokers;
 mod outages;
 mod publishes;

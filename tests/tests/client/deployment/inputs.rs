@@ -2,8 +2,10 @@
 
 use amqp_client::client::DefinitionsError;
 use amqp_client::{Binding, Client, ConnectOptions, QueueDeclare, QueueType, Topology, Uri};
+use amqp_tests::log::Log;
 use amqp_tests::{Broker, Version};
 use serde_json::{Value, json};
+use tracing::Level;
 
 use crate::support::soon;
 
@@ -27,6 +29,46 @@ async fn a_cluster_from_a_configuration_file_connects_to_the_node_that_is_up() {
         error.to_string(),
         "the port of the URI is not a number from 1 to 65535"
     );
+}
+
+#[test]
+fn an_invisible_character_in_a_valid_uri_is_logged() {
+    let log = Log::of_this_thread(Level::WARN);
+    for (uri, expected) in [
+        (
+            "amqp://app:secret@mq/%2f\u{a0}",
+            "U+00A0 (no-break space) at byte 24",
+        ),
+        ("amqps://mq?cacertfile=ca.pem\u{200b}", "U+200B"),
+        ("amqp://app:secret\u{a0}@mq", "user name or password"),
+        ("\u{a0}amqp://app:secret@mq/B\u{fc}cher%C2%A0", ""),
+    ] {
+        uri.parse::<Uri>().unwrap();
+        let said: String = log.take();
+        assert!(
+            said.contains(expected) && !said.contains("secret"),
+            "{said}"
+        );
+        assert_eq!(said.contains("U+"), expected.contains("U+"), "{said}");
+        assert_eq!(said.is_empty(), expected.is_empty(), "{said}");
+    }
+}
+
+#[tokio::test]
+async fn errors_name_a_no_break_space_after_a_valid_uri() {
+    let broker = amqp_broker::Broker::start().await.unwrap();
+    let refused = Client::connect(format!("{}\u{a0}", broker.url()));
+    let error = soon("the refusal", refused).await.unwrap_err();
+    assert!(error.to_string().contains("invisible character"), "{error}");
+    let shown: String = format!("{error:#}");
+    assert!(shown.contains("U+00A0 (no-break space)"), "{shown}");
+
+    let refused = Client::connect(format!(
+        "amqps://{}?cacertfile=ca.pem\u{a0}",
+        broker.address()
+    ));
+    let shown: String = format!("{:#}", soon("the refusal", refused).await.unwrap_err());
+    assert!(shown.contains(r"ca.pem\u{a0}"), "{shown}");
 }
 
 on_each_version!(a_trailing_slash_is_named);
@@ -133,6 +175,66 @@ fn definitions_give_what_a_client_may_declare_in_one_virtual_host() {
     assert_eq!(
         read(file.to_string(), "empty"),
         format!("{:?}", Topology::new())
+    );
+}
+
+#[test]
+fn a_queue_type_that_an_import_would_ignore_is_logged() {
+    let log = Log::of_this_thread(Level::WARN);
+    let (none, argument) = (json!({}), json!({ "x-queue-type": "quorum" }));
+    // The default of the virtual host, the queue, and the type of RabbitMQ's import if that is another one.
+    for (default, kind, durable, arguments, imported) in [
+        (None, "quorum", true, &none, Some("classic")),
+        (Some("undefined"), "stream", true, &none, Some("classic")),
+        (Some("quorum"), "classic", true, &none, Some("quorum")),
+        (Some("quorum"), "classic", false, &none, None),
+        (Some("quorum"), "quorum", true, &none, None),
+        (None, "classic", true, &none, None),
+        (None, "quorum", true, &argument, None),
+    ] {
+        let metadata: Value = json!({ "default_queue_type": default });
+        let queue: Value =
+            json!({ "name": "vans", "type": kind, "durable": durable, "arguments": arguments });
+        for file in [
+            json!({ "vhosts": [{ "name": "/", "metadata": metadata }], "queues": [queue] }),
+            json!({ "metadata": metadata, "queues": [queue] }),
+        ] {
+            assert!(read(file.to_string(), "/").contains(kind), "{file}");
+            let said: String = log.take();
+            match imported {
+                Some(it) => assert!(
+                    said.contains("vans") && said.contains(&format!("makes a {it} queue")),
+                    "{file}: {said}"
+                ),
+                None => assert_eq!(said, "", "{file}"),
+            }
+        }
+    }
+    let elsewhere: Value = json!({
+        "vhosts": [{ "name": "/", "metadata": [] }, { "name": "other" }],
+        "queues": [{ "vhost": "other", "name": "vans", "type": "quorum" }],
+    });
+    read(elsewhere.to_string(), "/");
+    assert_eq!(log.take(), "");
+}
+
+#[test]
+fn a_misspelled_type_or_virtual_host_is_logged() {
+    let log = Log::of_this_thread(Level::WARN);
+    let file: Value = json!({
+        "vhosts": [{ "name": "shop" }, { "name": "other" }],
+        "queues": [
+            { "vhost": "shop", "name": "a", "type": "Quorum" },
+            { "vhost": "Shop", "name": "b" },
+            { "vhost": "other", "name": "c" },
+        ],
+    });
+    read(file.to_string(), "shop");
+    let said: String = log.take();
+    assert_eq!(said.lines().count(), 2, "{said}");
+    assert!(
+        said.contains("\"Quorum\"") && said.contains("\"Shop\""),
+        "{said}"
     );
 }
 

@@ -17,6 +17,7 @@ mod costly_messages;
 mod errors;
 mod publishing;
 mod races;
+mod refusals;
 mod repairs;
 mod tokens;
 mod topology;

@@ -62,7 +62,9 @@ pub(crate) async fn run(row: Row) {
         has_spun: false.into(),
     });
     let (row, server) = (&world.row, world.clone());
-    let options = ClientOptions::new(ConnectOptions::new())
+    // Only there does a worker use retry queues.
+    let rabbitmq = amqp_client::BrokerKind::RabbitMq { major: 4, minor: 0 };
+    let options = ClientOptions::new(ConnectOptions::new().broker(rabbitmq))
         .open_with(move |options| Connection::open_over(server::accept(server.clone()), options));
     let service = Service {
         client: Client::connect(options).await.unwrap(),

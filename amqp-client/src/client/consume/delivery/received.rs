@@ -21,8 +21,8 @@ use crate::error::OneLine;
 /// [`abandon`](Self::abandon) is called on it or on a copy, once.
 pub(super) struct Received {
     pub(super) message: api::Delivery,
-    /// The offset, if the message is from a stream.
-    offset: Option<u64>,
+    /// The offset, if the message may be from a stream.
+    pub(super) offset: Option<u64>,
     pub(super) source: Arc<Source>,
     pub(super) client: Arc<ConsumeState>,
     since: Instant,

@@ -8,7 +8,7 @@ use crate::error::{Error, OneLine};
 
 impl Owner {
     pub(super) fn warn_unless_exclusive(&self) {
-        if !self.feed.consume.method.exclusive || !self.pool.connection.server().is_rabbitmq() {
+        if !self.feed.consume.method.exclusive || !self.pool.connection.broker().ignores_exclusive {
             return;
         }
         let queue = self.feed.queue().clone();

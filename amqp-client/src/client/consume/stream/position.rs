@@ -139,6 +139,11 @@ impl Position {
         before.map_or(0, |before| mark.offset - before.offset - 1)
     }
 
+    /// Whether more messages are unsettled than a stream hands out. Other consumers have settled them.
+    pub(in crate::client::consume) fn outgrows_a_stream(&self) -> bool {
+        self.unsettled.len() > 2 * usize::from(u16::MAX)
+    }
+
     pub(in crate::client::consume) fn settle(&mut self, offset: u64) {
         self.unsettled.remove(&offset);
     }

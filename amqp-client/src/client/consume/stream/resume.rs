@@ -1,19 +1,20 @@
-//! Finds out whether a queue is a stream, and where each consumer of a stream starts.
+//! Decides where each consumer of a stream starts.
 //!
-//! No method tells the type of a queue, and anybody can put the header `x-stream-offset` on a message. But RabbitMQ
-//! refuses the consumer argument `x-stream-offset` on other queues. No method identifies a stream either, so the
-//! client compares messages at offsets that it knows.
+//! No method identifies a stream, so the client compares messages at offsets that it knows. While the type of a queue is
+//! unknown, the client keeps its position as for a stream, and skips no message.
 
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use amqp_codec::{MethodId, ShortStr};
+use amqp_codec::ReplyCode;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
+use super::open::open;
 use super::position::{Cursor, Mark, Position, Start};
+use super::probe::{self, is_no_stream, takes_offset};
 use crate::api::{Consume, Consumer};
 use crate::client::broker_errors::Verdict;
 use crate::client::consume::life::Phase;
@@ -22,8 +23,8 @@ use crate::client::consume::state::ConsumeState;
 use crate::client::event::ClientEvent;
 use crate::client::session::pool::Pool;
 use crate::declare::StreamOffset;
-use crate::error::{Error, ErrorKind, OneLine};
-use crate::proto::STREAM_OFFSET;
+use crate::error::{Error, OneLine};
+use crate::proto::{Behaviour, STREAM_OFFSET};
 
 /// The time between two probes. It only limits their cost: each takes a channel, and a filtered stream is full of gaps.
 const PROBES: Duration = Duration::from_secs(1);
@@ -31,6 +32,8 @@ const PROBES: Duration = Duration::from_secs(1);
 /// Starts the successive consumers of a subscription, each where the last one stopped.
 pub(in crate::client::consume) struct Bookmark {
     consume: Consume,
+    /// The broker of the current consumer.
+    broker: Behaviour,
     /// `None` while the type of the queue is unknown.
     is_stream: Option<bool>,
     position: Arc<Mutex<Position>>,
@@ -50,33 +53,56 @@ pub(in crate::client::consume) struct Bookmark {
 pub(in crate::client::consume) struct Replaced;
 
 impl Bookmark {
-    /// `declared` is what the topology says about the type of the queue. `since` is when the subscription began.
-    pub(in crate::client::consume) fn new(
-        consume: Consume,
-        declared: Option<bool>,
+    /// Starts the first consumer of a subscription.
+    pub(in crate::client::consume) async fn begin(
+        shared: &ConsumeState,
         pool: &Pool,
-        since: (Instant, SystemTime),
-    ) -> Self {
+        consume: &Consume,
+    ) -> Result<(Self, Arc<Source>), Error> {
+        let (queue, broker) = (&consume.method.queue, pool.connection.broker());
         let offset = consume.method.arguments.get(STREAM_OFFSET);
-        let may_be_stream = pool.connection.server().is_rabbitmq()
-            && !consume.method.no_ack
-            && consume.prefetch > 0;
         let is_stream = match offset {
             Some(_) => Some(true),
-            None if may_be_stream => declared,
-            None => Some(false),
+            None if consume.method.no_ack || consume.prefetch == 0 => Some(false),
+            None => shared.topology.facts(queue).is_stream,
         };
-        Bookmark {
-            start: Start::of(offset).unwrap_or(Start::At(StreamOffset::First)),
+        let named: Option<StreamOffset> = match offset.as_ref().map(|it| it.as_str()) {
+            _ if is_stream != Some(true) || !broker.counts_streams || consume.method.no_ack => None,
+            None | Some(Some("next")) => Some(StreamOffset::Next),
+            Some(Some("first")) => Some(StreamOffset::First),
+            Some(Some("last")) => Some(StreamOffset::Last),
+            Some(_) => None,
+        };
+        let (mut first, since) = (consume.clone(), (Instant::now(), SystemTime::now()));
+        let mut start: Option<Start> = Start::of(offset);
+        if let Some(named) = named {
+            let pinned: StreamOffset = probe::pin(shared, pool, queue, named).await?;
+            start = (pinned != StreamOffset::Last).then_some(Start::At(pinned));
+            first = probe::at(pool, first, pinned);
+        }
+        let source = open(shared, pool, &first).await?;
+        let bookmark = Bookmark {
+            start: start.unwrap_or(Start::At(StreamOffset::First)),
             since,
-            consume,
+            consume: consume.clone(),
+            broker,
             is_stream,
             position: Arc::default(),
             cursor: Arc::default(),
             anchor: None,
             origin: None,
             has_resumed: false,
-        }
+        };
+        Ok((bookmark, source))
+    }
+
+    /// Whether the type of the queue is unknown, and the broker can tell it.
+    pub(in crate::client::consume) fn can_find_type(&self) -> bool {
+        self.is_stream.is_none() && self.broker.refuses_offset_without_stream
+    }
+
+    fn may_probe(&self) -> bool {
+        self.is_stream == Some(true) || self.can_find_type()
     }
 
     pub(in crate::client::consume) fn is_stream(&self) -> Option<bool> {
@@ -112,7 +138,7 @@ impl Bookmark {
         pool: &Pool,
         prefetch: u16,
     ) -> Result<Arc<Source>, Error> {
-        self.consume.prefetch = prefetch;
+        (self.consume.prefetch, self.broker) = (prefetch, pool.connection.broker());
         if self.is_stream == Some(false) {
             return open(shared, pool, &self.consume).await;
         }
@@ -121,19 +147,36 @@ impl Bookmark {
         // A stream refuses a consumer without a limit.
         let limit = if prefetch == 0 { u16::MAX } else { prefetch };
         let consume = self.consume.clone().prefetch(limit);
+        let open_at = async |offset: StreamOffset| {
+            open(shared, pool, &probe::at(pool, consume.clone(), offset)).await
+        };
         let opened = match self.offset() {
-            Start::At(offset) => open(shared, pool, &consume.stream_offset(offset)).await,
-            Start::Before(age) => self.open_before(shared, pool, &consume, age).await,
+            Start::At(offset) => open_at(offset).await,
+            Start::Before(_) if self.broker.starts_at_oldest && self.is_stream.is_none() => {
+                open(shared, pool, &self.consume).await
+            }
+            Start::Before(age) => match self.open_before(shared, pool, &consume, age).await {
+                // The broker knows no intervals. Only the start of the stream is sure to skip nothing.
+                Err(error)
+                    if !self.broker.refuses_offset_without_stream
+                        && error.closed().map(|it| it.code)
+                            == Some(ReplyCode::PRECONDITION_FAILED)
+                        && !is_no_stream(&error) =>
+                {
+                    open_at(StreamOffset::First).await
+                }
+                opened => opened,
+            },
         };
         match &opened {
-            Ok(_) => self.is_stream = Some(true),
+            Ok(_) if self.broker.refuses_offset_without_stream => self.is_stream = Some(true),
             Err(error) if is_no_stream(error) => {
                 let source = open(shared, pool, &self.consume).await?;
                 self.is_stream = Some(false);
                 return Ok(source);
             }
             Err(error) if Verdict::of(error) == Verdict::Gone => _ = self.start_over(shared),
-            Err(_) => {}
+            Ok(_) | Err(_) => {}
         }
         opened
     }
@@ -151,11 +194,6 @@ impl Bookmark {
         consume: &Consume,
         age: Duration,
     ) -> Result<Arc<Source>, Error> {
-        // Other brokers may know no intervals.
-        if !pool.connection.server().is_rabbitmq() && age.is_zero() {
-            let time = StreamOffset::Timestamp(self.since.1);
-            return open(shared, pool, &consume.clone().stream_offset(time)).await;
-        }
         // The broker counts back from when the request arrives. If that may have taken longer, the client asks again.
         let mut transit = Duration::from_secs(1);
         loop {
@@ -201,12 +239,17 @@ impl Bookmark {
         };
         let oldest = match self.anchor {
             Some(anchor) if first == anchor => None,
-            Some(anchor) if first.offset == anchor.offset => return Err(self.start_over(shared)),
-            _ if first.offset == 0 && self.is_stream == Some(true) => Some(first),
+            // LavinMQ reads an offset beyond the end as `next`.
+            Some(anchor) if first.offset <= anchor.offset => return Err(self.start_over(shared)),
+            _ if self.is_origin(first) && self.is_stream == Some(true) => Some(first),
             _ => self.oldest(shared, pool).await,
         };
         if oldest.is_some_and(|oldest| self.contradicts_origin(oldest)) {
             return Err(self.start_over(shared));
+        }
+        if self.is_stream.is_none() && !self.may_probe() && self.anchor.is_none() {
+            let queue = OneLine(&self.consume.method.queue);
+            tracing::warn!(%queue, "the queue may be a stream, and this broker cannot tell: name its type in the topology");
         }
         self.label(source);
         self.start_at(shared, first, oldest);
@@ -222,7 +265,9 @@ impl Bookmark {
         pool: &Pool,
         source: &Source,
     ) -> Replaced {
-        while let Start::At(StreamOffset::Offset(offset)) = self.offset() {
+        while let Start::At(StreamOffset::Offset(offset)) = self.offset()
+            && self.may_probe()
+        {
             let Some(oldest) = self.oldest(shared, pool).await else {
                 sleep(PROBES).await;
                 continue;
@@ -240,9 +285,13 @@ impl Bookmark {
         pending().await
     }
 
-    /// Only offset 0 is compared, because each replica applies the retention at its own time.
+    fn is_origin(&self, message: Mark) -> bool {
+        message.offset <= self.broker.first_offset
+    }
+
+    /// Only the first offset is compared, because each replica applies the retention at its own time.
     fn contradicts_origin(&mut self, oldest: Mark) -> bool {
-        *self.origin.get_or_insert(oldest) != oldest && oldest.offset == 0
+        *self.origin.get_or_insert(oldest) != oldest && self.is_origin(oldest)
     }
 
     /// Records the first message of a consumer, and reports what retention has removed before it.
@@ -251,8 +300,14 @@ impl Bookmark {
         let lost = match self.start {
             _ if self.is_stream != Some(true) => Some(0),
             _ if self.anchor.is_some() => Some(lost),
-            _ if first.offset == 0 || oldest.is_some_and(|it| it.offset < first.offset) => Some(0),
-            Start::At(StreamOffset::Offset(wanted)) => Some(first.offset.saturating_sub(wanted)),
+            _ if self.is_origin(first) || oldest.is_some_and(|it| it.offset < first.offset) => {
+                Some(0)
+            }
+            Start::At(StreamOffset::Offset(wanted)) => Some(
+                first
+                    .offset
+                    .saturating_sub(wanted.max(self.broker.first_offset)),
+            ),
             // Nothing says at which offset the first consumer had begun.
             _ if self.has_resumed => None,
             _ => Some(0),
@@ -270,7 +325,7 @@ impl Bookmark {
         pool: &Pool,
         source: &Source,
     ) -> Infallible {
-        while self.is_stream != Some(false) {
+        while self.may_probe() {
             sleep(PROBES).await;
             if self.origin.is_some() && self.position.lock().gaps.is_none() {
                 continue;
@@ -288,12 +343,13 @@ impl Bookmark {
 
     /// Asks for the oldest message. The reply also tells the type of the queue.
     async fn oldest(&mut self, shared: &ConsumeState, pool: &Pool) -> Option<Mark> {
+        if !self.may_probe() {
+            return None;
+        }
         let queue = &self.consume.method.queue;
-        let probe = probe(shared, pool, queue, StreamOffset::First).await.ok()?;
+        let probe = (probe::probe(shared, pool, queue, StreamOffset::First).await).ok()?;
         self.is_stream = Some(probe.is_some());
-        let consumer = probe.as_ref()?.consumer.as_ref()?;
-        let _ = timeout(shared.options.call_deadline(), consumer.wait_for_unread(1)).await;
-        consumer.peek(Mark::of)?
+        probe::message_of(shared, &*probe?).await
     }
 
     fn start_over(&mut self, shared: &ConsumeState) -> Replaced {
@@ -308,76 +364,4 @@ impl Bookmark {
         }
         Replaced
     }
-}
-
-/// Starts a consumer on a new channel.
-pub(in crate::client::consume) async fn open(
-    shared: &ConsumeState,
-    pool: &Pool,
-    consume: &Consume,
-) -> Result<Arc<Source>, Error> {
-    let mut sent = consume.clone();
-    let name = shared.topology.name(&consume.method.queue)?;
-    sent.method.queue = name.clone();
-    let channel = pool.channel().await?;
-    let reading = (MethodId::BASIC_CONSUME, consume.method.queue.clone());
-    let mut unanswered = Unanswered(
-        consume
-            .method
-            .no_ack
-            .then_some((shared, &consume.method.queue)),
-    );
-    let consumer = shared
-        .connections
-        .quarantine
-        .watch(reading, name, &pool.connection, channel.consume(sent))
-        .await;
-    if !consumer
-        .as_ref()
-        .is_err_and(|error| error.kind() == ErrorKind::Timeout)
-    {
-        unanswered.0 = None;
-    }
-    drop(unanswered);
-    Ok(Source::new(consume.clone(), channel, Some(consumer?)))
-}
-
-/// Reports a loss if the client gives up on basic.consume with `no_ack`. The broker may have begun to deliver.
-struct Unanswered<'a>(Option<(&'a ConsumeState, &'a ShortStr<'static>)>);
-
-impl Drop for Unanswered<'_> {
-    fn drop(&mut self) {
-        if let Some((shared, queue)) = self.0 {
-            shared.report_loss(queue, None);
-        }
-    }
-}
-
-/// Asks whether a queue is a stream. RabbitMQ logs a channel error if it is none.
-pub(in crate::client) async fn takes_offset(
-    shared: &ConsumeState,
-    pool: &Pool,
-    queue: &ShortStr<'static>,
-) -> Result<bool, Error> {
-    Ok((probe(shared, pool, queue, StreamOffset::Next).await?).is_some())
-}
-
-/// Starts a consumer for one message. Returns `None` if the queue is no stream.
-async fn probe(
-    shared: &ConsumeState,
-    pool: &Pool,
-    queue: &ShortStr<'static>,
-    offset: StreamOffset,
-) -> Result<Option<Arc<Source>>, Error> {
-    let consume = Consume::new(queue).prefetch(1).stream_offset(offset);
-    match open(shared, pool, &consume).await {
-        Err(error) if is_no_stream(&error) => Ok(None),
-        opened => opened.map(Some),
-    }
-}
-
-/// Reads only the start of the text, because the name of the queue follows.
-fn is_no_stream(error: &Error) -> bool {
-    const START: &str = "PRECONDITION_FAILED - invalid arg 'x-stream-offset'";
-    (error.closed()).is_some_and(|it| it.text.to_string_lossy().starts_with(START))
 }

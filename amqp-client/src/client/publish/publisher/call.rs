@@ -2,19 +2,19 @@
 
 use std::sync::atomic::Ordering;
 
-use amqp_codec::{MethodId, ReplyCode, ShortStr};
+use amqp_codec::{ReplyCode, ShortStr};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Publisher, Unroutable, not_sent};
 use crate::client::backoff::{Backoff, pause};
-use crate::client::broker_errors::Verdict;
+use crate::client::broker_errors::{Verdict, is_low_on_disk};
 use crate::client::publish::failure::{FailureReason, Invalid, NotSentReason, PublishFailure};
 use crate::client::publish::prepare::avoid_false_return;
 use crate::client::session::connections::Route;
 use crate::client::session::lazy::Opened;
 use crate::client::session::pool::Lease;
 use crate::client::topology::key::Key;
-use crate::error::{Chain, Closed, Initiator, NotSent, UsageError};
+use crate::error::{Chain, Closed, NotSent, UsageError};
 use crate::message::{Message, Publication, Unsent};
 use crate::outcome::{Outcome, UnknownReason};
 
@@ -198,7 +198,8 @@ impl<'p> Call<'p> {
                 match reason {
                     // The message itself is invalid, so no earlier attempt can have succeeded.
                     UnknownReason::Refused(closed)
-                        if closed.code == ReplyCode::PRECONDITION_FAILED =>
+                        if closed.code == ReplyCode::PRECONDITION_FAILED
+                            && !is_low_on_disk(closed) =>
                     {
                         self.unknown = None;
                     }
@@ -318,9 +319,9 @@ fn empty_publication() -> Publication {
     }
 }
 
-/// Whether the broker closed the channel because of one of its publishes. An expired secret fails them all.
+/// Whether the broker closed the channel because of one of its publishes. An expired secret or a full disk fails them all.
 fn is_caused_by_publish(closed: &Closed) -> bool {
-    closed.initiator == Initiator::Server
-        && closed.method == Some(MethodId::BASIC_PUBLISH)
+    closed.is_about_a_publish()
+        && !is_low_on_disk(closed)
         && Verdict::of_close(closed) != Verdict::Expired
 }

@@ -13,6 +13,8 @@ use crate::declare::{Binding, ExchangeDeclare, QueueDeclare};
 const MAX_LEN: usize = 32 << 20;
 /// Only the broker may create exchanges and queues whose names begin like this.
 const RESERVED: &str = "amq.";
+/// The values of `type` that a queue can have.
+const TYPES: [&str; 3] = ["classic", "quorum", "stream"];
 
 /// Why [`Topology::from_definitions`] failed.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +34,7 @@ pub enum DefinitionsError {
     Encoding,
     /// The file is not a JSON object with `exchanges`, `queues` or `bindings`.
     #[error(
-        "the definitions are not a JSON object with `exchanges`, `queues` or `bindings`, as `rabbitmqctl export_definitions` writes it"
+        "the definitions are not a JSON object with `exchanges`, `queues` or `bindings`, as `rabbitmqctl export_definitions` writes it, without comments"
     )]
     NotDefinitions,
     /// The JSON is malformed, or a field is missing or has the wrong type.
@@ -65,6 +67,11 @@ impl Topology {
     /// may create: exchanges and queues whose names are empty or begin with `amq.`, the bindings of such queues, and those of
     /// the default exchange. An exchange or queue without `durable` is durable.
     ///
+    /// A queue with a `type` but without the argument `x-queue-type` gets that type. **RabbitMQ's own import ignores
+    /// `type`**, and gives such a queue the default type of its virtual host, usually classic. If the broker has imported
+    /// the same file, declaring the queue then fails with 406. This function logs a warning for each queue whose type
+    /// would differ, judging by the default type in the file. Add the argument to the file, and both make the same queue.
+    ///
     /// Arguments get the field types that RabbitMQ's own import gives them, except that a whole number such as `1e+06`
     /// is an integer in the arguments of a queue. An export does not hold everything:
     /// - It leaves out internal exchanges, but not their bindings. Add such exchanges for a broker that lacks them.
@@ -79,7 +86,9 @@ impl Topology {
         virtual_host: &str,
     ) -> Result<Topology, DefinitionsError> {
         let file: File = File::parse(json.as_ref())?;
-        let mut hosts: BTreeSet<String> = file.vhosts.into_iter().map(|it| it.name).collect();
+        file.warn_of_ignored_types(virtual_host);
+        let listed: BTreeSet<String> = file.vhosts.into_iter().map(|it| it.name).collect();
+        let mut hosts: BTreeSet<String> = listed.clone();
         let exchanges = file
             .exchanges
             .into_iter()
@@ -98,6 +107,14 @@ impl Topology {
             }
             hosts.extend(host);
         }
+        for host in hosts.difference(&listed) {
+            if !listed.is_empty() && host != virtual_host {
+                tracing::warn!(
+                    ?host,
+                    "the definitions use a virtual host that they do not list: its items are left out"
+                );
+            }
+        }
         match without_host {
             _ if !hosts.is_empty() && !hosts.contains(virtual_host) => {
                 Err(DefinitionsError::UnknownVirtualHost {
@@ -115,6 +132,9 @@ impl Topology {
 struct File {
     #[serde(default)]
     vhosts: Vec<VirtualHost>,
+    /// The settings of the virtual host, in the export of a single one.
+    #[serde(default)]
+    metadata: serde_json::Value,
     exchanges: Option<Vec<Exchange>>,
     queues: Option<Vec<Queue>>,
     bindings: Option<Vec<Bound>>,
@@ -137,6 +157,36 @@ impl File {
         }
         Ok(file)
     }
+
+    fn warn_of_ignored_types(&self, virtual_host: &str) {
+        let host: Option<&VirtualHost> = self.vhosts.iter().find(|it| it.name == virtual_host);
+        let metadata: &serde_json::Value = host.map_or(&self.metadata, |it| &it.metadata);
+        let default: Option<&str> = metadata
+            .get("default_queue_type")
+            .and_then(|it| it.as_str());
+        let is_read = |queue: &&Queue| {
+            !is_reserved(&queue.name) && queue.vhost.as_ref().is_none_or(|it| it == virtual_host)
+        };
+        for queue in self.queues.iter().flatten().filter(is_read) {
+            let must_be_classic: bool =
+                queue.durable == Some(false) || queue.auto_delete == Some(true);
+            let imported: &str = match default {
+                Some(kind @ ("quorum" | "stream")) if !must_be_classic => kind,
+                _ => "classic",
+            };
+            match queue.type_without_argument() {
+                Some(kind) if !TYPES.contains(&kind) => {
+                    tracing::warn!(queue = ?queue.name, "the unknown `type` {kind:?} in the definitions is ignored");
+                }
+                Some(kind) if kind != imported => tracing::warn!(
+                    queue = ?queue.name,
+                    "the client declares a {kind} queue, but RabbitMQ's import ignores `type` and makes a {imported} \
+                     queue: add the argument x-queue-type to the definitions"
+                ),
+                Some(_) | None => {}
+            }
+        }
+    }
 }
 
 /// Windows PowerShell writes UTF-16 when it redirects output to a file.
@@ -157,6 +207,8 @@ fn decode(bytes: &[u8]) -> Option<Cow<'_, str>> {
 #[serde(expecting = "a virtual host")]
 struct VirtualHost {
     name: String,
+    #[serde(default)]
+    metadata: serde_json::Value,
 }
 
 /// An item with its virtual host, or `None` if only the broker may create it.
@@ -201,16 +253,22 @@ struct Queue {
 }
 
 impl Queue {
+    fn type_without_argument(&self) -> Option<&str> {
+        match &self.arguments {
+            Some(arguments) if arguments.contains_key("x-queue-type") => None,
+            _ => self.r#type.as_deref(),
+        }
+    }
+
     fn into_item(self) -> Placed {
+        let kind: Option<&str> = TYPES
+            .into_iter()
+            .find(|it| self.type_without_argument() == Some(it));
         let written: Table<'static> = self.arguments.unwrap_or_default();
         let entries = written.iter().map(|(name, value)| (name, whole(value)));
         let mut arguments: Table<'static> = entries.collect();
         // Without the argument, the queue would get the default type of the virtual host.
-        if let Some(kind @ ("classic" | "quorum" | "stream")) = self.r#type.as_deref()
-            && !arguments.contains_key("x-queue-type")
-        {
-            arguments.extend([(short!("x-queue-type"), kind)]);
-        }
+        arguments.extend(kind.map(|kind| (short!("x-queue-type"), kind)));
         let mut declare: QueueDeclare = QueueDeclare::new(&self.name).arguments(arguments);
         declare.method.durable = self.durable.unwrap_or(true);
         declare.method.auto_delete = self.auto_delete.unwrap_or(false);

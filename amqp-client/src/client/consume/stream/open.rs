@@ -1,0 +1,54 @@
+//! Starts a consumer on a channel of its own.
+
+use std::sync::Arc;
+
+use amqp_codec::{MethodId, ShortStr};
+
+use crate::api::Consume;
+use crate::client::consume::source::Source;
+use crate::client::consume::state::ConsumeState;
+use crate::client::session::pool::Pool;
+use crate::error::{Error, ErrorKind};
+
+/// Starts a consumer on a new channel.
+pub(in crate::client::consume) async fn open(
+    shared: &ConsumeState,
+    pool: &Pool,
+    consume: &Consume,
+) -> Result<Arc<Source>, Error> {
+    let mut sent = consume.clone();
+    let name = shared.topology.name(&consume.method.queue)?;
+    sent.method.queue = name.clone();
+    let channel = pool.channel().await?;
+    let reading = (MethodId::BASIC_CONSUME, consume.method.queue.clone());
+    let mut unanswered = Unanswered(
+        consume
+            .method
+            .no_ack
+            .then_some((shared, &consume.method.queue)),
+    );
+    let consumer = shared
+        .connections
+        .quarantine
+        .watch(reading, name, &pool.connection, channel.consume(sent))
+        .await;
+    if !consumer
+        .as_ref()
+        .is_err_and(|error| error.kind() == ErrorKind::Timeout)
+    {
+        unanswered.0 = None;
+    }
+    drop(unanswered);
+    Ok(Source::new(consume.clone(), channel, Some(consumer?)))
+}
+
+/// Reports a loss if the client gives up on basic.consume with `no_ack`. The broker may have begun to deliver.
+struct Unanswered<'a>(Option<(&'a ConsumeState, &'a ShortStr<'static>)>);
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        if let Some((shared, queue)) = self.0 {
+            shared.report_loss(queue, None);
+        }
+    }
+}

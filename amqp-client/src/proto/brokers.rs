@@ -1,0 +1,172 @@
+//! What differs from broker to broker. Other code asks for a behaviour, and never for the name of a broker.
+
+use amqp_codec::Table;
+
+use crate::config::BrokerKind;
+
+/// What the client may rely on, or must allow for, with one broker.
+#[derive(Debug, Clone, Copy)]
+#[cfg_attr(
+    not(feature = "client"),
+    allow(dead_code, reason = "most entries are for `Client`")
+)]
+pub(crate) struct Behaviour {
+    /// The basic.return of a message comes before its ack, so an ack alone proves that the message was routed.
+    pub(crate) returns_before_ack: bool,
+    /// The close of a channel may discard its last settlements, unless its consumers are cancelled first.
+    pub(crate) holds_back_settlements: bool,
+    /// A basic.cancel from the broker can mean that it has requeued the consumer's deliveries.
+    pub(crate) requeues_before_cancel: bool,
+    /// A message that was published in a transaction is gone after tx.rollback.
+    pub(crate) rolls_back: bool,
+    /// A commit fails if a full classic queue rejects one of its messages.
+    pub(crate) refuses_commit_when_full: bool,
+    /// A rejected message goes to the dead-letter exchange of its queue.
+    pub(crate) dead_letters: bool,
+    /// A quorum queue can keep a dead letter until a full queue has room for it.
+    pub(crate) keeps_dead_letters: bool,
+    /// basic.qos changes the limit of a running consumer. RobustMQ may drop a message when that limit falls.
+    pub(crate) changes_prefetch: bool,
+    /// basic.get-ok tells how many messages are left.
+    pub(crate) counts_in_get: bool,
+    /// Direct reply-to works, whether or not the broker announces it.
+    pub(crate) replies_directly: bool,
+    /// Only a stream accepts a consumer with `x-stream-offset`, so such a consumer finds out the type of a queue.
+    pub(crate) refuses_offset_without_stream: bool,
+    /// A consumer of a stream that names no offset starts at the oldest message.
+    pub(crate) starts_at_oldest: bool,
+    /// The offset of the first message of a stream.
+    pub(crate) first_offset: u64,
+    /// A passive declare tells the exact number of messages in a stream.
+    pub(crate) counts_streams: bool,
+    /// Some types of queues may accept an exclusive consumer without keeping others out.
+    pub(crate) ignores_exclusive: bool,
+}
+
+impl Default for Behaviour {
+    fn default() -> Self {
+        Behaviour::CAREFUL
+    }
+}
+
+impl Behaviour {
+    /// For a broker that is not in the table. If a value is wrong for that broker, no message is lost.
+    const CAREFUL: Behaviour = Behaviour {
+        returns_before_ack: false,
+        holds_back_settlements: true,
+        // The queue may have been deleted, and then an unread delivery is the only copy of its message.
+        requeues_before_cancel: false,
+        rolls_back: false,
+        refuses_commit_when_full: false,
+        dead_letters: false,
+        keeps_dead_letters: false,
+        changes_prefetch: false,
+        counts_in_get: false,
+        replies_directly: false,
+        refuses_offset_without_stream: false,
+        starts_at_oldest: false,
+        first_offset: 0,
+        counts_streams: false,
+        ignores_exclusive: true,
+    };
+
+    pub(super) fn of(broker: BrokerKind) -> Behaviour {
+        match broker {
+            BrokerKind::RabbitMq { major, minor } => Behaviour {
+                returns_before_ack: true,
+                holds_back_settlements: true,
+                requeues_before_cancel: (major, minor) >= (4, 3),
+                rolls_back: true,
+                refuses_commit_when_full: true,
+                dead_letters: true,
+                keeps_dead_letters: true,
+                changes_prefetch: false,
+                counts_in_get: true,
+                replies_directly: true,
+                refuses_offset_without_stream: true,
+                starts_at_oldest: false,
+                first_offset: 0,
+                counts_streams: false,
+                ignores_exclusive: true,
+            },
+            BrokerKind::LavinMq => Behaviour {
+                returns_before_ack: true,
+                holds_back_settlements: false,
+                requeues_before_cancel: false,
+                rolls_back: true,
+                refuses_commit_when_full: false,
+                dead_letters: true,
+                keeps_dead_letters: false,
+                changes_prefetch: true,
+                counts_in_get: true,
+                replies_directly: true,
+                refuses_offset_without_stream: false,
+                starts_at_oldest: true,
+                first_offset: 1,
+                counts_streams: true,
+                ignores_exclusive: false,
+            },
+            BrokerKind::Other => Behaviour::CAREFUL,
+        }
+    }
+}
+
+/// Recognizes a broker by the properties of its connection.start. `amqp-broker` names the broker that it plays in
+/// `behaves_like`.
+pub(super) fn recognize(properties: &Table<'_>) -> BrokerKind {
+    let text = |key: &str| properties.get_str(key).unwrap_or_default();
+    let (product, version): (&str, &str) =
+        (text("behaves_like").split_once(' ')).unwrap_or((text("product"), text("version")));
+    let mut numbers = version.split('.').map_while(|it| it.parse::<u16>().ok());
+    if product.contains("RabbitMQ") {
+        BrokerKind::RabbitMq {
+            major: numbers.next().unwrap_or(0),
+            minor: numbers.next().unwrap_or(0),
+        }
+    } else if product == "LavinMQ" {
+        BrokerKind::LavinMq
+    } else {
+        BrokerKind::Other
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use amqp_codec::table;
+
+    use super::*;
+
+    #[test]
+    fn a_broker_is_recognized_by_its_properties() {
+        let rabbit = |major, minor| BrokerKind::RabbitMq { major, minor };
+        for (properties, kind) in [
+            (
+                table! { "product" => "RabbitMQ", "version" => "4.3.1" },
+                rabbit(4, 3),
+            ),
+            (
+                table! { "product" => "Tanzu RabbitMQ", "version" => "3.13.0+1" },
+                rabbit(3, 13),
+            ),
+            (
+                table! { "product" => "RabbitMQ", "version" => 4 },
+                rabbit(0, 0),
+            ),
+            (
+                table! { "product" => "LavinMQ", "version" => "2.9.1" },
+                BrokerKind::LavinMq,
+            ),
+            (
+                table! { "product" => "amqp-broker", "behaves_like" => "RabbitMQ 4.0" },
+                rabbit(4, 0),
+            ),
+            (
+                table! { "product" => "garagemq", "version" => "0.1" },
+                BrokerKind::Other,
+            ),
+            (Table::default(), BrokerKind::Other),
+        ] {
+            assert_eq!(recognize(&properties), kind, "{properties:?}");
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! The round trip that shows that no basic.return follows an ack or a commit-ok.
+//!
+//! The method is channel.flow with the value that the channel already has. The specification requires a reply, and it
+//! needs no permission. A second confirm.select is not harmless: GarageMQ starts another task for each.
+
+use amqp_codec::{Method, MethodId, channel};
+
+use super::{Channel, Mode, Shared, encode};
+use crate::error::Violation;
+use crate::proto::publishes::PublishData;
+use crate::proto::rpc::Rpc;
+
+impl<P: PublishData> Channel<P> {
+    fn unchanged_flow(&self) -> channel::Flow {
+        channel::Flow {
+            active: self.wants_deliveries,
+            ..Default::default()
+        }
+    }
+
+    /// Starts a round trip if acked publishes need one.
+    pub(super) fn start_round_trip(&mut self, shared: &mut Shared<P>) {
+        if let Mode::Confirm(publishes) = &mut self.mode
+            && publishes.start_round_trip()
+        {
+            let rpc = Rpc {
+                is_round_trip: true,
+                ..self.rpc(None, &self.unchanged_flow(), false)
+            };
+            self.queue(rpc, shared);
+        }
+    }
+
+    /// Starts a round trip after commit-ok if a return may follow, and returns whether it did. The commit stays the
+    /// awaited method, so its deadline and its errors still apply.
+    pub(super) fn start_round_trip_after_commit(&mut self, shared: &mut Shared<P>) -> bool {
+        let is_needed: bool = !shared.broker.returns_before_ack
+            && (self.rpcs.awaited()).is_some_and(|rpc| rpc.method == MethodId::TX_COMMIT)
+            && match &mut self.mode {
+                Mode::Tx(transaction) => transaction.start_round_trip(),
+                Mode::Plain | Mode::Selecting(_) | Mode::Confirm(_) => false,
+            };
+        if is_needed {
+            let (number, flow): (u16, channel::Flow) = (self.id.number, self.unchanged_flow());
+            (shared.outgoing).frames(&mut self.backlog, |buf| encode(number, &flow, buf));
+        }
+        is_needed
+    }
+
+    pub(super) fn recv_flow_ok(
+        &mut self,
+        method: &Method<'_>,
+        shared: &mut Shared<P>,
+    ) -> Result<(), Violation> {
+        if matches!(&self.mode, Mode::Tx(transaction) if transaction.is_in_round_trip()) {
+            return self.finish_commit(shared);
+        }
+        let rpc: Rpc = self.take_answered_rpc(method)?;
+        if rpc.is_round_trip
+            && let Mode::Confirm(publishes) = &mut self.mode
+        {
+            let now = shared.now;
+            publishes.end_round_trip(now, &mut shared.report(self.id));
+        }
+        self.reply_as_is(&rpc, method, shared);
+        self.close_if_settled(shared);
+        Ok(())
+    }
+}

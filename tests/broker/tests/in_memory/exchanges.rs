@@ -1,0 +1,110 @@
+//! The exchange types of RabbitMQ 4 that send each message to one queue. The texts are those of RabbitMQ.
+
+use amqp_broker::{Broker, Version};
+use amqp_client::{
+    Binding, ConfirmChannel, Error, ExchangeDeclare, Message, Outcome, QueueDeclare, QueueType,
+};
+
+use crate::client::*;
+
+/// A broker with the exchange "one" of this type.
+async fn start(version: Version, kind: &str) -> Result<(Broker, ConfirmChannel), Error> {
+    let broker = Broker::builder().version(version).start().await.unwrap();
+    let channel = publisher(&broker).await;
+    channel
+        .exchange_declare(ExchangeDeclare::new("one", kind))
+        .await?;
+    Ok((broker, channel))
+}
+
+async fn bind_two_queues(broker: &Broker, channel: &ConfirmChannel) {
+    for name in ["a", "b"] {
+        assert!(broker.queue(name).declare());
+        channel.bind(Binding::queue(name).to("one")).await.unwrap();
+    }
+}
+
+async fn send(channel: &ConfirmChannel, key: &str, message: Message) -> Outcome {
+    let confirm = channel.publish("one", key, message.mandatory()).await;
+    confirm.unwrap().await
+}
+
+#[tokio::test]
+async fn local_random_gives_each_message_to_one_queue_that_is_up() {
+    for version in [Version::V4_0, Version::V4_3] {
+        let (broker, channel) = start(version, "x-local-random").await.unwrap();
+        let outcome = send(&channel, "any", Message::new("tea")).await;
+        assert!(matches!(outcome, Outcome::Returned { .. }));
+        bind_two_queues(&broker, &channel).await;
+        let send_64 = async || {
+            for _ in 0..64 {
+                let copies: amqp_broker::codec::Array<'_> = ["x", "y"].into_iter().collect();
+                let outcome = send(&channel, "any", Message::new("tea").header("CC", copies)).await;
+                assert!(matches!(outcome, Outcome::Acked));
+            }
+            ["a", "b"].map(|name| broker.queue(name).ready())
+        };
+        let [a, b] = send_64().await;
+        assert!(a > 0 && b > 0 && a + b == 64, "{a} and {b}");
+        broker.queue("a").make_unavailable();
+        assert_eq!(send_64().await[1], b + 64);
+    }
+}
+
+#[tokio::test]
+async fn local_random_binds_only_classic_queues_without_a_key() {
+    let (broker, channel) = start(Version::V4_3, "x-local-random").await.unwrap();
+    let quorum = QueueDeclare::new("quorum")
+        .durable()
+        .queue_type(QueueType::Quorum);
+    channel.queue_declare(quorum).await.unwrap();
+    let connection = connect(&broker, "binder").await;
+    for (binding, text) in [
+        (
+            Binding::queue("quorum").to("one").key("k"),
+            "Non empty binding 'k' key not permitted",
+        ),
+        (
+            Binding::queue("quorum").to("one"),
+            "Queue type rabbit_quorum_queue not valid for this exchange type",
+        ),
+        (
+            Binding::exchange("amq.fanout").to("one"),
+            "Destination not found",
+        ),
+    ] {
+        let channel = connection.open_channel().await.unwrap();
+        let error = format!("{:#}", channel.bind(binding).await.unwrap_err());
+        assert!(
+            error.contains(&format!("406 PRECONDITION_FAILED - {text}")),
+            "{error}"
+        );
+    }
+    let direct = channel.exchange_declare(ExchangeDeclare::new("one", "direct"));
+    let error = format!("{:#}", direct.await.unwrap_err());
+    assert!(error.contains("current is ''x-local-random''"), "{error}");
+}
+
+#[tokio::test]
+async fn modulus_hash_gives_each_key_to_one_queue() {
+    let (broker, channel) = start(Version::V4_3, "x-modulus-hash").await.unwrap();
+    bind_two_queues(&broker, &channel).await;
+    for key in (0..32).chain(0..32).map(|it| it.to_string()) {
+        let outcome = send(&channel, &key, Message::new(key.clone())).await;
+        assert!(matches!(outcome, Outcome::Acked));
+    }
+    let [a, b] = ["a", "b"].map(|name| bodies(&broker, name));
+    assert!(!a.is_empty() && !b.is_empty() && a.len() + b.len() == 64);
+    assert!(a.iter().all(|key| !b.contains(key)));
+}
+
+#[tokio::test]
+async fn other_versions_lack_these_types() {
+    for (version, kind) in [
+        (Version::V4_0, "x-modulus-hash"),
+        (Version::LavinMq, "x-local-random"),
+    ] {
+        let error = format!("{:#}", start(version, kind).await.unwrap_err());
+        assert!(error.contains("unknown exchange type"), "{error}");
+    }
+}
