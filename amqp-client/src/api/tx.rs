@@ -24,7 +24,7 @@ pub struct Committed {
 /// RabbitMQ does not guarantee that a transaction is atomic if it involves several queues, or if a node fails.
 ///
 /// **RobustMQ answers these methods, but applies each publish and ack at once.** The client allows for that on every
-/// broker that it does not [know](crate::ConnectOptions::broker): a failed commit is never `NotCommitted`, and a
+/// broker that it does not [know](crate::ConnectOptions::broker): a failed commit is always `Unknown`, and a
 /// rollback logs a warning.
 impl TxChannel {
     /// Commits all publishes and acks since the last commit or rollback (tx.commit).
@@ -37,10 +37,10 @@ impl TxChannel {
     /// Dropping the future closes the channel. It is then unknown whether the transaction was committed.
     pub async fn commit(&mut self) -> Result<Committed, CommitError> {
         self.send_commit().await.map_err(|error| match error {
-            CommitError::NotCommitted(cause) if !self.core.rolls_back() => {
-                CommitError::unknown(cause)
-            }
-            error => error,
+            error if self.core.rolls_back() => error,
+            CommitError::NotCommitted(cause) => CommitError::unknown(cause),
+            CommitError::Refused(closed) => CommitError::unknown(UsageError::ChannelClosed(closed)),
+            CommitError::Unknown(_) => error,
         })
     }
 

@@ -73,7 +73,7 @@ pub(crate) async fn full_queue(stage: &Stage) -> Verdict {
     add(&mut transaction, &queue, "second").await;
     let returned = transaction.commit().await.map(|it| it.returned.len());
     match (returned, stage.drain(&queue).await.len()) {
-        (Err(CommitError::Refused(_)), 1) => Ok(()),
+        (Err(CommitError::Refused(_) | CommitError::Unknown(_)), 1) => Ok(()),
         (Ok(0), 2) => Err(NO_LIMIT),
         (Ok(0), 1) if log.count("a commit can succeed") > 0 => Err(Lacks(
             "a commit succeeds although a full queue drops its message, as the client warns",
