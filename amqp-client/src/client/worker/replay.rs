@@ -114,6 +114,7 @@ impl Replay<'_> {
             }
             let has_offset = |it: &api::Delivery| it.header(route::OFFSET).is_some();
             if self.may_be_stream && taken.iter().any(has_offset) {
+                self.put_all_back(&taken).await;
                 let hint: &str = "if the queue is none, name its type in the topology";
                 return Err(Error::other(format!("{TO_A_STREAM} ({hint})")));
             }
@@ -130,11 +131,15 @@ impl Replay<'_> {
                 _ => self.move_all(&round, room.is_none()).await,
             };
             if moved.is_err() {
-                for parked in &taken {
-                    self.put_back(parked).await;
-                }
+                self.put_all_back(&taken).await;
                 return moved;
             }
+        }
+    }
+
+    async fn put_all_back(&self, taken: &[api::Delivery]) {
+        for parked in taken {
+            self.put_back(parked).await;
         }
     }
 
