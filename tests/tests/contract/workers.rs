@@ -164,11 +164,12 @@ pub(crate) async fn waiting_retries(stage: &Stage) -> Verdict {
     put(&client, &queue, &["good"]).await;
     let worker = client.worker(&queue).concurrency(2);
     let worker = worker.retries(1, Duration::from_secs(600));
-    let (handler, ()) = run(worker, async |handler| {
+    let (handler, health) = run(worker, async |handler| {
         let end = Instant::now() + stage.patience;
         while handler.attempts("good").is_empty() && Instant::now() < end {
             sleep(DELAY).await;
         }
+        client.health().to_string()
     })
     .await;
     client.close().await.unwrap();
@@ -177,7 +178,10 @@ pub(crate) async fn waiting_retries(stage: &Stage) -> Verdict {
     left.retain(|it| it == "bad");
     assert_eq!(left, ["bad"; 8]);
     match handler.attempts("good").len() {
-        0 => Err(Lacks("waiting retries count towards the prefetch")),
+        0 if health.contains("no room for more retries") => Err(Lacks(
+            "waiting retries count towards the prefetch, as health says",
+        )),
+        0 => panic!("the worker stands still, but its health is: {health}"),
         _ => Ok(()),
     }
 }

@@ -219,7 +219,7 @@ impl Worker {
         // A retry that keeps its place in an order also keeps its handler.
         let (waiting_room, door) =
             (!broker.keeps_dead_letters && !dead_letters && key_of.is_none())
-                .then(|| WaitingRoom::new(broker))
+                .then(|| WaitingRoom::new(broker, consume.prefetch))
                 .unzip();
         let (stopped, running) = mpsc::channel(1);
         let stop = async move {

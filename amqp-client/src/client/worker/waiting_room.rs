@@ -12,8 +12,9 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use crate::client::consume::delivery::Delivery;
 use crate::proto::Behaviour;
 
-/// The number of seats, and the bytes of a message that fit on one.
-const SEATS: (usize, usize) = (1024, 64 << 10);
+/// The most messages that wait, and their total size.
+const SEATS: u16 = 1024;
+const BYTES: u32 = 64 << 20;
 
 enum Visit {
     Enters,
@@ -22,6 +23,7 @@ enum Visit {
 
 pub(super) struct WaitingRoom {
     seats: Semaphore,
+    bytes: Semaphore,
     changes_prefetch: bool,
     /// The seats limit its length.
     visits: mpsc::UnboundedSender<Visit>,
@@ -36,14 +38,20 @@ pub(in crate::client) struct Door {
 }
 
 impl WaitingRoom {
-    pub(super) fn new(broker: Behaviour) -> (WaitingRoom, Door) {
+    pub(super) fn new(broker: Behaviour, prefetch: u16) -> (WaitingRoom, Door) {
+        // The retry that fills the prefetch stops the worker. It gets no seat, so that health reports it.
+        let seats: u16 = match broker.changes_prefetch {
+            true => SEATS,
+            false => SEATS.min(prefetch.saturating_sub(1)),
+        };
         let (visits, receiver) = mpsc::unbounded_channel();
         let door = Door {
             visits: Some(receiver),
             ..Door::default()
         };
         let room = WaitingRoom {
-            seats: Semaphore::new(SEATS.0),
+            seats: Semaphore::new(seats.into()),
+            bytes: Semaphore::new(BYTES as usize),
             changes_prefetch: broker.changes_prefetch,
             visits,
         };
@@ -57,13 +65,9 @@ impl WaitingRoom {
         delivery: &Delivery,
         delay: impl Future<Output = bool>,
     ) -> Option<bool> {
-        let seats: u32 = (delivery
-            .size()
-            .div_ceil(SEATS.1)
-            .clamp(1, SEATS.0)
-            .try_into())
-        .ok()?;
-        let _seats = self.seats.try_acquire_many(seats).ok()?;
+        let size: u32 = delivery.size().try_into().unwrap_or(BYTES);
+        let _seat = self.seats.try_acquire().ok()?;
+        let _bytes = self.bytes.try_acquire_many(size.min(BYTES)).ok()?;
         let _ = self.visits.send(Visit::Enters);
         if self.changes_prefetch {
             delivery.add_prefetch(1).await;
