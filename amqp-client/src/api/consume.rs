@@ -54,6 +54,9 @@ pub struct Consume {
     budget: Option<usize>,
     overflow: Overflow,
     pub(crate) requeue_dropped: bool,
+    /// Whether a subscription puts the channels of its consumers in transaction mode.
+    #[cfg(feature = "client")]
+    pub(crate) is_transactional: bool,
 }
 
 impl Consume {
@@ -72,6 +75,8 @@ impl Consume {
             budget: None,
             overflow: Overflow::default(),
             requeue_dropped: false,
+            #[cfg(feature = "client")]
+            is_transactional: false,
         }
     }
 

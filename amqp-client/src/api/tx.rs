@@ -2,6 +2,8 @@
 
 use amqp_codec::MethodId;
 
+#[cfg(feature = "client")]
+use super::Channel;
 use super::TxChannel;
 use crate::driver::View;
 use crate::error::{CommitError, Error, UsageError};
@@ -36,12 +38,19 @@ impl TxChannel {
     /// # Cancel safety
     /// Dropping the future closes the channel. It is then unknown whether the transaction was committed.
     pub async fn commit(&mut self) -> Result<Committed, CommitError> {
-        self.send_commit().await.map_err(|error| match error {
+        self.send_commit().await.map_err(|error| self.doubt(error))
+    }
+
+    /// Makes the outcome unknown if the broker may have applied what it has got of the transaction.
+    pub(crate) fn doubt(&self, error: CommitError) -> CommitError {
+        match error {
             error if self.core.rolls_back() => error,
             CommitError::NotCommitted(cause) => CommitError::unknown(cause),
             CommitError::Refused(closed) => CommitError::unknown(UsageError::ChannelClosed(closed)),
-            CommitError::Unknown(_) => error,
-        })
+            CommitError::NotSent(cause) | CommitError::Unknown(cause) => {
+                CommitError::Unknown(cause)
+            }
+        }
     }
 
     async fn send_commit(&mut self) -> Result<Committed, CommitError> {
@@ -78,9 +87,19 @@ impl TxChannel {
             _ => Ok(Vec::new()),
         }
     }
+}
 
+#[cfg(feature = "client")]
+impl Channel {
+    /// Like [`tx_select`](Self::tx_select), but this handle stays. It must not publish afterwards.
+    pub(crate) async fn tx_select_shared(&self) -> Result<TxChannel, Error> {
+        Channel::new(self.core.clone()).tx_select().await
+    }
+}
+
+#[cfg(feature = "client")]
+impl<M> Channel<M> {
     /// Fails if the channel has ended, or if the message can never be sent. Sends nothing.
-    #[cfg(feature = "client")]
     pub(crate) fn check(&self, message: &crate::message::Message) -> Result<(), UsageError> {
         self.core.with(|view| match view.permit(message) {
             Err(crate::error::NotSent::Usage(error)) => Err(error),

@@ -63,6 +63,7 @@
 //! | [`Publisher`] | a queue has the message | are independent |
 //! | [`Batch`] of a publisher | a queue has the message | are in order, but not atomic |
 //! | [`Transaction`] | the broker has routed all messages; a full queue may have dropped them | are atomic if all go to the same queue, except on RobustMQ |
+//! | [`TxDelivery`] | as above, and the delivery is settled | commit together with acks, [within limits](crate::guide::consuming#transactions) |
 //! | [`FireAndForget`] | the message is in the outgoing buffer | are independent |
 //!
 //! # Watching a client
@@ -109,6 +110,8 @@ use tokio::time::timeout;
 pub use consume::delivery::{Acker, Delivery, DeliveryBuilder, Settled, Verdict};
 pub use consume::feed::Interruption;
 pub use consume::subscription::{Item, Subscription};
+pub use consume::tx::delivery::TxDelivery;
+pub use consume::tx::subscription::TxSubscription;
 pub use event::{ClientEvent, NotDeclared, State};
 pub use health::{Health, NotReady};
 pub use metrics::snapshot::{Histogram, Metrics, Outcomes};
@@ -283,6 +286,21 @@ impl Client {
         Subscription::start(self.handle.clone(), self.parts.consume.clone(), consume).await
     }
 
+    /// Like [`consume`](Self::consume), but each delivery is settled in a transaction, together with the messages that you
+    /// publish for it. The [guide](crate::guide::consuming#transactions) has an example, and says what brokers do not
+    /// guarantee.
+    ///
+    /// # Errors
+    /// Like [`consume`](Self::consume). Also fails with [`no_ack`](Consume::no_ack), and if the topology or an offset shows
+    /// that the queue is a stream.
+    ///
+    /// # Cancel safety
+    /// Dropping the future cancels the consumer.
+    pub async fn consume_tx(&self, consume: Consume) -> Result<TxSubscription, Error> {
+        let (handle, consuming) = (self.handle.clone(), self.parts.consume.clone());
+        TxSubscription::start(handle, consuming, self.publisher.client.clone(), consume).await
+    }
+
     /// Takes one message from a queue (basic.get), or returns `None` if no message is ready.
     ///
     /// Use this method in a program that handles a few messages and exits. A subscription prefetches more, and before
@@ -355,7 +373,8 @@ impl Client {
         self.fire_and_forget.clone()
     }
 
-    /// Returns a transaction, whose messages take effect together.
+    /// Returns a transaction, whose messages take effect together. For one that also acks, use
+    /// [`consume_tx`](Self::consume_tx).
     pub fn transaction(&self) -> Transaction {
         Transaction::new(self.publisher.client.clone())
     }
@@ -476,7 +495,11 @@ mod tests {
 
     /// Checks that the futures are `Send`, so that they can be awaited in a spawned task.
     #[expect(dead_code, reason = "that it compiles is the test")]
-    fn futures_are_send(client: &'static Client, mut subscription: Subscription) {
+    fn futures_are_send(
+        client: &'static Client,
+        mut subscription: Subscription,
+        delivery: TxDelivery,
+    ) {
         fn is_send(_: impl Send) {}
         is_send(Client::connect("amqp://localhost"));
         is_send(client.declare(Topology::new()));
@@ -488,6 +511,8 @@ mod tests {
                 .publish("", "queue", crate::Message::new("")),
         );
         is_send(client.requester().request("queue", crate::Message::new("")));
+        is_send(client.consume_tx(Consume::new("queue")));
+        is_send(delivery.commit(Verdict::Ack));
         is_send(client.get("queue"));
         is_send(client.close());
         is_send(subscription.next());

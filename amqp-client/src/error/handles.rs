@@ -276,7 +276,9 @@ impl Error {
             #[cfg(feature = "client")]
             Repr::NoConnection(_) => Some(Operation::Connect),
             Repr::Timeout { operation, .. } => Some(*operation),
-            Repr::Commit(CommitError::Unknown(error)) => error.operation(),
+            Repr::Commit(CommitError::Unknown(error) | CommitError::NotSent(error)) => {
+                error.operation()
+            }
             _ => None,
         }
     }
@@ -294,7 +296,9 @@ impl Error {
             ) => Some(closed),
             #[cfg(feature = "client")]
             Repr::ClosedBecause(_, closed) => Some(closed),
-            Repr::Commit(CommitError::Unknown(error)) => error.closed(),
+            Repr::Commit(CommitError::Unknown(error) | CommitError::NotSent(error)) => {
+                error.closed()
+            }
             Repr::NotSent { reason, .. } => reason.closed(),
             Repr::Outcome(outcome) => outcome.closed(),
             Repr::Handshake { error, .. } => error.closed(),

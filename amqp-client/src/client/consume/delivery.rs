@@ -23,6 +23,7 @@ use self::received::Received;
 use self::spans::fail_process_span;
 use super::source::{Source, Taken};
 use super::state::ConsumeState;
+use crate::api;
 use crate::client::metrics::snapshot::Failure;
 use crate::driver::process_span;
 use crate::message::Message;
@@ -222,6 +223,15 @@ impl Delivery {
         self.message_mut().set_route(exchange, routing_key);
     }
 
+    pub(super) fn source(&self) -> Option<&Arc<Source>> {
+        self.received().map(|it| &it.source)
+    }
+
+    /// Sends a verdict that a commit has yet to make final, so the delivery stays held. Returns whether it was sent.
+    pub(super) fn send(&self, verdict: Verdict) -> bool {
+        self.received().is_some_and(|it| it.send(verdict))
+    }
+
     fn received(&self) -> Option<&Received> {
         match &self.origin {
             Origin::Broker(received) => Some(received),
@@ -245,6 +255,15 @@ impl Delivery {
     }
 
     fn settle(&self, verdict: Verdict) -> Settled {
+        self.settle_by(verdict, |_| self.send(verdict))
+    }
+
+    /// Settles the delivery, unless that is done. `send` tells the broker, and returns whether it came in time.
+    pub(super) fn settle_by(
+        &self,
+        verdict: Verdict,
+        send: impl FnOnce(&api::Delivery) -> bool,
+    ) -> Settled {
         let is_from_stream = self.is_from_stream();
         let claimed = self.progress(|progress| progress.claim(verdict, is_from_stream));
         if let Some(failure) = claimed.ok().and_then(|progress| progress.failure) {
@@ -252,7 +271,7 @@ impl Delivery {
         }
         match (self.received(), claimed) {
             (Some(received), Ok(progress)) => {
-                let settled = received.settle(verdict, progress);
+                let settled = received.settle(verdict, progress, send);
                 if settled == Settled::ComesAgain {
                     self.progress(|progress| progress.fate = Fate::TakenBack);
                 }

@@ -101,8 +101,17 @@ async fn release(shared: &ConsumeState, source: &Source, facts: QueueFacts) {
         source.cancel();
         let _ = timeout(shared.options.call_deadline(), consumer.ended()).await;
         consumer.give_back();
+        commit_requeues(shared, source).await;
     }
     report_unread(shared, source, consumer, facts);
+}
+
+/// In transaction mode a requeue needs a commit. The close of the channel would do too, but it waits for the held
+/// deliveries, and counts as a failure.
+async fn commit_requeues(shared: &ConsumeState, source: &Source) {
+    if let Some(committer) = &source.committer {
+        let _ = timeout(shared.options.call_deadline(), committer.flush()).await;
+    }
 }
 
 /// Whether to skip steps 3 and 4, to keep the order of a queue with a single active consumer. After a cancel, the next
@@ -145,8 +154,11 @@ async fn close(shared: &ConsumeState, source: &Source) {
     tokio::select! {
         biased;
         _ = source.channel.closed() => {}
-        // If the close fails, the channel ends with its connection.
-        () = source.drained() => drop(source.channel.close().await),
+        () = source.drained() => {
+            commit_requeues(shared, source).await;
+            // If the close fails, the channel ends with its connection.
+            drop(source.channel.close().await);
+        }
     }
     shared.recorder.taken_back(source.life(Life::end));
     source.drained().await;

@@ -41,7 +41,7 @@ pub(in crate::client) async fn get(
     };
     let (channel, got) = shared.read_queue(reading, attempt).await?;
     Ok(got.map(|got| {
-        let source = Source::new(consume, channel, None);
+        let source = Source::new(consume, channel, None, None);
         source.advance(Phase::Active);
         source.life(Life::hold);
         ending::end_in_background(shared, source.clone(), facts);

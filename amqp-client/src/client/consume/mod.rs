@@ -14,3 +14,4 @@ mod source;
 pub(super) mod state;
 pub(super) mod stream;
 pub(super) mod subscription;
+pub(super) mod tx;

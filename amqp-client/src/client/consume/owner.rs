@@ -289,8 +289,8 @@ impl Owner {
             ErrorKind::ConnectionClosed => {
                 is_on_spare || self.shared.is_accused(&self.reading, error)
             }
-            // The broker does not reply while it blocks a connection, but it never blocks the spare one.
-            _ => is_on_spare,
+            // The broker does not reply while it blocks a connection, but it blocks the spare one only if that publishes.
+            _ => is_on_spare && self.pool.connection.blocked().is_none(),
         }
     }
 }

@@ -8,6 +8,7 @@ use tokio::sync::Notify;
 
 use super::life::{Life, Phase};
 use super::stream::position::{Cursor, Mark, Position};
+use super::tx::committer::Committer;
 use crate::api::{self, Channel, Consume, Consumer};
 
 /// What the owner, the subscription and the deliveries share of a consumer.
@@ -17,6 +18,8 @@ pub(super) struct Source {
     pub(super) channel: Channel,
     /// `None` for basic.get.
     pub(super) consumer: Option<Consumer>,
+    /// Set if the channel is in transaction mode.
+    pub(super) committer: Option<Arc<Committer>>,
     /// Set before the consumer becomes active, if its first delivery has an offset.
     pub(super) position: OnceLock<(Arc<Mutex<Position>>, Arc<Cursor>)>,
     /// Unset while the type of the queue is unknown. Until then, the position is kept, but no message is skipped.
@@ -32,11 +35,17 @@ pub(super) struct Source {
 pub(super) type Taken = (api::Delivery, Option<u64>);
 
 impl Source {
-    pub(super) fn new(consume: Consume, channel: Channel, consumer: Option<Consumer>) -> Arc<Self> {
+    pub(super) fn new(
+        consume: Consume,
+        channel: Channel,
+        consumer: Option<Consumer>,
+        committer: Option<Arc<Committer>>,
+    ) -> Arc<Self> {
         Arc::new(Source {
             consume,
             channel,
             consumer,
+            committer,
             position: OnceLock::new(),
             is_stream: OnceLock::new(),
             life: Mutex::default(),

@@ -157,6 +157,12 @@ impl Subscription {
         }
     }
 
+    /// Ends the subscription with an error.
+    pub(super) fn fail(&self, error: Error) {
+        self.feed.replace_error(Some(Arc::new(error)));
+        self.feed.stop();
+    }
+
     fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<Item>> {
         match self.feed.next(cx.waker()) {
             Next::End => Poll::Ready(None),

@@ -1,6 +1,7 @@
 //! The ways to publish, and their failures.
 
 pub(super) mod failure;
+pub(super) mod held;
 pub(super) mod outcomes;
 pub(super) mod prepare;
 pub(super) mod publisher;

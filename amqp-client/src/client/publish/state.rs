@@ -5,7 +5,8 @@ use std::sync::Arc;
 use amqp_codec::MethodId;
 use tokio::time::{Instant, timeout_at};
 
-use super::failure::NotSentReason;
+use super::failure::{FailureReason, NotSentReason};
+use crate::api::{Channel, Mode};
 use crate::client::broker_errors::accuses;
 use crate::client::ids::Ids;
 use crate::client::metrics::recorder::Recorder;
@@ -53,6 +54,18 @@ impl PublishState {
         has_room.map_err(|_| NotSentReason::Blocked)?;
         Box::pin(self.repaired(&publication, until)).await?;
         (self.topology.rename(publication)).ok_or(NotSentReason::Disconnected)
+    }
+
+    /// Sends a copy of a message that gets no confirm.
+    pub(super) async fn send_unconfirmed<M: Mode>(
+        &self,
+        (channel, seat): &(Channel<M>, Seat),
+        publication: &Publication,
+    ) -> Result<(), FailureReason> {
+        let copy = self.ready_to_send(seat, publication.clone(), None).await;
+        let copy = copy.map_err(FailureReason::NotSent)?;
+        let sent = channel.publish_again(copy).await;
+        sent.map(drop).map_err(|error| error.reason.into())
     }
 
     /// An exchange that lacks a binding would confirm the message and drop it.

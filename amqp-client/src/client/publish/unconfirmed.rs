@@ -7,23 +7,20 @@ use amqp_codec::{ShortStr, TooLong};
 use tokio::time::timeout;
 
 use super::failure::{FailureReason, Invalid, NotSentReason, PublishFailure, publication};
+use super::held::Held;
 use super::outcomes::PublishRecord;
 use super::prepare::Defaults;
 use super::state::PublishState;
-use crate::api::{Channel, Committed, Mode, TxChannel};
+use crate::api::{Channel, Committed, TxChannel};
 use crate::client::session::connections::Route;
 use crate::client::session::lazy::{Opened, Slot};
 use crate::client::session::pool::{Pool, Seat};
+use crate::client::topology::description::QueueFacts;
+use crate::client::topology::key::Key;
 use crate::declare::QueueType;
 use crate::error::{CommitError, Error, NotSent, OneLine, Operation};
 use crate::message::{Message, Publication};
 use crate::proto::Behaviour;
-
-/// A transaction that the client keeps takes no further message at this size.
-const MAX_HELD: usize = 64 << 20;
-
-/// What a small message counts towards [`MAX_HELD`].
-const MIN_SIZE: usize = 1 << 10;
 
 /// Publishes messages without confirms, for data that tolerates loss. Returned by
 /// [`Client::fire_and_forget`](crate::client::Client::fire_and_forget).
@@ -74,7 +71,7 @@ impl FireAndForget {
             check(invalid)?;
             let channel = self.channel().await;
             let channel = channel.map_err(|error| no_channel(&self.client, error))?;
-            send(&self.client, &channel, &publication).await
+            self.client.send_unconfirmed(&channel, &publication).await
         };
         end(record, sent.await, publication)
     }
@@ -98,6 +95,8 @@ impl FireAndForget {
 ///
 /// Each message gets an id, and is persistent unless it is marked as [transient](Message::transient). It is mandatory
 /// only if it says so.
+///
+/// No ack is part of this transaction. [`Client::consume_tx`](crate::Client::consume_tx) commits acks together with publishes.
 ///
 /// The transaction has its own channel, which the first publish opens, and which it keeps until it is dropped. After a
 /// failed commit, or if the channel has ended with nothing to commit, the next publish opens a new channel.
@@ -131,8 +130,8 @@ pub struct Transaction {
     is_pending: bool,
     /// The broker of `channel`.
     broker: Behaviour,
-    /// The messages that wait for the commit because the broker may not roll back, and their size.
-    held: (Vec<Publication>, usize),
+    /// The messages that wait for the commit because the broker may not roll back.
+    held: Held,
 }
 
 impl Transaction {
@@ -223,16 +222,12 @@ impl Transaction {
         let Some(opened) = self.channel.take() else {
             return Ok(Committed::default());
         };
-        let (held, _) = std::mem::take(&mut self.held);
+        let held: Held = std::mem::take(&mut self.held);
         if let Some(first) = held.first() {
             (opened.0.check(&first.message)).map_err(CommitError::NotCommitted)?;
         }
-        for publication in held {
-            if let Err(reason) = send(&self.client, &opened, &publication).await {
-                let failure = PublishFailure::new(reason, publication);
-                return Err(CommitError::unknown(Error::other(failure)));
-            }
-        }
+        let sent = held.send(&self.client, &opened).await;
+        sent.map_err(|failure| CommitError::unknown(Error::other(failure)))?;
         let (mut channel, seat) = opened;
         let committed = channel.commit().await?;
         seat.note_success();
@@ -253,40 +248,83 @@ async fn add(
     client: &PublishState,
     broker: Behaviour,
     opened: &(TxChannel, Seat),
-    (held, size): &mut (Vec<Publication>, usize),
+    held: &mut Held,
     publication: &Publication,
 ) -> Result<(), FailureReason> {
-    warn_of_silent_loss(client, broker, publication);
+    warn_of_pretence(broker);
+    for (queue, facts) in rejecting_queues(client, publication) {
+        // A queue without a type is a quorum queue if that is the default of its virtual host.
+        if !broker.refuses_commit_when_full || facts.queue_type != Some(QueueType::Classic) {
+            tracing::warn!(queue = %OneLine(&queue), "a commit can succeed although this queue is full and rejects its messages: use a Publisher");
+        }
+    }
     // A channel that has ended need not wait for the disk.
     if !broker.rolls_back || opened.1.low_disk.is_low() {
         (opened.0.check(&publication.message)).map_err(NotSent::Usage)?;
     }
-    if broker.rolls_back {
-        return send(client, opened, publication).await;
+    match broker.rolls_back {
+        true => client.send_unconfirmed(opened, publication).await,
+        false => held.push(publication),
     }
-    if *size >= MAX_HELD {
-        return Err(FailureReason::NotSent(NotSentReason::Full));
-    }
-    *size += publication.message.body().len().max(MIN_SIZE);
-    held.push(publication.clone());
-    Ok(())
 }
 
-/// A queue without a type is a quorum queue if that is the default of its virtual host.
-fn warn_of_silent_loss(client: &PublishState, broker: Behaviour, publication: &Publication) {
+/// Adds a message to `held`, for the transaction that settles a delivery of `channel`. The message is mandatory, because
+/// that delivery does not come again.
+pub(in crate::client) fn hold_for_ack(
+    client: &PublishState,
+    (channel, broker): (&Channel, Behaviour),
+    held: &mut Held,
+    (mut publication, invalid): (Publication, Invalid),
+) -> Result<(), PublishFailure> {
+    Defaults::CONFIRMED.prepare(client, &mut publication);
+    let record = PublishRecord::new(&client.recorder, &publication);
+    let added: Result<(), FailureReason> = check(invalid).and_then(|()| {
+        warn_of_pretence(broker);
+        for (queue, _) in rejecting_queues(client, &publication) {
+            // Even a commit that RabbitMQ refuses applies its acks.
+            tracing::warn!(queue = %OneLine(&queue), "a commit can ack a delivery although this queue is full and rejects its messages: use a Publisher");
+        }
+        let checked = channel.check(&publication.message).map_err(NotSent::Usage);
+        match checked.map_err(FailureReason::from) {
+            Err(reason @ FailureReason::Invalid(_)) => Err(reason),
+            // The commit reports a channel that has ended.
+            Ok(()) | Err(_) => held.push(&publication),
+        }
+    });
+    end(record, added, publication)
+}
+
+/// Reports a message that the broker has returned although its transaction has settled a delivery.
+pub(in crate::client) fn report_return(client: &PublishState, publication: &Publication) {
+    let (exchange, key) = (&publication.exchange, &publication.routing_key);
+    tracing::warn!(
+        exchange = %OneLine(exchange),
+        routing_key = %OneLine(key),
+        "no queue takes a committed message, and its delivery is settled"
+    );
+    // The default exchange returns a message only if its queue is gone. A local name is no routing key.
+    if exchange.is_empty() && client.topology.server_named(key).is_none() {
+        client.topology.check(&Key::Queue(key.clone()));
+    }
+}
+
+/// Warns once about a broker that may have no transactions.
+fn warn_of_pretence(broker: Behaviour) {
     static HAS_WARNED: AtomicBool = AtomicBool::new(false);
     if !broker.rolls_back && !HAS_WARNED.swap(true, Ordering::Relaxed) {
         tracing::warn!(
             "this broker may only pretend to have transactions, so a commit can succeed without its messages: use a Publisher, or ConnectOptions::broker"
         );
     }
-    for (queue, facts) in client.topology.newly_reached(publication) {
-        let fails_commit: bool =
-            broker.refuses_commit_when_full && facts.queue_type == Some(QueueType::Classic);
-        if facts.rejects_publish && !fails_commit {
-            tracing::warn!(queue = %OneLine(&queue), "a commit can succeed although this queue is full and rejects its messages: use a Publisher");
-        }
-    }
+}
+
+/// Returns the queues with `reject-publish` that the message may reach, each only for the first such message.
+fn rejecting_queues(
+    client: &PublishState,
+    publication: &Publication,
+) -> impl Iterator<Item = (ShortStr<'static>, QueueFacts)> {
+    let queues = client.topology.newly_reached(publication).into_iter();
+    queues.filter(|(_, facts)| facts.rejects_publish)
 }
 
 fn check(invalid: Invalid) -> Result<(), FailureReason> {
@@ -309,18 +347,6 @@ fn cut_off(client: &PublishState, channel: &TxChannel, reason: FailureReason) ->
         Some(_) => NotSentReason::NoChannel(Arc::new(Error::closed_because(text, &closed))),
         None => client.why_no_connection(),
     })
-}
-
-/// Sends a copy of the message.
-async fn send<M: Mode>(
-    client: &PublishState,
-    (channel, seat): &(Channel<M>, Seat),
-    publication: &Publication,
-) -> Result<(), FailureReason> {
-    let copy = client.ready_to_send(seat, publication.clone(), None).await;
-    let copy = copy.map_err(FailureReason::NotSent)?;
-    let sent = channel.publish_again(copy).await;
-    sent.map(drop).map_err(|error| error.reason.into())
 }
 
 /// Counts and logs the outcome of the publish. If the message was not sent, the returned error contains the message.

@@ -12,14 +12,18 @@ use crate::error::{Chain, Closed, Initiator, RequestError, UsageError};
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum CommitError {
-    /// The channel ended before the broker processed the commit. No part of the transaction took effect.
+    /// The channel ended before the broker processed the commit, or a delivery of the transaction can no longer be
+    /// settled on it. No part of the transaction took effect.
     NotCommitted(#[source] UsageError),
     /// The broker refused the commit. RabbitMQ may still have applied a part of the transaction: if one queue rejects a
-    /// message (`x-overflow=reject-publish`), other queues may have received their messages.
+    /// message (`x-overflow=reject-publish`), other queues may have received their messages, and the acks are in effect.
     Refused(#[source] Arc<Closed>),
     /// It is unknown whether the transaction took effect. The commit was sent, but no reply arrived before the deadline
     /// passed or the channel or connection ended.
     Unknown(#[source] Arc<Error>),
+    /// The commit was not sent, because a message that the client had kept for it could not be sent in time, for example
+    /// on a blocked connection. No part of the transaction took effect. Only a `TxDelivery` returns this.
+    NotSent(#[source] Arc<Error>),
 }
 
 impl CommitError {
@@ -44,6 +48,11 @@ impl CommitError {
     pub(crate) fn unknown(error: impl Into<Error>) -> Self {
         CommitError::Unknown(Arc::new(error.into()))
     }
+
+    #[cfg(feature = "client")]
+    pub(crate) fn not_sent(error: Error) -> Self {
+        CommitError::NotSent(Arc::new(error))
+    }
 }
 
 impl fmt::Display for CommitError {
@@ -53,6 +62,7 @@ impl fmt::Display for CommitError {
             CommitError::NotCommitted(error) => {
                 write!(f, "the transaction was not committed ({})", error.label())
             }
+            CommitError::NotSent(_) => f.write_str("the commit was not sent"),
             CommitError::Refused(_) => f.write_str("the broker refused the commit"),
             CommitError::Unknown(_) => {
                 f.write_str("it is unknown whether the transaction was committed")

@@ -193,7 +193,7 @@ pub(super) fn not_sent(reason: &NotSent) -> Label {
 
 pub(super) fn commit(error: &CommitError) -> &'static str {
     match error {
-        CommitError::NotCommitted(_) => "no effect",
+        CommitError::NotCommitted(_) | CommitError::NotSent(_) => "no effect",
         CommitError::Refused(_) => "partial effect possible",
         CommitError::Unknown(_) => "no answer",
     }

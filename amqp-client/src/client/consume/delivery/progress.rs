@@ -19,7 +19,8 @@ pub enum Settled {
     Unsupported,
 }
 
-/// The call that has settled a delivery. Returned by [`Delivery::verdict`](super::Delivery::verdict).
+/// A way to settle a delivery. [`Delivery::verdict`](super::Delivery::verdict) returns it, and
+/// [`TxDelivery::commit`](crate::client::TxDelivery::commit) takes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Verdict {

@@ -75,9 +75,14 @@ impl Received {
         self.source.move_past(self.offset);
     }
 
-    pub(super) fn settle(&self, verdict: Verdict, progress: Progress) -> Settled {
+    pub(super) fn settle(
+        &self,
+        verdict: Verdict,
+        progress: Progress,
+        send: impl FnOnce(&api::Delivery) -> bool,
+    ) -> Settled {
         let span = self.span(verdict).entered();
-        let settled = if self.send(verdict) {
+        let settled = if send(&self.message) {
             // A queue of unknown type may be a stream, which ignores a requeue.
             if matches!(verdict, Verdict::Ack | Verdict::Reject) {
                 self.move_past();
@@ -122,7 +127,7 @@ impl Received {
     }
 
     /// Returns whether the verdict was sent.
-    fn send(&self, verdict: Verdict) -> bool {
+    pub(super) fn send(&self, verdict: Verdict) -> bool {
         let Received {
             source, message, ..
         } = self;

@@ -7,6 +7,7 @@ use amqp_codec::{MethodId, ShortStr};
 use crate::api::Consume;
 use crate::client::consume::source::Source;
 use crate::client::consume::state::ConsumeState;
+use crate::client::consume::tx::committer::Committer;
 use crate::client::session::pool::Pool;
 use crate::error::{Error, ErrorKind};
 
@@ -19,7 +20,10 @@ pub(in crate::client::consume) async fn open(
     let mut sent = consume.clone();
     let name = shared.topology.name(&consume.method.queue)?;
     sent.method.queue = name.clone();
-    let channel = pool.channel().await?;
+    let (channel, committer) = match consume.is_transactional {
+        true => Committer::open(pool).await.map(|it| (it.0, Some(it.1)))?,
+        false => (pool.channel().await?, None),
+    };
     let reading = (MethodId::BASIC_CONSUME, consume.method.queue.clone());
     let mut unanswered = Unanswered(
         consume
@@ -39,7 +43,12 @@ pub(in crate::client::consume) async fn open(
         unanswered.0 = None;
     }
     drop(unanswered);
-    Ok(Source::new(consume.clone(), channel, Some(consumer?)))
+    Ok(Source::new(
+        consume.clone(),
+        channel,
+        Some(consumer?),
+        committer,
+    ))
 }
 
 /// Reports a loss if the client gives up on basic.consume with `no_ack`. The broker may have begun to deliver.

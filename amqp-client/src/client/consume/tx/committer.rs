@@ -1,0 +1,122 @@
+//! Runs the transactions of a consumer's channel, one at a time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use amqp_codec::MethodId;
+use parking_lot::Mutex;
+use tokio::runtime;
+use tokio::time::timeout;
+
+use crate::api::{Acker, Channel, Committed, TxChannel};
+use crate::client::publish::held::Held;
+use crate::client::publish::state::PublishState;
+use crate::client::session::pool::{Pool, Seat};
+use crate::error::{CommitError, Error, Operation, UsageError};
+use crate::proto::Behaviour;
+
+pub(in crate::client::consume) struct Committer {
+    pub(super) broker: Behaviour,
+    turn: tokio::sync::Mutex<Turn>,
+    /// The deliveries that wait for their requeue. Sent at once, it could be rolled back with another transaction.
+    dropped: Mutex<Vec<Acker>>,
+    runtime: runtime::Handle,
+}
+
+/// The right to send on the channel.
+struct Turn {
+    opened: (TxChannel, Seat),
+    /// Whether a commit has failed or was dropped, and may have sent a part of its transaction.
+    needs_rollback: bool,
+}
+
+impl Committer {
+    /// Opens a channel in transaction mode. Returns the handle for its consumer too.
+    pub(in crate::client::consume) async fn open(
+        pool: &Pool,
+    ) -> Result<(Channel, Arc<Self>), Error> {
+        let (channel, seat) = pool.publishing_channel().await?;
+        let turn = Turn {
+            opened: (channel.tx_select_shared().await?, seat),
+            needs_rollback: false,
+        };
+        let committer = Committer {
+            broker: pool.connection.broker(),
+            turn: tokio::sync::Mutex::new(turn),
+            dropped: Mutex::default(),
+            runtime: pool.runtime.clone(),
+        };
+        Ok((channel, Arc::new(committer)))
+    }
+
+    /// Commits `messages` and the settlements that `settle` sends. `check` fails if they can no longer be sent.
+    pub(super) async fn commit(
+        &self,
+        client: &PublishState,
+        messages: Vec<Held>,
+        check: impl Fn() -> Result<(), UsageError>,
+        settle: impl FnOnce() -> Result<(), UsageError>,
+    ) -> Result<Committed, CommitError> {
+        let within: Duration = client.connections.options.call_deadline();
+        let late = |_| Error::timeout(Operation::Reply(MethodId::TX_COMMIT), within);
+        let turn = timeout(within, self.turn.lock()).await.map_err(late);
+        let mut turn = turn.map_err(CommitError::not_sent)?;
+        let cleared: Result<(), Error> = turn.clear().await;
+        check().map_err(CommitError::NotCommitted)?;
+        cleared.map_err(CommitError::not_sent)?;
+
+        turn.needs_rollback = true;
+        // The publishes go first. If the broker applies each method at once, a cut then repeats a message but loses none.
+        for held in messages {
+            if let Err(failure) = held.send(client, &turn.opened).await {
+                let unsent = || CommitError::not_sent(Error::other(failure));
+                let error = (check().err()).map_or_else(unsent, CommitError::NotCommitted);
+                return Err(turn.opened.0.doubt(error));
+            }
+        }
+        let (channel, seat) = &mut turn.opened;
+        // No await lies between the last look at the consumer and the commit.
+        settle().map_err(|error| channel.doubt(CommitError::NotCommitted(error)))?;
+        let committed: Committed = channel.commit().await?;
+        seat.note_success();
+        turn.needs_rollback = false;
+        Ok(committed)
+    }
+
+    /// Requeues a delivery in the background. Those that are dropped together share a commit.
+    pub(super) fn requeue(self: &Arc<Self>, delivery: Acker) {
+        let is_first: bool = {
+            let mut dropped = self.dropped.lock();
+            dropped.push(delivery);
+            dropped.len() == 1
+        };
+        if is_first {
+            let this: Arc<Self> = self.clone();
+            self.runtime.spawn(async move { this.flush().await });
+        }
+    }
+
+    /// Commits the requeues of the dropped deliveries, and those that the connection has sent for unread ones. Each
+    /// failure ends the channel, which requeues them too.
+    pub(in crate::client::consume) async fn flush(&self) {
+        let mut turn = self.turn.lock().await;
+        let _ = turn.clear().await;
+        let dropped: Vec<Acker> = std::mem::take(&mut self.dropped.lock());
+        for delivery in dropped {
+            let _ = delivery.requeue();
+        }
+        drop(turn.opened.0.commit().await);
+    }
+}
+
+impl Turn {
+    /// Discards what a failed commit has left. After an error, the channel has ended.
+    async fn clear(&mut self) -> Result<(), Error> {
+        let channel: &mut TxChannel = &mut self.opened.0;
+        if self.needs_rollback && channel.close_reason().is_none() {
+            channel.rollback().await?;
+        }
+        self.needs_rollback = false;
+        Ok(())
+    }
+}

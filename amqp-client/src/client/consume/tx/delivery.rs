@@ -1,0 +1,199 @@
+//! A delivery that is settled by a commit, together with the messages that it has caused.
+
+use std::fmt;
+use std::ops::Deref;
+use std::sync::Arc;
+
+use amqp_codec::{ShortStr, TooLong};
+
+use super::committer::Committer;
+use crate::api::Committed;
+use crate::client::consume::delivery::{Delivery, Verdict};
+use crate::client::consume::source::Source;
+use crate::client::publish::failure::{PublishFailure, publication};
+use crate::client::publish::held::Held;
+use crate::client::publish::state::PublishState;
+use crate::client::publish::unconfirmed::{hold_for_ack, report_return};
+use crate::error::{CommitError, UsageError};
+use crate::message::Message;
+use crate::proto;
+
+/// A message that a [`TxSubscription`](crate::client::TxSubscription) has received, with the messages that you have
+/// [published](Self::publish) for it. Only a [commit](Self::commit) sends these and settles the delivery. It dereferences
+/// to [`proto::Delivery`], which provides the body and the properties.
+///
+/// To roll back, drop the delivery. Its publishes are discarded, and the client [requeues](Verdict::Requeue) it.
+///
+/// A `TxDelivery` keeps its client open, as a publisher does.
+#[must_use = "a delivery that is dropped without a commit goes back to its queue"]
+pub struct TxDelivery {
+    delivery: Delivery,
+    source: Arc<Source>,
+    committer: Arc<Committer>,
+    client: Arc<PublishState>,
+    messages: Held,
+}
+
+impl TxDelivery {
+    /// Returns `None` for a message from a stream, which could not be requeued.
+    pub(super) fn new(delivery: Delivery, client: &Arc<PublishState>) -> Option<Self> {
+        let source: Arc<Source> = delivery.source().filter(|it| !it.is_stream())?.clone();
+        Some(TxDelivery {
+            delivery,
+            committer: source.committer.clone()?,
+            source,
+            client: client.clone(),
+            messages: Held::default(),
+        })
+    }
+
+    /// Adds a message that takes effect with the commit of this delivery. The client keeps it until then, so the call
+    /// does not wait. The message gets an id, is mandatory, and is persistent unless it is marked as
+    /// [transient](Message::transient).
+    ///
+    /// # Errors
+    /// Fails with [`Invalid`](crate::client::FailureReason::Invalid) if the message can never be sent, and with
+    /// [`Full`](crate::client::NotSentReason::Full) if the delivery already has 64 MiB or 65,536 messages. The delivery
+    /// can still be committed, without this message. A lost connection fails the commit, not this call.
+    pub fn publish<'e, 'k, E, K>(
+        &mut self,
+        exchange: E,
+        routing_key: K,
+        message: Message,
+    ) -> Result<(), PublishFailure>
+    where
+        E: TryInto<ShortStr<'e>>,
+        K: TryInto<ShortStr<'k>>,
+        TooLong: From<E::Error> + From<K::Error>,
+    {
+        hold_for_ack(
+            &self.client,
+            (&self.source.channel, self.committer.broker),
+            &mut self.messages,
+            publication(exchange, routing_key, message),
+        )
+    }
+
+    /// Sends the publishes of this delivery, and settles it with `verdict`, in one transaction. The publishes take effect
+    /// with any verdict. The [guide](crate::guide::consuming#transactions) says what brokers do not guarantee.
+    ///
+    /// **An unroutable message does not fail the commit.** The delivery is settled, and [`Committed::returned`] has the
+    /// only copy of that message. The client also logs a warning.
+    ///
+    /// The call waits for earlier commits of the subscription, for a repair of the topology and for the broker's answer,
+    /// each at most until the [RPC deadline](crate::ConnectOptions::rpc_deadline). A message waits at most 30 seconds for
+    /// room in the buffer, or for the end of an alarm.
+    ///
+    /// # Errors
+    /// The subscription goes on after each of these:
+    ///
+    /// | [`CommitError`] | cause | effect |
+    /// |---|---|---|
+    /// | `NotCommitted` | the broker has taken the delivery back, as after a reconnect or a consumer timeout, or has closed the channel for a publish | none; the message is delivered again |
+    /// | `NotSent` | the client could not send a publish in time | the same |
+    /// | `Unknown` | the commit got no answer, or a broker that the client does not [know](crate::ConnectOptions::broker) has got a part of the transaction | the publishes may have taken effect, and the message may be delivered again |
+    /// | `Refused` | a queue has rejected a publish | **RabbitMQ settles the delivery all the same**, and the rejected message is lost unless you have a copy |
+    ///
+    /// # Cancel safety
+    /// If the future is dropped before the commit is sent, the effect is that of dropping the delivery. After that, the
+    /// outcome is unknown, and the subscription goes on with a new channel.
+    pub async fn commit(self, verdict: Verdict) -> Result<Committed, CommitError> {
+        TxDelivery::commit_all([(self, verdict)]).await
+    }
+
+    /// Commits several deliveries and all their publishes in one transaction, in the given order. A commit waits for the
+    /// broker's disk, so this is much faster than a [`commit`](Self::commit) for each.
+    ///
+    /// # Errors
+    /// Like [`commit`](Self::commit), for all deliveries together. The error is also `NotCommitted` if they are from
+    /// different subscriptions, or from before and after an interruption.
+    ///
+    /// # Cancel safety
+    /// Like [`commit`](Self::commit).
+    pub fn commit_all<I>(
+        deliveries: I,
+    ) -> impl Future<Output = Result<Committed, CommitError>> + Send + use<I>
+    where
+        I: IntoIterator<Item = (TxDelivery, Verdict)>,
+    {
+        commit(deliveries.into_iter().collect())
+    }
+
+    /// See [`Delivery::process_span`].
+    pub fn process_span(&self) -> tracing::Span {
+        self.delivery.process_span()
+    }
+
+    /// Fails if the broker may have given the message to somebody else.
+    fn check(&self) -> Result<(), UsageError> {
+        match self.source.channel.close_reason().is_some() || self.source.is_revoked() {
+            true => Err(self.taken_back()),
+            false => Ok(()),
+        }
+    }
+
+    fn taken_back(&self) -> UsageError {
+        let cancelled = UsageError::UnknownDeliveryTag(self.tag().number());
+        (self.source.channel.close_reason()).map_or(cancelled, UsageError::ChannelClosed)
+    }
+}
+
+/// After an error, the drop of each delivery requeues it.
+async fn commit(mut all: Vec<(TxDelivery, Verdict)>) -> Result<Committed, CommitError> {
+    let take = |(it, _): &mut (TxDelivery, Verdict)| std::mem::take(&mut it.messages);
+    let messages: Vec<Held> = all.iter_mut().map(take).collect();
+    let Some((first, _)) = all.first() else {
+        return Ok(Committed::default());
+    };
+    for (it, _) in &all {
+        it.check().map_err(CommitError::NotCommitted)?;
+        if !Arc::ptr_eq(&it.source, &first.source) {
+            return Err(CommitError::NotCommitted(UsageError::ForeignDeliveryTag));
+        }
+    }
+    let settle = || {
+        all.iter().try_for_each(|(it, verdict)| {
+            let is_sent: bool = it.delivery.send(*verdict);
+            is_sent.then_some(()).ok_or_else(|| it.taken_back())
+        })
+    };
+    let committed = (first.committer).commit(&first.client, messages, || first.check(), settle);
+    let committed: Committed = committed.await?;
+    for returned in &committed.returned {
+        report_return(&first.client, &returned.publication);
+    }
+    for (it, verdict) in &all {
+        it.delivery.settle_by(*verdict, |_| true);
+    }
+    Ok(committed)
+}
+
+impl Drop for TxDelivery {
+    fn drop(&mut self) {
+        self.delivery.settle_by(Verdict::Requeue, |message| {
+            self.committer.requeue(message.acker());
+            self.check().is_ok()
+        });
+    }
+}
+
+impl Deref for TxDelivery {
+    type Target = proto::Delivery;
+
+    fn deref(&self) -> &proto::Delivery {
+        &self.delivery
+    }
+}
+
+impl fmt::Debug for TxDelivery {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.delivery.fmt(f)
+    }
+}
+
+/// Converts a delivery into a message that can be published again. See [`proto::Delivery`] for details.
+impl From<&TxDelivery> for Message {
+    fn from(delivery: &TxDelivery) -> Self {
+        Message::from(&**delivery)
+    }
+}

@@ -1,0 +1,9 @@
+//! Subscriptions whose acks and publishes commit together.
+//!
+//! Such a subscription has the same owner as any other, but the channels of its consumers are in transaction mode. Each
+//! [`delivery`] keeps its own publishes, and nothing is sent before its commit. The [`committer`] of the channel then
+//! sends the whole transaction at once, so the channel never has an open one that somebody else could commit.
+
+pub(super) mod committer;
+pub(in crate::client) mod delivery;
+pub(in crate::client) mod subscription;

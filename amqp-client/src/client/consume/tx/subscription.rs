@@ -1,0 +1,97 @@
+//! A subscription that hands out deliveries for transactions.
+
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use futures_core::Stream;
+
+use super::delivery::TxDelivery;
+use crate::api::Consume;
+use crate::client::consume::state::ConsumeState;
+use crate::client::consume::subscription::Subscription;
+use crate::client::publish::state::PublishState;
+use crate::client::session::connections::Handle;
+use crate::error::Error;
+use crate::proto::STREAM_OFFSET;
+
+const NO_STREAM: &str =
+    "a stream cannot be consumed in transactions, because an ack does not remove its message";
+const NEEDS_ACKS: &str =
+    "a consumer with no_ack cannot use transactions, because it has no ack to commit";
+
+/// A subscription whose acks commit together with publishes. Returned by
+/// [`Client::consume_tx`](crate::Client::consume_tx). The [guide](crate::guide::consuming#transactions) has an example.
+///
+/// It continues after a reconnect, and ends, as a [`Subscription`] does. The deliveries that you hold when it is dropped
+/// can still be committed.
+pub struct TxSubscription {
+    subscription: Subscription,
+    client: Arc<PublishState>,
+}
+
+impl TxSubscription {
+    pub(in crate::client) async fn start(
+        handle: Arc<Handle>,
+        consuming: Arc<ConsumeState>,
+        client: Arc<PublishState>,
+        mut consume: Consume,
+    ) -> Result<Self, Error> {
+        let method = &consume.method;
+        if method.no_ack {
+            return Err(Error::other(NEEDS_ACKS));
+        }
+        if method.arguments.contains_key(STREAM_OFFSET)
+            || client.topology.facts(&method.queue).is_stream == Some(true)
+        {
+            return Err(Error::other(NO_STREAM));
+        }
+        consume.is_transactional = true;
+        Ok(TxSubscription {
+            subscription: Subscription::start(handle, consuming, consume).await?,
+            client,
+        })
+    }
+
+    /// Waits for the next delivery. Returns `None` once the subscription has ended.
+    ///
+    /// `TxSubscription` also implements [`Stream`], which yields the same deliveries.
+    ///
+    /// # Cancel safety
+    /// Safe: no delivery is lost.
+    #[expect(
+        clippy::should_implement_trait,
+        reason = "this method mirrors `StreamExt::next`, not `Iterator::next`"
+    )]
+    pub fn next(&mut self) -> impl Future<Output = Option<TxDelivery>> + Send + Unpin {
+        std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx))
+    }
+
+    /// Returns the error that ended the subscription, as [`Subscription::error`] does. The subscription also ends with an
+    /// error if a delivery shows that its queue is a stream.
+    pub fn error(&self) -> Option<Arc<Error>> {
+        self.subscription.error()
+    }
+}
+
+impl Stream for TxSubscription {
+    type Item = TxDelivery;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<TxDelivery>> {
+        let Some(delivery) = ready!(Pin::new(&mut self.subscription).poll_next(cx)) else {
+            return Poll::Ready(None);
+        };
+        let delivery: Option<TxDelivery> = TxDelivery::new(delivery, &self.client);
+        if delivery.is_none() {
+            self.subscription.fail(Error::other(NO_STREAM));
+        }
+        Poll::Ready(delivery)
+    }
+}
+
+impl fmt::Debug for TxSubscription {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        (f.debug_tuple("TxSubscription").field(&self.subscription)).finish()
+    }
+}

@@ -1,0 +1,51 @@
+//! The messages of a transaction that the client keeps until the commit.
+
+use tracing::{Instrument, Span};
+
+use super::failure::{FailureReason, NotSentReason, PublishFailure};
+use super::state::PublishState;
+use crate::api::TxChannel;
+use crate::client::session::pool::Seat;
+use crate::message::Publication;
+
+/// No further message is kept at this size.
+const MAX_SIZE: usize = 64 << 20;
+
+/// What a small message counts towards [`MAX_SIZE`].
+const MIN_SIZE: usize = 1 << 10;
+
+#[derive(Default)]
+pub(in crate::client) struct Held {
+    /// Each with the span in which it was published, so that it gets the context of that trace.
+    messages: Vec<(Publication, Span)>,
+    size: usize,
+}
+
+impl Held {
+    pub(super) fn push(&mut self, publication: &Publication) -> Result<(), FailureReason> {
+        if self.size >= MAX_SIZE {
+            return Err(FailureReason::NotSent(NotSentReason::Full));
+        }
+        self.size += publication.message.body().len().max(MIN_SIZE);
+        self.messages.push((publication.clone(), Span::current()));
+        Ok(())
+    }
+
+    pub(super) fn first(&self) -> Option<&Publication> {
+        self.messages.first().map(|(publication, _)| publication)
+    }
+
+    /// Sends the messages in their order, up to the first that fails.
+    pub(in crate::client) async fn send(
+        self,
+        client: &PublishState,
+        opened: &(TxChannel, Seat),
+    ) -> Result<(), PublishFailure> {
+        for (publication, span) in self.messages {
+            let sent = client.send_unconfirmed(opened, &publication);
+            let sent: Result<(), FailureReason> = sent.instrument(span).await;
+            sent.map_err(|reason| PublishFailure::new(reason, publication))?;
+        }
+        Ok(())
+    }
+}
