@@ -86,10 +86,12 @@ impl Session {
         for posted in self.end_transaction(channel) {
             complete &= self.take(host, &posted, sender);
         }
-        match complete {
-            true => Ok(()),
-            false => Err(Refusal::precondition("partial tx completion")),
+        if complete {
+            return Ok(());
         }
+        // RabbitMQ has applied the acks by the time that it learns of a rejected message.
+        self.link.tell(|protocol| protocol.commit(channel));
+        Err(Refusal::precondition("partial tx completion"))
     }
 
     /// Puts a message into its queues, and confirms, returns or rejects it. Returns false if that fails a commit.

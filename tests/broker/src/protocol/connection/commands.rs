@@ -63,7 +63,7 @@ impl<D> Connection<D> {
     }
 
     /// Settles the deliveries that the client has settled in the transaction.
-    fn commit(&mut self, channel: ChannelId) {
+    pub(crate) fn commit(&mut self, channel: ChannelId) {
         let open = by_id(&mut self.channels, channel);
         if let Some(Mode::Transaction(settled)) = open.map(|open| &mut open.mode) {
             for (method, outcome, mut taken) in std::mem::take(settled) {
