@@ -1,7 +1,10 @@
 //! Only a commit publishes, and it says what it could not publish.
 
-use amqp_client::client::Transaction;
+use amqp_client::client::Verdict::{Ack, Reject, Requeue};
+use amqp_client::client::{Transaction, TxDelivery, TxSubscription};
 use amqp_client::error::CommitError;
+use amqp_client::{Client, Consume, QueueDeclare, Topology};
+use amqp_test_support::wait::soon;
 use amqp_tests::Log;
 
 use crate::outcomes::route;
@@ -80,4 +83,82 @@ pub(crate) async fn full_queue(stage: &Stage) -> Verdict {
         )),
         other => panic!("{other:?}"),
     }
+}
+
+/// A client, its subscription to a queue with these messages, that queue, and one for results.
+async fn relay(
+    stage: &Stage,
+    bodies: &[&str],
+    results: fn(&str) -> QueueDeclare,
+) -> Result<(Client, TxSubscription, String, String), Lacks> {
+    stage.has_transactions().await?;
+    let ((client, queue), out) = (stage.with(classic).await, stage.name("results"));
+    let topology = Topology::new().queue(results(&out));
+    client.declare(topology).await.unwrap();
+    put(&client, &queue, bodies).await;
+    let subscription = client.consume_tx(Consume::new(&*queue)).await.unwrap();
+    Ok((client, subscription, queue, out))
+}
+
+/// Takes the next delivery, which must have this body, and publishes a copy.
+async fn forward(subscription: &mut TxSubscription, body: &str, to: &str) -> TxDelivery {
+    let mut delivery = soon(body, subscription.next()).await.unwrap();
+    assert_eq!(text(delivery.body()), body);
+    delivery.publish("", to, message(body)).unwrap();
+    delivery
+}
+
+pub(crate) async fn with_acks(stage: &Stage) -> Verdict {
+    let bodies = ["acked", "dropped", "rejected", "requeued"];
+    let (client, mut subscription, queue, out) = relay(stage, &bodies, classic).await?;
+    let mut batch = Vec::new();
+    for (body, verdict) in bodies.into_iter().zip([Ack, Ack, Reject, Requeue]) {
+        batch.push((forward(&mut subscription, body, &out).await, verdict));
+    }
+    drop(batch.remove(1));
+    let held = forward(&mut subscription, "dropped", &out).await;
+    assert_eq!(stage.drain(&out).await, [""; 0]);
+    let committed = TxDelivery::commit_all(batch).await.unwrap();
+    assert!(committed.returned.is_empty());
+    drop((forward(&mut subscription, "requeued", &out).await, held));
+    client.close().await.unwrap();
+    assert_eq!(stage.drain(&out).await, ["acked", "rejected", "requeued"]);
+    assert_eq!(stage.drain(&queue).await, ["dropped", "requeued"]);
+    Ok(())
+}
+
+pub(crate) async fn acks_after_a_cut(stage: &Stage) -> Verdict {
+    stage.requeues_after_a_cut().await?;
+    let (client, mut subscription, queue, out) = relay(stage, &["tea"], classic).await?;
+    let old = forward(&mut subscription, "tea", &out).await;
+    stage.interrupt(&client).await;
+    let new = forward(&mut subscription, "tea", &out).await;
+    let both = TxDelivery::commit_all([(new, Ack), (old, Ack)]).await;
+    assert!(
+        matches!(both, Err(CommitError::NotCommitted(_))),
+        "{both:?}"
+    );
+    let again = forward(&mut subscription, "tea", &out).await;
+    drop(again.commit(Ack).await.unwrap());
+    client.close().await.unwrap();
+    assert_eq!(stage.drain(&out).await, ["tea"]);
+    assert_eq!(stage.drain(&queue).await, [""; 0]);
+    Ok(())
+}
+
+/// RabbitMQ applies the ack although it refuses the commit, so the client must have warned.
+pub(crate) async fn acks_with_a_full_queue(stage: &Stage) -> Verdict {
+    let (client, mut subscription, queue, out) = relay(stage, &["second"], short).await?;
+    put(&client, &out, &["first"]).await;
+    let log = Log::of_this_thread(tracing::Level::WARN);
+    let delivery = forward(&mut subscription, "second", &out).await;
+    assert_eq!(log.count("a commit can ack a delivery"), 1);
+    let committed = delivery.commit(Ack).await;
+    client.close().await.unwrap();
+    if stage.drain(&out).await.len() == 2 {
+        return Err(NO_LIMIT);
+    }
+    assert!(!matches!(committed, Err(CommitError::NotCommitted(_))));
+    assert_eq!(stage.drain(&queue).await, [""; 0], "{committed:?}");
+    Ok(())
 }

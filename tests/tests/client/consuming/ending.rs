@@ -6,7 +6,7 @@ use std::time::Duration;
 use amqp_client::QueueType::{Classic, Quorum};
 use amqp_client::client::Settled;
 use amqp_client::{ConnectOptions, Connection, Topology};
-use amqp_tests::{Broker, Version};
+use amqp_tests::Version;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
@@ -128,17 +128,7 @@ async fn get_takes_one_message_and_touches_no_other(stage: Stage) {
 }
 
 async fn timed_out_deliveries_are_not_handed_out(stage: Stage) {
-    let queue = if stage.in_memory.is_some() {
-        Queue::with(stage, Quorum, |it| it.argument("x-consumer-timeout", 3000)).await
-    } else {
-        let node = Broker::builder(stage.version)
-            .config("consumer_timeout = 3000")
-            .start()
-            .await;
-        node.eval("application:set_env(rabbit, channel_tick_interval, 300)")
-            .await;
-        Queue::on(node, Quorum, |it| it).await
-    };
+    let queue = Queue::timing_out(stage).await;
     queue.fill(0..60).await;
     let client = queue.client().await;
     let amqp_client::client::State::Ready(connection) = client.state().borrow().clone() else {

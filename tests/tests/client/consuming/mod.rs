@@ -7,3 +7,4 @@ mod positions;
 pub(crate) mod queue;
 mod reports;
 mod streams;
+mod transactions;

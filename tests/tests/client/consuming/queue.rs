@@ -76,6 +76,24 @@ impl Queue {
         }
     }
 
+    /// A quorum queue whose consumers time out after 3 seconds.
+    pub(crate) async fn timing_out(stage: Stage) -> Self {
+        if stage.in_memory.is_some() {
+            Queue::with(stage, QueueType::Quorum, |it| {
+                it.argument("x-consumer-timeout", 3000)
+            })
+            .await
+        } else {
+            let node = Broker::builder(stage.version)
+                .config("consumer_timeout = 3000")
+                .start()
+                .await;
+            node.eval("application:set_env(rabbit, channel_tick_interval, 300)")
+                .await;
+            Queue::on(node, QueueType::Quorum, |it| it).await
+        }
+    }
+
     pub(crate) async fn on(
         node: Broker,
         kind: QueueType,

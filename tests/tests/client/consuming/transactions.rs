@@ -1,0 +1,250 @@
+//! Deliveries that commit together with their publishes, when something goes wrong.
+
+use std::time::Duration;
+
+use amqp_broker::Broker;
+use amqp_client::QueueType::{Classic, Quorum, Stream};
+use amqp_client::client::Verdict::Ack;
+use amqp_client::client::{FailureReason, NotSentReason, TxDelivery, TxSubscription};
+use amqp_client::codec::MethodId;
+use amqp_client::error::CommitError;
+use amqp_client::{
+    Binding, Client, ConnectOptions, Connection, Consume, ExchangeDeclare, Message, QueueDeclare,
+    StreamOffset, Topology,
+};
+use amqp_tests::Log;
+use futures_util::FutureExt;
+use tokio::time::{sleep, timeout};
+
+use super::queue::*;
+use crate::support::*;
+
+on_each_stage!(
+    a_timed_out_delivery_commits_nothing,
+    an_ended_subscription_commits_its_requeues,
+    what_has_no_ack_to_commit_is_refused,
+);
+
+/// Takes the next delivery, and publishes a copy.
+async fn forward(subscription: &mut TxSubscription, exchange: &str, key: &str) -> TxDelivery {
+    let mut delivery = soon("a delivery", subscription.next()).await.unwrap();
+    let copy = Message::from(&delivery);
+    delivery.publish(exchange, key, copy).unwrap();
+    delivery
+}
+
+async fn a_timed_out_delivery_commits_nothing(stage: Stage) {
+    let (queue, out) = (
+        Queue::timing_out(stage).await,
+        Queue::new(stage, Classic).await,
+    );
+    let client = queue.client().await;
+    let results = Topology::new().queue(out.declare.clone());
+    client.declare(results).await.unwrap();
+    queue.fill(0..1).await;
+    let mut subscription = client.consume_tx(queue.consume()).await.unwrap();
+    let slow = forward(&mut subscription, "", &out.name).await;
+    let again = forward(&mut subscription, "", &out.name).await;
+    let late = slow.commit(Ack).await;
+    assert!(
+        matches!(late, Err(CommitError::NotCommitted(_))),
+        "{late:?}"
+    );
+    drop(again.commit(Ack).await.unwrap());
+    let result = client.get(&out.name).await.unwrap().unwrap();
+    assert!(client.get(&out.name).await.unwrap().is_none());
+    result.ack();
+    client.close().await.unwrap();
+    assert_eq!(queue.rest().await, [0; 0]);
+}
+
+async fn an_ended_subscription_commits_its_requeues(stage: Stage) {
+    let (queue, out) = (
+        Queue::new(stage, Quorum).await,
+        Queue::new(stage, Quorum).await,
+    );
+    queue.fill(0..5).await;
+    let client = queue.client().await;
+    let mut subscription = client.consume_tx(queue.consume()).await.unwrap();
+    let first = forward(&mut subscription, "", &out.name).await;
+    let second = forward(&mut subscription, "", &out.name).await;
+    queue.until_ready(0).await;
+    drop(subscription);
+    queue.until_ready(3).await;
+    let (closed, committed) = tokio::join!(client.close(), async {
+        let committed = first.commit(Ack).await;
+        drop(second);
+        committed
+    });
+    drop((closed.unwrap(), committed.unwrap()));
+    assert_eq!(out.rest().await, [0]);
+    let rest = queue.drain("").await;
+    assert_eq!(
+        sorted(rest.iter().map(|it| number(&it.body)).collect()),
+        [1, 2, 3, 4]
+    );
+    // Unlike a close of the channel, a requeue is no failure there.
+    if stage.version == amqp_tests::Version::V4_3 {
+        for message in rest {
+            let headers = message.properties.headers(&Default::default()).unwrap();
+            let failures = headers.and_then(|it| it.get_i64("x-delivery-count"));
+            assert_eq!(failures.unwrap_or(0), 0);
+        }
+    }
+}
+
+async fn what_has_no_ack_to_commit_is_refused(stage: Stage) {
+    let stream = Queue::new(stage, Stream).await;
+    let client = stream.client().await;
+    let refusal = async |consume| client.consume_tx(consume).await.unwrap_err().to_string();
+    assert!(refusal(stream.consume().no_ack()).await.contains("no_ack"));
+    let at_offset = stream.consume().stream_offset(StreamOffset::First);
+    assert!(refusal(at_offset).await.contains("a stream"));
+
+    let mut unaware = client.consume_tx(stream.consume()).await.unwrap();
+    stream.fill(0..1).await;
+    assert!(soon("the end", unaware.next()).await.is_none());
+    assert!(unaware.error().unwrap().to_string().contains("a stream"));
+
+    let topology = Topology::new().queue(stream.declare.clone());
+    client.declare(topology).await.unwrap();
+    assert!(refusal(stream.consume()).await.contains("a stream"));
+}
+
+/// A subscription to the queue `in`, which has one message. The exchange `x` leads to the queue `out`.
+async fn relay() -> (&'static Broker, Client, TxSubscription) {
+    let broker = &*Box::leak(Box::new(Broker::start().await.unwrap()));
+    let options = quick(ConnectOptions::new()).open_with(move |options| {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        broker.serve(far);
+        Connection::open_over(near, options)
+    });
+    let client = connect(options).await;
+    let topology = Topology::new()
+        .queue(QueueDeclare::new("in").durable())
+        .queue(QueueDeclare::new("out").durable())
+        .exchange(ExchangeDeclare::new("x", "fanout"))
+        .binding(Binding::queue("out").to("x"));
+    client.declare(topology).await.unwrap();
+    broker.queue("in").put("tea");
+    let subscription = client.consume_tx(Consume::new("in")).await.unwrap();
+    (broker, client, subscription)
+}
+
+/// Makes the client restore the exchange `x`, whose binding has to wait for its queue.
+async fn begin_repair(broker: &Broker, client: &Client) {
+    broker.queue("out").make_unavailable();
+    broker.delete_exchange("x").unwrap();
+    let publisher = client.publisher().deadline(Duration::from_secs(1));
+    drop(publisher.publish("x", "", message("")).await.unwrap_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_commit_has_no_effect_and_the_message_comes_again() {
+    for (fault, expected) in [
+        ("alarm", "NotSent"),
+        ("deleted exchange", "NotCommitted"),
+        ("no repair", "NotSent"),
+        ("dropped while it waits", "dropped"),
+        ("foreign delivery", "NotCommitted"),
+    ] {
+        let (broker, client, mut subscription) = relay().await;
+        broker.queue("log").declare();
+        let mut delivery = forward(&mut subscription, "", "log").await;
+        delivery.publish("x", "", message("")).unwrap();
+        let mut batch = vec![(delivery, Ack)];
+        match fault {
+            "alarm" => {
+                broker.block("low on memory");
+                client
+                    .fire_and_forget()
+                    .publish("", "none", message(""))
+                    .await
+                    .unwrap();
+                until("the alarm", || !client.health().is_ready()).await;
+            }
+            "deleted exchange" => broker.delete_exchange("x").unwrap(),
+            "foreign delivery" => {
+                broker.queue("other").declare();
+                broker.queue("other").put("milk");
+                let mut other = client.consume_tx(Consume::new("other")).await.unwrap();
+                batch.push((forward(&mut other, "", "log").await, Ack));
+            }
+            _ => begin_repair(broker, &client).await,
+        }
+        let patience = Duration::from_secs(if expected == "dropped" { 1 } else { 600 });
+        let outcome = match timeout(patience, TxDelivery::commit_all(batch)).await {
+            Ok(result) => format!("{:?}", result.unwrap_err()),
+            Err(_) => "dropped".to_owned(),
+        };
+        assert!(outcome.starts_with(expected), "{fault}: {outcome}");
+        broker.unblock();
+        broker.queue("out").make_available();
+        let again = forward(&mut subscription, "x", "").await;
+        drop(again.commit(Ack).await.unwrap());
+        client.close().await.unwrap();
+        let counts = ["in", "log", "out"].map(|it| broker.queue(it).ready());
+        assert_eq!(counts, [0, 0, 1], "{fault}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_without_an_answer_is_unknown_and_the_subscription_goes_on() {
+    for fault in ["cut", "dropped"] {
+        let (broker, client, mut subscription) = relay().await;
+        let commit = forward(&mut subscription, "x", "").await.commit(Ack);
+        if fault == "cut" {
+            broker.clients()[0].cut_at(MethodId::TX_COMMIT_OK);
+            assert!(matches!(commit.await, Err(CommitError::Unknown(_))));
+        } else {
+            assert!(commit.now_or_never().is_none());
+        }
+        broker.queue("in").put("milk");
+        let next = forward(&mut subscription, "x", "").await;
+        assert_eq!(next.body(), b"milk", "{fault}");
+        drop(next.commit(Ack).await.unwrap());
+        client.close().await.unwrap();
+        assert_eq!(["in", "out"].map(|it| broker.queue(it).ready()), [0, 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_publish_that_is_always_refused_is_tried_ever_less_often() {
+    let (_broker, _client, mut subscription) = relay().await;
+    let began = tokio::time::Instant::now();
+    for _ in 0..30 {
+        let delivery = forward(&mut subscription, "missing", "").await;
+        delivery.commit(Ack).await.unwrap_err();
+    }
+    assert!(began.elapsed() > Duration::from_secs(30));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_returned_message_is_reported_and_its_queue_comes_back() {
+    let (broker, client, mut subscription) = relay().await;
+    let log = Log::of_this_thread(tracing::Level::WARN);
+    broker.queue("out").delete();
+    let delivery = forward(&mut subscription, "", "out").await;
+    let returned = delivery.commit(Ack).await.unwrap().returned;
+    assert_eq!(returned[0].publication.message.body(), "tea");
+    assert_eq!(log.count("no queue takes a committed message"), 1);
+    sleep(Duration::from_secs(1)).await;
+    assert!(broker.queue("out").exists());
+    let metrics = client.metrics();
+    assert_eq!((metrics.published.sent, metrics.unacked), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_delivery_keeps_only_valid_messages_and_not_too_many() {
+    let (_broker, _client, mut subscription) = relay().await;
+    let mut delivery = subscription.next().await.unwrap();
+    let mut publish = |message| delivery.publish("x", "", message).map_err(|it| it.reason);
+    let invalid = publish(message("").kind("n".repeat(256)));
+    assert!(matches!(invalid, Err(FailureReason::Invalid(_))));
+    publish(Message::new(vec![0; 64 << 20])).unwrap();
+    let full = publish(message(""));
+    assert!(matches!(
+        full,
+        Err(FailureReason::NotSent(NotSentReason::Full))
+    ));
+}
