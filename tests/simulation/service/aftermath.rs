@@ -37,6 +37,7 @@ fn lasting_readers(user: &User, queue: usize) -> usize {
             [
                 Role::Subscriber(queue, Stay::Lasting),
                 Role::Worker(queue, Stay::Lasting),
+                Role::Relay(queue, Stay::Lasting),
             ]
             .contains(it)
         })

@@ -104,7 +104,7 @@ pub(super) async fn one(stage: Arc<Stage>, mut random: Random) {
                     .services
                     .concat()
                     .iter()
-                    .any(|it| matches!(it, Role::Transaction(_))) =>
+                    .any(|it| matches!(it, Role::Transaction(_) | Role::Relay(..))) =>
                 {
                     publishes.lose()
                 }

@@ -22,6 +22,11 @@ pub(super) struct Ledger {
     /// How many connections of one client the faults may cost.
     pub(super) reconnects: u64,
     pub(super) restarted_at: Option<u64>,
+    /// The numbers of the faults that strike publishes, and of the consumer timeouts.
+    pub(super) bad_confirms: Vec<usize>,
+    pub(super) timeouts: Vec<usize>,
+    /// The transactions of the relays.
+    pub(super) commits: Vec<Commit>,
     /// By the number of the queue.
     pub(super) queues: BTreeMap<usize, QueueHistory>,
 }
@@ -57,6 +62,15 @@ pub(super) struct Entry {
     pub(super) found_in: Vec<String>,
 }
 
+pub(super) struct Commit {
+    pub(super) reader: u64,
+    /// The messages that it acks. It publishes one result for each.
+    pub(super) acked: Vec<usize>,
+    pub(super) told: Told,
+    /// When the broker may have got it.
+    pub(super) during: Span,
+}
+
 /// What the publisher was told.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Told {
@@ -79,10 +93,13 @@ impl Ledger {
     }
 
     pub(super) fn has_fault_in(&self, span: &Span) -> bool {
-        self.faults.iter().any(|fault| {
-            *fault.start() <= span.end().saturating_add(LAG)
-                && *span.start() <= fault.end().saturating_add(LAG)
-        })
+        (0..self.faults.len()).any(|fault| self.meets(fault, span))
+    }
+
+    pub(super) fn meets(&self, fault: usize, span: &Span) -> bool {
+        let fault = &self.faults[fault];
+        *fault.start() <= span.end().saturating_add(LAG)
+            && *span.start() <= fault.end().saturating_add(LAG)
     }
 
     /// Holds the fate of each message against what its publisher and its readers were told.

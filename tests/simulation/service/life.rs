@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::plan::{Role, Stay};
 use super::stage::{Flag, Stage};
 use super::user::{Service, User};
-use super::{declaring, expiring, handling, publishing, reading, tap};
+use super::{declaring, expiring, handling, publishing, reading, relaying, tap};
 use crate::random::Random;
 
 /// A service that runs.
@@ -111,6 +111,7 @@ pub(super) async fn start(stage: Arc<Stage>, number: usize) -> Running {
         let tasks = match role {
             Role::Subscriber(_, Stay::Lasting)
             | Role::Worker(_, Stay::Lasting)
+            | Role::Relay(_, Stay::Lasting)
             | Role::Expiring(Stay::Lasting)
             | Role::Server(Stay::Lasting) => &mut lasting,
             _ => &mut busy,
@@ -122,6 +123,8 @@ pub(super) async fn start(stage: Arc<Stage>, number: usize) -> Running {
             Role::Getter(queue) => tasks.spawn(reading::getter(user, queue)),
             Role::Subscriber(queue, stay) => tasks.spawn(reading::subscriber(user, queue, stay)),
             Role::Worker(queue, stay) => tasks.spawn(handling::worker(user, queue, stay)),
+            Role::Relay(queue, stay) => tasks.spawn(relaying::relay(user, queue, stay)),
+            Role::Feeder(queue) => tasks.spawn(relaying::feed(user, queue)),
             Role::Server(stay) => tasks.spawn(handling::server(user, stay)),
             Role::Declarer => tasks.spawn(declaring::declarer(user)),
             Role::Expiring(Stay::Passing) => tasks.spawn(expiring::abandons(user)),

@@ -15,6 +15,7 @@ mod names;
 mod plan;
 mod publishing;
 mod reading;
+mod relaying;
 mod stage;
 mod tap;
 mod user;
@@ -32,7 +33,7 @@ use tokio::time::sleep;
 
 pub(crate) use self::faults::SECRETS;
 use self::faults::Secret;
-use self::plan::{DEAD, MESSAGE_MAX, Plan};
+use self::plan::{DEAD, MESSAGE_MAX, Plan, RESULTS};
 use self::stage::{Flag, Stage, Trap, id_of};
 use crate::journal::{Journal, Report};
 use crate::random::Random;
@@ -44,6 +45,8 @@ pub(crate) const REACHED: &[&str] = &[
     "RabbitMQ",
     "RobustMQ",
     "a hidden RabbitMQ",
+    "acks committed",
+    "acks not committed",
     "alarm",
     "all handles dropped",
     "bad confirms",
@@ -88,6 +91,7 @@ pub(crate) const REACHED: &[&str] = &[
     "trap",
     "unavailable queue",
     "unknown",
+    "unknown commit with effect",
     "unroutable",
 ];
 
@@ -123,12 +127,13 @@ async fn set_up(journal: Arc<Journal>) -> Arc<Stage> {
     let broker = broker.start().await.unwrap();
     broker.add_password("guest", "0");
     // A classic queue would lose transient dead letters in a restart.
-    let dead = queue::Declare {
+    let quorum = queue::Declare {
         durable: true,
         arguments: table! { "x-queue-type" => "quorum" },
         ..Default::default()
     };
-    broker.queue(DEAD).declare_with(dead).unwrap();
+    broker.queue(RESULTS).declare_with(quorum.clone()).unwrap();
+    broker.queue(DEAD).declare_with(quorum).unwrap();
     declare_foreign_queues(&broker, &plan).await;
     Arc::new(Stage {
         journal,
@@ -218,6 +223,7 @@ async fn run(journal: Arc<Journal>, secret: Option<Secret>) {
             break;
         }
     }
+    relaying::judge(&stage);
     stage.ledger().judge(&stage.plan, &stage);
 }
 

@@ -13,6 +13,8 @@ use crate::random::Random;
 
 /// The queue that gets all dead letters.
 pub(super) const DEAD: &str = "dead";
+/// The queue that gets the results of the relays.
+pub(super) const RESULTS: &str = "results";
 /// The queue of the servers.
 pub(super) const REQUESTS: &str = "requests";
 /// The largest body that the broker takes.
@@ -92,6 +94,9 @@ pub(super) enum Role {
     Getter(usize),
     Subscriber(usize, Stay),
     Worker(usize, Stay),
+    Relay(usize, Stay),
+    /// Fills the queue of the relays.
+    Feeder(usize),
     Server(Stay),
     Requester,
     Declarer,
@@ -155,6 +160,7 @@ impl Plan {
             queues,
             services,
         };
+        plan.add_relays(&mut Random::of(seed, "relays", 0));
         match seed % 10 {
             7 => plan.hides_its_name = true,
             8 => plan.version = Version::LavinMq,
@@ -163,6 +169,20 @@ impl Plan {
         }
         plan.fit_to_broker();
         plan
+    }
+
+    /// Sometimes adds a queue that only relays read.
+    fn add_relays(&mut self, random: &mut Random) {
+        let number = self.queues.len();
+        let queue = Queue::draw(number as u64, self.version, random);
+        if matches!(queue.kind, Kind::Classic | Kind::Quorum) && random.chance(600) {
+            self.queues.push(queue);
+            self.services[0].push(Role::Feeder(number));
+            for roles in &mut self.services {
+                let stay = random.pick(&[Stay::Lasting, Stay::Passing]);
+                roles.push(Role::Relay(number, stay));
+            }
+        }
     }
 
     /// Leaves out what the broker does not have, and dead-lettering on a broker that the client does not know.

@@ -172,7 +172,13 @@ impl Stage {
         let mut ledger = self.ledger();
         ledger.reconnects += reconnects;
         ledger.faults.push(self.now()..=u64::MAX);
-        ledger.faults.len() - 1
+        let number = ledger.faults.len() - 1;
+        match what {
+            "bad confirms" => ledger.bad_confirms.push(number),
+            "consumer timeout" => ledger.timeouts.push(number),
+            _ => {}
+        }
+        number
     }
 
     pub(super) fn end_fault(&self, number: usize) {
