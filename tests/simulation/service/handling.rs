@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use amqp_broker::Version;
 use amqp_client::client::{Delivery, HandlerError, Settled};
 use amqp_client::{Consume, Error, Message};
 use tokio::time::sleep;
@@ -135,7 +136,12 @@ async fn replay(user: &mut User, queue: usize) {
             entry.closed_replays += usize::from(entry.queue == Some(queue));
         }
     }
-    if planned.max_length.is_none() && user.value("replay", moved) > Some(0) {
+    // A client that cannot ask for the type of a queue does not replay what may be from a stream.
+    let cannot_ask = stage.plan.hides_its_name
+        || matches!(stage.plan.version, Version::LavinMq | Version::RobustMq);
+    let may_refuse =
+        planned.max_length.is_some() || cannot_ask && planned.is_foreign && planned.is_shovelled;
+    if !may_refuse && user.value("replay", moved) > Some(0) {
         stage.saw("replayed");
     }
 }
