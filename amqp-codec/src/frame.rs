@@ -408,7 +408,8 @@ pub fn method_frame_len(method: &impl MethodFields) -> usize {
 ///
 /// # Errors
 /// Fails in the same cases as [`Frame::encode`].
-#[inline]
+// Without `always`, an ack can take 20 more instructions.
+#[inline(always)]
 pub fn encode_method<M: MethodFields>(
     channel: u16,
     method: &M,

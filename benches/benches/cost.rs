@@ -111,7 +111,7 @@ const ACKS: [(u64, Limits); 2] = [
             // scheduler: from 0.00 to 0.17 calls in ten runs. If it sent each ack on its own, it would be 1.
             system_calls: 0.5,
             // The waits also change the instructions, by about 40.
-            ..Limits::new(1.1, None, 2_910.0)
+            ..Limits::new(1.1, None, 2_850.0)
         },
     ),
     (100, Limits::new(1.1, Some(2_400.0), 2_470.0)),

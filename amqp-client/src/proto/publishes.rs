@@ -254,6 +254,12 @@ impl<P: PublishData> Publishes<P> {
         }
     }
 
+    #[cfg(feature = "tokio")]
+    #[inline]
+    pub(crate) fn unconfirmed(&mut self, seq: PublishSeq) -> Option<&mut P> {
+        self.open.get_mut(seq.0).map(|open| &mut open.data)
+    }
+
     fn unsettled_mut(&mut self, seq: u64) -> Option<&mut Open<P>> {
         match self.outcomes.awaiting_return.get_mut(&seq) {
             Some(open) => Some(open),

@@ -44,6 +44,13 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
+    /// Returns the `P` of a publish that the broker has not confirmed. Is cheaper than `publish_state`.
+    #[cfg(feature = "tokio")]
+    #[inline]
+    pub(crate) fn unconfirmed(&mut self, id: &ChannelId, seq: PublishSeq) -> Option<&mut P> {
+        find_publishes(&mut self.channels, id)?.unconfirmed(seq)
+    }
+
     /// Discards the outcome of a publish, and returns the `P` that the owner attached. If the broker returns the
     /// message, the return is reported as an [`Event::Returned`].
     pub fn forget(&mut self, id: PublishId) -> P {
