@@ -3,12 +3,13 @@
 //! `cargo test -p amqp-tests --bench recovery` prints the figures, and fails if one misses its target.
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark")]
 
+use std::convert::identity;
 use std::time::{Duration, Instant};
 
 use amqp_broker::Broker;
 use amqp_client::{
     Binding, Client, ClientOptions, ConnectOptions, ExchangeDeclare, ExchangeKind, Message,
-    QueueDeclare, Topology, client::ClientEvent,
+    Publisher, QueueDeclare, Topology, client::ClientEvent,
 };
 use amqp_tests::Proxy;
 use futures_util::{StreamExt, stream};
@@ -69,7 +70,7 @@ async fn restore(bindings: usize) -> Restored {
 }
 
 /// Messages a second, including the time to open the channels.
-async fn rate(exchanges: usize) -> f64 {
+async fn rate(exchanges: usize, options_of: fn(Publisher) -> Publisher) -> f64 {
     let (broker, _proxy, options) = stage().await;
     broker.queue("q").declare();
     let client = Client::connect(options).await.unwrap();
@@ -82,7 +83,7 @@ async fn rate(exchanges: usize) -> f64 {
     };
     let topology = names.iter().fold(Topology::new(), add);
     client.declare(topology).await.unwrap();
-    let (publisher, began) = (client.publisher(), Instant::now());
+    let (publisher, began) = (options_of(client.publisher()), Instant::now());
     let publishes = stream::iter(names.iter().cycle().take(MESSAGES))
         .map(|name| publisher.publish(name, "", Message::new("tea")));
     let outcomes = publishes.buffer_unordered(IN_FLIGHT);
@@ -100,10 +101,18 @@ async fn main() {
     }
     let mut rates: Vec<f64> = Vec::new();
     for exchanges in [64, 100, 640, 6400] {
-        let rate = rate(exchanges).await;
+        let rate = rate(exchanges, identity).await;
         println!("{exchanges} exchanges: {rate:.0} messages a second");
         rates.push(rate);
     }
+    let mut rounds: Vec<(f64, f64)> = Vec::new();
+    for _ in 0..7 {
+        rounds.push((rate(1, identity).await, rate(1, Publisher::ordered).await));
+    }
+    rounds.sort_by(|a, b| (a.1 / a.0).total_cmp(&(b.1 / b.0)));
+    let (plain, ordered) = rounds[rounds.len() / 2];
+    println!("one exchange: {plain:.0} messages a second, {ordered:.0} in order");
+    assert!(ordered >= 0.9 * plain);
     assert!(large.restored_in <= Duration::from_secs(5).min(small.restored_in * 12));
     assert!(large.bytes <= small.bytes * 12);
     assert!(rates[2] >= rates[0] / 2.0);

@@ -202,6 +202,13 @@ impl<M: Mode> Future for Publish<'_, M> {
 }
 
 impl<M: Mode> Publish<'_, M> {
+    /// Says whether the client has just made the message's id.
+    #[cfg(feature = "client")]
+    pub(crate) fn with_new_id(mut self, has_new_id: bool) -> Self {
+        self.unsent.has_new_id = has_new_id;
+        self
+    }
+
     /// Sets `slow_path` after the first attempt to send has failed. If the reason is temporary, stores a future that
     /// waits until the message can be sent. Otherwise stores the reason.
     #[cold]
@@ -209,7 +216,8 @@ impl<M: Mode> Publish<'_, M> {
         let Channel { core, mode } = self.channel;
         let slow_path = match reason.is_temporary() {
             true => {
-                let unsent = Unsent::new(self.unsent.take());
+                let mut unsent = Unsent::new(self.unsent.take());
+                unsent.has_new_id = self.unsent.has_new_id;
                 let published = core.clone().publish_within(unsent, reason, mode.wait());
                 span.on_drop(Some("refused"));
                 SlowPath::Waiting(Box::pin(published), span)

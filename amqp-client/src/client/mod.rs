@@ -60,7 +60,7 @@
 //! # Ways to publish
 //! | with | `Ok` means | several messages |
 //! |---|---|---|
-//! | [`Publisher`] | a queue has the message | are independent |
+//! | [`Publisher`] | a queue has the message | are independent, or keep their [order](crate::guide::publishing#order) through retries |
 //! | [`Batch`] of a publisher | a queue has the message | are in order, but not atomic |
 //! | [`Transaction`] | the broker has routed all messages; a full queue may have dropped them | are atomic if all go to the same queue, except on RobustMQ |
 //! | [`TxDelivery`] | as above, and the delivery is settled | commit together with acks, [within limits](crate::guide::consuming#transactions) |
@@ -118,7 +118,8 @@ pub use metrics::snapshot::{Histogram, Metrics, Outcomes};
 pub use options::ClientOptions;
 pub use publish::failure::{FailureReason, NotSentReason, PublishFailure, Published};
 pub use publish::publisher::{Batch, POSSIBLE_DUPLICATE, PublishSink, Publisher, Unroutable};
-pub use publish::unconfirmed::{FireAndForget, Transaction};
+pub use publish::transaction::Transaction;
+pub use publish::unconfirmed::FireAndForget;
 pub use rpc::requester::{REQUEST_FAILED, RequestFailure, Requester};
 pub use rpc::server::Server;
 #[cfg(feature = "serde")]

@@ -55,6 +55,7 @@ impl Parts {
             topology: self.topology.clone(),
             ids: self.consume.ids.clone(),
             recorder: self.recorder.clone(),
+            backlogs: Arc::default(),
         }
     }
 }

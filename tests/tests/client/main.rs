@@ -49,6 +49,7 @@ mod live;
 mod load;
 mod missing;
 mod names;
+mod order;
 mod publishing;
 mod recovery;
 mod restarts;

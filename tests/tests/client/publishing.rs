@@ -1,4 +1,4 @@
-//! What the options of a publisher do, the order it keeps, the channels it shares, and the deadlines of each way to publish.
+//! What the options of a publisher do, the channels it shares, and the deadlines of each way to publish.
 
 use std::time::Duration;
 
@@ -16,14 +16,6 @@ use tokio::time::Instant;
 use crate::consuming::queue::{Queue, Stage};
 use crate::scripted::{accept_requester, connected};
 use crate::support::*;
-
-fn bodies(broker: &amqp_broker::Broker) -> Vec<String> {
-    let messages = broker.queue("work").messages();
-    let text = |message: &amqp_broker::protocol::Message| {
-        String::from_utf8_lossy(message.body()).into_owned()
-    };
-    messages.iter().map(text).collect()
-}
 
 fn numbered(number: u32) -> Message {
     Message::new(number.to_string())
@@ -65,7 +57,7 @@ async fn returns_are_told_apart_by_the_ids_that_the_publisher_made(stage: Stage)
         for number in (0..300).filter(is_routable) {
             let delivery = next(&mut subscription).await;
             assert_eq!(delivery.body(), number.to_string().as_bytes());
-            assert_eq!(delivery.header(RETURN_NUMBER).is_some(), number == 0);
+            assert!(delivery.header(RETURN_NUMBER).is_none());
             delivery.ack();
         }
         assert_eq!(client.metrics().retries, 0);
@@ -240,36 +232,6 @@ mod options {
         };
         let publish = publisher.publish("", "work", message("tea"));
         tokio::join!(publish, server).0.unwrap();
-    }
-}
-
-mod order {
-    use super::*;
-
-    #[tokio::test]
-    async fn publishes_that_are_awaited_stay_in_order_when_some_are_repeated() {
-        let (broker, client) = stage().await;
-        let nacks = broker.on_publish("work").nack().fraction(0.3);
-        let publisher = client.publisher();
-        for number in 0..20 {
-            let publish = publisher.publish("", "work", numbered(number));
-            publish.await.unwrap();
-        }
-        assert!(nacks.times_applied() > 3);
-        let expected = (0..20).map(|number| number.to_string());
-        assert_eq!(bodies(&broker), expected.collect::<Vec<_>>());
-    }
-
-    #[tokio::test]
-    async fn a_message_that_is_published_again_arrives_after_those_in_flight() {
-        let (broker, client) = stage().await;
-        let publisher = client.publisher();
-        publisher.publish("", "work", numbered(0)).await.unwrap();
-        broker.on_publish("work").nack().once();
-        let publishes = (1..=3).map(|number| publisher.publish("", "work", numbered(number)));
-        let published = join_all(publishes).await;
-        assert!(published.iter().all(Result::is_ok));
-        assert_eq!(bodies(&broker), ["0", "2", "3", "1"]);
     }
 }
 

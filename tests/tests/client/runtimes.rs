@@ -100,9 +100,17 @@ fn all_parts_tell_that_the_runtime_of_the_client_has_ended() {
             broker.queue("idle").consumers() == 2 && broker.queue("work").ready() == 1
         })
         .await;
-        let _held = broker.on_publish("work").hold().always();
+        let held = broker.on_publish("work").hold().always();
         let mut sink = client.publisher().sink(2);
         sink.feed(publication()).await.unwrap();
+        // Of each kind, one is in flight and one waits behind it.
+        let one_by_one = client.publisher().in_flight(1, 100);
+        let publishers = [one_by_one.clone(), one_by_one.ordered()];
+        let calls =
+            (publishers.iter().flat_map(|it| [it, it])).map(|it| it.publish_again(publication()));
+        let mut calls = futures_util::future::join_all(calls);
+        assert!(futures_util::poll!(&mut calls).is_pending());
+        assert!(held.wait_until_applied(3).await);
 
         own.shutdown_background();
 
@@ -129,6 +137,9 @@ fn all_parts_tell_that_the_runtime_of_the_client_has_ended() {
         let sent = unconfirmed.publish("", "work", message("tea")).await;
         let closed = |it: &_| matches!(it, FailureReason::NotSent(NotSentReason::ClientClosed));
         assert!(closed(&sent.unwrap_err().reason));
+        let calls = soon("the calls", calls).await.into_iter();
+        let is_unsent = calls.map(|it| closed(&it.unwrap_err().reason));
+        assert_eq!(is_unsent.collect::<Vec<_>>(), [false, true, false, true]);
         sink.feed(publication()).await.unwrap();
         soon("the sink", sink.close()).await.unwrap();
         let failures: Vec<_> = sink.map(Result::unwrap_err).collect().await;

@@ -35,7 +35,7 @@ macro_rules! cases {
 
 const CASES: &[(&str, Case)] = cases! {
     outcomes: routed, unroutable, own_ids, batch, wait_for_returns, without_return_numbers, missing_queue,
-        missing_exchange, full_queue, wrong_user_id, strict_bodies, lenient_bodies, cut, deleted_exchange;
+        missing_exchange, full_queue, wrong_user_id, strict_bodies, lenient_bodies, cut, ordered, deleted_exchange;
     transactions: commit, rollback, dropped, unroutable, full_queue, with_acks, acks_after_a_cut, acks_with_a_full_queue;
     consuming: ack, requeue, prefetch, reject, cut, stream_start, stream_empty, stream_cut, stream_early_cut,
         foreign_stream_cut;

@@ -1,5 +1,6 @@
 //! The outcome of a publish is true.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use amqp_client::client::{FailureReason, PublishFailure, Published};
@@ -229,6 +230,25 @@ pub(crate) async fn cut(stage: &Stage) -> Verdict {
     let mut stored = stage.drain(&queue).await;
     assert!(stored.len() <= 100 + 20, "{stored:?}");
     stored.dedup();
+    assert_eq!(stored, bodies);
+    Ok(())
+}
+
+/// First copies arrive in order, although the connection is cut while many messages are in flight.
+pub(crate) async fn ordered(stage: &Stage) -> Verdict {
+    stage.can_cut()?;
+    let (client, queue) = stage.with(classic).await;
+    let publisher = client.publisher().ordered().in_flight(50, 1 << 20);
+    let bodies = numbers(0..500);
+    let publish = async |body: &String| {
+        publisher.publish("", &*queue, message(body)).await.unwrap();
+        if body == "030" {
+            stage.interrupt(&client).await;
+        }
+    };
+    join_all(bodies.iter().map(publish)).await;
+    let (mut stored, mut seen) = (stage.drain(&queue).await, HashSet::new());
+    stored.retain(|body| seen.insert(body.clone()));
     assert_eq!(stored, bodies);
     Ok(())
 }

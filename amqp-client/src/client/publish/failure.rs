@@ -9,7 +9,7 @@ use amqp_codec::{ReplyCode, ShortStr, TooLong};
 
 use crate::api::Connection;
 use crate::client::broker_errors::{Verdict, is_low_on_disk};
-use crate::error::{Chain, Error, NotSent, OneLine, UsageError};
+use crate::error::{Chain, CloseCause, Closed, Error, NotSent, OneLine, UsageError};
 use crate::message::{Message, Publication};
 use crate::names::owned;
 use crate::outcome::{Outcome, UnknownReason};
@@ -95,6 +95,8 @@ pub enum NotSentReason {
     /// An exchange or queue of the client's topology was missing, and is not back with all its bindings. The message
     /// could have missed a queue. [Health](crate::client::Client::health) names what is missing.
     NotRestored,
+    /// The publisher is [ordered](crate::Publisher::ordered), and an earlier message has failed or its call was dropped.
+    EarlierFailed,
 }
 
 impl PublishFailure {
@@ -103,6 +105,16 @@ impl PublishFailure {
             reason,
             publication: Box::new(publication),
         }
+    }
+
+    /// The failure of a message whose task was dropped, because the runtime of the client has ended.
+    pub(super) fn abandoned(publication: Publication) -> Self {
+        let closed = Arc::new(Closed::by_transport(CloseCause::Abandoned));
+        let reason = UnknownReason::ConnectionClosed {
+            closed,
+            written: true,
+        };
+        PublishFailure::new(FailureReason::Unknown(reason), publication)
     }
 
     /// The message id.
@@ -280,6 +292,9 @@ impl fmt::Display for NotSentReason {
             NotSentReason::ClientClosed => "the client is closed",
             NotSentReason::Blocked => "the broker has blocked the connection",
             NotSentReason::NotRestored => "a part of the topology on its way is not restored",
+            NotSentReason::EarlierFailed => {
+                "an earlier message of the ordered publisher has failed"
+            }
             NotSentReason::Full => "too many messages wait to be sent or confirmed",
         };
         f.write_str(text)
@@ -295,6 +310,7 @@ impl StdError for NotSentReason {
             | NotSentReason::ClientClosed
             | NotSentReason::Blocked
             | NotSentReason::NotRestored
+            | NotSentReason::EarlierFailed
             | NotSentReason::Full => None,
         }
     }
@@ -308,7 +324,7 @@ mod tests {
 
     use super::*;
     use crate::client::RequestFailure;
-    use crate::error::{Closed, Operation};
+    use crate::error::Operation;
 
     fn refused() -> Arc<Closed> {
         let (code, text) = (ReplyCode::NOT_FOUND, short!("NOT_FOUND - no exchange 'x'"));

@@ -2,8 +2,11 @@
 
 mod batch;
 mod call;
+mod rounds;
+mod sequence;
 mod sink;
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +17,7 @@ use tokio::time::{Instant, timeout_at};
 pub use self::batch::Batch;
 use self::call::Call;
 pub use self::call::POSSIBLE_DUPLICATE;
+use self::sequence::Sequence;
 pub use self::sink::PublishSink;
 use super::failure::{
     FailureReason, Invalid, NotSentReason, PublishFailure, Published, needs_new_channel,
@@ -64,11 +68,10 @@ use crate::outcome::Outcome;
 /// Alternatively, send the messages into the [`Sink`](futures_sink::Sink) that [`sink`](Self::sink) returns.
 ///
 /// # Order
-/// If each publish is awaited before the next one, the messages arrive in order, even if some publishes are retried.
-/// After an unknown outcome a message may arrive twice. The duplicate may arrive at any later time.
-///
-/// Messages that are in flight together may arrive in any order. Later messages can overtake a message that is retried,
-/// or that waits for a channel or for buffer space. A [`Batch`] sends many messages at once and keeps their order.
+/// While nothing fails, the publishes to one exchange go out in the order in which their futures are first polled. A
+/// message that is retried arrives after later ones, unless you await each publish before the next, or use an
+/// [`ordered`](Self::ordered) publisher. After an unknown outcome a message may arrive twice, and the duplicate may
+/// arrive at any later time.
 #[derive(Clone)]
 pub struct Publisher {
     pub(in crate::client) client: Arc<PublishState>,
@@ -87,6 +90,25 @@ pub(in crate::client) struct Options {
     pub(in crate::client) new_channel_after_nack: bool,
     pub(in crate::client) on_unroutable: Option<Arc<OnUnroutable>>,
     defaults: Defaults,
+    sequence: Option<Arc<Sequence>>,
+}
+
+impl Options {
+    /// Returns a key that is the same for the publishes that share a channel, and wait for it in the same way.
+    #[cold]
+    fn backlog_key(&self, exchange: &ShortStr<'_>) -> u64 {
+        let ConfirmOptions {
+            max_in_flight,
+            max_bytes,
+            adds_return_number,
+            return_wait,
+            ..
+        } = self.confirm;
+        let channel = (max_in_flight, max_bytes, adds_return_number, return_wait);
+        let is_aside: bool = matches!(self.route, Route::Aside);
+        let waiting = (self.deadline, self.wait_for_connection, is_aside);
+        BuildHasherDefault::<DefaultHasher>::new().hash_one((exchange, channel, waiting))
+    }
 }
 
 type OnUnroutable = dyn Fn(&Publication) -> Unroutable + Send + Sync;
@@ -166,6 +188,7 @@ impl Publisher {
                 new_channel_after_nack: false,
                 on_unroutable: None,
                 defaults: Defaults::CONFIRMED,
+                sequence: None,
             }),
         }
     }
@@ -178,6 +201,23 @@ impl Publisher {
     /// Publishes on the second connection, so that an alarm does not block the consumers.
     pub(in crate::client) fn aside(self) -> Self {
         self.with(|options| options.route = Route::Aside)
+    }
+
+    /// Keeps the order of the messages, also through retries and across exchanges, while many are in flight. The order
+    /// is that in which the futures of [`publish`](Self::publish) are first polled, or in which the messages enter a
+    /// [sink](Self::sink) or a [batch](Self::batch). Clones share it.
+    ///
+    /// After a lost connection or channel, the unconfirmed messages are sent again in their order, before any new one.
+    /// Each queue gets the first copies in order. A duplicate may arrive at any later time.
+    ///
+    /// **The first message that fails stops the publisher for good**, and so does a dropped call. The messages that
+    /// were already sent get their own outcomes, and the others fail with
+    /// [`EarlierFailed`](crate::client::NotSentReason::EarlierFailed). To continue, call `ordered` again, and publish
+    /// from the first failure on. [The guide](crate::guide::publishing#order) has an example, and the limits for
+    /// queues that reject messages.
+    #[must_use]
+    pub fn ordered(self) -> Self {
+        self.with(|options| options.sequence = Some(Arc::default()))
     }
 
     /// Sets how long [`publish`](Self::publish) may take, including all attempts and the wait for a connection.
@@ -211,7 +251,8 @@ impl Publisher {
     ///
     /// Each exchange has its own channel and its own limits, so that reaching a limit for one exchange does not delay
     /// messages to other exchanges. A publisher that uses three exchanges may have three times as much in flight.
-    /// Publishers that share their channels also share the limits.
+    /// Publishers that share their channels also share the limits. An [`ordered`](Self::ordered) publisher has one
+    /// channel of its own, so its limits are for all exchanges together.
     #[must_use]
     pub fn in_flight(self, messages: usize, bytes: usize) -> Self {
         self.with(|options| {
@@ -335,7 +376,7 @@ impl Publisher {
     ///
     /// # Cancel safety
     /// The message may be sent as soon as the future is first polled. Dropping the future discards the outcome and
-    /// stops the retries.
+    /// stops the retries. It also stops an [`ordered`](Self::ordered) publisher.
     pub fn publish<'e, 'k, E, K>(
         &self,
         exchange: E,
@@ -402,14 +443,17 @@ impl Publisher {
                 }
                 first = Some((channel, outcome));
             }
-            let call = Call::new(self, record.began());
-            let result = Box::pin(call.finish(unsent, invalid, first)).await;
+            let call = Call::new(self, record.began(), unsent.has_new_id);
+            let result = match &self.options.sequence {
+                Some(sequence) => Box::pin(sequence.publish(call, unsent.take(), invalid)).await,
+                None => Box::pin(call.finish(unsent, invalid, first)).await,
+            };
             record.end(id, result)
         }
     }
 
     /// Returns the cached channel for the message's exchange. Returns `None` if the publish needs the slow path
-    /// (`Call`). An invalid message needs the slow path, and so does a suspect, or one that is not ready to be sent.
+    /// (`Call`): if it is invalid, a suspect, not ready to be sent, or behind other publishes.
     #[inline]
     fn cached_channel(
         &self,
@@ -421,6 +465,10 @@ impl Publisher {
         // With `wait_for_returns`, the outcome may come after the deadline. The fast path has no timer of its own, so
         // such a publish uses `Call`.
         if !sendable || self.client.is_suspect(publication) || confirm.return_wait.is_some() {
+            return None;
+        }
+        let key = || self.options.backlog_key(&publication.exchange);
+        if self.options.sequence.is_some() || self.client.backlogs.contains(key) {
             return None;
         }
         let cached = |pool: &Arc<Pool>| pool.cached(&publication.exchange, confirm);
@@ -464,13 +512,15 @@ impl Publisher {
         &self,
         channel: &Opened<Lease>,
         publication: Publication,
+        has_new_id: bool,
         until: Instant,
     ) -> Result<Confirm, FailureReason> {
         let ready = (self.client)
             .ready_to_send(&channel.seat, publication, Some(until))
             .await;
         let publication = ready.map_err(FailureReason::NotSent)?;
-        match timeout_at(until, channel.publish_again(publication)).await {
+        let publish = channel.publish_again(publication).with_new_id(has_new_id);
+        match timeout_at(until, publish).await {
             Ok(Ok(confirm)) => Ok(confirm.needed()),
             Ok(Err(error)) => Err(not_sent(error.reason, channel, &error.publication)),
             Err(_) => Err(no_room(channel)),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use amqp_codec::MethodId;
 use tokio::time::{Instant, timeout_at};
 
+use super::backlog::Backlogs;
 use super::failure::{FailureReason, NotSentReason};
 use crate::api::{Channel, Mode};
 use crate::client::broker_errors::accuses;
@@ -13,6 +14,7 @@ use crate::client::metrics::recorder::Recorder;
 use crate::client::session::connections::{Connections, Handle};
 use crate::client::session::pool::Seat;
 use crate::client::session::quarantine::Suspect;
+use crate::client::topology::key::Key;
 use crate::client::topology::writer::Writer;
 use crate::error::Error;
 use crate::message::Publication;
@@ -25,6 +27,7 @@ pub(in crate::client) struct PublishState {
     pub(in crate::client) topology: Arc<Writer>,
     pub(in crate::client) ids: Arc<Ids>,
     pub(in crate::client) recorder: Arc<Recorder>,
+    pub(in crate::client) backlogs: Arc<Backlogs>,
 }
 
 impl PublishState {
@@ -83,6 +86,21 @@ impl PublishState {
         }
     }
 
+    /// Whether the message must wait for a repair or go to the spare connection. Others to its exchange need not.
+    pub(super) fn is_held_up(&self, publication: &Publication) -> bool {
+        (self.topology).is_repairing(&publication.exchange, &publication.routing_key)
+            || self.is_suspect(publication)
+    }
+
+    /// Has the queue of a returned message checked. The default exchange returns a message only if its queue is gone.
+    pub(super) fn check_queue_of(&self, returned: &Publication) {
+        let key = &returned.routing_key;
+        // The local name of a server-named queue is no routing key.
+        if returned.exchange.is_empty() && self.topology.server_named(key).is_none() {
+            self.topology.check(&Key::Queue(key.clone()));
+        }
+    }
+
     /// Whether a message with this exchange and routing key may have cost a connection.
     #[inline]
     pub(in crate::client) fn is_suspect(&self, publication: &Publication) -> bool {
@@ -118,6 +136,15 @@ impl PublishState {
     pub(in crate::client) fn why_no_channel(&self, error: Error) -> NotSentReason {
         match self.connections.pool_now() {
             Some(pool) => NotSentReason::no_channel(&pool.connection, error),
+            None => self.why_no_connection(),
+        }
+    }
+
+    /// Returns why a message has waited behind others until its deadline.
+    pub(super) fn why_waiting(&self) -> NotSentReason {
+        match self.connections.pool_now() {
+            Some(pool) if pool.blocked().is_some() => NotSentReason::Blocked,
+            Some(_) => NotSentReason::Full,
             None => self.why_no_connection(),
         }
     }

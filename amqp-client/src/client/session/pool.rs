@@ -48,7 +48,7 @@ pub(in crate::client) struct Pool {
     /// The runtime of the client.
     pub(in crate::client) runtime: runtime::Handle,
     /// Limits the publishes that look for the cause of a closed channel.
-    pub(in crate::client) dedicated: Semaphore,
+    pub(in crate::client) dedicated: Arc<Semaphore>,
     /// Counts the suspect messages that were sent on this connection and have no answer.
     pub(in crate::client) suspects: AtomicUsize,
     pub(in crate::client) low_disk: Arc<LowDisk>,
@@ -75,9 +75,16 @@ struct State {
     idle: VecDeque<(ConfirmOptions, ConfirmChannel, Seat)>,
     error: Option<(Instant, Error)>,
     /// The last channel for publishing that had each number.
-    publishing: BTreeMap<u16, (ChannelId, Arc<Exchanges>)>,
+    publishing: BTreeMap<u16, Publishing>,
     /// Why the broker has last closed one of them, unless it was for a message.
     closed: Option<(Instant, Error)>,
+}
+
+struct Publishing {
+    id: ChannelId,
+    exchanges: Arc<Exchanges>,
+    /// Then its subscription reports why it has closed.
+    has_consumer: bool,
 }
 
 /// Makes a channel count as one for publishing.
@@ -130,7 +137,7 @@ impl Pool {
             channel_max: connection.negotiated().map_or(0, |it| it.channel_max),
             connection,
             runtime,
-            dedicated: Semaphore::new(MAX_DEDICATED),
+            dedicated: Arc::new(Semaphore::new(MAX_DEDICATED)),
             suspects: AtomicUsize::new(0),
             low_disk: Arc::default(),
             patience,
@@ -167,6 +174,13 @@ impl Pool {
             Ok((self.for_publishing(opening.await?, &seat), seat))
         };
         self.noted(opened.await)
+    }
+
+    /// Notes that a channel for publishing is also that of a consumer.
+    pub(in crate::client) fn note_consumer(&self, id: ChannelId) {
+        if let Some(record) = self.state.lock().publishing(id) {
+            record.has_consumer = true;
+        }
     }
 
     /// Lends a channel in confirm mode. Waits for a free place up to `until`.
@@ -257,7 +271,7 @@ impl Pool {
 
     /// Returns the exchanges that a channel has published to, or `None` if they are not all known.
     pub(in crate::client) fn exchanges_of(&self, id: ChannelId) -> Option<Vec<ShortStr<'static>>> {
-        let exchanges: Arc<Exchanges> = self.state.lock().exchanges_of(id)?.clone();
+        let exchanges: Arc<Exchanges> = self.state.lock().publishing(id)?.exchanges.clone();
         let exchanges = exchanges.lock();
         (1..MAX_EXCHANGES)
             .contains(&exchanges.len())
@@ -270,13 +284,11 @@ impl Pool {
             .contains(&closed.method)
             && Verdict::of_close(closed) != Verdict::Unavailable;
         let mut state = self.state.lock();
-        let exchanges: Option<Arc<Exchanges>> = state.exchanges_of(id).cloned();
+        let record: Option<&mut Publishing> = state.publishing(id);
+        let only_publishes: bool = record.as_ref().is_some_and(|it| !it.has_consumer);
+        let exchanges: Option<Arc<Exchanges>> = record.map(|it| it.exchanges.clone());
         let is_low: bool = is_low_on_disk(closed);
-        if exchanges.is_some()
-            && closed.initiator == Initiator::Server
-            && !is_for_message
-            && !is_low
-        {
+        if only_publishes && closed.initiator == Initiator::Server && !is_for_message && !is_low {
             state.closed = Some((
                 Instant::now(),
                 UsageError::ChannelClosed(closed.clone()).into(),
@@ -352,7 +364,11 @@ impl Pool {
 
     fn for_publishing(&self, channel: Channel, seat: &Seat) -> Channel {
         let id: ChannelId = channel.id();
-        let record = (id, seat.exchanges.clone());
+        let record = Publishing {
+            id,
+            exchanges: seat.exchanges.clone(),
+            has_consumer: false,
+        };
         self.state.lock().publishing.insert(id.number, record);
         channel.without_returns()
     }
@@ -416,9 +432,8 @@ impl Pool {
 
 impl State {
     /// Returns `None` unless the channel is one for publishing.
-    fn exchanges_of(&self, id: ChannelId) -> Option<&Arc<Exchanges>> {
-        let (last, exchanges) = self.publishing.get(&id.number)?;
-        (*last == id).then_some(exchanges)
+    fn publishing(&mut self, id: ChannelId) -> Option<&mut Publishing> {
+        (self.publishing.get_mut(&id.number)).filter(|it| it.id == id)
     }
 
     fn take(

@@ -50,6 +50,7 @@ async fn a_timed_out_delivery_commits_nothing(stage: Stage) {
         matches!(late, Err(CommitError::NotCommitted(_))),
         "{late:?}"
     );
+    assert!(client.health().is_ready(), "{}", client.health());
     drop(again.commit(Ack).await.unwrap());
     let result = client.get(&out.name).await.unwrap().unwrap();
     assert!(client.get(&out.name).await.unwrap().is_none());
@@ -98,6 +99,8 @@ async fn what_has_no_ack_to_commit_is_refused(stage: Stage) {
     let client = stream.client().await;
     let refusal = async |consume| client.consume_tx(consume).await.unwrap_err().to_string();
     assert!(refusal(stream.consume().no_ack()).await.contains("no_ack"));
+    assert!(refusal(Consume::new("missing")).await.contains("404"));
+    assert!(client.health().is_ready(), "{}", client.health());
     let at_offset = stream.consume().stream_offset(StreamOffset::First);
     assert!(refusal(at_offset).await.contains("a stream"));
 

@@ -36,6 +36,7 @@ impl Committer {
         pool: &Pool,
     ) -> Result<(Channel, Arc<Self>), Error> {
         let (channel, seat) = pool.publishing_channel().await?;
+        pool.note_consumer(channel.id());
         let turn = Turn {
             opened: (channel.tx_select_shared().await?, seat),
             needs_rollback: false,

@@ -13,7 +13,7 @@ use crate::client::consume::source::Source;
 use crate::client::publish::failure::{PublishFailure, publication};
 use crate::client::publish::held::Held;
 use crate::client::publish::state::PublishState;
-use crate::client::publish::unconfirmed::{hold_for_ack, report_return};
+use crate::client::publish::transaction::{hold_for_ack, report_return};
 use crate::error::{CommitError, UsageError};
 use crate::message::Message;
 use crate::proto;

@@ -1,6 +1,10 @@
+use std::sync::Arc;
+
 use amqp_codec::{ShortStr, TooLong};
 use tokio::time::{Instant, timeout_at};
 
+use super::call::Call;
+use super::sequence::Sequence;
 use super::{Publisher, no_room};
 use crate::client::publish::failure::{
     FailureReason, Invalid, PublishFailure, Published, publication,
@@ -12,8 +16,9 @@ use crate::outcome::{Outcome, UnknownReason};
 
 /// A list of messages, which [`commit`](Self::commit) publishes in order. Returned by [`Publisher::batch`].
 ///
-/// A batch is not atomic, so some of its messages may be confirmed while others fail. Failed messages are not retried,
-/// because a retry would change the order. A batch does not call the handler of [`Publisher::on_unroutable`].
+/// A batch is not atomic, so some of its messages may be confirmed while others fail. The batch of an
+/// [ordered](Publisher::ordered) publisher retries and stops as the calls of that publisher do. Any other batch tries
+/// each message once, and does not call the handler of [`Publisher::on_unroutable`].
 ///
 /// ```no_run
 /// # async fn example(client: amqp_client::Client) {
@@ -64,6 +69,9 @@ impl Batch {
             publisher,
             messages,
         } = self;
+        if let Some(sequence) = &publisher.options.sequence {
+            return publish_in_sequence(&publisher, sequence, messages).await;
+        }
         let until = Instant::now() + publisher.options.deadline;
         let is_apart = messages.iter().any(|it| publisher.client.is_suspect(&it.0));
         let route = if is_apart {
@@ -87,7 +95,9 @@ impl Batch {
                 (Some(error), _) => Err(FailureReason::Invalid(*error)),
                 (None, Err(reason)) => Err(FailureReason::NotSent(reason.clone())),
                 (None, Ok(channel)) if Instant::now() < until => {
-                    publisher.send(channel, publication.clone(), until).await
+                    publisher
+                        .send(channel, publication.clone(), false, until)
+                        .await
                 }
                 (None, Ok(channel)) => Err(no_room(channel)),
             };
@@ -113,6 +123,26 @@ impl Batch {
         }
         results
     }
+}
+
+async fn publish_in_sequence(
+    publisher: &Publisher,
+    sequence: &Arc<Sequence>,
+    messages: Vec<(Publication, Invalid)>,
+) -> Vec<Result<Published, PublishFailure>> {
+    let began: Instant = Instant::now();
+    let mut calls = Vec::with_capacity(messages.len());
+    for (mut publication, invalid) in messages {
+        let id = (publisher.options.defaults).prepare(&publisher.client, &mut publication);
+        let record = PublishRecord::new(&publisher.client.recorder, &publication);
+        let call = Call::new(publisher, began, false);
+        calls.push((id, record, sequence.publish(call, publication, invalid)));
+    }
+    let mut results = Vec::with_capacity(calls.len());
+    for (id, record, call) in calls {
+        results.push(record.end(id, call.await));
+    }
+    results
 }
 
 impl std::fmt::Debug for Batch {

@@ -1,18 +1,22 @@
-//! The retry loop for a single call of [`Publisher::publish`].
+//! The attempts to publish one message, and what follows from the outcome of each.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use amqp_codec::{ReplyCode, ShortStr};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Publisher, Unroutable, not_sent};
+use crate::api::Confirm;
 use crate::client::backoff::{Backoff, pause};
 use crate::client::broker_errors::{Verdict, is_low_on_disk};
 use crate::client::publish::failure::{FailureReason, Invalid, NotSentReason, PublishFailure};
 use crate::client::publish::prepare::avoid_false_return;
 use crate::client::session::connections::Route;
 use crate::client::session::lazy::Opened;
-use crate::client::session::pool::Lease;
+use crate::client::session::pool::{Lease, Pool};
 use crate::client::topology::key::Key;
 use crate::error::{Chain, Closed, NotSent, UsageError};
 use crate::message::{Message, Publication, Unsent};
@@ -21,9 +25,29 @@ use crate::outcome::{Outcome, UnknownReason};
 /// The header that marks a message as a possible duplicate: see [`Publisher::mark_duplicates`].
 pub const POSSIBLE_DUPLICATE: &str = "x-possible-duplicate";
 
-pub(super) struct Call<'p> {
-    publisher: &'p Publisher,
-    until: Instant,
+/// The channel of an attempt.
+pub(super) struct Way {
+    pool: Arc<Pool>,
+    channel: Opened<Lease>,
+    /// Whether the channel is on the spare connection.
+    pub(super) is_apart: bool,
+    /// For a dedicated channel, until the outcome is known.
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+/// Whether an attempt waits for a repair of the topology before it takes its channel.
+#[derive(PartialEq)]
+pub(super) enum Repair {
+    Await,
+    Ignore,
+}
+
+#[derive(Clone)]
+pub(super) struct Call {
+    pub(super) publisher: Publisher,
+    pub(super) until: Instant,
+    /// Whether the client has made the message's id, and has not sent it yet.
+    has_new_id: bool,
     /// The reason for the most recent unknown outcome, if any attempt had such an outcome. A later nack does not clear
     /// this field, because a nack does not prove that the earlier attempt failed. For example, the deduplication plugin
     /// nacks a message that the broker already has.
@@ -46,11 +70,12 @@ pub(super) struct Call<'p> {
     rerouted_from: Option<(ShortStr<'static>, ShortStr<'static>)>,
 }
 
-impl<'p> Call<'p> {
-    pub(super) fn new(publisher: &'p Publisher, began: Instant) -> Self {
+impl Call {
+    pub(super) fn new(publisher: &Publisher, began: Instant, has_new_id: bool) -> Self {
         Call {
-            publisher,
+            publisher: publisher.clone(),
             until: began + publisher.options.deadline,
+            has_new_id,
             unknown: None,
             attempts: 0,
             has_checked: false,
@@ -71,49 +96,79 @@ impl<'p> Call<'p> {
         invalid: Invalid,
         first: Option<(Opened<Lease>, Result<Outcome, NotSent>)>,
     ) -> Result<(), PublishFailure> {
-        let (mut publication, mut reason) = match (invalid, first) {
-            (Some(error), _) => {
-                let reason = FailureReason::Invalid(*error);
-                return Err(self.failure(reason, unsent.take()));
-            }
-            (None, None) => (unsent.take(), None),
+        let (mut publication, mut result) = match (invalid, first) {
+            (Some(error), _) => (unsent.take(), Err(FailureReason::Invalid(*error))),
             (None, Some((channel, Ok(outcome)))) => {
                 let reason = self.record_outcome(&outcome, &channel);
                 let publication =
                     (outcome.clone().into_publication()).unwrap_or_else(empty_publication);
                 self.accuse(&publication, &outcome);
-                (publication, Some(reason))
+                (publication, Err(reason))
             }
-            (None, Some((channel, Err(reason)))) => {
-                let reason = not_sent(reason, &channel, unsent.publication());
-                // Only `Invalid` is final. For any other reason, the next attempt starts without a delay.
-                let is_final = matches!(reason, FailureReason::Invalid(_));
-                (unsent.take(), is_final.then_some(reason))
+            (None, refused) => {
+                let publication: Publication = unsent.take();
+                let reason: Option<FailureReason> = refused
+                    .and_then(|(channel, it)| Some(not_sent(it.err()?, &channel, &publication)));
+                let result = match reason {
+                    Some(reason @ FailureReason::Invalid(_)) => Err(reason),
+                    Some(_) | None => self.attempt_in_turn(&publication).await,
+                };
+                (publication, result)
             }
         };
-        loop {
-            if let Some(last) = reason {
-                if let Err(last) = self.reroute(last, &mut publication)
-                    && !(self.should_retry(&last, &publication)
-                        && pause(self.backoff.next(), self.until).await)
-                {
-                    return Err(self.failure(last, publication));
-                }
-                self.publisher.client.recorder.retry();
+        while let Err(mut last) = result {
+            match self.next_delay(&mut last, &mut publication) {
+                Some(delay) if delay.is_zero() || pause(delay, self.until).await => {}
+                Some(_) | None => return Err(self.failure(last, publication)),
             }
-            reason = match self.attempt(&publication).await {
-                Ok(()) => return Ok(()),
-                Err(reason) => Some(reason),
-            };
+            self.publisher.client.recorder.retry();
+            result = self.attempt(&publication).await;
+        }
+        Ok(())
+    }
+
+    /// Makes the first attempt after those of the earlier publishes to the same exchange.
+    async fn attempt_in_turn(&mut self, publication: &Publication) -> Result<(), FailureReason> {
+        let Publisher { client, options } = &self.publisher;
+        if client.is_held_up(publication) {
+            return self.attempt(publication).await;
+        }
+        let (call, copy) = (self.clone(), publication.clone());
+        let send = async move {
+            let way: Way = call.open(&copy, Repair::Ignore).await?;
+            if call.publisher.client.is_held_up(&copy) {
+                return Ok::<_, FailureReason>(None);
+            }
+            let confirm: Confirm = call.send(&way, copy).await?;
+            Ok(Some((way, confirm)))
+        };
+        let key: u64 = options.backlog_key(&publication.exchange);
+        let sent = (client.backlogs).in_turn(&client.connections.runtime, key, send);
+        match sent.await.unwrap_or(Ok(None))? {
+            Some((way, confirm)) => {
+                let outcome: Option<Outcome> = timeout_at(self.until, confirm).await.ok();
+                self.settle(&way, publication, outcome)
+            }
+            None => self.attempt(publication).await,
         }
     }
 
     async fn attempt(&mut self, publication: &Publication) -> Result<(), FailureReason> {
-        let Call {
-            publisher, until, ..
-        } = *self;
+        let way: Way = self.open(publication, Repair::Await).await?;
+        let confirm: Confirm = self.send(&way, publication.clone()).await?;
+        let outcome: Option<Outcome> = timeout_at(self.until, confirm).await.ok();
+        self.settle(&way, publication, outcome)
+    }
+
+    /// Waits for the connection and the channel of the next attempt.
+    pub(super) async fn open(
+        &self,
+        publication: &Publication,
+        repair: Repair,
+    ) -> Result<Way, FailureReason> {
+        let (publisher, until) = (&self.publisher, self.until);
         let not_sent = FailureReason::NotSent;
-        let is_apart = self.is_accused || publisher.client.is_suspect(publication);
+        let is_apart: bool = self.is_apart(publication);
         let route = if is_apart {
             Route::Apart
         } else {
@@ -121,41 +176,89 @@ impl<'p> Call<'p> {
         };
         let pool = publisher.pool(route, until).await.map_err(not_sent)?;
         // The repair may need the channel that this attempt would hold.
-        let repaired = publisher.client.repaired(publication, until).await;
-        repaired.map_err(not_sent)?;
-        // The permit is held until the outcome is known.
-        let mut _permit = None;
-        if self.dedicated {
-            let permit = timeout_at(until, pool.dedicated.acquire()).await;
-            _permit = Some(permit.map_err(|_| not_sent(NotSentReason::Full))?);
+        if repair == Repair::Await {
+            let repaired = publisher.client.repaired(publication, until).await;
+            repaired.map_err(not_sent)?;
         }
-        let exchange = (!self.dedicated).then_some(&publication.exchange);
+        let mut _permit: Option<OwnedSemaphorePermit> = None;
+        if self.dedicated {
+            let permit = timeout_at(until, pool.dedicated.clone().acquire_owned()).await;
+            _permit = permit.map_err(|_| not_sent(NotSentReason::Full))?.ok();
+        }
+        let is_shared: bool = !self.dedicated && publisher.options.sequence.is_none();
+        let exchange = is_shared.then_some(&publication.exchange);
         let channel = publisher.channel(&pool, exchange, until).await;
         let channel = channel.map_err(not_sent)?;
         if is_apart {
             // The spare connection closes when it has no channel left.
             channel.discard(&publication.exchange);
         }
-        let mut copy = publication.clone();
-        if publisher.options.mark_duplicates && (self.nacked || self.unknown.is_some()) {
+        Ok(Way {
+            pool,
+            channel,
+            is_apart,
+            _permit,
+        })
+    }
+
+    pub(super) async fn send(
+        &self,
+        way: &Way,
+        mut copy: Publication,
+    ) -> Result<Confirm, FailureReason> {
+        if self.publisher.options.mark_duplicates && (self.nacked || self.unknown.is_some()) {
             copy.message = copy.message.header(POSSIBLE_DUPLICATE, true);
         }
-        let confirm = publisher.send(&channel, copy, until).await?;
-        pool.suspects.fetch_add(is_apart.into(), Ordering::Relaxed);
-        let Ok(outcome) = timeout_at(until, confirm).await else {
+        let sent = (self.publisher).send(&way.channel, copy, self.has_new_id, self.until);
+        let confirm: Confirm = sent.await?;
+        (way.pool.suspects).fetch_add(way.is_apart.into(), Ordering::Relaxed);
+        Ok(confirm)
+    }
+
+    /// Ends an attempt that was sent. `outcome` is `None` if none came in time.
+    pub(super) fn settle(
+        &mut self,
+        way: &Way,
+        publication: &Publication,
+        outcome: Option<Outcome>,
+    ) -> Result<(), FailureReason> {
+        let Some(outcome) = outcome else {
             self.attempts += 1;
             return Err(self.record_unknown(UnknownReason::TimedOut));
         };
+        let suspects = &way.pool.suspects;
         if self.accuse(publication, &outcome) {
-            self.is_culprit = is_apart && pool.suspects.load(Ordering::Relaxed) == 1;
+            self.is_culprit = way.is_apart && suspects.load(Ordering::Relaxed) == 1;
         } else {
-            pool.suspects.fetch_sub(is_apart.into(), Ordering::Relaxed);
+            suspects.fetch_sub(way.is_apart.into(), Ordering::Relaxed);
         }
         if outcome.is_acked() {
-            channel.seat.note_success();
+            way.channel.seat.note_success();
             return Ok(());
         }
-        Err(self.record_outcome(&outcome, &channel))
+        Err(self.record_outcome(&outcome, &way.channel))
+    }
+
+    /// Returns how long to wait before the next attempt, or `None` if there is none. May reroute the message.
+    pub(super) fn next_delay(
+        &mut self,
+        last: &mut FailureReason,
+        publication: &mut Publication,
+    ) -> Option<Duration> {
+        if self.reroute(last, publication) {
+            return Some(Duration::ZERO);
+        }
+        (self.should_retry(last, publication)).then(|| self.backoff.next())
+    }
+
+    /// Whether the next attempt of an ordered publisher must be the only one on its channel: to show whether this
+    /// message is at fault, or so that no later one can get ahead if the broker nacks it again.
+    pub(super) fn goes_alone(&self, publication: &Publication) -> bool {
+        self.dedicated || self.nacked || self.is_apart(publication)
+    }
+
+    fn is_apart(&self, publication: &Publication) -> bool {
+        self.is_accused || self.publisher.client.is_suspect(publication)
     }
 
     /// All messages in flight are accused together. Random delays part them, so that only the culprit fails. Each call
@@ -171,19 +274,11 @@ impl<'p> Call<'p> {
     /// Records an outcome other than `Acked`, and returns its failure reason. If the next attempt needs a new channel,
     /// discards `channel`.
     fn record_outcome(&mut self, outcome: &Outcome, channel: &Opened<Lease>) -> FailureReason {
+        self.has_new_id = false;
         self.nacked |= matches!(outcome, Outcome::Nacked(_));
         match outcome {
-            // The default exchange returns a message only if its queue is gone.
-            Outcome::Returned(returned) if returned.publication.exchange.is_empty() => {
-                let queue = Key::Queue(returned.publication.routing_key.clone());
-                let topology = &self.publisher.client.topology;
-                // The local name of a server-named queue is no routing key.
-                if topology
-                    .server_named(&returned.publication.routing_key)
-                    .is_none()
-                {
-                    topology.check(&queue);
-                }
+            Outcome::Returned(returned) => {
+                self.publisher.client.check_queue_of(&returned.publication);
             }
             Outcome::Nacked(publication) if self.publisher.options.new_channel_after_nack => {
                 channel.discard(&publication.exchange);
@@ -209,7 +304,7 @@ impl<'p> Call<'p> {
                     _ => {}
                 }
             }
-            Outcome::Acked | Outcome::Returned(_) | Outcome::Nacked(_) => {}
+            Outcome::Acked | Outcome::Nacked(_) => {}
         }
         let reason = FailureReason::of(outcome);
         let left_no_copy = matches!(
@@ -231,22 +326,21 @@ impl<'p> Call<'p> {
     }
 
     /// Changes the exchange and routing key of an unroutable message, if the `on_unroutable` callback asks for a
-    /// reroute. A message is rerouted at most once, to prevent a loop. Returns `Ok` if the message was rerouted.
-    fn reroute(
-        &mut self,
-        reason: FailureReason,
-        publication: &mut Publication,
-    ) -> Result<(), FailureReason> {
+    /// reroute. A message is rerouted at most once, to prevent a loop. Returns whether the message was rerouted.
+    fn reroute(&mut self, reason: &mut FailureReason, publication: &mut Publication) -> bool {
         let (FailureReason::Unroutable { .. }, Some(decide), None) = (
             &reason,
             &self.publisher.options.on_unroutable,
             &self.rerouted_from,
         ) else {
-            return Err(reason);
+            return false;
         };
         match decide(publication) {
-            Unroutable::Fail => Err(reason),
-            Unroutable::Invalid(error) => Err(FailureReason::Invalid(error)),
+            Unroutable::Fail => false,
+            Unroutable::Invalid(error) => {
+                *reason = FailureReason::Invalid(error);
+                false
+            }
             Unroutable::Reroute {
                 exchange,
                 routing_key,
@@ -255,14 +349,14 @@ impl<'p> Call<'p> {
                 let routing_key = std::mem::replace(&mut publication.routing_key, routing_key);
                 self.rerouted_from = Some((exchange, routing_key));
                 avoid_false_return(&self.publisher.client, publication);
-                Ok(())
+                true
             }
         }
     }
 
     /// Whether another attempt may succeed.
     fn should_retry(&mut self, reason: &FailureReason, publication: &Publication) -> bool {
-        let Publisher { client, options } = self.publisher;
+        let Publisher { client, options } = &self.publisher;
         let may_send_again = self.attempts < options.attempts && !self.is_culprit;
         match reason {
             FailureReason::Invalid(UsageError::ChannelClosed(closed))
@@ -277,7 +371,9 @@ impl<'p> Call<'p> {
             FailureReason::Unroutable { .. } | FailureReason::Invalid(_) => false,
             FailureReason::Rejected => true,
             FailureReason::Unknown(_) => !self.publisher.options.report_unknown,
-            FailureReason::NotSent(NotSentReason::ClientClosed) => false,
+            FailureReason::NotSent(NotSentReason::ClientClosed | NotSentReason::EarlierFailed) => {
+                false
+            }
             FailureReason::NotSent(
                 NotSentReason::Disconnected | NotSentReason::CannotConnect(_),
             ) => self.publisher.options.wait_for_connection,
@@ -285,7 +381,11 @@ impl<'p> Call<'p> {
         }
     }
 
-    fn failure(self, last: FailureReason, mut publication: Publication) -> PublishFailure {
+    pub(super) fn failure(
+        self,
+        last: FailureReason,
+        mut publication: Publication,
+    ) -> PublishFailure {
         if let Some((exchange, routing_key)) = self.rerouted_from {
             publication.exchange = exchange;
             publication.routing_key = routing_key;

@@ -1,6 +1,6 @@
 //! A `Sink` and `Stream` adapter for a publisher.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,9 +15,7 @@ use tracing::Instrument;
 
 use super::Publisher;
 use crate::client::publish::failure::{FailureReason, NotSentReason, PublishFailure, Published};
-use crate::error::{CloseCause, Closed};
 use crate::message::Publication;
-use crate::outcome::UnknownReason;
 
 /// A sink that publishes messages, and a stream of their outcomes. Made by [`Publisher::sink`].
 ///
@@ -49,7 +47,8 @@ use crate::outcome::UnknownReason;
 /// the outcomes while you send. If publishing should pause while outcomes are unread, use `buffer_unordered` instead of
 /// a sink, as shown in the documentation of [`Publisher`].
 ///
-/// The messages may arrive in any order.
+/// The messages keep their [order](Publisher#order) as calls of `publish` do. The sink of an [ordered](Publisher::ordered)
+/// publisher also yields the outcomes in that order.
 #[must_use = "a sink publishes only the messages that are sent into it"]
 pub struct PublishSink {
     publisher: Publisher,
@@ -58,7 +57,8 @@ pub struct PublishSink {
     /// The message of each task, by its number. If the runtime drops the task, the program still gets it back.
     copies: BTreeMap<u64, Publication>,
     /// The outcomes that the program has not read.
-    outcomes: VecDeque<Result<Published, PublishFailure>>,
+    outcomes: BTreeMap<u64, Result<Published, PublishFailure>>,
+    next_number: u64,
     wakers: Arc<Wakers>,
     is_closed: bool,
 }
@@ -89,15 +89,6 @@ fn store_waker(stored_waker: &Mutex<Option<Waker>>, waker: &Waker) {
     drop(old_waker);
 }
 
-fn abandoned(publication: Publication) -> PublishFailure {
-    let closed = Arc::new(Closed::by_transport(CloseCause::Abandoned));
-    let reason = UnknownReason::ConnectionClosed {
-        closed,
-        written: true,
-    };
-    PublishFailure::new(FailureReason::Unknown(reason), publication)
-}
-
 impl PublishSink {
     pub(super) fn new(publisher: Publisher, concurrency: usize) -> Self {
         PublishSink {
@@ -105,7 +96,8 @@ impl PublishSink {
             concurrency: concurrency.max(1),
             running: JoinSet::new(),
             copies: BTreeMap::new(),
-            outcomes: VecDeque::new(),
+            outcomes: BTreeMap::new(),
+            next_number: 0,
             wakers: Arc::default(),
             is_closed: false,
         }
@@ -118,14 +110,25 @@ impl PublishSink {
         if needs_id {
             message.set_string(Property::MessageId, client.ids.next().as_bytes());
         }
+        let number: u64 = self.next_number;
+        self.next_number += 1;
         if client.connections.check_runtime().is_err() {
             let reason = FailureReason::NotSent(NotSentReason::ClientClosed);
-            return (self.outcomes).push_back(Err(PublishFailure::new(reason, publication)));
+            (self.outcomes).insert(number, Err(PublishFailure::new(reason, publication)));
+            return;
         }
-        let number: u64 = self.copies.last_key_value().map_or(0, |it| it.0 + 1);
-        self.copies.insert(number, publication.clone());
+        let copy: Publication = publication.clone();
         let publish = async move { (number, publisher.run(publication, None, needs_id).await) };
-        (self.running).spawn_on(publish.in_current_span(), &client.connections.runtime);
+        let mut publish = Box::pin(publish.in_current_span());
+        // Tasks start in any order, so the first poll happens here.
+        let _entered = client.connections.runtime.enter();
+        match (publish.as_mut()).poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready((_, outcome)) => drop(self.outcomes.insert(number, outcome)),
+            Poll::Pending => {
+                self.copies.insert(number, copy);
+                self.running.spawn(publish);
+            }
+        }
     }
 
     /// Moves the results of completed publishes to `outcomes`. Also registers a waker, so that the sender and the
@@ -137,7 +140,7 @@ impl PublishSink {
             match ended {
                 Ok((number, outcome)) => {
                     self.copies.remove(&number);
-                    self.outcomes.push_back(outcome);
+                    self.outcomes.insert(number, outcome);
                 }
                 // The `on_unroutable` callback panicked. Propagates the panic, as `Publisher::publish` does.
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
@@ -146,9 +149,9 @@ impl PublishSink {
             }
         }
         while self.running.is_empty()
-            && let Some((_, copy)) = self.copies.pop_first()
+            && let Some((number, copy)) = self.copies.pop_first()
         {
-            self.outcomes.push_back(Err(abandoned(copy)));
+            (self.outcomes).insert(number, Err(PublishFailure::abandoned(copy)));
         }
     }
 
@@ -208,9 +211,13 @@ impl Stream for PublishSink {
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         store_waker(&self.wakers.reader, cx.waker());
         self.collect();
-        match self.outcomes.pop_front() {
-            Some(outcome) => Poll::Ready(Some(outcome)),
-            None if self.is_closed && self.running.is_empty() => Poll::Ready(None),
+        let is_ordered: bool = self.publisher.options.sequence.is_some();
+        let running: Option<u64> = self.copies.keys().next().copied().filter(|_| is_ordered);
+        let has_ended: bool = self.is_closed && self.running.is_empty();
+        let next = self.outcomes.first_entry();
+        match next.filter(|it| running.is_none_or(|running| *it.key() < running)) {
+            Some(outcome) => Poll::Ready(Some(outcome.remove())),
+            None if has_ended => Poll::Ready(None),
             None => Poll::Pending,
         }
     }

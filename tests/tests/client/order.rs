@@ -1,0 +1,309 @@
+//! The order of a publisher's messages, with and without `ordered`.
+
+use std::collections::HashSet;
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use amqp_broker::Broker;
+use amqp_client::client::{FailureReason, NotSentReason, PublishFailure, Published, Unroutable};
+use amqp_client::{Binding, Message, Publication, Publisher, QueueDeclare, QueueType, Topology};
+use amqp_tests::proxy::Ending;
+use amqp_tests::{Proxy, Version};
+use futures_util::future::join_all;
+use futures_util::{FutureExt, SinkExt, StreamExt, poll, stream};
+
+use crate::load::number;
+use crate::support::*;
+
+type Outcome = Result<Published, PublishFailure>;
+
+fn numbered(number: u32) -> Message {
+    Message::new(number.to_string())
+}
+
+fn parse(body: &[u8]) -> u32 {
+    std::str::from_utf8(body).unwrap().parse().unwrap()
+}
+
+fn stored(broker: &Broker) -> Vec<u32> {
+    let messages = broker.queue("work").messages();
+    messages.iter().map(|it| parse(it.body())).collect()
+}
+
+fn first_copies(mut numbers: Vec<u32>) -> Vec<u32> {
+    let mut seen = HashSet::new();
+    numbers.retain(|number| seen.insert(*number));
+    numbers
+}
+
+fn word(outcome: &Outcome) -> &'static str {
+    match outcome.as_ref().map_err(|failure| &failure.reason) {
+        Ok(_) => "ok",
+        Err(FailureReason::NotSent(NotSentReason::EarlierFailed)) => "stopped",
+        Err(FailureReason::NotSent(NotSentReason::Blocked)) => "blocked",
+        Err(FailureReason::Rejected) => "rejected",
+        Err(FailureReason::Unroutable { .. }) => "unroutable",
+        Err(FailureReason::Unknown(_)) => "unknown",
+        Err(FailureReason::Invalid(_)) => "invalid",
+        Err(other) => panic!("{other:?}"),
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Way {
+    Calls,
+    Sink,
+    Batch,
+}
+
+const WAYS: [Way; 3] = [Way::Calls, Way::Sink, Way::Batch];
+
+/// Publishes up to 200 at a time, and returns the outcomes as they are yielded.
+async fn publish(way: Way, publisher: &Publisher, all: Vec<Publication>) -> Vec<Outcome> {
+    let outcomes = async {
+        match way {
+            Way::Calls => {
+                let calls = stream::iter(all).map(|it| publisher.publish_again(it));
+                calls.buffered(200).collect().await
+            }
+            Way::Sink => {
+                let mut sink = publisher.sink(200);
+                sink.send_all(&mut stream::iter(all).map(Ok)).await.unwrap();
+                sink.close().await.unwrap();
+                sink.collect().await
+            }
+            Way::Batch => {
+                let mut batch = publisher.batch();
+                (all.into_iter()).for_each(|it| batch.add(it.exchange, it.routing_key, it.message));
+                batch.commit().await
+            }
+        }
+    };
+    soon("the outcomes", outcomes).await
+}
+
+fn work(count: u32) -> Vec<Publication> {
+    let publication = |number| Publication::new("", "work", numbered(number)).unwrap();
+    (0..count).map(publication).collect()
+}
+
+mod without_the_option {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn messages_keep_their_order_while_the_channel_opens_or_is_full() {
+        for (way, in_flight) in WAYS.into_iter().flat_map(|way| [(way, 1024), (way, 7)]) {
+            let (broker, client) = stage().await;
+            let publisher = client.publisher().in_flight(in_flight, 1 << 20);
+            let outcomes = publish(way, &publisher, work(3000)).await;
+            assert!(outcomes.iter().all(Result::is_ok));
+            assert!(stored(&broker).into_iter().eq(0..3000), "{way:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn publishes_that_are_awaited_stay_in_order_when_some_are_repeated() {
+        let (broker, client) = stage().await;
+        let nacks = broker.on_publish("work").nack().fraction(0.3);
+        let publisher = client.publisher();
+        for publication in work(20) {
+            publisher.publish_again(publication).await.unwrap();
+        }
+        assert!(nacks.times_applied() > 3);
+        assert!(stored(&broker).into_iter().eq(0..20));
+    }
+
+    #[tokio::test]
+    async fn a_message_that_is_published_again_arrives_after_those_in_flight() {
+        let (broker, client) = stage().await;
+        broker.on_publish("work").nack().nth(2);
+        let outcomes = publish(Way::Calls, &client.publisher(), work(4)).await;
+        assert!(outcomes.iter().all(Result::is_ok));
+        assert_eq!(stored(&broker), [0, 2, 3, 1]);
+    }
+}
+
+#[tokio::test]
+async fn a_call_that_is_not_polled_holds_up_no_other() {
+    for order in [|it| it, Publisher::ordered] {
+        let (broker, client) = stage().await;
+        let publisher: Publisher = order(client.publisher().in_flight(1, 1 << 20));
+        let mut resting = Box::pin(publisher.publish("", "work", numbered(0)));
+        assert!(poll!(&mut resting).is_pending());
+        let second = publisher.publish("", "work", numbered(1));
+        soon("the second message", second).await.unwrap();
+        assert_eq!(stored(&broker), [0, 1]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn first_copies_are_in_order_across_cuts_and_exchanges() {
+    for way in WAYS {
+        let (broker, client) = stage().await;
+        let binding = Binding::queue("work").to("amq.direct").key("work");
+        (client.declare(Topology::new().binding(binding)).await).unwrap();
+        let cuts = [700, 1900].map(|nth| broker.on_publish(None).cut().nth(nth));
+        let mut all = work(3000);
+        for publication in all.iter_mut().step_by(3) {
+            publication.exchange = "amq.direct".try_into().unwrap();
+        }
+        let outcomes = publish(way, &client.publisher().ordered(), all).await;
+        assert!(outcomes.iter().all(Result::is_ok), "{way:?}");
+        assert!(cuts.iter().all(|cut| cut.times_applied() == 1));
+        let arrived = first_copies(stored(&broker));
+        assert!(arrived.into_iter().eq(0..3000), "{way:?}");
+    }
+}
+
+/// Message 1 of 5 meets a fault while all are in flight. After that, one more is published.
+#[tokio::test]
+async fn the_first_failure_stops_the_publisher_and_each_message_has_its_own_outcome() {
+    type Fault = fn(&Broker, &mut Publication);
+    let nack: Fault = |broker, _| drop(broker.on_publish("work").nack().nth(2));
+    let astray: Fault = |_, it| it.routing_key = "nowhere".try_into().unwrap();
+    let forged: Fault = |_, it| it.message = numbered(1).user_id("another");
+    let rows: [(Fault, usize, &str, &[u32]); 5] = [
+        (nack, 1024, "ok rejected ok ok ok stopped", &[0, 2, 3, 4]),
+        (nack, 1, "ok ok ok ok ok ok", &[0, 1, 2, 3, 4, 5]),
+        (
+            astray,
+            1024,
+            "ok unroutable ok ok ok stopped",
+            &[0, 2, 3, 4],
+        ),
+        (
+            astray,
+            1,
+            "ok unroutable stopped stopped stopped stopped",
+            &[0],
+        ),
+        (
+            forged,
+            1024,
+            "ok invalid unknown unknown unknown stopped",
+            &[0],
+        ),
+    ];
+    for (way, (fault, in_flight, told, kept)) in
+        WAYS.into_iter().flat_map(|it| rows.map(|row| (it, row)))
+    {
+        let (broker, client) = stage().await;
+        let publisher = client.publisher().ordered().in_flight(in_flight, 1 << 20);
+        let mut all = work(5);
+        fault(&broker, &mut all[1]);
+        let mut outcomes = publish(way, &publisher, all).await;
+        outcomes.push(publisher.clone().publish("", "work", numbered(5)).await);
+        let words: Vec<&str> = outcomes.iter().map(word).collect();
+        assert_eq!(words.join(" "), told, "{way:?}");
+        assert_eq!(first_copies(stored(&broker)), kept, "{way:?}: {told}");
+        let again = publisher.ordered();
+        again.publish("", "work", numbered(6)).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_dropped_call_stops_only_the_messages_behind_it() {
+    let (broker, client) = stage().await;
+    let publisher = client.publisher().ordered();
+    let [first, dropped, last] = [0, 1, 2].map(|it| publisher.publish("", "work", numbered(it)));
+    let (mut first, mut dropped, mut last) = (Box::pin(first), Box::pin(dropped), Box::pin(last));
+    for call in [&mut first, &mut dropped, &mut last] {
+        assert!(poll!(call).is_pending());
+    }
+    drop(dropped);
+    assert_eq!([word(&first.await), word(&last.await)], ["ok", "stopped"]);
+    assert_eq!(stored(&broker), [0]);
+}
+
+#[tokio::test]
+async fn a_message_ends_at_its_own_deadline_behind_one_with_more_time() {
+    let (broker, client) = stage().await;
+    let patient = client.publisher().ordered().deadline(Duration::MAX);
+    let hasty = patient.clone().deadline(Duration::from_millis(20));
+    broker.block("low on memory");
+    let _ = client
+        .fire_and_forget()
+        .publish("", "other", numbered(9))
+        .await;
+    until("the alarm", || !client.health().is_ready()).await;
+    let mut first = Box::pin(patient.publish("", "work", numbered(0)));
+    assert!(poll!(&mut first).is_pending());
+    let later = [(&hasty, 1), (&patient, 2)].map(|(by, it)| by.publish("", "work", numbered(it)));
+    let later = soon("the deadline", join_all(later)).await;
+    assert_eq!([word(&later[0]), word(&later[1])], ["blocked", "stopped"]);
+    broker.unblock();
+    soon("the first message", first).await.unwrap();
+    assert_eq!(stored(&broker), [0]);
+}
+
+#[tokio::test]
+async fn confirmed_messages_behind_an_open_one_count_as_in_flight() {
+    for (messages, bytes) in [(4, 1 << 20), (1024, 4)] {
+        let (broker, client) = stage().await;
+        let lost = broker.on_publish("work").lose().once();
+        let publisher = client.publisher().deadline(Duration::from_secs(3));
+        let publisher = publisher.in_flight(messages, bytes).ordered();
+        let outcomes = publish(Way::Calls, &publisher, work(9)).await;
+        assert_eq!(lost.times_applied(), 1);
+        assert_eq!(word(&outcomes[0]), "unknown");
+        assert_eq!(stored(&broker), [1, 2, 3]);
+    }
+}
+
+#[tokio::test]
+async fn a_rerouted_message_does_not_stop_the_publisher_but_a_panic_does() {
+    let (broker, client) = stage().await;
+    let publisher = client.publisher().ordered().on_unroutable(|it| {
+        assert!(it.routing_key == "nowhere", "the callback");
+        Unroutable::park("work")
+    });
+    let keys = (0..).zip(["nowhere", "nowhere"]);
+    let parked = join_all(keys.map(|(it, key)| publisher.publish("", key, numbered(it)))).await;
+    assert!(parked.iter().all(Result::is_ok));
+    let fatal = AssertUnwindSafe(publisher.publish("", "elsewhere", numbered(2)));
+    let panic = fatal.catch_unwind().await.unwrap_err();
+    assert_eq!(panic.downcast_ref(), Some(&"the callback"));
+    let next = publisher.publish("", "work", numbered(3)).await;
+    assert_eq!((word(&next), stored(&broker)), ("stopped", vec![0, 1]));
+}
+
+/// `AMQP_ORDERED_MESSAGES` (default 20,000) is the number of messages.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quorum_queue_under_load_keeps_the_order_through_cuts_and_restarts_on_v4_3() {
+    let count = u32::try_from(number("AMQP_ORDERED_MESSAGES", 20_000)).unwrap();
+    let node = amqp_tests::Broker::start(Version::V4_3).await;
+    let proxy = Proxy::start(node.address()).await;
+    proxy.keep(0);
+    let client = connect(options(proxy.address())).await;
+    let queue = QueueDeclare::new("log")
+        .durable()
+        .queue_type(QueueType::Quorum);
+    client.declare(Topology::new().queue(queue)).await.unwrap();
+    let publisher = (client.publisher().ordered()).deadline(Duration::from_secs(300));
+    let calls = stream::iter(0..count).map(|it| publisher.publish("", "log", numbered(it)));
+    let mut outcomes = calls.buffered(500);
+    // Each fault strikes while messages are in flight.
+    for fault in 0..22 {
+        for _ in 0..count / 23 {
+            outcomes.next().await.unwrap().unwrap();
+        }
+        match fault {
+            7 => node.kill().await,
+            15 => node.stop().await,
+            _ => proxy.cut_all([Ending::Reset, Ending::Close][fault % 2]),
+        }
+        if let 7 | 15 = fault {
+            node.start_again().await;
+        }
+    }
+    outcomes.for_each(async |it| drop(it.unwrap())).await;
+
+    let mut reader = amqp_tests::RawClient::open(node.address(), "/").await;
+    reader.open_channel(1).await;
+    let bodies = amqp_test_support::live::drain(&mut reader, "log").await;
+    let metrics = client.metrics();
+    println!("{} copies of {count} messages; {metrics:?}", bodies.len());
+    assert!(metrics.reconnects >= 22 && metrics.retries > 0);
+    let arrived = first_copies(bodies.iter().map(|it| parse(it)).collect());
+    assert!(arrived.into_iter().eq(0..count));
+}
