@@ -108,9 +108,15 @@ async fn each_order_takes_effect_exactly_once() {
             "order taken"
         ]
     );
-    // The queue holds one duplicate. The program killed at "message confirmed" had published a message without deleting
-    // it from the outbox, so the next run published that message again.
-    assert_eq!(broker.queue("orders").ready(), orders.len() + 1);
+    // The programs that were killed after a confirm have left duplicates.
+    let mut first_copies: Vec<String> = Vec::new();
+    for message in broker.queue("orders").messages() {
+        let item = String::from_utf8(message.body().to_vec()).unwrap();
+        first_copies.extend((!first_copies.contains(&item)).then_some(item));
+    }
+    let as_taken = query_strings(folder, "shop.db", "SELECT item FROM orders ORDER BY id");
+    assert_eq!(first_copies, as_taken);
+    assert!(broker.queue("orders").ready() > orders.len());
 
     for step in CONSUMER_STEPS {
         Program::start("idempotent", folder, &broker, &[], step).kill_at(step);
@@ -131,6 +137,15 @@ async fn each_order_takes_effect_exactly_once() {
         query_strings(folder, "billing.db", "SELECT item FROM bills ORDER BY item"),
         orders
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_relay_does_not_wait_for_each_confirm() {
+    let broker = Broker::start().await.unwrap();
+    let held = broker.on_publish("orders").hold().always();
+    let folder = tempfile::tempdir().unwrap();
+    let _relay = Program::start("outbox", folder.path(), &broker, &["a", "b", "c"], "");
+    assert!(held.wait_until_applied(3).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,9 +4,10 @@
 //! `outbox [ORDER...]` stores the given orders, publishes the messages in the outbox, and exits when no message is left
 //! to publish.
 //!
-//! - The relay deletes a message from the outbox after the broker has confirmed it. If the program is killed between
-//!   the confirm and the deletion, the next run publishes the message again, with the same id. The consumer
-//!   `idempotent` recognises such duplicates.
+//! - The relay publishes the messages in their order, and has many in flight.
+//! - It deletes a message from the outbox after the broker has confirmed it. If the program is killed between the
+//!   confirm and the deletion, the next run publishes the message again, with the same id. The consumer `idempotent`
+//!   recognises such duplicates.
 //! - If a message is unroutable or invalid, the relay parks it and continues with the next message. A parked message
 //!   stays in the outbox for manual inspection, and is not published again.
 
@@ -15,10 +16,14 @@
 use std::error::Error;
 use std::time::Duration;
 
-use amqp_client::client::{FailureReason, PublishFailure};
+use amqp_client::client::{FailureReason, NotSentReason};
 use amqp_client::{Client, Message, Publisher, QueueDeclare, Topology};
 use amqp_examples::step;
+use futures_util::{StreamExt, stream};
 use rusqlite::{Connection, params};
+
+/// How many messages the relay reads and publishes at a time.
+const PAGE: usize = 1000;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -30,8 +35,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let client = Client::connect(amqp_examples::broker().await?).await?;
     let orders = QueueDeclare::new("orders").durable();
     client.declare(Topology::new().queue(orders)).await?;
-    while relay(&database, &client.publisher()).await? {
-        tokio::time::sleep(Duration::from_secs(1)).await;
+    loop {
+        let entries: Vec<Entry> = oldest(&database)?;
+        if entries.is_empty() {
+            break;
+        }
+        // An ordered publisher stops at its first failure, so each page gets a new one.
+        relay(&database, &client.publisher().ordered(), entries).await?;
     }
     client.close().await?;
     Ok(())
@@ -64,44 +74,54 @@ fn take_order(database: &mut Connection, item: &str) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// Publishes the messages in the outbox, oldest first. Returns `true` if a publish failed and should be retried later.
-async fn relay(database: &Connection, publisher: &Publisher) -> rusqlite::Result<bool> {
-    while let Some((id, exchange, routing_key, body)) = next(database)? {
-        step("message read");
+/// Publishes these entries. Those that fail for a passing reason stay in the outbox, and begin the next page.
+async fn relay(
+    database: &Connection,
+    publisher: &Publisher,
+    entries: Vec<Entry>,
+) -> rusqlite::Result<()> {
+    step("message read");
+    let publishes = stream::iter(entries).map(async |(id, exchange, routing_key, body)| {
         let message = Message::new(body).message_id(format!("order-{id}"));
-        match publisher.publish(exchange, routing_key, message).await {
+        (id, publisher.publish(exchange, routing_key, message).await)
+    });
+    let mut outcomes = publishes.buffered(PAGE);
+    let mut needs_pause: bool = false;
+    while let Some((id, outcome)) = outcomes.next().await {
+        match outcome.map_err(|failure| failure.reason) {
             Ok(_) => {
                 step("message confirmed");
                 database.execute("DELETE FROM outbox WHERE id = ?1", [id])?;
                 step("entry deleted");
                 println!("order-{id} is published");
             }
-            Err(PublishFailure { reason, .. }) => match reason {
-                FailureReason::Unroutable { .. } | FailureReason::Invalid(_) => {
-                    let why = format!("{reason:#}");
-                    database.execute(
-                        "UPDATE outbox SET parked = ?2 WHERE id = ?1",
-                        params![id, why],
-                    )?;
-                    println!("order-{id} is parked: {why}");
-                }
-                // The message may have reached a queue. The next `relay` call publishes it again, with the same id.
-                _ => return Ok(true),
-            },
+            Err(reason @ (FailureReason::Unroutable { .. } | FailureReason::Invalid(_))) => {
+                let why = format!("{reason:#}");
+                let park = "UPDATE outbox SET parked = ?2 WHERE id = ?1";
+                database.execute(park, params![id, why])?;
+                println!("order-{id} is parked: {why}");
+            }
+            Err(FailureReason::NotSent(NotSentReason::EarlierFailed)) => {}
+            // The message may have reached a queue. It will be published again with the same id.
+            Err(reason) => {
+                println!("order-{id} has to wait: {reason:#}");
+                needs_pause = true;
+            }
         }
     }
-    Ok(false)
+    if needs_pause {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    Ok(())
 }
 
 type Entry = (i64, String, String, String);
 
-fn next(database: &Connection) -> rusqlite::Result<Option<Entry>> {
-    let oldest = "SELECT id, exchange, routing_key, body FROM outbox WHERE parked IS NULL ORDER BY id LIMIT 1";
-    let entry = database.query_row(oldest, [], |row| {
+fn oldest(database: &Connection) -> rusqlite::Result<Vec<Entry>> {
+    let oldest = "SELECT id, exchange, routing_key, body FROM outbox WHERE parked IS NULL ORDER BY id LIMIT ?1";
+    let mut oldest = database.prepare(oldest)?;
+    let entries = oldest.query_map([PAGE as i64], |row| {
         Ok((row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?))
-    });
-    match entry {
-        Err(rusqlite::Error::QueryReturnedNoRows) => Ok(None),
-        entry => entry.map(Some),
-    }
+    })?;
+    entries.collect()
 }
