@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use amqp_broker::Version;
 
+use super::order::Sequence;
 use super::plan::{Kind, Plan, Route};
 use crate::journal::Journal;
 
@@ -25,6 +26,8 @@ pub(super) struct Ledger {
     /// The numbers of the faults that strike publishes, and of the consumer timeouts.
     pub(super) bad_confirms: Vec<usize>,
     pub(super) timeouts: Vec<usize>,
+    /// The numbers of the faults that can make the broker turn a message down.
+    pub(super) refusals: Vec<usize>,
     /// The transactions of the relays.
     pub(super) commits: Vec<Commit>,
     /// By the number of the queue.
@@ -60,6 +63,11 @@ pub(super) struct Entry {
     pub(super) closed_replays: usize,
     /// The queues that have it at the end, once for each copy.
     pub(super) found_in: Vec<String>,
+    /// Grows with the position of its first copy in the queue.
+    pub(super) first_place: Option<usize>,
+    pub(super) sequence: Option<Sequence>,
+    /// Whether it has failed because of an earlier message of its sequence.
+    pub(super) was_stopped: bool,
 }
 
 pub(super) struct Commit {

@@ -12,6 +12,7 @@ mod handling;
 mod ledger;
 mod life;
 mod names;
+mod order;
 mod plan;
 mod publishing;
 mod reading;
@@ -70,6 +71,8 @@ pub(crate) const REACHED: &[&str] = &[
     "got",
     "handler panics",
     "handler takes too long",
+    "in order",
+    "in order without the option",
     "interruption",
     "invalid",
     "not sent",
@@ -82,10 +85,12 @@ pub(crate) const REACHED: &[&str] = &[
     "reply",
     "restart",
     "retry",
+    "sent again in order",
     "service dropped",
     "silence",
     "silent trap",
     "stalled",
+    "stopped",
     "streams by default",
     "subscription not polled",
     "trap",
@@ -224,6 +229,7 @@ async fn run(journal: Arc<Journal>, secret: Option<Secret>) {
         }
     }
     relaying::judge(&stage);
+    order::judge(&stage);
     stage.ledger().judge(&stage.plan, &stage);
 }
 
@@ -242,9 +248,9 @@ fn take_messages(stage: &Stage, queues: &[String]) -> usize {
                 name if name.ends_with(".parked") => "parked",
                 _ => "queued",
             });
-            stage.ledger().messages[id_of(message.body())]
-                .found_in
-                .push(name.clone());
+            let entry = &mut stage.ledger().messages[id_of(message.body())];
+            entry.found_in.push(name.clone());
+            entry.first_place.get_or_insert(count);
             count += 1;
         }
         let is_stream = |it: &plan::Queue| it.name == name && it.kind == plan::Kind::Stream;

@@ -59,6 +59,8 @@ pub(super) struct Queue {
     pub(super) is_foreign: bool,
     /// Its messages have the header `x-stream-offset`, as if a shovel had brought them from streams.
     pub(super) is_shovelled: bool,
+    /// Nobody reads it, so it shows the order of its messages.
+    pub(super) is_log: bool,
     pub(super) max_length: Option<u64>,
     pub(super) single_active: bool,
     pub(super) consumer_timeout: bool,
@@ -161,6 +163,7 @@ impl Plan {
             services,
         };
         plan.add_relays(&mut Random::of(seed, "relays", 0));
+        plan.add_log(&mut Random::of(seed, "log", 0));
         match seed % 10 {
             7 => plan.hides_its_name = true,
             8 => plan.version = Version::LavinMq,
@@ -182,6 +185,18 @@ impl Plan {
                 let stay = random.pick(&[Stay::Lasting, Stay::Passing]);
                 roles.push(Role::Relay(number, stay));
             }
+        }
+    }
+
+    /// Usually adds a queue that nobody reads, and publishers that care about order.
+    fn add_log(&mut self, random: &mut Random) {
+        let number: usize = self.queues.len();
+        let mut queue: Queue = Queue::draw(number as u64, self.version, random);
+        // A restart would drop a transient first copy.
+        (queue.is_log, queue.transient, queue.max_length) = (true, 0, None);
+        if queue.kind != Kind::ServerNamed && random.chance(700) {
+            self.queues.push(queue);
+            (self.services.iter_mut()).for_each(|roles| roles.push(Role::Publisher(number)));
         }
     }
 
@@ -321,6 +336,7 @@ impl Queue {
             route,
             is_foreign,
             is_shovelled: is_plain && random.chance(if is_foreign { 700 } else { 100 }),
+            is_log: false,
             max_length: (is_plain && random.chance(100)).then(|| random.between(2, 10)),
             single_active: is_plain && random.chance(150),
             consumer_timeout: can_time_out && random.chance(200),

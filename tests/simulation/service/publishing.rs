@@ -1,14 +1,19 @@
 //! The tasks that publish: with confirms, without, in transactions, and requests.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use amqp_client::client::{FailureReason, PublishFailure, Published, RequestFailure};
+use amqp_client::client::{
+    FailureReason, NotSentReason, PublishFailure, Published, RequestFailure,
+};
 use amqp_client::error::CommitError;
 use amqp_client::{Message, Publication, Publisher};
 use futures_util::future::join_all;
 use futures_util::{SinkExt, StreamExt};
+use tokio::time::sleep;
 
 use super::ledger::Told;
+use super::order::Sequence;
 use super::plan::{MESSAGE_MAX, REQUESTS, Role, Stay};
 use super::stage::id_of;
 use super::user::User;
@@ -55,6 +60,10 @@ fn conclude(user: &User, queue: usize, id: usize, outcome: Result<Published, Pub
     *count += 1;
     user.stage.saw(seen);
     user.stage.tell(id, told);
+    if let Some(FailureReason::NotSent(NotSentReason::EarlierFailed)) = reason {
+        user.stage.ledger().messages[id].was_stopped = true;
+        return user.stage.saw("stopped");
+    }
     // A batch does not send what follows a refused message.
     if let Some(reason) = reason.filter(|_| user.stage.plan.queues[queue].max_length.is_none()) {
         user.failed("a publish", &reason);
@@ -75,20 +84,42 @@ pub(super) async fn publisher(mut user: User, queue: usize) {
     if !is_mandatory {
         publisher = publisher.not_mandatory();
     }
-    let is_wide = user.stage.plan.queues[queue].exchanges().len() > 1;
+    let is_log: bool = user.stage.plan.queues[queue].is_log;
+    let is_wide: bool = is_log || user.stage.plan.queues[queue].exchanges().len() > 1;
+    let is_ordered: bool = is_log && user.random.chance(800);
+    // The first message of the ordered publisher, until it stops.
+    let mut start: Option<usize> = None;
     for _ in 0..8 {
         let count = user.random.between(1, if is_wide { 24 } else { 5 });
         let messages: Vec<_> = (0..count)
             .map(|_| draw(&mut user, queue, is_mandatory))
             .collect();
+        let ids: Vec<usize> = messages.iter().map(|it| it.0).collect();
+        if is_ordered && start.is_none() {
+            (publisher, start) = (publisher.ordered(), Some(ids[0]));
+        }
+        for &id in ids.iter().filter(|_| is_log) {
+            let entry = &mut user.stage.ledger().messages[id];
+            let plain = Sequence::Plain(ids[0], entry.exchange.clone());
+            entry.sequence = Some(start.map_or(plain, Sequence::Ordered));
+        }
         match user.random.index(10) {
             0 => batch(&mut user, &publisher, queue, messages).await,
             1 => sink(&mut user, &publisher, queue, messages).await,
-            2 => forget(&mut user, messages).await,
+            2 if !is_log => forget(&mut user, messages).await,
             _ => {
-                let each = messages.into_iter().map(|(id, publication)| {
+                // With pauses, new calls meet the retries of earlier ones.
+                let pause: u64 = if is_log {
+                    user.random.pick(&[0, 1, 20])
+                } else {
+                    0
+                };
+                let each = (0..).zip(messages).map(|(place, (id, publication))| {
                     let (mut user, publish) = (user.fork(), publisher.publish_again(publication));
                     async move {
+                        if pause > 0 {
+                            sleep(Duration::from_millis(pause * place)).await;
+                        }
                         match user.risk("publish", 1, publish).await {
                             Some(outcome) => conclude(&user, queue, id, outcome),
                             None => user.stage.tell(id, Told::Unknown),
@@ -97,6 +128,9 @@ pub(super) async fn publisher(mut user: User, queue: usize) {
                 });
                 join_all(each.collect::<Vec<_>>()).await;
             }
+        }
+        if (ids.iter()).any(|id| user.stage.ledger().messages[*id].told != Told::Confirmed) {
+            start = None;
         }
         if !user.goes_on(8).await {
             break;

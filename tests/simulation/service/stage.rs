@@ -140,6 +140,9 @@ impl Stage {
             exposed: vec![self.now()..=u64::MAX],
             closed_replays: 0,
             found_in: Vec::new(),
+            first_place: None,
+            sequence: None,
+            was_stopped: false,
         });
         let body = Body {
             text: format!("{id:06}{}", " ".repeat(size)),
@@ -173,6 +176,9 @@ impl Stage {
         ledger.reconnects += reconnects;
         ledger.faults.push(self.now()..=u64::MAX);
         let number = ledger.faults.len() - 1;
+        if let "bad confirms" | "unavailable queue" | "deleted queue" | "deleted exchange" = what {
+            ledger.refusals.push(number);
+        }
         match what {
             "bad confirms" => ledger.bad_confirms.push(number),
             "consumer timeout" => ledger.timeouts.push(number),
