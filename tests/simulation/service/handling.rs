@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use amqp_broker::Version;
 use amqp_client::client::{Delivery, HandlerError, Settled};
 use amqp_client::{Consume, Error, Message};
 use tokio::time::sleep;
@@ -137,10 +136,8 @@ async fn replay(user: &mut User, queue: usize) {
         }
     }
     // A client that cannot ask for the type of a queue does not replay what may be from a stream.
-    let cannot_ask = stage.plan.hides_its_name
-        || matches!(stage.plan.version, Version::LavinMq | Version::RobustMq);
     let may_refuse =
-        planned.max_length.is_some() || cannot_ask && planned.is_foreign && planned.is_shovelled;
+        planned.max_length.is_some() || planned.is_shovelled && stage.plan.hides_type_of(planned);
     if !may_refuse && user.value("replay", moved) > Some(0) {
         stage.saw("replayed");
     }

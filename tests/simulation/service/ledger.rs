@@ -160,7 +160,16 @@ impl Ledger {
             // A classic queue that goes down forgets its deliveries, so their acks have no effect.
             let is_forgotten = queue.is_some_and(|it| it.kind == Kind::Classic)
                 && history.unavailable_at >= Some(entry.began);
-            let is_excused = is_forgotten || copies <= 1 + entry.closed_replays;
+            // A client that does not know RabbitMQ 4.3 still hands out and acks what a consumer timeout has requeued.
+            let was_taken_back: bool = plan.hides_its_name
+                && (self.timeouts.iter()).any(|it| *self.faults[*it].start() >= entry.began);
+            // A new consumer of what may be no stream repeats messages, so that it skips none.
+            let was_read_again: bool = entry.found_in.len() == 1
+                && queue.is_some_and(|it| it.kind == Kind::Stream && plan.hides_type_of(it));
+            let is_excused = is_forgotten
+                || was_taken_back
+                || was_read_again
+                || copies <= 1 + entry.closed_replays;
             if entry.told == Told::InNoQueue && copies > 0 {
                 complain("reached a queue");
             } else if copies > 1 && !is_excused && !exposed.any(|span| self.has_fault_in(span)) {

@@ -232,6 +232,13 @@ impl Plan {
         }
     }
 
+    /// Whether neither the topology nor the broker can tell a client the type of this queue.
+    pub(super) fn hides_type_of(&self, queue: &Queue) -> bool {
+        let cannot_ask: bool =
+            self.hides_its_name || matches!(self.version, Version::LavinMq | Version::RobustMq);
+        cannot_ask && (queue.is_foreign || !queue.names_its_type)
+    }
+
     /// Whether a rejected message of this queue goes to [`DEAD`].
     pub(super) fn dead_letters(&self, queue: usize) -> bool {
         self.version != Version::RobustMq && self.queues[queue].kind != Kind::Stream
