@@ -292,8 +292,8 @@ impl Client {
     /// guarantee.
     ///
     /// # Errors
-    /// Like [`consume`](Self::consume). Also fails with [`no_ack`](Consume::no_ack), and if the topology or an offset shows
-    /// that the queue is a stream.
+    /// Like [`consume`](Self::consume). Also fails with [`no_ack`](Consume::no_ack), with a [`stream_offset`](Consume::stream_offset),
+    /// and if the topology declares the queue as a stream. On any other stream, the subscription ends with an error.
     ///
     /// # Cancel safety
     /// Dropping the future cancels the consumer.

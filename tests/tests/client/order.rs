@@ -215,6 +215,17 @@ async fn a_dropped_call_stops_only_the_messages_behind_it() {
     assert_eq!(stored(&broker), [0]);
 }
 
+/// The channel has room for one message, so the next one waits there and not in the publisher.
+#[tokio::test]
+async fn a_message_that_waits_for_room_is_not_sent_after_a_nack() {
+    let (broker, client) = stage().await;
+    broker.on_publish("work").nack().nth(2);
+    let publisher = client.publisher().ordered().without_return_numbers();
+    let outcomes = publish(Way::Calls, &publisher, work(4)).await;
+    assert!(outcomes.iter().all(Result::is_ok));
+    assert_eq!(stored(&broker), [0, 1, 2, 3]);
+}
+
 #[tokio::test]
 async fn a_message_ends_at_its_own_deadline_behind_one_with_more_time() {
     let (broker, client) = stage().await;

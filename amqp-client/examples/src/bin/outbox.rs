@@ -4,7 +4,8 @@
 //! `outbox [ORDER...]` stores the given orders, publishes the messages in the outbox, and exits when no message is left
 //! to publish.
 //!
-//! - The relay publishes the messages in their order, and has many in flight.
+//! - The relay publishes the messages in their order, and has many in flight. If a full queue rejects one, later
+//!   messages can get ahead of it. `in_flight(1, …)` prevents that.
 //! - It deletes a message from the outbox after the broker has confirmed it. If the program is killed between the
 //!   confirm and the deletion, the next run publishes the message again, with the same id. The consumer `idempotent`
 //!   recognises such duplicates.

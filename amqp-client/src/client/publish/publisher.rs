@@ -105,8 +105,7 @@ impl Options {
             ..
         } = self.confirm;
         let channel = (max_in_flight, max_bytes, adds_return_number, return_wait);
-        let is_aside: bool = matches!(self.route, Route::Aside);
-        let waiting = (self.deadline, self.wait_for_connection, is_aside);
+        let waiting = (self.deadline, self.wait_for_connection);
         BuildHasherDefault::<DefaultHasher>::new().hash_one((exchange, channel, waiting))
     }
 }
@@ -208,12 +207,13 @@ impl Publisher {
     /// [sink](Self::sink) or a [batch](Self::batch). Clones share it.
     ///
     /// After a lost connection or channel, the unconfirmed messages are sent again in their order, before any new one.
-    /// Each queue gets the first copies in order. A duplicate may arrive at any later time.
+    /// Some may then arrive twice. Ignoring duplicates, each queue gets the messages in order, unless one is rejected or
+    /// unroutable.
     ///
-    /// **The first message that fails stops the publisher for good**, and so does a dropped call. The messages that
+    /// **The first call that returns an error stops the publisher for good**, and so does a dropped call. The messages that
     /// were already sent get their own outcomes, and the others fail with
-    /// [`EarlierFailed`](crate::client::NotSentReason::EarlierFailed). To continue, call `ordered` again, and publish
-    /// from the first failure on. [The guide](crate::guide::publishing#order) has an example, and the limits for
+    /// [`EarlierFailed`](crate::client::NotSentReason::EarlierFailed). To continue, call `ordered` again, which returns a
+    /// new publisher, and publish from the first failure on. [The guide](crate::guide::publishing#order) has an example, and the limits for
     /// queues that reject messages.
     #[must_use]
     pub fn ordered(self) -> Self {

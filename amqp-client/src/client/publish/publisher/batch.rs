@@ -57,7 +57,7 @@ impl Batch {
             .push(publication(exchange, routing_key, message));
     }
 
-    /// Publishes the messages on a channel of their own, and returns their results in the same order. The
+    /// Publishes the messages in order on one channel, and returns their results in the same order. The
     /// publisher's [deadline](Publisher::deadline) applies to the batch as a whole.
     ///
     /// # Cancel safety

@@ -8,7 +8,7 @@ use amqp_codec::{ReplyCode, ShortStr};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Publisher, Unroutable, not_sent};
+use super::{Publisher, Unroutable, no_room, not_sent};
 use crate::api::Confirm;
 use crate::client::backoff::{Backoff, pause};
 use crate::client::broker_errors::{Verdict, is_low_on_disk};
@@ -130,7 +130,8 @@ impl Call {
     /// Makes the first attempt after those of the earlier publishes to the same exchange.
     async fn attempt_in_turn(&mut self, publication: &Publication) -> Result<(), FailureReason> {
         let Publisher { client, options } = &self.publisher;
-        if client.is_held_up(publication) {
+        // A worker's copies need no order, and each would wait for the second connection anew.
+        if client.is_held_up(publication) || matches!(options.route, Route::Aside) {
             return self.attempt(publication).await;
         }
         let (call, copy) = (self.clone(), publication.clone());
@@ -206,6 +207,10 @@ impl Call {
         way: &Way,
         mut copy: Publication,
     ) -> Result<Confirm, FailureReason> {
+        // No confirm could come in time, so the outcome would be unknown.
+        if Instant::now() >= self.until {
+            return Err(no_room(&way.channel));
+        }
         if self.publisher.options.mark_duplicates && (self.nacked || self.unknown.is_some()) {
             copy.message = copy.message.header(POSSIBLE_DUPLICATE, true);
         }

@@ -18,7 +18,7 @@ use super::call::{Repair, Way};
 use super::sequence::{Entry, Sequence};
 use crate::api::Confirm;
 use crate::client::publish::failure::{FailureReason, NotSentReason};
-use crate::outcome::Outcome;
+use crate::outcome::{Outcome, UnknownReason};
 
 pub(super) struct Rounds {
     sequence: Arc<Sequence>,
@@ -42,13 +42,16 @@ impl Rounds {
     }
 
     pub(super) async fn run(mut self) {
-        while let Some(mut first) = self.sequence.take_or_end() {
-            match open(&mut first).await {
+        while let Some(first) = self.sequence.take_or_end() {
+            let opened: Option<Result<Way, FailureReason>> = tokio::select! {
+                biased;
+                () = self.sequence.stopped_for(first.number) => None,
+                opened = open(&first) => Some(opened),
+            };
+            match opened {
                 Some(Ok(way)) => self.round(&way, first).await,
                 Some(Err(reason)) => self.retry_or_fail(first, reason),
-                None => self
-                    .sequence
-                    .stop(first.number, &NotSentReason::EarlierFailed),
+                None => self.sequence.add(first),
             }
         }
         self.is_done = true;
@@ -69,7 +72,7 @@ impl Rounds {
                 tokio::select! {
                     biased;
                     () = self.settle_oldest(way) => {}
-                    () = sequence.added.notified() => {}
+                    () = sequence.changed.notified() => {}
                 }
             }
         }
@@ -89,19 +92,20 @@ impl Rounds {
             && !call.publisher.client.is_held_up(publication)
     }
 
-    /// Sends a message, and passes on the outcomes that arrive while the channel has no room for it.
-    async fn send(&mut self, way: &Way, mut entry: Box<Entry>) {
+    /// Sends a message, unless an outcome that comes first ends the round.
+    async fn send(&mut self, way: &Way, entry: Box<Entry>) {
+        let sequence: Arc<Sequence> = self.sequence.clone();
         let sent: Option<Result<Confirm, FailureReason>> = {
             let send = entry.call.send(way, entry.publication.clone());
             let mut send = pin!(send.instrument(entry.span.clone()));
             loop {
                 tokio::select! {
                     biased;
-                    sent = &mut send => break Some(sent),
-                    () = entry.reply.closed() => break None,
                     () = self.settle_oldest(way) => if self.is_ending {
                         break None;
                     },
+                    () = sequence.stopped_for(entry.number) => break None,
+                    sent = &mut send => break Some(sent),
                 }
             }
         };
@@ -135,9 +139,12 @@ impl Rounds {
         match entry.call.settle(way, &entry.publication, outcome) {
             Ok(()) => drop(entry.reply.send(Ok(Ok(())))),
             // The queue may have taken a later message, and a retry would be stored behind that one.
-            Err(FailureReason::Rejected) if !self.in_flight.is_empty() => {
+            Err(
+                reason @ (FailureReason::Rejected
+                | FailureReason::Unknown(UnknownReason::UnknownReturn)),
+            ) if !self.in_flight.is_empty() => {
                 self.is_ending = true;
-                self.sequence.fail(entry, FailureReason::Rejected);
+                self.sequence.fail(entry, reason);
             }
             Err(reason) => self.retry_or_fail(entry, reason),
         }
@@ -174,20 +181,13 @@ impl Drop for Rounds {
     }
 }
 
-/// Waits until the first message of a round is due, and has a channel. Returns `None` if its call is dropped.
-async fn open(entry: &mut Entry) -> Option<Result<Way, FailureReason>> {
-    let open = async {
-        if let Some((reason, due)) = entry.retry.as_ref().filter(|it| it.1 > Instant::now()) {
-            sleep_until(entry.call.until.min(*due)).await;
-            if Instant::now() >= entry.call.until {
-                return Err(reason.clone());
-            }
+/// Waits until the first message of a round is due, and has a channel.
+async fn open(entry: &Entry) -> Result<Way, FailureReason> {
+    if let Some((reason, due)) = entry.retry.as_ref().filter(|it| it.1 > Instant::now()) {
+        sleep_until(entry.call.until.min(*due)).await;
+        if Instant::now() >= entry.call.until {
+            return Err(reason.clone());
         }
-        entry.call.open(&entry.publication, Repair::Await).await
-    };
-    tokio::select! {
-        biased;
-        () = entry.reply.closed() => None,
-        opened = open => Some(opened),
     }
+    entry.call.open(&entry.publication, Repair::Await).await
 }

@@ -22,8 +22,8 @@ type Reply = std::thread::Result<Result<(), PublishFailure>>;
 pub(super) struct Sequence {
     state: Mutex<State>,
     next_number: AtomicU64,
-    /// Wakes the task when a message is added.
-    pub(super) added: Notify,
+    /// Wakes the task when a message is added, or the sequence stops.
+    pub(super) changed: Notify,
 }
 
 /// Entries are answered and dropped outside of the lock.
@@ -47,10 +47,12 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// Fails with the reason of the last attempt, or with `otherwise` if there was none.
+    /// Fails with the reason of the last attempt that was sent, or with `otherwise` if there was none.
     fn give_up(self, otherwise: NotSentReason) {
-        let reason: FailureReason =
-            (self.retry).map_or(FailureReason::NotSent(otherwise), |it| it.0);
+        let reason: FailureReason = match self.retry {
+            None | Some((FailureReason::NotSent(_), _)) => FailureReason::NotSent(otherwise),
+            Some((reason, _)) => reason,
+        };
         let failure: PublishFailure = self.call.failure(reason, self.publication);
         let _ = self.reply.send(Ok(Err(failure)));
     }
@@ -112,7 +114,7 @@ impl Sequence {
         drop(state);
         match runtime {
             Some(runtime) => drop(runtime.spawn(Rounds::new(self.clone()).run())),
-            None => self.added.notify_one(),
+            None => self.changed.notify_one(),
         }
     }
 
@@ -133,6 +135,13 @@ impl Sequence {
         self.state.lock().is_stopped_for(number)
     }
 
+    /// Completes when the message with this number may no longer be sent. Only the task calls this.
+    pub(super) async fn stopped_for(&self, number: u64) {
+        while !self.is_stopped_for(number) {
+            self.changed.notified().await;
+        }
+    }
+
     /// Fails a message for good. The sequence stops first, so that the caller cannot send one more.
     pub(super) fn fail(&self, entry: Box<Entry>, reason: FailureReason) {
         self.stop(entry.number, &NotSentReason::EarlierFailed);
@@ -143,6 +152,7 @@ impl Sequence {
     /// Fails the waiting messages from `number` on, and all that are added later.
     pub(super) fn stop(&self, number: u64, reason: &NotSentReason) {
         let behind: BTreeMap<u64, Box<Entry>> = self.state.lock().stop(number);
+        self.changed.notify_one();
         (behind.into_values()).for_each(|entry| entry.give_up(reason.clone()));
     }
 
