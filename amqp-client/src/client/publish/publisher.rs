@@ -210,8 +210,8 @@ impl Publisher {
     /// Some may then arrive twice. Ignoring duplicates, each queue gets the messages in order, unless one is rejected or
     /// unroutable.
     ///
-    /// **The first call that returns an error stops the publisher for good**, and so does a dropped call. The messages that
-    /// were already sent get their own outcomes, and the others fail with
+    /// **The first call that returns an error stops the publisher for good**, and so does a call that is
+    /// dropped after its first poll. The messages that were already sent get their own outcomes, and the others fail with
     /// [`EarlierFailed`](crate::client::NotSentReason::EarlierFailed). To continue, call `ordered` again, which returns a
     /// new publisher, and publish from the first failure on. [The guide](crate::guide::publishing#order) has an example, and the limits for
     /// queues that reject messages.
