@@ -1,6 +1,6 @@
 //! `Client` at ten times the usual size, on the broker in memory behind 20 ms of round trip.
 //!
-//! `cargo test -p amqp-tests --bench recovery` prints the figures, and fails if one misses its target.
+//! `cargo bench -p amqp-tests --bench recovery` prints the figures, and fails if one misses its target.
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark")]
 
 use std::convert::identity;
