@@ -75,7 +75,7 @@ fn take_order(database: &mut Connection, item: &str) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// Publishes these entries. Those that fail for a passing reason stay in the outbox, and begin the next page.
+/// Publishes these entries. Those that fail for a temporary reason stay in the outbox, and begin the next page.
 async fn relay(
     database: &Connection,
     publisher: &Publisher,

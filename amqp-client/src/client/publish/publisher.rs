@@ -515,6 +515,10 @@ impl Publisher {
         has_new_id: bool,
         until: Instant,
     ) -> Result<Confirm, FailureReason> {
+        // No confirm could come in time, so the outcome would be unknown.
+        if Instant::now() >= until {
+            return Err(no_room(channel));
+        }
         let ready = (self.client)
             .ready_to_send(&channel.seat, publication, Some(until))
             .await;

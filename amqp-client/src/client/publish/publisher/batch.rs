@@ -3,9 +3,9 @@ use std::sync::Arc;
 use amqp_codec::{ShortStr, TooLong};
 use tokio::time::{Instant, timeout_at};
 
+use super::Publisher;
 use super::call::Call;
 use super::sequence::Sequence;
-use super::{Publisher, no_room};
 use crate::client::publish::failure::{
     FailureReason, Invalid, PublishFailure, Published, publication,
 };
@@ -94,12 +94,11 @@ impl Batch {
             let confirm = match (invalid, &channel) {
                 (Some(error), _) => Err(FailureReason::Invalid(*error)),
                 (None, Err(reason)) => Err(FailureReason::NotSent(reason.clone())),
-                (None, Ok(channel)) if Instant::now() < until => {
+                (None, Ok(channel)) => {
                     publisher
                         .send(channel, publication.clone(), false, until)
                         .await
                 }
-                (None, Ok(channel)) => Err(no_room(channel)),
             };
             sent.push((id, record, publication, confirm));
         }

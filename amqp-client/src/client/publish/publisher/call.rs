@@ -8,7 +8,7 @@ use amqp_codec::{ReplyCode, ShortStr};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Publisher, Unroutable, no_room, not_sent};
+use super::{Publisher, Unroutable, not_sent};
 use crate::api::Confirm;
 use crate::client::backoff::{Backoff, pause};
 use crate::client::broker_errors::{Verdict, is_low_on_disk};
@@ -207,10 +207,6 @@ impl Call {
         way: &Way,
         mut copy: Publication,
     ) -> Result<Confirm, FailureReason> {
-        // No confirm could come in time, so the outcome would be unknown.
-        if Instant::now() >= self.until {
-            return Err(no_room(&way.channel));
-        }
         if self.publisher.options.mark_duplicates && (self.nacked || self.unknown.is_some()) {
             copy.message = copy.message.header(POSSIBLE_DUPLICATE, true);
         }
@@ -376,9 +372,7 @@ impl Call {
             FailureReason::Unroutable { .. } | FailureReason::Invalid(_) => false,
             FailureReason::Rejected => true,
             FailureReason::Unknown(_) => !self.publisher.options.report_unknown,
-            FailureReason::NotSent(NotSentReason::ClientClosed | NotSentReason::EarlierFailed) => {
-                false
-            }
+            FailureReason::NotSent(NotSentReason::ClientClosed) => false,
             FailureReason::NotSent(
                 NotSentReason::Disconnected | NotSentReason::CannotConnect(_),
             ) => self.publisher.options.wait_for_connection,

@@ -10,13 +10,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::sync::Arc;
 
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use tracing::Instrument;
 
 use super::Options;
 use super::call::{Repair, Way};
 use super::sequence::{Entry, Sequence};
 use crate::api::Confirm;
+use crate::client::backoff::pause;
 use crate::client::publish::failure::{FailureReason, NotSentReason};
 use crate::outcome::{Outcome, UnknownReason};
 
@@ -183,11 +184,11 @@ impl Drop for Rounds {
 
 /// Waits until the first message of a round is due, and has a channel.
 async fn open(entry: &Entry) -> Result<Way, FailureReason> {
-    if let Some((reason, due)) = entry.retry.as_ref().filter(|it| it.1 > Instant::now()) {
-        sleep_until(entry.call.until.min(*due)).await;
-        if Instant::now() >= entry.call.until {
-            return Err(reason.clone());
-        }
+    if let Some((reason, due)) = &entry.retry
+        && *due > Instant::now()
+        && !pause(*due - Instant::now(), entry.call.until).await
+    {
+        return Err(reason.clone());
     }
     entry.call.open(&entry.publication, Repair::Await).await
 }

@@ -49,10 +49,14 @@ pub(super) struct Entry {
 impl Entry {
     /// Fails with the reason of the last attempt that was sent, or with `otherwise` if there was none.
     fn give_up(self, otherwise: NotSentReason) {
-        let reason: FailureReason = match self.retry {
+        let reason: FailureReason = match &self.retry {
             None | Some((FailureReason::NotSent(_), _)) => FailureReason::NotSent(otherwise),
-            Some((reason, _)) => reason,
+            Some((reason, _)) => reason.clone(),
         };
+        self.fail(reason);
+    }
+
+    fn fail(self, reason: FailureReason) {
         let failure: PublishFailure = self.call.failure(reason, self.publication);
         let _ = self.reply.send(Ok(Err(failure)));
     }
@@ -145,8 +149,7 @@ impl Sequence {
     /// Fails a message for good. The sequence stops first, so that the caller cannot send one more.
     pub(super) fn fail(&self, entry: Box<Entry>, reason: FailureReason) {
         self.stop(entry.number, &NotSentReason::EarlierFailed);
-        let failure: PublishFailure = entry.call.failure(reason, entry.publication);
-        let _ = entry.reply.send(Ok(Err(failure)));
+        entry.fail(reason);
     }
 
     /// Fails the waiting messages from `number` on, and all that are added later.
