@@ -74,7 +74,8 @@ pub(super) async fn worker(mut user: User, queue: usize, stay: Stay) {
         }
         let stop = end_of(&mut user, stay);
         let run = worker.run(move |delivery| handle(desk.clone(), delivery), stop);
-        if !run_to_its_end(&mut user, "a worker", run).await {
+        let has_run: bool = run_to_its_end(&mut user, "a worker", run).await;
+        if !has_run {
             stage
                 .ledger()
                 .queue(queue)
@@ -86,6 +87,8 @@ pub(super) async fn worker(mut user: User, queue: usize, stay: Stay) {
             && !stage.plan.defaults_to_stream
             && stay == Stay::Passing
             && user.random.chance(300)
+            // A worker that has failed may not have declared its parked queue.
+            && has_run
         {
             replay(&mut user, queue).await;
         }

@@ -164,8 +164,10 @@ impl Ledger {
             let was_taken_back: bool = plan.hides_its_name
                 && (self.timeouts.iter()).any(|it| *self.faults[*it].start() >= entry.began);
             // A new consumer of what may be no stream repeats messages, so that it skips none.
-            let was_read_again: bool = entry.found_in.len() == 1
-                && queue.is_some_and(|it| it.kind == Kind::Stream && plan.hides_type_of(it));
+            let was_read_again: bool = queue.is_some_and(|it| {
+                let stored = entry.found_in.iter().filter(|name| **name == it.name);
+                it.kind == Kind::Stream && plan.hides_type_of(it) && stored.count() == 1
+            });
             let is_excused = is_forgotten
                 || was_taken_back
                 || was_read_again

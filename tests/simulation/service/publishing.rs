@@ -232,7 +232,10 @@ pub(super) async fn transactions(mut user: User, queue: usize) {
         if user.random.chance(150) {
             transaction.roll_back();
         } else {
-            match user.risk("commit", 2, transaction.commit()).await {
+            // On a broker that the client does not know, the commit first sends the messages.
+            let held: u32 = u32::from(user.stage.plan.hides_its_name) * ids.len() as u32;
+            let commit = user.risk("commit", 2 + 7 * held, transaction.commit());
+            match commit.await {
                 Some(Ok(committed)) => {
                     user.stage.saw("committed");
                     returned.extend(

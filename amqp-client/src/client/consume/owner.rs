@@ -109,6 +109,9 @@ impl Owner {
             self.bookmark.rewind();
             let has_acked = source.life(|life| life.has_acked);
             ending::end_in_background(&self.shared, source, self.facts);
+            if matches!(interruption, Some(Interruption::Cancelled)) {
+                self.bookmark.note_cancel(&self.shared);
+            }
             let may_be_replaced: bool = matches!(
                 interruption,
                 Some(Interruption::Cancelled | Interruption::Channel(_))

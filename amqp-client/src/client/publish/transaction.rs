@@ -38,7 +38,8 @@ use crate::proto::Behaviour;
 ///
 /// RobustMQ applies each publish at once. On every broker that the client does not [know](crate::ConnectOptions::broker),
 /// it therefore keeps the messages until the commit, up to 64 MiB or 65,536 messages. A rollback or a drop then
-/// publishes nothing, but a commit with an unknown outcome may have published only some of the messages.
+/// publishes nothing, but a commit with an unknown outcome may have published only some of the messages. During an alarm,
+/// that commit also waits as long as a publish would.
 ///
 /// ```no_run
 /// # async fn example(client: amqp_client::Client) -> Result<(), Box<dyn std::error::Error>> {

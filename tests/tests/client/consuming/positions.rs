@@ -44,9 +44,13 @@ fn rabbitmq() -> Greeting {
 
 impl Server {
     async fn start(consume: Consume) -> (Server, Client, Subscription) {
+        Server::start_as(rabbitmq(), consume).await
+    }
+
+    async fn start_as(greeting: Greeting, consume: Consume) -> (Server, Client, Subscription) {
         let (options, mut servers) = scripted();
         let events = options.events();
-        let (client, peer) = tokio::join!(connect(options), servers.accept_as(rabbitmq()));
+        let (client, peer) = tokio::join!(connect(options), servers.accept_as(greeting));
         let mut server = Server {
             peer,
             servers,
@@ -96,6 +100,15 @@ impl Server {
             .close_connection(ReplyCode::CONNECTION_FORCED, "")
             .await;
         self.peer = self.servers.accept_as(rabbitmq()).await;
+    }
+
+    async fn cancel(&mut self) {
+        let cancel = basic::Cancel {
+            consumer_tag: TAG.try_into().unwrap(),
+            no_wait: true,
+            ..basic::Cancel::default()
+        };
+        self.peer.send(self.channel, cancel).await;
     }
 
     /// Delivers a message whose body is `number`.
@@ -178,6 +191,22 @@ async fn a_stream_whose_type_stayed_unknown_resumes_with_what_was_not_acked() {
     assert_eq!(ack(&mut subscription, 2).await, [6, 8]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn what_cannot_be_probed_is_read_from_its_start_after_a_cancel() {
+    let unknown = Greeting {
+        server_properties: table! { "product" => "another broker" },
+        ..Greeting::default()
+    };
+    let (mut server, _client, mut subscription) =
+        Server::start_as(unknown, Consume::new("log")).await;
+    server.deliver(50, 50).await;
+    ack(&mut subscription, 1).await;
+    server.cancel().await;
+    assert_eq!(server.accept().await, Some("first".into()));
+    server.deliver(0, 1000).await;
+    assert_eq!(ack(&mut subscription, 1).await, [1000]);
+}
+
 /// RabbitMQ cancels the consumers of a stream when any replica is deleted, and a replica that lags is silent.
 #[tokio::test(start_paused = true)]
 async fn neither_a_cancel_nor_a_silence_replaces_a_stream() {
@@ -188,12 +217,7 @@ async fn neither_a_cancel_nor_a_silence_replaces_a_stream() {
         }
         ack(&mut subscription, 3).await;
         if is_cancelled {
-            let cancel = basic::Cancel {
-                consumer_tag: TAG.try_into().unwrap(),
-                no_wait: true,
-                ..basic::Cancel::default()
-            };
-            server.peer.send(server.channel, cancel).await;
+            server.cancel().await;
         } else {
             server.reconnect().await;
         }

@@ -131,6 +131,14 @@ impl Bookmark {
         self.cursor = Arc::default();
     }
 
+    /// The broker has cancelled the consumer, so the stream may be a new one. A consumer at an offset that it lacks
+    /// would be silent, and without a probe only the start of the stream is sure to skip nothing.
+    pub(in crate::client::consume) fn note_cancel(&mut self, shared: &ConsumeState) {
+        if self.is_stream.is_none() && !self.may_probe() {
+            self.start_over(shared);
+        }
+    }
+
     /// Starts the next consumer.
     pub(in crate::client::consume) async fn resume(
         &mut self,
