@@ -33,7 +33,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             batch.add("", "numbers", Message::new(number.to_string()));
         }
         batch
-            .commit()
+            .finish()
             .await
             .into_iter()
             .collect::<Result<Vec<_>, _>>()?;

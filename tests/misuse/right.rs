@@ -29,5 +29,5 @@ async fn transactions(channel: Channel) -> Result<(), Error> {
 }
 
 async fn batch(batch: Batch) {
-    let _outcomes = batch.commit().await;
+    let _outcomes = batch.finish().await;
 }

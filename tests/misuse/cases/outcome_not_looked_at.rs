@@ -12,7 +12,7 @@ pub async fn ignored(channel: ConfirmChannel) -> Result<(), Error> {
 }
 
 pub async fn ignored_batch(batch: Batch) {
-    batch.commit().await; // must be used
+    batch.finish().await; // must be used
 }
 
 fn main() {}

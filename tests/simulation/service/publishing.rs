@@ -149,7 +149,7 @@ async fn batch(
         batch.add(it.exchange, it.routing_key, it.message);
         ids.push(id);
     }
-    let outcomes = user.risk("batch", 1, batch.commit()).await;
+    let outcomes = user.risk("batch", 1, batch.finish()).await;
     for (id, outcome) in ids.into_iter().zip(outcomes.into_iter().flatten()) {
         conclude(user, queue, id, outcome);
     }
@@ -230,7 +230,7 @@ pub(super) async fn transactions(mut user: User, queue: usize) {
         user.service.tally().published.sent += ids.len() as u64;
         let (mut told, mut returned) = (Told::InNoQueue, Vec::new());
         if user.random.chance(150) {
-            transaction.roll_back();
+            transaction.rollback();
         } else {
             match user.risk("commit", 2, transaction.commit()).await {
                 Some(Ok(committed)) => {

@@ -75,7 +75,7 @@ async fn publish(way: Way, publisher: &Publisher, all: Vec<Publication>) -> Vec<
             Way::Batch => {
                 let mut batch = publisher.batch();
                 (all.into_iter()).for_each(|it| batch.add(it.exchange, it.routing_key, it.message));
-                batch.commit().await
+                batch.finish().await
             }
         }
     };

@@ -381,7 +381,7 @@ mod channels {
             let batch = async {
                 let mut batch = publisher.batch();
                 batch.add("", "work", message("tea"));
-                batch.commit().await.remove(0)
+                batch.finish().await.remove(0)
             };
             [publish, batch.await]
         };
@@ -432,7 +432,7 @@ mod refused {
         let mut batch = client.publisher().in_flight(1, usize::MAX).batch();
         batch.add("missing", "", message("tea"));
         batch.add("", "work", message("tea"));
-        let failure = batch.commit().await.remove(1).unwrap_err();
+        let failure = batch.finish().await.remove(1).unwrap_err();
         let FailureReason::NotSent(NotSentReason::NoChannel(error)) = failure.reason else {
             panic!("{failure}");
         };
@@ -455,7 +455,7 @@ mod deadlines {
             batch.add("", "work", numbered(number));
         }
         let began = Instant::now();
-        let commit = async { (batch.commit().await, began.elapsed()) };
+        let commit = async { (batch.finish().await, began.elapsed()) };
         // Nothing is confirmed.
         let ((results, took), _) = tokio::join!(commit, peer.open_confirm_channel());
         assert!(took < 11 * SECOND, "{took:?}");

@@ -85,7 +85,7 @@ pub(crate) async fn batch(stage: &Stage) -> Verdict {
     mixed(stage, async |publisher, to, all| {
         let mut batch = publisher.batch();
         (all.into_iter()).for_each(|(key, message)| batch.add(to, key, message));
-        batch.commit().await
+        batch.finish().await
     })
     .await
 }

@@ -41,7 +41,7 @@ async fn undone(stage: &Stage, undo: fn(&mut Transaction, Transaction)) -> Verdi
 }
 
 pub(crate) async fn rollback(stage: &Stage) -> Verdict {
-    undone(stage, |transaction, _| transaction.roll_back()).await
+    undone(stage, |transaction, _| transaction.rollback()).await
 }
 
 pub(crate) async fn dropped(stage: &Stage) -> Verdict {

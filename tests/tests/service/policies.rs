@@ -65,7 +65,7 @@ async fn a_transaction_takes_effect_at_its_commit() {
         .publish("", "work", message("never"))
         .await
         .unwrap();
-    transaction.roll_back();
+    transaction.rollback();
     transaction
         .publish("", "work", message("three"))
         .await
@@ -127,7 +127,7 @@ async fn a_batch_is_published_in_order_and_tells_of_each_message() {
     batch.add("", "x".repeat(256), message("too long"));
     assert_eq!(broker.queue("work").ready(), 0);
     broker.on_publish("work").nack().nth(3);
-    let results = soon("the batch", batch.commit()).await;
+    let results = soon("the batch", batch.finish()).await;
     assert_eq!(results.len(), 2001);
     let failed: Vec<_> = (results.iter().enumerate())
         .filter_map(|(place, result)| Some((place, result.as_ref().err()?)))
@@ -157,8 +157,27 @@ async fn a_batch_is_published_in_order_and_tells_of_each_message() {
     batch.add("", "work", message("tea"));
     batch.add("missing", "", message("tea"));
     let code = ReplyCode::NOT_FOUND;
-    let results = soon("the batch", batch.commit()).await;
+    let results = soon("the batch", batch.finish()).await;
     let refused = results[1].as_ref().unwrap_err();
     let why = format!("{refused:#}");
     assert!(why.contains(&code.0.to_string()), "{why}");
+}
+
+#[tokio::test]
+#[expect(deprecated, reason = "programs for released commits use these names")]
+async fn the_deprecated_names_still_work() {
+    let (broker, client) = stage().await;
+    let mut transaction = client.transaction();
+    let published = transaction.publish("", "work", message("never"));
+    published.await.unwrap();
+    transaction.roll_back();
+    assert_eq!(transaction.commit().await.unwrap().returned, []);
+
+    let mut batch = client.publisher().batch();
+    batch.add("", "work", message("tea"));
+    assert!(matches!(
+        soon("the batch", batch.commit()).await[..],
+        [Ok(_)]
+    ));
+    assert_eq!(bodies(&broker), ["tea"]);
 }

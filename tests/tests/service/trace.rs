@@ -131,7 +131,7 @@ async fn exactly_the_failed_operations_have_the_status_error() {
     let mut batch = narrow.batch();
     batch.add("", "lost", message("tea"));
     tokio::select! {
-        _ = batch.commit() => unreachable!(),
+        _ = batch.finish() => unreachable!(),
         _ = lost.wait_until_applied(1) => {}
     }
     client.get("missing").await.unwrap_err();

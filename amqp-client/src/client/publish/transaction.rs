@@ -166,10 +166,16 @@ impl Transaction {
     }
 
     /// Discards everything that was published since the last commit.
-    pub fn roll_back(&mut self) {
+    pub fn rollback(&mut self) {
         // Closing the channel discards the open transaction.
         (self.channel, self.is_pending) = (None, false);
         self.held = Default::default();
+    }
+
+    /// The same as [`rollback`](Self::rollback).
+    #[deprecated(note = "use `rollback`")]
+    pub fn roll_back(&mut self) {
+        self.rollback();
     }
 }
 

@@ -150,7 +150,7 @@ impl Replay<'_> {
         }
         let mut stopped: Option<PublishFailure> = None;
         let mut acked: Result<(), Error> = Ok(());
-        for (parked, mut result) in round.iter().zip(batch.commit().await) {
+        for (parked, mut result) in round.iter().zip(batch.finish().await) {
             if let (Err(failure), None, true) = (&result, &stopped, may_repeat) {
                 let copy = (*failure.publication).clone();
                 result = self.publisher.publish_again(copy).await;

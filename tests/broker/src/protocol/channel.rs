@@ -116,7 +116,7 @@ impl<D> Channel<D> {
     }
 
     /// Makes the deliveries unsettled again that were settled in the current transaction.
-    pub(super) fn roll_back(&mut self) {
+    pub(super) fn rollback(&mut self) {
         if let Mode::Transaction(settled) = &mut self.mode {
             for (.., taken) in settled.drain(..) {
                 self.unsettled.put_back(taken);
@@ -126,7 +126,7 @@ impl<D> Channel<D> {
 
     /// The event that ends the channel.
     pub(super) fn ended(mut self, ended: ChannelEnded) -> Event<D> {
-        self.roll_back();
+        self.rollback();
         let consumer = |serial| super::ConsumerId {
             channel: self.id,
             serial,

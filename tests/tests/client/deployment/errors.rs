@@ -184,7 +184,7 @@ async fn failures(client: &Client) -> Vec<Box<dyn StdError>> {
         (impatient.publish("", "work", tea()).await.unwrap_err()).into(),
         (forgetful.publish("", "work", tea()).await.unwrap_err()).into(),
         (transaction.publish("", "work", tea()).await.unwrap_err()).into(),
-        batch.commit().await.remove(0).unwrap_err().into(),
+        batch.finish().await.remove(0).unwrap_err().into(),
         requester.request("work", tea()).await.unwrap_err().into(),
         (client.consume(Consume::new("work")).await.unwrap_err()).into(),
         client.get("work").await.unwrap_err().into(),

@@ -240,7 +240,7 @@ impl Live {
         for number in 0..count {
             batch.add("", &self.name, Message::new(vec![number]));
         }
-        assert!(batch.commit().await.iter().all(Result::is_ok));
+        assert!(batch.finish().await.iter().all(Result::is_ok));
     }
 
     /// An Erlang list with `field` of each consumer of the queue.

@@ -59,7 +59,7 @@ async fn every_way_to_publish_waits_for_the_bindings_of_a_repaired_exchange() {
     let ways = async {
         tokio::join!(
             async { drop(publisher.publish("x0", "", tea()).await.unwrap()) },
-            async { drop(batch.commit().await.remove(0).unwrap()) },
+            async { drop(batch.finish().await.remove(0).unwrap()) },
             async { finder.publish("x0", "", tea()).await.unwrap() },
             async {
                 transaction.publish("x0", "", tea()).await.unwrap();

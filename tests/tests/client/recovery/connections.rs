@@ -47,7 +47,7 @@ async fn a_worker_drains_its_queue_during_an_alarm_on_v4_3() {
             Message::new(if number == 0 { "bad" } else { "good" }),
         );
     }
-    assert!(batch.commit().await.iter().all(Result::is_ok));
+    assert!(batch.finish().await.iter().all(Result::is_ok));
     node.raise_alarm().await;
     let client = connect(options(node.address())).await;
     let handled = start_worker(&client);

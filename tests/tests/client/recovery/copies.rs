@@ -93,7 +93,7 @@ async fn a_replay_into_a_limited_queue_loses_nothing_on_v4_3() {
         let mut batch = client.publisher().batch();
         let tea = message("tea").header("padding", "x".repeat(2000));
         (0..30).for_each(|_| batch.add("", &parked, tea.clone()));
-        assert!(batch.commit().await.iter().all(Result::is_ok));
+        assert!(batch.finish().await.iter().all(Result::is_ok));
         client.replay_parked(name).await.unwrap_err();
         let count = async |queue| amqp_tests::drain(node.address(), "/", queue).await.len();
         let counts = (count(name).await, count(&parked).await);

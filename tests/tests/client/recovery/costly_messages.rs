@@ -24,7 +24,7 @@ async fn fails_apart(client: &Client, exchange: &str, bad_key: &str) {
     for _ in 0..2 {
         let mut batch = publisher.batch();
         batch.add(exchange, &format!("{bad_key}1"), message("tea"));
-        batch.commit().await.remove(0).unwrap_err();
+        batch.finish().await.remove(0).unwrap_err();
         let key = format!("{bad_key}2");
         requester.request(&key, message("tea")).await.unwrap_err();
     }

@@ -141,7 +141,7 @@ async fn every_way_to_publish_waits_while_the_broker_is_low_on_disk() {
         let plain = client.fire_and_forget();
         let (confirmed, batch, plain, pending) = tokio::join!(
             join_all((0..20).map(|_| publisher.publish("x0", "", tea()))),
-            batch.commit(),
+            batch.finish(),
             plain.publish("x0", "", tea()),
             transaction.publish("x0", "", tea()),
         );
@@ -204,7 +204,7 @@ async fn only_a_commit_publishes_on_a_broker_that_cannot_roll_back() {
     (dropped.publish("", "work", message("dropped")).await).unwrap();
     drop(dropped);
     (transaction.publish("", "work", message("undone")).await).unwrap();
-    transaction.roll_back();
+    transaction.rollback();
     (transaction.publish("", "work", message("cut off")).await).unwrap();
     reconnected(&client, || cut(&broker)).await;
     let error = transaction.commit().await.unwrap_err();

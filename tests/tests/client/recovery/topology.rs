@@ -81,7 +81,7 @@ async fn whoever_misses_a_part_brings_it_back() {
         match way {
             "batch" => {
                 batch.add("x", "", message(""));
-                drop(batch.commit().await);
+                drop(batch.finish().await);
             }
             "transaction" => {
                 transaction.publish("x", "", message("")).await.unwrap();

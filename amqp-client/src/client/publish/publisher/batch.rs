@@ -14,7 +14,7 @@ use crate::client::session::connections::Route;
 use crate::message::{Message, Publication};
 use crate::outcome::{Outcome, UnknownReason};
 
-/// A list of messages, which [`commit`](Self::commit) publishes in order. Returned by [`Publisher::batch`].
+/// A list of messages, which [`finish`](Self::finish) publishes in order. Returned by [`Publisher::batch`].
 ///
 /// A batch is not atomic, so some of its messages may be confirmed while others fail. The batch of an
 /// [ordered](Publisher::ordered) publisher retries and stops as the calls of that publisher do. Any other batch tries
@@ -27,12 +27,12 @@ use crate::outcome::{Outcome, UnknownReason};
 /// let mut batch = client.publisher().batch();
 /// batch.add("", "lines", Message::new("one"));
 /// batch.add("", "lines", Message::new("two"));
-/// for failure in batch.commit().await.into_iter().filter_map(Result::err) {
+/// for failure in batch.finish().await.into_iter().filter_map(Result::err) {
 ///     println!("{failure}");
 /// }
 /// # }
 /// ```
-#[must_use = "nothing is published before the commit"]
+#[must_use = "nothing is published before `finish`"]
 pub struct Batch {
     publisher: Publisher,
     messages: Vec<(Publication, Invalid)>,
@@ -46,7 +46,7 @@ impl Batch {
         }
     }
 
-    /// Adds a message to the batch. If the message is invalid, [`commit`](Self::commit) reports the error.
+    /// Adds a message to the batch. If the message is invalid, [`finish`](Self::finish) reports the error.
     pub fn add<'e, 'k, E, K>(&mut self, exchange: E, routing_key: K, message: Message)
     where
         E: TryInto<ShortStr<'e>>,
@@ -64,7 +64,7 @@ impl Batch {
     /// Messages may be sent as soon as the future is first polled. Dropping the future discards the outcomes of the
     /// sent messages, and the remaining messages are not published.
     #[must_use = "check the results to see which messages were confirmed"]
-    pub async fn commit(self) -> Vec<Result<Published, PublishFailure>> {
+    pub async fn finish(self) -> Vec<Result<Published, PublishFailure>> {
         let Batch {
             publisher,
             messages,
@@ -121,6 +121,13 @@ impl Batch {
             channel.seat.note_success();
         }
         results
+    }
+
+    /// The same as [`finish`](Self::finish).
+    #[deprecated(note = "use `finish`: a batch is not atomic")]
+    #[must_use = "check the results to see which messages were confirmed"]
+    pub async fn commit(self) -> Vec<Result<Published, PublishFailure>> {
+        self.finish().await
     }
 }
 

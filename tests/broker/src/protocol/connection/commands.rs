@@ -39,7 +39,7 @@ impl<D> Connection<D> {
         }
         match id {
             MethodId::TX_COMMIT_OK => self.commit(channel),
-            MethodId::TX_ROLLBACK_OK => open.roll_back(),
+            MethodId::TX_ROLLBACK_OK => open.rollback(),
             _ => {}
         }
     }
