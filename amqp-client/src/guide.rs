@@ -28,5 +28,5 @@ macro_rules! pages {
 
 pages! {
     publishing outbox consuming queues brokers retries requests running configuring security observing testing tuning
-    protocol from_lapin from_amqprs
+    channels symptoms protocol from_lapin from_amqprs
 }

@@ -117,6 +117,8 @@ pub mod guide;
 mod message;
 mod names;
 mod outcome;
+#[cfg(feature = "client")]
+pub mod prelude;
 pub mod proto;
 pub mod uri;
 
