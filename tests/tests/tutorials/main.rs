@@ -84,6 +84,22 @@ fn tutorials(url: Option<&str>) {
             "1000 confirmed with 100 in flight"
         ]
     );
+    assert_eq!(
+        run("channels", url),
+        [
+            "tea: acked",
+            "milk: acked",
+            "sugar: returned with 312",
+            "cake: acked",
+            "rum: nacked",
+            "ack on another channel: the delivery tag belongs to another channel",
+            "acked up to tag 2",
+            "rolled back",
+            "committed the invoice for cake; 0 returned",
+            "small_orders has 0",
+            "invoices has 1",
+        ]
+    );
 }
 
 #[tokio::test]
