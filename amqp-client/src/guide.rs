@@ -4,29 +4,47 @@
 //! | task | page |
 //! |---|---|
 //! | publish without losing messages | [`publishing`] |
-//! | store an order in a database and publish it, so that both happen or neither does | [`outbox`] |
+//! | write to a database and publish, so that both happen or neither does | [`outbox`] |
 //! | consume, and handle each message once | [`consuming`] |
-//! | see what differs by queue type and RabbitMQ version | [`queues`] |
-//! | see what works on LavinMQ, RobustMQ and other brokers | [`brokers`] |
-//! | retry messages after a failure | [`retries`] |
+//! | run handlers, and retry the messages that fail | [`retries`] |
 //! | send a request to another service, and wait for the reply | [`requests`] |
 //! | survive lost connections, and stop without losing work | [`running`] |
-//! | read the URI, the topology and tables from configuration; build fewer crates | [`configuring`] |
-//! | TLS, certificates, passwords and tokens | [`security`] |
-//! | metrics, alerts, health, logs | [`observing`] |
-//! | test a service without a broker | [`testing`] |
+//! | read the URI, the topology and tables from configuration | [`configuring`] |
+//! | use TLS, certificates, passwords and tokens | [`security`] |
+//! | use metrics, alerts, health checks and logs | [`observing`] |
+//! | test handlers and services without RabbitMQ | [`testing`] |
 //! | publish and consume faster | [`tuning`] |
-//! | write a broker or a proxy | [`protocol`] |
+//! | see what differs by queue type and RabbitMQ version | [`queues`] |
+//! | see what works on LavinMQ, RobustMQ and other brokers | [`brokers`] |
+//! | find the cause of unexpected behaviour | [`symptoms`] |
+//! | use channels, confirms, transactions and delivery tags directly | [`channels`] |
+//! | write a client on a blocking socket or another runtime | [`without_tokio`] |
+//! | write a proxy or a broker | [`protocol`] |
 //! | port a program | [`from_lapin`], [`from_amqprs`] |
+//!
+//! # Files in the repository
+//!
+//! Some links in the guide lead to examples and documents that are not part of this reference. Such a link brings you
+//! here, and its tooltip has the path of the file in the repository. The links work in the guide's Markdown files,
+//! which are in `amqp-client/guide`.
 
 /// Declares a module for each page. The text of each page comes from a file in `amqp-client/guide`.
+///
+/// A page defines its links for readers of Markdown. `rustdoc-links.txt` defines the same labels for rustdoc, and takes
+/// precedence because it comes first. Doc tests do without it, so that they report the line numbers of the page.
 macro_rules! pages {
-    ($($name:ident)*) => {
-        $(#[doc = include_str!(concat!("../guide/", stringify!($name), ".md"))] pub mod $name {})*
-    };
+    ($($name:ident)*) => {$(
+        #[cfg_attr(not(doctest), doc = include_str!("../guide/rustdoc-links.txt"), doc = "")]
+        #[doc = include_str!(concat!("../guide/", stringify!($name), ".md"))]
+        pub mod $name {}
+    )*};
 }
 
 pages! {
-    publishing outbox consuming queues brokers retries requests running configuring security observing testing tuning
-    channels symptoms protocol from_lapin from_amqprs
+    publishing outbox consuming retries requests running security observing testing tuning queues brokers symptoms
+    channels without_tokio protocol from_lapin from_amqprs
 }
+
+// The programs on this page need the feature `serde`.
+#[cfg(any(not(doctest), feature = "serde"))]
+pages! { configuring }
