@@ -26,7 +26,8 @@
 //!
 //! - [`Client`] reconnects when its connection is lost. It restores its topology and its consumers, and retries a
 //!   publish until the message reaches a queue. The module [`client`] has a table of what happens after each kind of
-//!   failure. The other types in this list belong to a single connection, and do not reconnect.
+//!   failure. The types below belong to a single connection, and do not reconnect. The [`prelude`] has all the
+//!   names that a program with a `Client` needs, including its own `Delivery`.
 //! - [`Connection`] opens [`Channel`]s. A channel can be turned into a [`ConfirmChannel`], on which every publish has
 //!   an outcome, or a [`TxChannel`], which supports transactions. Code that mixes the two modes does not compile.
 //! - [`Consumer`] is a stream of [`Delivery`]s. To ack, requeue or reject a delivery, call a method on the delivery or

@@ -1,4 +1,5 @@
-//! Each `Confirm` gets the outcome of its own publish. `proto/tests` has the orders of acks, nacks and returns.
+//! Each `Confirm` gets the outcome of its own publish. `amqp-client/src/proto/tests/confirms.rs` and `returns.rs` cover
+//! the orders in which acks, nacks and returns can arrive.
 
 use std::time::Duration;
 

@@ -87,7 +87,8 @@ impl Subscription {
     ///
     /// RabbitMQ cannot change the limit of a consumer, so the client replaces the consumer. No message is lost or
     /// repeated: those that have arrived come first, and can be settled as before. They do not count against the new
-    /// limit. A further change waits until you have read them. The [guide](crate::guide::consuming#prefetch) says what
+    /// limit. A further change waits until you have read them. The
+    /// [guide](crate::guide::symptoms#messages-change-places-after-a-change-of-the-prefetch) says what
     /// a change does to the order.
     ///
     /// # Errors

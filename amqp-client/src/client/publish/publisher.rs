@@ -213,8 +213,8 @@ impl Publisher {
     /// **The first call that returns an error stops the publisher for good**, and so does a call that is
     /// dropped after its first poll. The messages that were already sent get their own outcomes, and the others fail with
     /// [`EarlierFailed`](crate::client::NotSentReason::EarlierFailed). To continue, call `ordered` again, which returns a
-    /// new publisher, and publish from the first failure on. [The guide](crate::guide::publishing#order) has an example, and the limits for
-    /// queues that reject messages.
+    /// new publisher, and publish from the first failure on. [The guide](crate::guide::publishing#order) has an example, and the
+    /// [limits for queues that reject messages](crate::guide::symptoms#an-ordered-publisher-stops).
     #[must_use]
     pub fn ordered(self) -> Self {
         self.with(|options| options.sequence = Some(Arc::default()))

@@ -75,7 +75,8 @@ impl TxDelivery {
     }
 
     /// Sends the publishes of this delivery, and settles it with `verdict`, in one transaction. The publishes take effect
-    /// with any verdict. The [guide](crate::guide::consuming#transactions) says what brokers do not guarantee.
+    /// with any verdict. The [guide](crate::guide::symptoms#a-delivery-is-acked-but-its-result-is-missing) says what
+    /// brokers do not guarantee.
     ///
     /// **An unroutable message does not fail the commit.** The delivery is settled, and [`Committed::returned`] has the
     /// only copy of that message. The client also logs a warning.
