@@ -1,5 +1,8 @@
-//! What documents and scripts name exists: tests, functions, packages, targets, files, and the destinations of links.
+//! What documents and scripts name exists: tests, functions, packages, targets and files. `markdown.rs` checks the form of
+//! the documents, and their links.
 #![allow(clippy::unwrap_used, reason = "tests")]
+
+mod markdown;
 
 use std::collections::{BTreeSet, HashSet};
 use std::fs;
@@ -224,64 +227,11 @@ fn markdown_files(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// The file and the heading that a link leads to. `None` for what rustdoc checks, and for other sites.
-fn destination<'a>(document: &Path, link: &'a str) -> Option<(PathBuf, Option<&'a str>)> {
-    let (path, heading) = match link.split_once('#') {
-        Some((path, heading)) => (path, Some(heading)),
-        None => (link, None),
-    };
-    let file = match path.strip_prefix("crate::") {
-        _ if link.contains("://") => return None,
-        Some(module) if heading.is_some() => match module.strip_prefix("guide::") {
-            Some(page) => root().join(format!("amqp-client/guide/{page}.md")),
-            None => root().join(format!("amqp-client/src/{module}/mod.rs")),
-        },
-        _ if path.contains("::") => return None,
-        _ if path.is_empty() => document.to_owned(),
-        _ => document.with_file_name("").join(path),
-    };
-    Some((file, heading))
-}
-
-/// Whether a document, or the documentation of a module, has a heading with this anchor.
-fn has_heading(text: &str, anchor: &str) -> bool {
-    let headings = text.lines().filter_map(|line| {
-        let line = line.strip_prefix("//! ").unwrap_or(line);
-        Some(line.strip_prefix('#')?.trim_start_matches('#').trim())
-    });
-    let mut anchors = headings.map(|heading| {
-        let heading = heading.to_lowercase().replace(' ', "-");
-        heading.replace(|c: char| !c.is_alphanumeric() && c != '-' && c != '_', "")
-    });
-    anchors.any(|it| it == anchor)
-}
-
-#[test]
-fn every_link_leads_to_a_file_and_a_heading() {
-    let (mut checked, mut broken) = (0, Vec::new());
-    for document in markdown_files(root()) {
-        let text = fs::read_to_string(&document).unwrap();
-        // Without blocks of code.
-        let prose = text.split("```").step_by(2);
-        let links = prose.flat_map(|prose| prose.split("](").skip(1));
-        for link in links.filter_map(|rest| Some(rest.split_once(')')?.0)) {
-            let Some((file, heading)) = destination(&document, link) else {
-                continue;
-            };
-            checked += 1;
-            let leads = match heading {
-                Some(heading) => {
-                    fs::read_to_string(file).is_ok_and(|text| has_heading(&text, heading))
-                }
-                None => file.exists(),
-            };
-            if !leads {
-                broken.push(format!("{}: {link}", document.display()));
-            }
-        }
-    }
-    assert!(checked > 30, "only {checked} are found");
-    assert!(broken.is_empty(), "{}", broken.join("\n"));
+/// The path and the text of each Rust file.
+fn rust_files() -> impl Iterator<Item = (PathBuf, String)> {
+    let paths = files(root()).into_iter();
+    let paths = paths.filter(|path| path.extension().is_some_and(|it| it == "rs"));
+    paths.map(|path| (path.clone(), fs::read_to_string(path).unwrap()))
 }
 
 #[test]
@@ -442,6 +392,23 @@ fn scripts_and_documents_name_packages_targets_and_files_that_exist() {
 }
 
 #[test]
+fn comments_name_files_that_exist() {
+    let repository = Repository::read();
+    let mut missing = Vec::new();
+    for (path, source) in rust_files() {
+        let comments = source
+            .lines()
+            .filter(|it| it.trim_start().starts_with("//"));
+        let mut names: Vec<&str> = comments.flat_map(code).collect();
+        names.retain(|name| name.ends_with(".rs") || name.ends_with(".md"));
+        for name in repository.missing_files(&names) {
+            missing.push(format!("{}: no {name}", path.display()));
+        }
+    }
+    assert!(missing.is_empty(), "{}", missing.join("\n"));
+}
+
+#[test]
 fn what_a_command_names_in_vain_is_told() {
     let repository = Repository::read();
     let cases: [(&str, &[&str]); 7] = [
@@ -463,7 +430,7 @@ fn what_a_command_names_in_vain_is_told() {
             &["example documents"],
         ),
         (
-            "See `gone.rs`, tests/documents.rs and scripts/gone.",
+            "See `gone.rs`, tests/documents/main.rs and scripts/gone.",
             &["file gone.rs", "file scripts/gone"],
         ),
         (
