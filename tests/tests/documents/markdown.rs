@@ -12,6 +12,9 @@ use crate::{markdown_files, root, rust_files};
 
 const GUIDE: &str = "amqp-client/guide";
 
+/// rustdoc uses these anchors itself, and gives a heading with such a name another one.
+const RUSTDOC_ANCHORS: [&str; 6] = ["fields", "help", "layout", "search", "settings", "variants"];
+
 /// What the checks need to know of a Markdown file.
 #[derive(Default)]
 struct Page {
@@ -101,6 +104,10 @@ impl Page {
             faults.push("no title".to_owned());
         } else if titles[1..].contains(&true) {
             faults.push("a second title".to_owned());
+        }
+        if self.is_in_guide() {
+            let taken = RUSTDOC_ANCHORS.iter().filter(|it| self.has_anchor(it));
+            faults.extend(taken.map(|it| format!("a heading that rustdoc renames: {it}")));
         }
         let blocks = self.blocks.iter();
         faults.extend(blocks.filter_map(|(language, code)| self.fault_of_block(language, code)));
@@ -193,6 +200,7 @@ fn each_fault_of_a_page_is_found() {
         ("Text.\n# T", "no title"),
         ("## T", "no title"),
         ("# T\n# U", "a second title"),
+        ("# T\n## Settings", "a heading that rustdoc renames"),
         ("# T\n```\nx\n```", "a block without a language"),
         ("# T\n```rust\n# fn main() {}\n```", "a line that only"),
         ("# T\n```rust\nlet x = 1;\n```", "no whole program"),
