@@ -18,17 +18,17 @@ async fn main() -> Result {
 
     // The queue takes three messages, and nacks any more.
     let channel = connection.open_channel().await?;
-    let orders = QueueDeclare::new("small_orders").durable().max_length(3);
+    let orders = QueueDeclare::new("channels.orders").durable().max_length(3);
     let orders = orders.overflow(QueueOverflow::RejectPublish);
     channel.queue_declare(orders).await?;
-    let invoices = QueueDeclare::new("invoices").durable();
+    let invoices = QueueDeclare::new("channels.invoices").durable();
     channel.queue_declare(invoices).await?;
 
     confirms(&connection).await?;
     delivery_tags(&connection).await?;
     transaction(&connection).await?;
 
-    for queue in ["small_orders", "invoices"] {
+    for queue in ["channels.orders", "channels.invoices"] {
         let left = channel.queue_delete(QueueDelete::new(queue)).await?;
         println!("{queue} has {left}");
     }
@@ -40,11 +40,11 @@ async fn confirms(connection: &Connection) -> Result {
     let channel = connection.open_channel().await?.confirm_select().await?;
     let mut in_flight = Vec::new();
     for (queue, order) in [
-        ("small_orders", "tea"),
-        ("small_orders", "milk"),
+        ("channels.orders", "tea"),
+        ("channels.orders", "milk"),
         ("no_such_queue", "sugar"),
-        ("small_orders", "cake"),
-        ("small_orders", "rum"),
+        ("channels.orders", "cake"),
+        ("channels.orders", "rum"),
     ] {
         // Without `mandatory`, the broker would drop the unroutable message and ack it.
         let message = Message::new(order).persistent().mandatory();
@@ -64,7 +64,7 @@ async fn confirms(connection: &Connection) -> Result {
 /// A delivery tag is valid only on its own channel. An ack with `multiple` covers the earlier tags of that channel.
 async fn delivery_tags(connection: &Connection) -> Result {
     let channel = connection.open_channel().await?;
-    let mut orders = channel.consume(Consume::new("small_orders")).await?;
+    let mut orders = channel.consume(Consume::new("channels.orders")).await?;
     let _tea = next(&mut orders).await?;
     let milk = next(&mut orders).await?;
     let _cake = next(&mut orders).await?;
@@ -83,17 +83,21 @@ async fn delivery_tags(connection: &Connection) -> Result {
 /// tx.select: publishes and acks take effect with the commit.
 async fn transaction(connection: &Connection) -> Result {
     let mut channel: TxChannel = connection.open_channel().await?.tx_select().await?;
-    let mut orders = channel.consume(Consume::new("small_orders")).await?;
+    let mut orders = channel.consume(Consume::new("channels.orders")).await?;
     let order = next(&mut orders).await?;
     let invoice = |text| Message::new(text).persistent().mandatory();
 
-    channel.publish("", "invoices", invoice("30 EUR")).await?;
+    channel
+        .publish("", "channels.invoices", invoice("30 EUR"))
+        .await?;
     order.ack()?;
     channel.rollback().await?;
     println!("rolled back");
 
     // The rollback has discarded the first invoice, and the order needs its ack again.
-    channel.publish("", "invoices", invoice("3 EUR")).await?;
+    channel
+        .publish("", "channels.invoices", invoice("3 EUR"))
+        .await?;
     order.ack()?;
     let returned = channel.commit().await?.returned.len();
     let order = order.body().escape_ascii();

@@ -96,8 +96,8 @@ fn tutorials(url: Option<&str>) {
             "acked up to tag 2",
             "rolled back",
             "committed the invoice for cake; 0 returned",
-            "small_orders has 0",
-            "invoices has 1",
+            "channels.orders has 0",
+            "channels.invoices has 1",
         ]
     );
 }
