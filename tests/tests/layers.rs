@@ -257,7 +257,7 @@ fn client() {
     check(
         &files_of("amqp-client"),
         &[],
-        &["client", "api", "driver", "proto"],
+        &["prelude", "client", "api", "driver", "proto"],
     );
 }
 
