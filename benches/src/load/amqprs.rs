@@ -95,22 +95,12 @@ async fn confirmed(
     }
     // One task needs neither the lock nor a future for each publish.
     let waiters = orders.waiters.into_inner();
-    let mut pending = VecDeque::with_capacity(options.window);
-    for mut numbers in meter.phases() {
-        loop {
-            for number in numbers.by_ref().take(options.window - pending.len()) {
-                let (waiter, confirm) = oneshot::channel();
-                meter.begin(number);
-                waiters.send(waiter).map_err(|_| NOT_ACKED)?;
-                send(channel, &orders.messages, number).await?;
-                pending.push_back((number, confirm));
-            }
-            let Some((number, confirm)) = pending.pop_front() else {
-                break;
-            };
-            confirm.await.map_err(|_| NOT_ACKED)?;
-            meter.end(number);
-        }
+    let mut pipeline = publishing::Pipeline::new(options, meter);
+    while let Some(number) = pipeline.next().await? {
+        let (waiter, confirm) = oneshot::channel();
+        waiters.send(waiter).map_err(|_| NOT_ACKED)?;
+        send(channel, &orders.messages, number).await?;
+        pipeline.push(number, async { Ok(confirm.await.map_err(|_| NOT_ACKED)?) });
     }
     Ok(())
 }

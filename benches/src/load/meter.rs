@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::ops::Range;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use std::{fs, iter};
 
 use cpu_time::ProcessTime;
@@ -16,6 +16,8 @@ use crate::workload::{Latency, Report};
 
 /// The most messages whose latency is taken. Reading the clock for all would cost a fast client several percent.
 const SAMPLES: u64 = 4_096;
+/// A consumer that has begun, and gets no delivery for so long, has stalled.
+const STALL: Duration = Duration::from_secs(5);
 /// The unit of the times in `/proc/PID/stat`.
 const TICK_NS: u64 = 10_000_000;
 
@@ -78,7 +80,7 @@ impl Meter {
     /// Counts a delivery, in place of [`phases`](Self::phases). Returns whether it was the last one.
     ///
     /// The latency of a delivery begins with the one whose ack makes room for it within the prefetch limit.
-    pub(super) fn handled(&self) -> bool {
+    pub fn handled(&self) -> bool {
         let number = self.handled.fetch_add(1, Relaxed);
         self.end(number);
         if self.options.ack_every == 1 {
@@ -95,15 +97,27 @@ impl Meter {
     }
 
     /// Fails the load, from where no error can be returned.
-    pub(super) fn fail(&self, failure: impl Display) {
+    pub fn fail(&self, failure: impl Display) {
         self.failure.get_or_init(|| failure.to_string());
         self.ended.notify_one();
     }
 
     /// Waits for the last delivery, or for a failure.
-    #[cfg(feature = "peers")]
-    pub(super) async fn ended(&self) {
+    pub async fn ended(&self) {
         self.ended.notified().await;
+    }
+
+    /// Returns only if the deliveries stop before the last one.
+    pub(super) async fn stalled(&self) -> Failure {
+        let mut before: u64 = 0;
+        loop {
+            tokio::time::sleep(STALL).await;
+            let handled: u64 = self.handled.load(Relaxed);
+            if handled == before && (1..self.options.total()).contains(&handled) {
+                return format!("stalled after {handled} deliveries").into();
+            }
+            before = handled;
+        }
     }
 
     pub(super) fn report(&self) -> Result<Report, Failure> {

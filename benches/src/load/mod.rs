@@ -3,7 +3,7 @@
 pub mod amqp_client;
 #[cfg(feature = "peers")]
 pub mod amqprs;
-#[cfg(feature = "peers")]
+#[cfg(feature = "service")]
 pub mod client;
 mod failure;
 #[cfg(feature = "peers")]
@@ -12,8 +12,8 @@ mod messages;
 mod meter;
 mod options;
 pub mod publisher;
-#[cfg(feature = "peers")]
-mod publishing;
+#[cfg(feature = "service")]
+pub mod publishing;
 pub mod scale;
 pub mod socket;
 
@@ -54,15 +54,20 @@ where
             false => tokio::spawn(load).await?,
         }
     };
-    runtime.block_on(async { timeout(TIME_LIMIT, load).await })??;
+    runtime.block_on(async {
+        tokio::select! {
+            ended = timeout(TIME_LIMIT, load) => ended?,
+            failure = meter.stalled(), if in_main => Err(failure),
+        }
+    })?;
     println!("{}", meter.report()?.to_line());
     Ok(())
 }
 
 /// The runtime, and whether the load runs where the body of `#[tokio::main]` does.
-#[cfg_attr(not(feature = "peers"), expect(unused_variables))]
+#[cfg_attr(not(feature = "service"), expect(unused_variables))]
 fn runtime(options: &Options) -> Result<(Runtime, bool), Failure> {
-    #[cfg(feature = "peers")]
+    #[cfg(feature = "service")]
     if options.service {
         let subscriber = tracing_subscriber::fmt().with_writer(std::io::stderr);
         let level = tracing_subscriber::filter::LevelFilter::INFO;

@@ -50,7 +50,7 @@ pub struct Options {
     #[arg(long)]
     pub metrics: bool,
     /// Run as the body of `#[tokio::main]` does, with a `tracing` subscriber at INFO, instead of on one thread.
-    #[cfg(feature = "peers")]
+    #[cfg(feature = "service")]
     #[arg(long)]
     pub service: bool,
     /// Report the processor time of this process too.
@@ -117,7 +117,10 @@ impl Options {
     }
 
     /// The error of a client that does not support these options.
-    pub(super) fn not_done(&self) -> Result<(), super::Failure> {
+    ///
+    /// # Errors
+    /// Always.
+    pub fn not_done(&self) -> Result<(), super::Failure> {
         Err(format!("this client does not do that: {self:?}").into())
     }
 

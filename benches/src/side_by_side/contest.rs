@@ -80,25 +80,36 @@ impl Contest {
         self.hold_with(context, |entry| entry.load.run(entry.count))
     }
 
-    /// The same, where `run` makes each timed run.
+    /// The same, where `run` makes each timed run. A peer that fails in some rounds does not end the contest.
     pub(super) fn hold_with(
         &self,
         context: &Context,
         run: impl Fn(&Entry) -> Result<Report, Failure>,
     ) -> Result<Vec<Row>, Failure> {
         eprintln!("  {}", self.work);
-        let mut reports = vec![Vec::new(); self.entries.len()];
+        let ours = self.entries.iter().position(|entry| is_ours(&entry.name));
+        let mut reports: Vec<Vec<Result<Report, Failure>>> = Vec::new();
+        reports.resize_with(self.entries.len(), Vec::new);
         for round in 0..context.rounds {
             for number in 0..self.entries.len() {
                 // Who comes first has a different cache and clock; it is another one each time.
                 let number = (number + round) % self.entries.len();
-                reports[number].push(run(&self.entries[number])?);
+                match run(&self.entries[number]) {
+                    Err(failure) if ours.is_none_or(|ours| ours == number) => return Err(failure),
+                    report => reports[number].push(report),
+                }
             }
         }
-        let ours = self.entries.iter().position(|entry| is_ours(&entry.name));
         let mut rows = Vec::new();
         for (number, entry) in self.entries.iter().enumerate() {
-            let times = Times::new(&reports[number], entry.count);
+            let rounds: &[Result<Report, Failure>] = &reports[number];
+            let times = Times::new(rounds, rounds, entry.count);
+            let failures = rounds.iter().filter_map(|it| it.as_ref().err());
+            let unfinished: Vec<String> = failures.map(last_line).collect();
+            if let Some(first) = unfinished.first() {
+                let (name, count) = (&entry.name, unfinished.len());
+                eprintln!("    {name} has not finished {count} rounds: {first}");
+            }
             let mut row = Row {
                 work: self.work.clone(),
                 client: entry.name.clone(),
@@ -108,10 +119,11 @@ impl Contest {
                 peak_memory: Spread::of(times.peak_memory.iter().copied()),
                 p50_ns: Spread::of(times.p50.iter().copied()),
                 p99_ns: Spread::of(times.p99.iter().copied()),
+                unfinished,
                 ..Row::default()
             };
             if let Some(ours) = ours.filter(|ours| *ours != number) {
-                let ours = Times::new(&reports[ours], self.entries[ours].count);
+                let ours = Times::new(&reports[ours], rounds, self.entries[ours].count);
                 row.cpu_ratio = Spread::of_pairs(&times.cpu, &ours.cpu);
                 row.broker_cpu_ratio = Spread::of_pairs(&times.broker_cpu, &ours.broker_cpu);
                 row.rate_ratio = Spread::of_pairs(&ours.rate, &times.rate);
@@ -124,6 +136,14 @@ impl Contest {
         }
         Ok(rows)
     }
+}
+
+/// The end of a failure, as text for a cell of a table.
+fn last_line(failure: &Failure) -> String {
+    let text: String = failure.to_string();
+    let line = text.trim_end().lines().last().unwrap_or_default().chars();
+    let line = line.filter(|it| !it.is_control() && !"|`".contains(*it));
+    line.take(120).collect()
 }
 
 fn is_ours(name: &str) -> bool {
@@ -158,7 +178,14 @@ struct Times {
 }
 
 impl Times {
-    fn new(reports: &[Report], count: u64) -> Times {
+    /// Of the rounds that are finished in both `rounds` and `paired`.
+    fn new(
+        rounds: &[Result<Report, Failure>],
+        paired: &[Result<Report, Failure>],
+        count: u64,
+    ) -> Times {
+        let finished = rounds.iter().zip(paired).filter(|(_, it)| it.is_ok());
+        let reports: Vec<Report> = finished.flat_map(|(it, _)| it).copied().collect();
         let count = count as f64;
         let each = |value: &dyn Fn(&Report) -> f64| reports.iter().map(value).collect();
         let latencies = || reports.iter().filter_map(|report| report.latency);
@@ -172,5 +199,60 @@ impl Times {
             p50: latencies().map(|latency| latency.p50_ns as f64).collect(),
             p99: latencies().map(|latency| latency.p99_ns as f64).collect(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_round_that_a_peer_does_not_finish_is_reported_and_left_out() {
+        let entry = |name: &str| Entry {
+            name: name.into(),
+            load: Load {
+                program: PathBuf::new(),
+                args: Vec::new(),
+            },
+            count: 1,
+        };
+        let contest = Contest {
+            work: String::new(),
+            entries: vec![entry(OURS), entry("peer")],
+            counted: None,
+        };
+        let programs = Programs {
+            directory: PathBuf::new(),
+            rabbitmq_c: false,
+        };
+        let context = Context {
+            programs,
+            rounds: 3,
+            percent: 100,
+            only: String::new(),
+        };
+        let hold = |failing: &str| {
+            let runs = Cell::new(0);
+            contest.hold_with(&context, |entry| {
+                let round = runs.replace(runs.get() + 1) / 2;
+                if entry.name == failing && round == 0 {
+                    return Err("load: failed\nstalled".into());
+                }
+                let times = if entry.name == OURS { 1 } else { 3 };
+                let cpu = Duration::from_nanos(times * (round + 1));
+                Ok(Report {
+                    cpu,
+                    wall: cpu,
+                    ..Report::default()
+                })
+            })
+        };
+        let rows = hold("peer").unwrap();
+        assert_eq!(rows[1].unfinished, ["stalled"]);
+        assert_eq!(rows[1].cpu_ratio, Spread::of([3.0, 3.0]));
+        assert!(hold(OURS).is_err());
     }
 }

@@ -7,6 +7,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::load::Failure;
 
+const COMPARED: [&str; 6] = [
+    "amqp-client",
+    "amqprs",
+    "bunny-rs",
+    "lapin",
+    "amq-protocol",
+    "tokio",
+];
+
 /// A machine, as far as it matters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Machine {
@@ -46,16 +55,19 @@ pub(super) fn versions(rabbitmq_c: bool) -> Result<Vec<(String, String)>, Failur
     struct Package {
         name: String,
         version: String,
+        source: Option<String>,
     }
     let lock: Lock = toml::from_str(include_str!("../../../Cargo.lock"))?;
-    let mut versions: Vec<_> = lock
-        .package
-        .into_iter()
-        .filter(|package| {
-            ["amqp-client", "amqprs", "lapin", "amq-protocol", "tokio"].contains(&&*package.name)
+    let of_peers: Lock = toml::from_str(include_str!("../../peers/Cargo.lock"))?;
+    let mut versions: Vec<_> = (lock.package.into_iter().chain(of_peers.package))
+        .filter(|package| COMPARED.contains(&&*package.name))
+        .map(|package| match (&*package.name, package.source) {
+            ("amqp-client", Some(_)) => ("CloudAMQP's amqp-client".into(), package.version),
+            _ => (package.name, package.version),
         })
-        .map(|package| (package.name, package.version))
         .collect();
+    versions.sort();
+    versions.dedup();
     if rabbitmq_c {
         let query = ["-W", "-f", "${Version}", "librabbitmq-dev"];
         let output = Command::new("dpkg-query").args(query).output();

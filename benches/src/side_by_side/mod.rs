@@ -35,7 +35,7 @@ const UNTRACKED: &str = "target/bench";
 #[derive(Debug, Clone, Parser)]
 #[command(version)]
 pub struct Options {
-    /// What to measure. By default the main benchmark: targets, publish, consume, live and tls.
+    /// What to measure. By default the main benchmark: targets, live and tls.
     #[arg(value_enum)]
     pub parts: Vec<Part>,
     /// Rounds in which every program runs once.
@@ -74,15 +74,12 @@ impl Options {
 /// A part of the comparison.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Part {
-    /// The targets of `Client`: 256 B, against the null broker and a classic queue.
+    /// The targets of `Client`, against the null broker and a classic queue.
+    #[value(aliases = ["publish", "consume"])]
     Targets,
-    /// Publishing 64 KiB to the null broker.
-    Publish,
-    /// Consuming 64 KiB from the null broker.
-    Consume,
-    /// Quorum queues, 64 KiB and the other programs against RabbitMQ.
+    /// Quorum queues, and deliveries of 64 KiB from RabbitMQ.
     Live,
-    /// Both brokers over TLS.
+    /// The null broker over TLS.
     Tls,
     /// Decoding and encoding.
     Codec,
@@ -95,13 +92,7 @@ pub enum Part {
 }
 
 impl Part {
-    const MAIN: [Part; 5] = [
-        Part::Targets,
-        Part::Publish,
-        Part::Consume,
-        Part::Live,
-        Part::Tls,
-    ];
+    const MAIN: [Part; 3] = [Part::Targets, Part::Live, Part::Tls];
 
     fn name(self) -> String {
         self.to_possible_value()
@@ -121,7 +112,7 @@ struct Context {
 impl Context {
     /// A count of messages, scaled as asked for.
     fn count(&self, usual: u64) -> u64 {
-        (usual * self.percent / 100).max(1_000)
+        (usual * self.percent / 100).max(usual.min(1_000))
     }
 }
 
@@ -161,6 +152,9 @@ pub fn run(options: &Options) -> Result<bool, Failure> {
         reached &= results.measured.targets.iter().all(|target| target.reached);
         report::write_data(&data, &results)?;
         plot::draw(&pages, &results.measured.plots)?;
+        if *part == Part::Targets {
+            plot::draw_bars(&pages.join(plot::BARS), &results.measured.rows)?;
+        }
         report::write_page(&pages, &results)?;
     }
     if is_empty {

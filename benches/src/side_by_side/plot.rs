@@ -1,14 +1,19 @@
-//! Plots in SVG, both axes logarithmic.
+//! Plots in SVG: lines on logarithmic axes, and the bars that compare the clients.
 
 use std::path::Path;
 
 use plotters::prelude::*;
 
-use super::results::Plot;
+use super::parts::CLIENTS;
+use super::results::{Plot, Row};
+use super::spread::short;
 use crate::load::Failure;
 
 /// How far the axis goes beyond the dearest point, so that the legend has room above the lines.
 const HEADROOM: f64 = 8.0;
+
+/// The file of the chart of all clients.
+pub(super) const BARS: &str = "clients.svg";
 
 /// Writes each plot into the file it names.
 pub(super) fn draw(directory: &Path, plots: &[Plot]) -> Result<(), Failure> {
@@ -57,6 +62,43 @@ fn draw_one(file: &Path, plot: &Plot) -> Result<(), Failure> {
         .border_style(BLACK)
         .background_style(WHITE)
         .draw()?;
+    area.present()?;
+    Ok(())
+}
+
+/// Draws a panel for each work, with a bar for the CPU time of each client. Each panel has its own scale from 0.
+pub(super) fn draw_bars(file: &Path, rows: &[Row]) -> Result<(), Failure> {
+    const PANEL: (u32, u32) = (420, 124);
+    const LONGEST_BAR: f64 = 260.0;
+    let works: Vec<&[Row]> = rows.chunk_by(|one, other| one.work == other.work).collect();
+    let lines: usize = works.len().div_ceil(2);
+    let size = (2 * PANEL.0, 40 + lines as u32 * PANEL.1);
+    let area = SVGBackend::new(file, size).into_drawing_area();
+    area.fill(&WHITE)?;
+    let title: &str = "CPU time for one message in µs (shorter is better)";
+    let panels = area
+        .titled(title, ("sans-serif", 22))?
+        .split_evenly((lines, 2));
+    let font: TextStyle<'_> = ("sans-serif", 15).into();
+    for (panel, rows) in panels.iter().zip(works) {
+        let time = |name: &str| Some(rows.iter().find(|it| it.client == name)?.cpu_ns?.median);
+        let longest: f64 = CLIENTS.into_iter().filter_map(time).fold(0.0, f64::max);
+        panel.draw_text(&rows[0].work.replace('`', ""), &font, (12, 10))?;
+        for (name, y) in CLIENTS.into_iter().zip((32..).step_by(17)) {
+            panel.draw_text(name, &font, (24, y))?;
+            let Some(time) = time(name) else { continue };
+            let end: i32 = 106 + (LONGEST_BAR * time / longest) as i32;
+            let color: RGBColor = match name == CLIENTS[0] {
+                true => RGBColor(214, 96, 16),
+                false => RGBColor(140, 152, 166),
+            };
+            panel.draw(&Rectangle::new(
+                [(106, y - 1), (end, y + 12)],
+                color.filled(),
+            ))?;
+            panel.draw_text(&short(time / 1e3), &font, (end + 6, y))?;
+        }
+    }
     area.present()?;
     Ok(())
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 use clap::ValueEnum;
 
 use super::Part;
+use super::plot::BARS;
 use super::results::{Results, Row};
 use super::spread::{Spread, short};
 use super::target::Target;
@@ -76,6 +77,9 @@ fn page(results: &Results) -> Result<String, Failure> {
         writeln!(page, "{note}\n")?;
     }
     page.push_str(&table(&TARGETS, &results.measured.targets)?);
+    if results.part == Part::Targets.name() {
+        writeln!(page, "![The CPU time of five clients]({BARS})\n")?;
+    }
     page.push_str(&table(&ROWS, &results.measured.rows)?);
     for plot in &results.measured.plots {
         writeln!(page, "![{}]({})\n", plot.title, plot.file)?;
@@ -98,7 +102,7 @@ const TARGETS: [Column<Target>; 7] = [
     }),
 ];
 
-const ROWS: [Column<Row>; 12] = [
+const ROWS: [Column<Row>; 13] = [
     ("work", |row| Some(row.work.clone())),
     ("by", |row| Some(row.client.clone())),
     ("1,000/s", |row| spread(row.rate, 1e-3)),
@@ -111,6 +115,10 @@ const ROWS: [Column<Row>; 12] = [
     ("p50 µs", |row| spread(row.p50_ns, 1e-3)),
     ("p99 µs", |row| spread(row.p99_ns, 1e-3)),
     ("peak MB", |row| spread(row.peak_memory, 1e-6)),
+    ("rounds not finished", |row| {
+        let first: &String = row.unfinished.first()?;
+        Some(format!("{}: `{first}`", row.unfinished.len()))
+    }),
 ];
 
 fn spread(spread: Option<Spread>, unit: f64) -> Option<String> {

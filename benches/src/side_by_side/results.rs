@@ -76,6 +76,8 @@ pub struct Row {
     pub p99_ns: Option<Spread>,
     /// Our p50 in units of its, round by round.
     pub p50_ratio: Option<Spread>,
+    /// The error of each round that it has not finished. The figures are of the other rounds.
+    pub unfinished: Vec<String>,
 }
 
 /// Cost against something.

@@ -1,8 +1,8 @@
-//! The main benchmark: programs as users write them, by broker, queue type, size and TLS. Each cell is in one part.
+//! The main benchmark: programs as users write them, by broker, queue type, size and TLS.
 
 use amqp_client::QueueType;
 
-use super::{AMQPRS, CLIENT, Client, Job, LAPIN, SOCKET};
+use super::{AMQPRS, BUNNY, CLIENT, CLOUDAMQP, Client, Job, LAPIN, SOCKET};
 use crate::load::{Failure, Work};
 use crate::side_by_side::brokers::Brokers;
 use crate::side_by_side::contest::{Contest, Entry};
@@ -13,21 +13,63 @@ use crate::side_by_side::{Context, Part};
 
 const SMALL: usize = 256;
 const LARGE: usize = 64 << 10;
+const HUGE: usize = 1 << 20;
 
 /// A program: its work, its window or prefetch count, and its name.
 type Program = (Work, usize, &'static str);
 
-const TASKS: Program = (Work::Tasks, 100, "100 tasks, each awaits its publish");
+const IN_TURN: Program = (Work::InTurn, 1, "one publish at a time");
+const TASKS: Program = (Work::Tasks, 100, "100 tasks that publish");
 const AT_ONCE: Program = (Work::Confirmed, 1_000, "1,000 publishes at once");
-const SUBSCRIPTION: Program = (Work::Consume, 100, "`Subscription`, an ack for each");
-const WORKER: Program = (Work::Worker, 100, "`Worker`");
+const FEW_AT_ONCE: Program = (Work::Confirmed, 100, "100 publishes at once");
+const SUBSCRIPTION: Program = (Work::Consume, 100, "`Subscription`");
+const WORKER: Program = (Work::Worker, 10, "`Worker`");
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+const NULL: Option<QueueType> = None;
+const CLASSIC: Option<QueueType> = Some(QueueType::Classic);
+const QUORUM: Option<QueueType> = Some(QueueType::Quorum);
+
+/// The queue, the size of a body, the program, the messages in a run, and the least lead in CPU time over the best peer.
+type Line = (Option<QueueType>, usize, Program, u64, Option<f64>);
+
+const TARGETS: &[Line] = &[
+    (NULL, SMALL, IN_TURN, 10_000, Some(1.1)),
+    (NULL, SMALL, TASKS, 200_000, Some(2.5)),
+    (NULL, SMALL, AT_ONCE, 200_000, Some(3.0)),
+    (NULL, SMALL, SUBSCRIPTION, 200_000, Some(2.5)),
+    (NULL, SMALL, WORKER, 60_000, Some(1.5)),
+    (NULL, LARGE, AT_ONCE, 5_000, Some(1.3)),
+    (NULL, LARGE, SUBSCRIPTION, 5_000, Some(2.0)),
+    (NULL, HUGE, FEW_AT_ONCE, 300, Some(1.2)),
+    (CLASSIC, SMALL, AT_ONCE, 20_000, Some(1.5)),
+    (CLASSIC, SMALL, SUBSCRIPTION, 12_000, Some(1.5)),
+    (CLASSIC, LARGE, AT_ONCE, 3_000, Some(1.0)),
+];
+
+const LIVE: &[Line] = &[
+    (QUORUM, SMALL, AT_ONCE, 8_000, None),
+    (QUORUM, SMALL, SUBSCRIPTION, 5_000, None),
+    (CLASSIC, LARGE, SUBSCRIPTION, 1_200, None),
+];
+
+const TLS: &[Line] = &[
+    (NULL, SMALL, AT_ONCE, 200_000, None),
+    (NULL, SMALL, SUBSCRIPTION, 200_000, None),
+    (NULL, LARGE, AT_ONCE, 3_000, None),
+    (NULL, LARGE, SUBSCRIPTION, 3_000, None),
+];
+
+const PEERS: [Client; 4] = [BUNNY, CLOUDAMQP, AMQPRS, LAPIN];
+/// bunny-rs is built without TLS, and CloudAMQP's client takes no private certificate authority.
+const PEERS_WITH_TLS: [Client; 2] = [AMQPRS, LAPIN];
+
+#[derive(Debug, Clone, Copy)]
 struct Cell {
     program: Program,
     /// `None` is the null broker.
     queue: Option<QueueType>,
     size: usize,
+    count: u64,
     tls: bool,
 }
 
@@ -36,90 +78,41 @@ struct Cell {
 enum Figure {
     Cpu,
     Elapsed,
-    BrokerCpu,
 }
-
-/// The cell, the figure, the peers of which the best counts, and the most that ours may be of that peer's.
-type Goal = (Cell, Figure, &'static [Client], f64);
-
-const GOALS: [Goal; 7] = {
-    const fn cell(program: Program, queue: Option<QueueType>) -> Cell {
-        Cell {
-            program,
-            queue,
-            size: SMALL,
-            tls: false,
-        }
-    }
-    let classic = Some(QueueType::Classic);
-    [
-        (cell(TASKS, None), Figure::Cpu, &[LAPIN], 1.0 / 6.0),
-        (cell(AT_ONCE, None), Figure::Cpu, &[LAPIN], 1.0 / 10.0),
-        (cell(SUBSCRIPTION, None), Figure::Cpu, &[AMQPRS], 1.0 / 12.0),
-        (cell(WORKER, None), Figure::Cpu, &[LAPIN], 1.0 / 3.0),
-        (
-            cell(SUBSCRIPTION, classic),
-            Figure::Elapsed,
-            &[LAPIN, AMQPRS],
-            1.0 / 1.25,
-        ),
-        (
-            cell(AT_ONCE, classic),
-            Figure::Elapsed,
-            &[LAPIN, AMQPRS],
-            1.0,
-        ),
-        (cell(AT_ONCE, classic), Figure::BrokerCpu, &[LAPIN], 1.05),
-    ]
-};
 
 pub(super) fn run(part: Part, context: &Context) -> Result<Measured, Failure> {
     let mut brokers = Brokers::start(&context.programs)?;
     let mut measured = Measured::default();
-    for cell in cells().filter(|cell| cell.part() == part && cell.name().contains(&context.only)) {
-        let rows = cell.measure(context, &mut brokers)?;
-        for goal in GOALS.iter().filter(|goal| goal.0 == cell) {
-            measured
-                .targets
-                .push(target(goal, &rows).ok_or("a figure of a target is missing")?);
+    let lines: &[Line] = match part {
+        Part::Live => LIVE,
+        Part::Tls => TLS,
+        _ => TARGETS,
+    };
+    for &(queue, size, program, count, lead) in lines {
+        let tls: bool = part == Part::Tls;
+        let cell = Cell {
+            program,
+            queue,
+            size,
+            count,
+            tls,
+        };
+        if !cell.name().contains(&context.only) {
+            continue;
+        }
+        let rows: Vec<Row> = cell.measure(context, &mut brokers)?;
+        if let Some(lead) = lead {
+            for (figure, least) in [(Figure::Cpu, lead), (Figure::Elapsed, 1.0)] {
+                let target: Option<Target> = figure.target(&rows, least);
+                (measured.targets).push(target.ok_or("no peer has finished a round")?);
+            }
         }
         measured.rows.extend(rows);
     }
     Ok(measured)
 }
 
-fn cells() -> impl Iterator<Item = Cell> {
-    let mut cells = Vec::new();
-    for queue in [None, Some(QueueType::Classic), Some(QueueType::Quorum)] {
-        for (size, tls) in [(SMALL, false), (LARGE, false), (SMALL, true), (LARGE, true)] {
-            let programs: &[Program] = match queue {
-                None => &[TASKS, AT_ONCE, SUBSCRIPTION, WORKER],
-                Some(_) if (size, tls) == (SMALL, false) => &[SUBSCRIPTION, AT_ONCE, TASKS, WORKER],
-                // RabbitMQ is slow, and the other two ask the same of it.
-                Some(_) => &[SUBSCRIPTION, AT_ONCE],
-            };
-            cells.extend(programs.iter().map(|&program| Cell {
-                program,
-                queue,
-                size,
-                tls,
-            }));
-        }
-    }
-    cells.into_iter()
-}
-
 impl Cell {
-    fn part(&self) -> Part {
-        match self.queue {
-            _ if GOALS.iter().any(|goal| goal.0 == *self) => Part::Targets,
-            _ if self.tls => Part::Tls,
-            Some(_) => Part::Live,
-            None if self.consumes() => Part::Consume,
-            None => Part::Publish,
-        }
-    }
-
     fn consumes(&self) -> bool {
         [SUBSCRIPTION, WORKER].contains(&self.program)
     }
@@ -128,33 +121,20 @@ impl Cell {
         let broker = self.queue.map_or("null broker".into(), |queue| {
             format!("RabbitMQ 4.3, {} queue", queue.as_str())
         });
-        let size = if self.size == SMALL {
-            "256 B"
-        } else {
-            "64 KiB"
+        let size: &str = match self.size {
+            SMALL => "256 B",
+            LARGE => "64 KiB",
+            _ => "1 MiB",
         };
         let tls = if self.tls { ", TLS" } else { "" };
         format!("{broker}, {size}{tls}: {}", self.program.2)
-    }
-
-    /// Messages in a run. A run takes about a second on two cores, and longer where it decides a target.
-    fn count(&self) -> u64 {
-        match (self.queue, self.size, self.part()) {
-            (None, SMALL, _) if self.program == WORKER => 200_000,
-            (None, SMALL, Part::Targets) => 500_000,
-            (None, SMALL, _) => 200_000,
-            (None, _, _) => 4_000,
-            (Some(_), _, Part::Targets) => 60_000,
-            (Some(_), SMALL, _) => 6_000,
-            (Some(_), _, _) => 1_200,
-        }
     }
 
     fn measure(&self, context: &Context, brokers: &mut Brokers) -> Result<Vec<Row>, Failure> {
         let (work, window, _) = self.program;
         let (address, mut args) = brokers.reach(self.queue, self.tls)?;
         args.push("--service".into());
-        let count = context.count(self.count());
+        let count = context.count(self.count);
         let job = Job {
             window,
             warm_up: (count / 10).min(5_000),
@@ -162,15 +142,18 @@ impl Cell {
             ..Job::new(work, address, self.size, count)
         };
         // The depth of a queue changes what a message costs RabbitMQ, so there all clients get the same number.
-        let percent = if self.queue.is_none() && self.size == SMALL {
-            15
-        } else {
-            100
-        };
-        let [lapin, amqprs] = [LAPIN, AMQPRS].map(|peer| Client { percent, ..peer });
+        let is_scaled: bool = self.queue.is_none() && self.size == SMALL && window > 1;
+        let peers: &[Client] = if self.tls { &PEERS_WITH_TLS } else { &PEERS };
+        let clients = [CLIENT].iter().chain(peers).chain([&SOCKET]);
+        let clients: Vec<Client> = clients
+            .map(|&it| Client {
+                percent: if is_scaled { it.percent } else { 100 },
+                ..it
+            })
+            .collect();
         let contest = Contest {
             work: self.name(),
-            entries: job.entries(context, &[CLIENT, lapin, amqprs, SOCKET]),
+            entries: job.entries(context, &clients),
             counted: None,
         };
         let Some(queue) = self.queue else {
@@ -184,6 +167,8 @@ impl Cell {
         };
         let (fill, all) = (fill.load(context, SOCKET), job.warm_up + count);
         contest.hold_with(context, |entry: &Entry| {
+            // The run before has left its messages, also if it was a consumer that failed.
+            brokers.purge(queue)?;
             if self.consumes() {
                 fill.run(all)?;
                 brokers.expect_depth(queue, all)?;
@@ -191,44 +176,41 @@ impl Cell {
             let report = entry.load.run(entry.count)?;
             let left = brokers.expect_depth(queue, if self.consumes() { 0 } else { all });
             left.map_err(|error| format!("after {}: {error}", entry.name))?;
-            if !self.consumes() {
-                brokers.purge(queue)?;
-            }
             Ok(report)
         })
     }
 }
 
 impl Figure {
-    /// Microseconds a message, and ours divided by that, round by round.
+    /// Microseconds a message, and that divided by ours, round by round.
     fn of(self, row: &Row) -> Option<(Spread, Option<Spread>)> {
         let (nanoseconds, in_ours) = match self {
             Figure::Cpu => (row.cpu_ns?, row.cpu_ratio),
             Figure::Elapsed => (row.rate?.inverse().times(1e9), row.rate_ratio),
-            Figure::BrokerCpu => (row.broker_cpu_ns?, row.broker_cpu_ratio),
         };
-        Some((nanoseconds.times(1e-3), in_ours.map(Spread::inverse)))
+        Some((nanoseconds.times(1e-3), in_ours))
     }
-}
 
-/// Of the rows of the goal's cell.
-fn target((cell, figure, peers, limit): &Goal, rows: &[Row]) -> Option<Target> {
-    let of = |client: &Client| figure.of(rows.iter().find(|row| row.client == client.name)?);
-    let peers = peers.iter().map(|peer| Some((peer.name, of(peer)?)));
-    let peers = peers.collect::<Option<Vec<_>>>()?.into_iter();
-    let (peer, (theirs, ratio)) =
-        peers.min_by(|(_, (one, _)), (_, (other, _))| one.median.total_cmp(&other.median))?;
-    let what = match figure {
-        Figure::Cpu => "CPU time, ours / peer",
-        Figure::Elapsed => "elapsed time, ours / best peer",
-        Figure::BrokerCpu => "the broker's CPU time, ours / peer",
-    };
-    Some(Target {
-        ours: Some(of(&CLIENT)?.0.to_string()),
-        peer: Some(format!("{peer} {theirs}")),
-        measured: ratio?.to_string(),
-        ..Target::at_most(&cell.name(), what, *limit, ratio?.median)
-    })
+    /// Holds the rows of one cell against the least lead. The best peer is the one over which our lead is smallest.
+    fn target(self, rows: &[Row], least: f64) -> Option<Target> {
+        let row = |client: &Client| rows.iter().find(|row| row.client == client.name);
+        let peers = PEERS.iter().filter_map(|peer| {
+            let (time, lead) = self.of(row(peer)?)?;
+            Some((peer.name, time, lead?))
+        });
+        let (peer, time, lead) = peers.min_by(|a, b| a.2.median.total_cmp(&b.2.median))?;
+        let what: &str = match self {
+            Figure::Cpu => "lead in CPU time",
+            Figure::Elapsed => "lead in elapsed time",
+        };
+        let ours: &Row = row(&CLIENT)?;
+        Some(Target {
+            ours: Some(self.of(ours)?.0.to_string()),
+            peer: Some(format!("{peer} {time}")),
+            measured: lead.to_string(),
+            ..Target::at_least(&ours.work, what, least, lead.median)
+        })
+    }
 }
 
 #[cfg(test)]
@@ -236,35 +218,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_goals_are_measured_in_their_order() {
-        let cells = cells().filter(|cell| cell.part() == Part::Targets);
-        let mut goals = GOALS.map(|goal| goal.0).to_vec();
-        goals.dedup();
-        assert_eq!(cells.collect::<Vec<_>>(), goals);
-    }
-
-    #[test]
-    fn a_rate_is_held_against_that_of_the_fastest_peer() {
-        let rows = |ours: f64| {
-            [
-                (CLIENT, ours),
-                (LAPIN, 10e3),
-                (AMQPRS, 20e3),
-                (SOCKET, 50e3),
-            ]
-            .map(|(client, rate)| Row {
+    fn a_rate_is_held_against_that_of_the_fastest_peer_that_has_finished() {
+        let target = |ours: f64| {
+            let rates = [
+                (CLIENT, Some(ours)),
+                (LAPIN, Some(10e3)),
+                (BUNNY, Some(20e3)),
+                (CLOUDAMQP, None),
+                (SOCKET, Some(50e3)),
+            ];
+            let rows = rates.map(|(client, rate)| Row {
                 client: client.name.into(),
-                rate: Spread::of([rate]),
-                rate_ratio: Spread::of([ours / rate]),
+                rate: Spread::of(rate),
+                rate_ratio: Spread::of(rate.map(|rate| ours / rate)),
                 ..Row::default()
-            })
+            });
+            Figure::Elapsed.target(&rows, 1.25).unwrap()
         };
-        let missed = target(&GOALS[4], &rows(24e3)).unwrap();
-        assert_eq!(missed.peer.unwrap(), "amqprs 50.0 (50.0..50.0)");
+        let missed = target(24e3);
+        assert_eq!(missed.peer.unwrap(), "bunny-rs 50.0 (50.0..50.0)");
         assert_eq!(
             (&*missed.measured, missed.reached),
-            ("0.833 (0.833..0.833)", false)
+            ("1.20 (1.20..1.20)", false)
         );
-        assert!(target(&GOALS[4], &rows(26e3)).unwrap().reached);
+        assert!(target(26e3).reached);
     }
 }

@@ -17,9 +17,7 @@ use crate::measure::Load;
 
 pub(super) fn run(part: Part, context: &Context) -> Result<Measured, Failure> {
     match part {
-        Part::Targets | Part::Publish | Part::Consume | Part::Live | Part::Tls => {
-            matrix::run(part, context)
-        }
+        Part::Targets | Part::Live | Part::Tls => matrix::run(part, context),
         Part::Codec => codec::run(context),
         Part::Latency => latency::run(context),
         Part::Memory => memory::run(context),
@@ -41,8 +39,13 @@ const CLIENT: Client = Client::new(OURS, "load-client", 100);
 const AMQP_CLIENT: Client = Client::new(OURS, "load-amqp-client", 100);
 const SOCKET: Client = Client::new("blocking socket", "load-socket", 100);
 const RABBITMQ_C: Client = Client::new("rabbitmq-c", "load-rabbitmq-c", 10);
-const AMQPRS: Client = Client::new("amqprs", "load-amqprs", 10);
-const LAPIN: Client = Client::new("lapin", "load-lapin", 10);
+const AMQPRS: Client = Client::new("amqprs", "load-amqprs", 15);
+const BUNNY: Client = Client::new("bunny-rs", "load-bunny", 50);
+const CLOUDAMQP: Client = Client::new("CloudAMQP", "load-cloudamqp", 50);
+const LAPIN: Client = Client::new("lapin", "load-lapin", 15);
+
+/// The names of the clients of the main benchmark. Ours is the first.
+pub(super) const CLIENTS: [&str; 5] = [OURS, BUNNY.name, CLOUDAMQP.name, AMQPRS.name, LAPIN.name];
 
 impl Client {
     const fn new(name: &'static str, program: &'static str, percent: u64) -> Client {
@@ -105,7 +108,7 @@ impl Job {
             .map(|client| Entry {
                 name: client.name.into(),
                 load: self.load(context, *client),
-                count: (self.count * client.percent / 100).max(self.count.min(2_000)),
+                count: (self.count * client.percent / 100).max(self.count.min(1_000)),
             })
             .collect()
     }
