@@ -17,7 +17,7 @@ use crate::workload::{Latency, Report};
 /// The most messages whose latency is taken. Reading the clock for all would cost a fast client several percent.
 const SAMPLES: u64 = 4_096;
 /// A consumer that has begun, and gets no delivery for so long, has stalled.
-const STALL: Duration = Duration::from_secs(5);
+const STALL: Duration = Duration::from_secs(2);
 /// The unit of the times in `/proc/PID/stat`.
 const TICK_NS: u64 = 10_000_000;
 

@@ -1,9 +1,11 @@
 //! The loads with CloudAMQP's client, which is the `amqp-client` of the public registry.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use cloudamqp::{
-    BasicProperties, Channel, Confirmation, Connection, ConsumeOpts, DeliverMessage, FieldValue,
-    ShortStr,
+    BasicProperties, Channel, Config, Confirmation, Connection, ConsumeOpts, DeliverMessage,
+    FieldValue, ShortStr,
 };
 
 use amqp_benches::load::publishing::{self, Publish};
@@ -18,7 +20,10 @@ async fn run(options: &'static Options, meter: &'static Meter) -> Result<(), Fai
     if options.message != Kind::Standard || options.ack_every != 1 || options.ca.is_some() {
         return options.not_done();
     }
-    let connection = Connection::connect(&options.uri()).await?;
+    let mut config = Config::from_uri(&options.uri())?;
+    // It can miss a reply that comes very fast, and would wait for 30 seconds.
+    config.rpc_timeout = Duration::from_secs(3);
+    let connection = Connection::connect_with_config(config).await?;
     let channel: &Channel = Box::leak(Box::new(connection.open_channel().await?));
     match options.work {
         Work::Confirmed | Work::Tasks | Work::InTurn => confirmed(channel, options, meter).await?,
@@ -86,14 +91,16 @@ impl Publish for Orders {
 }
 
 async fn consume(
-    channel: &Channel,
+    channel: &'static Channel,
     options: &'static Options,
     meter: &'static Meter,
 ) -> Result<(), Failure> {
     channel.basic_qos(options.prefetch()?, false).await?;
     let (queue, tag): (String, &str) = (options.source(), "load");
     let header: &ShortStr = Box::leak(Box::new(ATTEMPT_HEADER.try_into()?));
-    let mut consumer = (channel.basic_consume(&queue, tag, ConsumeOpts::default())).await?;
+    // From another thread than that of its reader, it often misses the first delivery.
+    let start = async move { (channel.basic_consume(&queue, tag, ConsumeOpts::default())).await };
+    let mut consumer = tokio::spawn(start).await??;
     for _ in 0..options.total() {
         let message: DeliverMessage = consumer.next().await.ok_or("the consumer has ended")?;
         let handle = move || handle(&message, header, options, meter);
