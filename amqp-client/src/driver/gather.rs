@@ -2,15 +2,14 @@
 //!
 //! tokio runs a woken task next. If a hundred tasks each publish or ack, the connection's task would run after each,
 //! and make a hundred writes. If it yields first, it makes one. For a program that sends one frame at a time, the yield
-//! is wasted.
-
-/// After a yield that brought no more frames, so many writes go without one.
-const WRITES_WITHOUT_YIELD: u8 = 7;
+//! is wasted, and wakes another thread. So each wasted yield doubles the number of writes until the next one.
 
 #[derive(Debug, Default)]
 pub(super) struct Gather {
     before: Before,
     writes_without_yield: u8,
+    /// What `writes_without_yield` was set to after the last yield.
+    pause: u8,
 }
 
 /// How the task's last turn ended.
@@ -34,8 +33,12 @@ impl Gather {
                 Some(left) => self.writes_without_yield = left,
                 None => self.before = Before::Yielded,
             },
-            (Before::Yielded, false) => self.writes_without_yield = WRITES_WITHOUT_YIELD,
-            (Before::Busy, _) | (Before::Slept, false) | (Before::Yielded, true) => {}
+            (Before::Yielded, false) => {
+                self.pause = self.pause.saturating_mul(2).saturating_add(1);
+                self.writes_without_yield = self.pause;
+            }
+            (Before::Yielded, true) => self.pause = 0,
+            (Before::Busy, _) | (Before::Slept, false) => {}
         }
         matches!(self.before, Before::Yielded)
     }
@@ -47,9 +50,9 @@ mod tests {
 
     #[test]
     fn the_task_yields_rarely_unless_that_brings_frames() {
-        for (brings_frames, expected) in [(true, 80), (false, 10)] {
+        for (brings_frames, expected) in [(true, 1000), (false, 10)] {
             let (mut gather, mut yields) = (Gather::default(), 0);
-            for _ in 0..80 {
+            for _ in 0..1000 {
                 gather.sleep();
                 if gather.should_yield(true) {
                     yields += 1;

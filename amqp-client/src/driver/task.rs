@@ -105,7 +105,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         while !self.batch.is_empty() && self.write_failure.is_none() {
             let mut slices = [IoSlice::new(&[]); MAX_WRITE_SLICES];
             let used = self.batch.chunks_vectored(&mut slices);
-            match Pin::new(&mut self.transport).poll_write_vectored(cx, &slices[..used]) {
+            let transport: Pin<&mut T> = Pin::new(&mut self.transport);
+            let written: Poll<io::Result<usize>> = match &slices[..used] {
+                // The system call for one slice is cheaper.
+                [slice] => transport.poll_write(cx, slice),
+                slices => transport.poll_write_vectored(cx, slices),
+            };
+            match written {
                 Poll::Ready(Ok(0)) => self.writing_failed(io::ErrorKind::WriteZero.into(), now),
                 Poll::Ready(Ok(count)) => {
                     self.batch.advance(count);
