@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::Duration;
 
 use amqp_codec::{ReplyCode, ShortStr};
@@ -12,6 +13,7 @@ use super::{Publisher, Unroutable, not_sent};
 use crate::api::Confirm;
 use crate::client::backoff::{Backoff, pause};
 use crate::client::broker_errors::{Verdict, is_low_on_disk};
+use crate::client::publish::backlog::Caller;
 use crate::client::publish::failure::{FailureReason, Invalid, NotSentReason, PublishFailure};
 use crate::client::publish::prepare::avoid_false_return;
 use crate::client::session::connections::Route;
@@ -135,19 +137,25 @@ impl Call {
             return self.attempt(publication).await;
         }
         let (call, copy) = (self.clone(), publication.clone());
+        let caller: Arc<Caller> = Caller::new(self.until);
+        let waiting: Arc<Caller> = caller.clone();
         let send = async move {
             let way: Way = call.open(&copy, Repair::Ignore).await?;
             if call.publisher.client.is_held_up(&copy) {
                 return Ok::<_, FailureReason>(None);
             }
-            let confirm: Confirm = call.send(&way, copy).await?;
-            Ok(Some((way, confirm)))
+            let mut confirm: Confirm = call.send(&way, copy).await?;
+            let outcome: Poll<Outcome> = waiting.hand_over(&mut confirm);
+            Ok(Some((way, confirm, outcome)))
         };
         let key: u64 = options.backlog_key(&publication.exchange);
-        let sent = (client.backlogs).in_turn(&client.connections.runtime, key, send);
+        let sent = (client.backlogs).in_turn(&client.connections.runtime, key, caller, send);
         match sent.await.unwrap_or(Ok(None))? {
-            Some((way, confirm)) => {
-                let outcome: Option<Outcome> = timeout_at(self.until, confirm).await.ok();
+            Some((way, confirm, outcome)) => {
+                let outcome: Option<Outcome> = match outcome {
+                    Poll::Ready(outcome) => Some(outcome),
+                    Poll::Pending => timeout_at(self.until, confirm).await.ok(),
+                };
                 self.settle(&way, publication, outcome)
             }
             None => self.attempt(publication).await,
