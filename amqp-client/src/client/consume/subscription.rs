@@ -35,6 +35,12 @@ use crate::error::Error;
 /// cancels the consumer, and requeues the unread deliveries. The held ones can still be settled after that.
 pub struct Subscription {
     _handle: Arc<Handle>,
+    reader: Reader,
+}
+
+/// The part of a subscription that hands out its deliveries. Only one task may read at a time.
+#[derive(Clone)]
+pub(in crate::client) struct Reader {
     client: Arc<ConsumeState>,
     feed: Arc<Feed>,
 }
@@ -70,16 +76,15 @@ impl Subscription {
         let feed = client.subscriptions.add(consume);
         let subscription = Subscription {
             _handle: handle,
-            client,
-            feed,
+            reader: Reader { client, feed },
         };
-        owner::start(&subscription.client, &subscription.feed).await?;
+        owner::start(&subscription.reader.client, &subscription.reader.feed).await?;
         Ok(subscription)
     }
 
     /// The consumer tag.
     pub fn tag(&self) -> &ShortStr<'static> {
-        &self.feed.consume.method.consumer_tag
+        &self.reader.feed.consume.method.consumer_tag
     }
 
     /// Changes the [prefetch limit](Consume::prefetch), in the background and for all later connections. 0 means no
@@ -95,18 +100,21 @@ impl Subscription {
     /// The consumer is [exclusive](Consume::exclusive), and the client's topology does not rule out that the queue is
     /// auto-delete. The broker would delete such a queue between the two consumers.
     pub fn set_prefetch(&self, deliveries: u16) -> Result<(), Error> {
-        let method = &self.feed.consume.method;
+        let method = &self.reader.feed.consume.method;
         if method.no_ack {
             return Ok(());
         }
-        if method.exclusive && owner::may_be_auto_delete(self.client.topology.facts(&method.queue))
+        if method.exclusive
+            && owner::may_be_auto_delete(self.reader.client.topology.facts(&method.queue))
         {
             return Err(Error::other(
                 "the prefetch of an exclusive consumer can change only if its queue is in the client's topology, \
                  and is not auto-delete",
             ));
         }
-        self.feed.update(|status| status.prefetch = deliveries);
+        self.reader
+            .feed
+            .update(|status| status.prefetch = deliveries);
         Ok(())
     }
 
@@ -130,14 +138,21 @@ impl Subscription {
     /// # Cancel safety
     /// Safe: no item is lost.
     pub fn next_item(&mut self) -> impl Future<Output = Option<Item>> + Send + Unpin {
-        std::future::poll_fn(|cx| self.poll_item(cx))
+        std::future::poll_fn(|cx| self.reader.poll_item(cx))
     }
 
     /// Returns the error that ended the subscription. Returns `None` if the subscription is still running, or if it
     /// ended because the application closed the client.
     pub fn error(&self) -> Option<Arc<Error>> {
-        let abandoned = || self.client.connections.check_runtime().err().map(Arc::new);
-        self.feed.error().or_else(abandoned)
+        let abandoned = || {
+            self.reader
+                .client
+                .connections
+                .check_runtime()
+                .err()
+                .map(Arc::new)
+        };
+        self.reader.feed.error().or_else(abandoned)
     }
 
     /// Ends the subscription gracefully: the consumer stays while `settling` settles the held deliveries. Returns when
@@ -146,25 +161,43 @@ impl Subscription {
         self,
         settling: impl Future<Output = ()>,
     ) -> Result<(), Error> {
-        self.feed.stop();
+        self.reader.feed.stop();
         settling.await;
-        let finished = self.feed.wait_for(|status| status.finished);
+        let finished = self.reader.feed.wait_for(|status| status.finished);
         // After a timeout, the consumer ends in the background.
-        let _ = timeout(self.client.options.close_deadline(), finished).await;
-        match self.feed.replace_error(None) {
+        let _ = timeout(self.reader.client.options.close_deadline(), finished).await;
+        match self.reader.feed.replace_error(None) {
             // The application never saw this `Arc`, so `try_unwrap` is expected to succeed.
             Some(error) => Err(Arc::try_unwrap(error).unwrap_or_else(Error::other)),
-            None => self.client.connections.check_runtime(),
+            None => self.reader.client.connections.check_runtime(),
         }
     }
 
     /// Ends the subscription with an error.
     pub(super) fn fail(&self, error: Error) {
-        self.feed.replace_error(Some(Arc::new(error)));
-        self.feed.stop();
+        self.reader.feed.replace_error(Some(Arc::new(error)));
+        self.reader.feed.stop();
     }
 
-    fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<Item>> {
+    /// The deliveries for another task. They end when the subscription is dropped.
+    pub(in crate::client) fn reader(&self) -> Reader {
+        self.reader.clone()
+    }
+}
+
+impl Reader {
+    #[inline]
+    pub(in crate::client) fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Option<Delivery>> {
+        loop {
+            match std::task::ready!(self.poll_item(cx)) {
+                Some(Item::Delivery(delivery)) => return Poll::Ready(Some(delivery)),
+                Some(Item::Interrupted(_)) => {}
+                None => return Poll::Ready(None),
+            }
+        }
+    }
+
+    fn poll_item(&self, cx: &mut Context<'_>) -> Poll<Option<Item>> {
         match self.feed.next(cx.waker()) {
             Next::End => Poll::Ready(None),
             Next::Interrupted(interruption) => Poll::Ready(Some(Item::Interrupted(interruption))),
@@ -180,19 +213,24 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        self.feed.update(|status| status.dropped = true);
-        self.feed.stop();
-        if !self.feed.status().queue_was_used {
+        self.reader.feed.update(|status| status.dropped = true);
+        self.reader.feed.stop();
+        if !self.reader.feed.status().queue_was_used {
             return;
         }
-        let feeds = self.client.subscriptions.of(self.feed.queue());
+        let feeds = self
+            .reader
+            .client
+            .subscriptions
+            .of(self.reader.feed.queue());
         for feed in feeds.iter().filter(|feed| !feed.status().queue_was_used) {
             feed.update(|status| status.queue_was_used = true);
         }
         if feeds.iter().all(|feed| feed.status().dropped) {
-            self.client
+            self.reader
+                .client
                 .topology
-                .forget_if_auto_delete(self.feed.queue());
+                .forget_if_auto_delete(self.reader.feed.queue());
         }
     }
 }
@@ -201,21 +239,14 @@ impl Stream for Subscription {
     type Item = Delivery;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Delivery>> {
-        let this = self.get_mut();
-        loop {
-            match std::task::ready!(this.poll_item(cx)) {
-                Some(Item::Delivery(delivery)) => return Poll::Ready(Some(delivery)),
-                Some(Item::Interrupted(_)) => {}
-                None => return Poll::Ready(None),
-            }
-        }
+        self.reader.poll_next(cx)
     }
 }
 
 impl fmt::Debug for Subscription {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Subscription")
-            .field("queue", self.feed.queue())
+            .field("queue", self.reader.feed.queue())
             .field("tag", self.tag())
             .finish_non_exhaustive()
     }

@@ -134,7 +134,7 @@ impl Server {
             obstacle: Mutex::new(None),
         });
         let answer = Arc::new(answer);
-        let handle = |request: Delivery| {
+        let handle = move |request: Delivery| {
             let span = request.process_span();
             reply(
                 Arc::new(request),

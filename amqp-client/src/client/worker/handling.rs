@@ -1,19 +1,23 @@
 //! Runs the application's handler concurrently for the deliveries from a queue.
 
 use std::fmt::Display;
+use std::panic::resume_unwind;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tracing::Instrument;
 
 use super::failure::Failed;
 use super::state::WorkerState;
+use super::stop::Stop;
 use super::waiting_room::Door;
 use crate::api::Consume;
 use crate::client::consume::delivery::Delivery;
-use crate::client::consume::subscription::Subscription;
+use crate::client::consume::subscription::{Reader, Subscription};
 use crate::client::user_code;
 use crate::error::Error;
 
@@ -64,44 +68,74 @@ impl Handling {
 pub(in crate::client) async fn each<F>(
     client: &WorkerState,
     consume: Consume,
-    (tasks, door): (u16, Door),
-    mut handle: impl FnMut(Delivery) -> F,
+    tasks: (u16, Door),
+    handle: impl FnMut(Delivery) -> F + Send + 'static,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Error>
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let mut subscription =
+    let subscription =
         Subscription::start(client.handle.clone(), client.consume.clone(), consume).await?;
+    let (watcher, (stopping, stopped)) = (Stop::new(), oneshot::channel());
+    // The caller may be outside of the runtime's threads, as the body of `main` is. From there, each delivery and each
+    // new task would wake another thread.
+    let mut dispatcher: JoinSet<JoinSet<()>> = JoinSet::new();
+    let stops = (watcher.clone(), stopped);
+    dispatcher.spawn(dispatch(subscription.reader(), stops, tasks, handle).in_current_span());
+    let stop = async {
+        tokio::select! {
+            biased;
+            () = stop => {}
+            () = client.consume.connections.stopped_consuming() => {}
+        }
+    };
+    // A worker's tasks retry refused publishes until `stop` is dropped (see `Worker::run`). It is dropped here, before
+    // the tasks are joined. Otherwise the join could wait for ever.
+    let ended = tokio::select! {
+        biased;
+        () = watcher.watch(stop) => None,
+        ended = dispatcher.join_next() => ended,
+    };
+    drop(stopping);
+    let handlers = async {
+        match ended.or(dispatcher.join_next().await) {
+            Some(Ok(mut running)) => while running.join_next().await.is_some() {},
+            Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),
+            Some(Err(_)) | None => {}
+        }
+    };
+    subscription.stop(handlers).await
+}
+
+/// Spawns the tasks until the stop, or until the subscription ends. Returns those that still run.
+async fn dispatch<F>(
+    reader: Reader,
+    (stop, mut stopped): (Arc<Stop>, oneshot::Receiver<()>),
+    (tasks, mut door): (u16, Door),
+    mut handle: impl FnMut(Delivery) -> F,
+) -> JoinSet<()>
+where
+    F: Future<Output = ()> + Send + 'static,
+{
     let mut running = JoinSet::new();
-    // A worker's tasks retry refused publishes until `stop` is dropped (see `Worker::run`). This block therefore drops
-    // `stop` before the tasks are joined. Otherwise the join could wait for ever.
-    {
-        let (mut stop, mut door) = (pin!(stop), door);
-        let mut closing = pin!(client.consume.connections.stopped_consuming());
-        loop {
-            while running.try_join_next().is_some() {}
-            let has_room: bool = door.has_room(running.len(), tasks.into());
-            tokio::select! {
-                // `stop` is polled first, so that no delivery is taken after it has completed.
-                biased;
-                () = &mut stop => break,
-                () = &mut closing => break,
-                () = door.visited() => {}
-                // While there is room, the end of a task need not wake this one, which may be on another thread.
-                Some(_) = running.join_next(), if !has_room => {}
-                // The prefetch alone does not limit the number of tasks, because old tasks may still be running when
-                // the broker delivers more messages after a reconnect.
-                delivery = subscription.next(), if has_room => match delivery {
-                    Some(delivery) => _ = running.spawn(handle(delivery)),
-                    None => break,
-                },
-            }
+    loop {
+        while running.try_join_next().is_some() {}
+        let has_room: bool = door.has_room(running.len(), tasks.into());
+        tokio::select! {
+            biased;
+            _ = &mut stopped => return running,
+            () = door.visited() => {}
+            // While there is room, the end of a task need not wake this one, which may be on another thread.
+            Some(_) = running.join_next(), if !has_room => {}
+            // The prefetch alone does not limit the number of tasks, because old tasks may still be running when
+            // the broker delivers more messages after a reconnect.
+            delivery = stop.unless_stopped(|cx| reader.poll_next(cx)), if has_room => match delivery {
+                Some(delivery) => _ = running.spawn(handle(delivery)),
+                None => return running,
+            },
         }
     }
-    subscription
-        .stop(async { while running.join_next().await.is_some() {} })
-        .await
 }
 
 /// Runs the handler for a delivery. A panic is a failure, even before the handler returns a future.

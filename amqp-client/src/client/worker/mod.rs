@@ -12,6 +12,7 @@ mod retry_queues;
 mod room;
 mod route;
 pub(super) mod state;
+mod stop;
 pub(super) mod waiting_room;
 
 use std::fmt::Display;
@@ -241,7 +242,7 @@ impl Worker {
         };
         let mut turns = key_of.map(|key_of| Turns::new(key_of, handling.concurrency));
         let handle = Arc::new(handle);
-        let handle = |mut delivery: Delivery| {
+        let handle = move |mut delivery: Delivery| {
             delivery.keep_if_from_stream();
             route::restore(&mut delivery, &failures.queue);
             let (span, delivery) = (delivery.process_span(), Arc::new(delivery));
