@@ -96,23 +96,35 @@ impl Brokers {
 
     /// Fails unless the queue has exactly this many messages, and no consumer that could hold more.
     pub(super) fn expect_depth(&self, queue: QueueType, messages: u64) -> Result<(), Failure> {
+        self.wait_for(queue, Some(messages))
+    }
+
+    /// Waits until the queue has no consumer, and this many messages if a number is given.
+    fn wait_for(&self, queue: QueueType, messages: Option<u64>) -> Result<(), Failure> {
         let (name, began) = (queue.as_str(), Instant::now());
         loop {
             let declare = self
                 .channel()?
                 .queue_declare(QueueDeclare::new(name).passive());
             let found = self.runtime.block_on(declare)?;
-            if (found.message_count.into(), found.consumer_count) == (messages, 0) {
+            if found.consumer_count == 0
+                && messages.is_none_or(|it| it == u64::from(found.message_count))
+            {
                 return Ok(());
             }
             if began.elapsed() > SETTLING {
-                return Err(format!("the queue should have {messages} messages: {found:?}").into());
+                return Err(format!(
+                    "the queue should have no consumer, and {messages:?} messages: {found:?}"
+                )
+                .into());
             }
             sleep(Duration::from_millis(10));
         }
     }
 
     pub(super) fn purge(&self, queue: QueueType) -> Result<(), Failure> {
+        // A consumer that has failed gives its messages back when the broker has seen it go.
+        self.wait_for(queue, None)?;
         self.runtime
             .block_on(self.channel()?.queue_purge(queue.as_str()))?;
         Ok(())

@@ -86,7 +86,10 @@ pub(super) fn draw_bars(file: &Path, rows: &[Row]) -> Result<(), Failure> {
         panel.draw_text(&rows[0].work.replace('`', ""), &font, (12, 10))?;
         for (name, y) in CLIENTS.into_iter().zip((32..).step_by(17)) {
             panel.draw_text(name, &font, (24, y))?;
-            let Some(time) = time(name) else { continue };
+            let Some(time) = time(name) else {
+                panel.draw_text("finished no round", &font, (106, y))?;
+                continue;
+            };
             let end: i32 = 106 + (LONGEST_BAR * time / longest) as i32;
             let color: RGBColor = match name == CLIENTS[0] {
                 true => RGBColor(214, 96, 16),

@@ -64,7 +64,7 @@ fn page(results: &Results) -> Result<String, Failure> {
     writeln!(page, "# {}\n", results.part)?;
     writeln!(
         page,
-        "`{}`, {}, on {} x {}, {}. {} interleaved rounds: median (least..greatest).\n{}.\n",
+        "`{}`, {}, on {} x {}, {}. {} interleaved rounds: median (least to greatest).\n{}.\n",
         results.command,
         results.date,
         machine.cores,
@@ -80,7 +80,14 @@ fn page(results: &Results) -> Result<String, Failure> {
     if results.part == Part::Targets.name() {
         writeln!(page, "![The CPU time of five clients]({BARS})\n")?;
     }
-    page.push_str(&table(&ROWS, &results.measured.rows)?);
+    let rows: &[Row] = &results.measured.rows;
+    if Part::MAIN.iter().any(|part| part.name() == results.part) {
+        for rows in rows.chunk_by(|one, other| one.work == other.work) {
+            write!(page, "## {}\n\n{}", rows[0].work, table(&ROWS[1..], rows)?)?;
+        }
+    } else {
+        page.push_str(&table(&ROWS, rows)?);
+    }
     for plot in &results.measured.plots {
         writeln!(page, "![{}]({})\n", plot.title, plot.file)?;
     }

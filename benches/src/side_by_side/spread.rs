@@ -48,7 +48,7 @@ impl Spread {
 impl fmt::Display for Spread {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [median, min, max] = [self.median, self.min, self.max].map(short);
-        write!(f, "{median} ({min}..{max})")
+        write!(f, "{median} ({min} to {max})")
     }
 }
 
@@ -72,10 +72,10 @@ mod tests {
     fn a_spread_is_the_middle_and_the_ends() {
         let spread = Spread::of([5.0, 1.0, 3.0]).unwrap();
         assert_eq!((spread.median, spread.min, spread.max), (3.0, 1.0, 5.0));
-        assert_eq!(spread.to_string(), "3.00 (1.00..5.00)");
+        assert_eq!(spread.to_string(), "3.00 (1.00 to 5.00)");
         assert_eq!(
             spread.inverse().times(15.0).to_string(),
-            "5.00 (3.00..15.0)"
+            "5.00 (3.00 to 15.0)"
         );
         assert_eq!(Spread::of([]), None);
     }

@@ -236,10 +236,10 @@ mod tests {
             Figure::Elapsed.target(&rows, 1.25).unwrap()
         };
         let missed = target(24e3);
-        assert_eq!(missed.peer.unwrap(), "bunny-rs 50.0 (50.0..50.0)");
+        assert_eq!(missed.peer.unwrap(), "bunny-rs 50.0 (50.0 to 50.0)");
         assert_eq!(
             (&*missed.measured, missed.reached),
-            ("1.20 (1.20..1.20)", false)
+            ("1.20 (1.20 to 1.20)", false)
         );
         assert!(target(26e3).reached);
     }
