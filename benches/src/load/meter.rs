@@ -16,8 +16,6 @@ use crate::workload::{Latency, Report};
 
 /// The most messages whose latency is taken. Reading the clock for all would cost a fast client several percent.
 const SAMPLES: u64 = 4_096;
-/// A consumer that has begun, and gets no delivery for so long, has stalled.
-const STALL: Duration = Duration::from_secs(2);
 /// The unit of the times in `/proc/PID/stat`.
 const TICK_NS: u64 = 10_000_000;
 
@@ -107,17 +105,17 @@ impl Meter {
         self.ended.notified().await;
     }
 
-    /// Returns only if the deliveries stop before the last one.
+    /// Returns only if a consumer gets no delivery for `--stall-seconds`.
     pub(super) async fn stalled(&self) -> Failure {
-        let mut before: u64 = 0;
-        loop {
-            tokio::time::sleep(STALL).await;
+        let mut before: Option<u64> = None;
+        while let Some(seconds) = self.options.stall_seconds {
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
             let handled: u64 = self.handled.load(Relaxed);
-            if handled == before && (1..self.options.total()).contains(&handled) {
+            if before.replace(handled) == Some(handled) && handled < self.options.total() {
                 return format!("stalled after {handled} deliveries").into();
             }
-            before = handled;
         }
+        std::future::pending().await
     }
 
     pub(super) fn report(&self) -> Result<Report, Failure> {

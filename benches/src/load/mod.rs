@@ -57,7 +57,7 @@ where
     runtime.block_on(async {
         tokio::select! {
             ended = timeout(TIME_LIMIT, load) => ended?,
-            failure = meter.stalled(), if in_main => Err(failure),
+            failure = meter.stalled() => Err(failure),
         }
     })?;
     println!("{}", meter.report()?.to_line());

@@ -53,6 +53,9 @@ pub struct Options {
     #[cfg(feature = "service")]
     #[arg(long)]
     pub service: bool,
+    /// For a consumer: fail if no delivery comes for so long.
+    #[arg(long)]
+    pub stall_seconds: Option<u64>,
     /// Report the processor time of this process too.
     #[arg(long)]
     pub broker_pid: Option<u32>,

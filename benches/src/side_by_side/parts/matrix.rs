@@ -134,6 +134,9 @@ impl Cell {
         let (work, window, _) = self.program;
         let (address, mut args) = brokers.reach(self.queue, self.tls)?;
         args.push("--service".into());
+        if self.consumes() {
+            args.push("--stall-seconds=2".into());
+        }
         let count = context.count(self.count);
         let job = Job {
             window,
