@@ -100,21 +100,18 @@ impl Subscription {
     /// The consumer is [exclusive](Consume::exclusive), and the client's topology does not rule out that the queue is
     /// auto-delete. The broker would delete such a queue between the two consumers.
     pub fn set_prefetch(&self, deliveries: u16) -> Result<(), Error> {
-        let method = &self.reader.feed.consume.method;
+        let Reader { client, feed } = &self.reader;
+        let method = &feed.consume.method;
         if method.no_ack {
             return Ok(());
         }
-        if method.exclusive
-            && owner::may_be_auto_delete(self.reader.client.topology.facts(&method.queue))
-        {
+        if method.exclusive && owner::may_be_auto_delete(client.topology.facts(&method.queue)) {
             return Err(Error::other(
                 "the prefetch of an exclusive consumer can change only if its queue is in the client's topology, \
                  and is not auto-delete",
             ));
         }
-        self.reader
-            .feed
-            .update(|status| status.prefetch = deliveries);
+        feed.update(|status| status.prefetch = deliveries);
         Ok(())
     }
 
@@ -144,15 +141,9 @@ impl Subscription {
     /// Returns the error that ended the subscription. Returns `None` if the subscription is still running, or if it
     /// ended because the application closed the client.
     pub fn error(&self) -> Option<Arc<Error>> {
-        let abandoned = || {
-            self.reader
-                .client
-                .connections
-                .check_runtime()
-                .err()
-                .map(Arc::new)
-        };
-        self.reader.feed.error().or_else(abandoned)
+        let Reader { client, feed } = &self.reader;
+        let abandoned = || client.connections.check_runtime().err().map(Arc::new);
+        feed.error().or_else(abandoned)
     }
 
     /// Ends the subscription gracefully: the consumer stays while `settling` settles the held deliveries. Returns when
@@ -161,15 +152,16 @@ impl Subscription {
         self,
         settling: impl Future<Output = ()>,
     ) -> Result<(), Error> {
-        self.reader.feed.stop();
+        let Reader { client, feed } = &self.reader;
+        feed.stop();
         settling.await;
-        let finished = self.reader.feed.wait_for(|status| status.finished);
+        let finished = feed.wait_for(|status| status.finished);
         // After a timeout, the consumer ends in the background.
-        let _ = timeout(self.reader.client.options.close_deadline(), finished).await;
-        match self.reader.feed.replace_error(None) {
+        let _ = timeout(client.options.close_deadline(), finished).await;
+        match feed.replace_error(None) {
             // The application never saw this `Arc`, so `try_unwrap` is expected to succeed.
             Some(error) => Err(Arc::try_unwrap(error).unwrap_or_else(Error::other)),
-            None => self.reader.client.connections.check_runtime(),
+            None => client.connections.check_runtime(),
         }
     }
 
@@ -213,24 +205,18 @@ impl Reader {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        self.reader.feed.update(|status| status.dropped = true);
-        self.reader.feed.stop();
-        if !self.reader.feed.status().queue_was_used {
+        let Reader { client, feed } = &self.reader;
+        feed.update(|status| status.dropped = true);
+        feed.stop();
+        if !feed.status().queue_was_used {
             return;
         }
-        let feeds = self
-            .reader
-            .client
-            .subscriptions
-            .of(self.reader.feed.queue());
+        let feeds = client.subscriptions.of(feed.queue());
         for feed in feeds.iter().filter(|feed| !feed.status().queue_was_used) {
             feed.update(|status| status.queue_was_used = true);
         }
         if feeds.iter().all(|feed| feed.status().dropped) {
-            self.reader
-                .client
-                .topology
-                .forget_if_auto_delete(self.reader.feed.queue());
+            client.topology.forget_if_auto_delete(feed.queue());
         }
     }
 }

@@ -36,7 +36,7 @@ impl Backlogs {
     }
 
     /// Runs `send` after the earlier jobs with this key. Returns `None` if the runtime has ended. Dropping the future
-    /// cancels the job.
+    /// cancels the job. `send` may [hand the caller over](Caller::hand_over).
     pub(super) async fn in_turn<T: Send + 'static>(
         self: &Arc<Self>,
         runtime: &runtime::Handle,
