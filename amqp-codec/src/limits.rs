@@ -17,7 +17,8 @@ macro_rules! limits {
 
         impl Limits {
             /// Disables all limits, for tools that must read any input. Without limits, a peer can exhaust the memory.
-            pub const UNLIMITED: Self = Self { $($name: $type::MAX,)* };
+            // `body_frame_max` is an exception from `frame_max`, which must apply if the user lowers it.
+            pub const UNLIMITED: Self = Self { $($name: $type::MAX,)* }.body_frame_max(0);
 
             $(
                 #[doc = concat!("Sets the field `", stringify!($name), "`.")]

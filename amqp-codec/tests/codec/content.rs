@@ -13,6 +13,26 @@ fn limits() -> Limits {
         .method_frame_max(u32::MAX)
 }
 
+#[test]
+fn only_body_frame_max_lets_a_body_frame_exceed_frame_max() {
+    let parses = |limits: Limits, size: usize| {
+        let mut bytes = Vec::new();
+        frame::encode_body(1, &vec![0; size - 8], &mut bytes).unwrap();
+        RawFrame::parse(&bytes, &limits).is_ok()
+    };
+    for base in [
+        Limits::default(),
+        Limits::UNLIMITED,
+        Limits::client(0),
+        Limits::server(0),
+    ] {
+        let limits = base.frame_max(4096);
+        assert!(parses(limits, 4096) && !parses(limits, 4097), "{limits:?}");
+        let limits = limits.body_frame_max(5000);
+        assert!(parses(limits, 5000) && !parses(limits, 5001), "{limits:?}");
+    }
+}
+
 fn header(body_size: u64) -> (ContentHeader<'static>, Vec<u8>) {
     let properties = Properties {
         message_id: Some(short!("id")),
