@@ -160,7 +160,7 @@ fn endings() -> Vec<Row> {
         ("endings/close-sends-what-was-published", "lets the close overtake", postpones(Server, Id::BASIC_PUBLISH), "fewer"),
         ("endings/cut-ends-a-close", "waits for close-ok alone", hangs_at(cut), "no: an end of close"),
         ("endings/delivery-during-a-close", "takes it for an error",
-            from(sends(Id::CHANNEL_CLOSE), chokes_on(hears(Id::BASIC_DELIVER))), "close_channel: error"),
+            never_cancels().and(from(sends(Id::CHANNEL_CLOSE), chokes_on(hears(Id::BASIC_DELIVER)))), "close_channel: error"),
         ("endings/other-channels-go-on", "ends the connection", chokes_on(hears(Id::CHANNEL_CLOSE)), "declare: error"),
         ("endings/call-on-a-closed-channel", "sends it", from(hears(Id::CHANNEL_CLOSE), sends_anyway), "queue.declare"),
         ("endings/close-not-on-a-later-channel", "closes by number",
@@ -443,5 +443,19 @@ fn counts_only_heartbeats() -> Change {
         }
         // Two intervals.
         hears(Id::QUEUE_DECLARE_OK)(item) && last.elapsed() > Duration::from_secs(4)
+    })
+}
+
+/// Our client cancels its consumers before it closes their channel. This one leaves them running.
+fn never_cancels() -> Change {
+    change(|item| match item.typed::<basic::Cancel<'_>>(Server) {
+        Some((channel, basic::Cancel { consumer_tag, .. })) => {
+            vec![Item::method(
+                Client,
+                channel,
+                &basic::CancelOk { consumer_tag },
+            )]
+        }
+        None => vec![item],
     })
 }
