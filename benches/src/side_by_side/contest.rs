@@ -74,35 +74,35 @@ pub(super) struct Entry {
     pub(super) count: u64,
 }
 
+/// The report of a timed run, or why the program has not finished it.
+pub(super) type Round = Result<Report, Failure>;
+
 impl Contest {
     /// All rounds, then what is counted.
     pub(super) fn hold(&self, context: &Context) -> Result<Vec<Row>, Failure> {
-        self.hold_with(context, |entry| entry.load.run(entry.count))
+        self.hold_with(context, |entry| entry.load.run(entry.count).map(Ok))
     }
 
-    /// The same, where `run` makes each timed run. A peer that fails in some rounds does not end the contest.
+    /// The same, where `run` makes each timed run. An error ends the contest, and an unfinished round does not.
     pub(super) fn hold_with(
         &self,
         context: &Context,
-        run: impl Fn(&Entry) -> Result<Report, Failure>,
+        run: impl Fn(&Entry) -> Result<Round, Failure>,
     ) -> Result<Vec<Row>, Failure> {
         eprintln!("  {}", self.work);
         let ours = self.entries.iter().position(|entry| is_ours(&entry.name));
-        let mut reports: Vec<Vec<Result<Report, Failure>>> = Vec::new();
+        let mut reports: Vec<Vec<Round>> = Vec::new();
         reports.resize_with(self.entries.len(), Vec::new);
         for round in 0..context.rounds {
             for number in 0..self.entries.len() {
                 // Who comes first has a different cache and clock; it is another one each time.
                 let number = (number + round) % self.entries.len();
-                match run(&self.entries[number]) {
-                    Err(failure) if ours.is_none_or(|ours| ours == number) => return Err(failure),
-                    report => reports[number].push(report),
-                }
+                reports[number].push(run(&self.entries[number])?);
             }
         }
         let mut rows = Vec::new();
         for (number, entry) in self.entries.iter().enumerate() {
-            let rounds: &[Result<Report, Failure>] = &reports[number];
+            let rounds: &[Round] = &reports[number];
             let times = Times::new(rounds, rounds, entry.count);
             let failures = rounds.iter().filter_map(|it| it.as_ref().err());
             let unfinished: Vec<String> = failures.map(last_line).collect();
@@ -179,11 +179,7 @@ struct Times {
 
 impl Times {
     /// Of the rounds that are finished in both `rounds` and `paired`.
-    fn new(
-        rounds: &[Result<Report, Failure>],
-        paired: &[Result<Report, Failure>],
-        count: u64,
-    ) -> Times {
+    fn new(rounds: &[Round], paired: &[Round], count: u64) -> Times {
         let finished = rounds.iter().zip(paired).filter(|(_, it)| it.is_ok());
         let reports: Vec<Report> = finished.flat_map(|(it, _)| it).copied().collect();
         let count = count as f64;
@@ -234,25 +230,30 @@ mod tests {
             percent: 100,
             only: String::new(),
         };
-        let hold = |failing: &str| {
+        let hold = |is_fatal: bool| {
             let runs = Cell::new(0);
             contest.hold_with(&context, |entry| {
                 let round = runs.replace(runs.get() + 1) / 2;
-                if entry.name == failing && round == 0 {
-                    return Err("load: failed\nstalled".into());
+                if entry.name == "peer" && round == 0 {
+                    let failure: Failure = "load: failed\nstalled".into();
+                    return if is_fatal {
+                        Err(failure)
+                    } else {
+                        Ok(Err(failure))
+                    };
                 }
                 let times = if entry.name == OURS { 1 } else { 3 };
                 let cpu = Duration::from_nanos(times * (round + 1));
-                Ok(Report {
+                Ok(Ok(Report {
                     cpu,
                     wall: cpu,
                     ..Report::default()
-                })
+                }))
             })
         };
-        let rows = hold("peer").unwrap();
+        let rows = hold(false).unwrap();
         assert_eq!(rows[1].unfinished, ["stalled"]);
         assert_eq!(rows[1].cpu_ratio, Spread::of([3.0, 3.0]));
-        assert!(hold(OURS).is_err());
+        assert!(hold(true).is_err());
     }
 }

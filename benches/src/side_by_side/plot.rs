@@ -4,7 +4,8 @@ use std::path::Path;
 
 use plotters::prelude::*;
 
-use super::parts::CLIENTS;
+use super::contest::OURS;
+use super::parts::clients;
 use super::results::{Plot, Row};
 use super::spread::short;
 use crate::load::Failure;
@@ -82,16 +83,16 @@ pub(super) fn draw_bars(file: &Path, rows: &[Row]) -> Result<(), Failure> {
     let font: TextStyle<'_> = ("sans-serif", 15).into();
     for (panel, rows) in panels.iter().zip(works) {
         let time = |name: &str| Some(rows.iter().find(|it| it.client == name)?.cpu_ns?.median);
-        let longest: f64 = CLIENTS.into_iter().filter_map(time).fold(0.0, f64::max);
+        let longest: f64 = clients().filter_map(time).fold(0.0, f64::max);
         panel.draw_text(&rows[0].work.replace('`', ""), &font, (12, 10))?;
-        for (name, y) in CLIENTS.into_iter().zip((32..).step_by(17)) {
+        for (name, y) in clients().zip((32..).step_by(17)) {
             panel.draw_text(name, &font, (24, y))?;
             let Some(time) = time(name) else {
                 panel.draw_text("finished no round", &font, (106, y))?;
                 continue;
             };
             let end: i32 = 106 + (LONGEST_BAR * time / longest) as i32;
-            let color: RGBColor = match name == CLIENTS[0] {
+            let color: RGBColor = match name == OURS {
                 true => RGBColor(214, 96, 16),
                 false => RGBColor(140, 152, 166),
             };

@@ -2,10 +2,10 @@
 
 use amqp_client::QueueType;
 
-use super::{AMQPRS, BUNNY, CLIENT, CLOUDAMQP, Client, Job, LAPIN, SOCKET};
+use super::{AMQPRS, CLIENT, Client, Job, LAPIN, PEERS, SOCKET};
 use crate::load::{Failure, Work};
 use crate::side_by_side::brokers::Brokers;
-use crate::side_by_side::contest::{Contest, Entry};
+use crate::side_by_side::contest::{Contest, Entry, Round};
 use crate::side_by_side::results::{Measured, Row};
 use crate::side_by_side::spread::Spread;
 use crate::side_by_side::target::Target;
@@ -59,7 +59,6 @@ const TLS: &[Line] = &[
     (NULL, LARGE, SUBSCRIPTION, 3_000, None),
 ];
 
-const PEERS: [Client; 4] = [BUNNY, CLOUDAMQP, AMQPRS, LAPIN];
 /// bunny-rs is built without TLS, and CloudAMQP's client takes no private certificate authority.
 const PEERS_WITH_TLS: [Client; 2] = [AMQPRS, LAPIN];
 
@@ -160,7 +159,7 @@ impl Cell {
             counted: None,
         };
         let Some(queue) = self.queue else {
-            return contest.hold(context);
+            return contest.hold_with(context, run_round);
         };
         let (address, args) = brokers.reach(self.queue, false)?;
         let fill = Job {
@@ -176,11 +175,21 @@ impl Cell {
                 fill.run(all)?;
                 brokers.expect_depth(queue, all)?;
             }
-            let report = entry.load.run(entry.count)?;
-            let left = brokers.expect_depth(queue, if self.consumes() { 0 } else { all });
-            left.map_err(|error| format!("after {}: {error}", entry.name))?;
-            Ok(report)
+            let round: Round = run_round(entry)?;
+            if round.is_ok() {
+                let left = brokers.expect_depth(queue, if self.consumes() { 0 } else { all });
+                left.map_err(|error| format!("after {}: {error}", entry.name))?;
+            }
+            Ok(round)
         })
+    }
+}
+
+/// One timed run. Only a peer may leave it unfinished.
+fn run_round(entry: &Entry) -> Result<Round, Failure> {
+    match entry.load.run(entry.count) {
+        Err(failure) if !PEERS.iter().any(|peer| peer.name == entry.name) => Err(failure),
+        round => Ok(round),
     }
 }
 
@@ -218,7 +227,25 @@ impl Figure {
 
 #[cfg(test)]
 mod tests {
+    use super::super::{BUNNY, CLOUDAMQP};
     use super::*;
+    use crate::measure::Load;
+
+    #[test]
+    fn only_a_peer_may_leave_a_round_unfinished() {
+        for (client, is_fatal) in [(CLIENT, true), (SOCKET, true), (CLOUDAMQP, false)] {
+            let load = Load {
+                program: "false".into(),
+                args: Vec::new(),
+            };
+            let round = run_round(&Entry {
+                name: client.name.into(),
+                load,
+                count: 1,
+            });
+            assert_eq!(round.is_err(), is_fatal, "{}", client.name);
+        }
+    }
 
     #[test]
     fn a_rate_is_held_against_that_of_the_fastest_peer_that_has_finished() {

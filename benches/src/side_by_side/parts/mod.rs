@@ -44,8 +44,13 @@ const BUNNY: Client = Client::new("bunny-rs", "load-bunny", 50);
 const CLOUDAMQP: Client = Client::new("CloudAMQP", "load-cloudamqp", 50);
 const LAPIN: Client = Client::new("lapin", "load-lapin", 15);
 
-/// The names of the clients of the main benchmark. Ours is the first.
-pub(super) const CLIENTS: [&str; 5] = [OURS, BUNNY.name, CLOUDAMQP.name, AMQPRS.name, LAPIN.name];
+/// The other clients in the main benchmark.
+const PEERS: [Client; 4] = [BUNNY, CLOUDAMQP, AMQPRS, LAPIN];
+
+/// The names of the clients in the main benchmark. Ours is the first.
+pub(super) fn clients() -> impl Iterator<Item = &'static str> {
+    [OURS].into_iter().chain(PEERS.map(|peer| peer.name))
+}
 
 impl Client {
     const fn new(name: &'static str, program: &'static str, percent: u64) -> Client {
