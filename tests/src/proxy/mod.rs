@@ -8,12 +8,12 @@ mod hook;
 mod link;
 
 use std::collections::VecDeque;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use amqp_codec::{Method, MethodId, ReplyCode};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
@@ -37,6 +37,8 @@ pub struct Plan {
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
+    /// Keeps the port while the proxy refuses connections. Otherwise its clients could reach the server of another test.
+    _reserved: TcpSocket,
     shared: Arc<Shared>,
     task: JoinHandle<()>,
 }
@@ -88,12 +90,10 @@ impl Proxy {
     /// # Panics
     /// There is no free port.
     pub async fn start(target: SocketAddr) -> Self {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
+        let (address, _reserved) = crate::address::reserve();
+        let listener = TcpListener::bind(address)
             .await
-            .expect("a port is free");
-        let address = listener
-            .local_addr()
-            .expect("a bound socket has an address");
+            .expect("the port is reserved");
         let shared = Arc::new(Shared {
             target: Mutex::new(target),
             plans: Mutex::default(),
@@ -105,6 +105,7 @@ impl Proxy {
         let task = tokio::spawn(accept(listener, address, Arc::clone(&shared)));
         Self {
             address,
+            _reserved,
             shared,
             task,
         }

@@ -118,9 +118,8 @@ fn lost(error: &Error) -> (Step, CloseCause) {
 
 #[tokio::test]
 async fn refused_port() {
-    let listener = Peer::listen().await;
-    let (uri, address) = (listener.uri(), listener.address().to_string());
-    drop(listener);
+    let address = amqp_tests::address::reserved().to_string();
+    let uri = format!("amqp://{address}");
     let error = Connection::open(uri.as_str()).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Connect);
     assert!(format!("{error:#}").contains(&address), "{error}");

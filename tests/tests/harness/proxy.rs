@@ -8,7 +8,7 @@ use amqp_tests::proxy::{Ending, Faults, Plan, Proxy};
 use amqp_tests::wire::DEADLINE;
 use amqp_tests::{Broker, RawClient, Version};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 /// A proxy and its target.
 async fn proxy() -> (Proxy, TcpListener) {
@@ -199,6 +199,14 @@ async fn closes_in_the_name_of_the_broker_and_counts_methods() {
 }
 
 #[tokio::test]
+async fn a_proxy_that_refuses_connections_keeps_its_port() {
+    let (proxy, _listener) = proxy().await;
+    proxy.refuse(true).await;
+    let taken = TcpSocket::new_v4().unwrap().bind(proxy.address());
+    assert_eq!(taken.unwrap_err().kind(), std::io::ErrorKind::AddrInUse);
+}
+
+#[tokio::test]
 async fn plans_go_by_turn_and_connections_can_be_refused() {
     let (proxy, listener) = proxy().await;
     proxy.plan_every(|index| Plan {
@@ -220,7 +228,7 @@ async fn plans_go_by_turn_and_connections_can_be_refused() {
     pair(&proxy, &listener).await;
 
     // Without a target the connection is accepted, and then ends.
-    drop(listener);
+    proxy.set_target(amqp_tests::address::reserved());
     let mut client = TcpStream::connect(proxy.address()).await.unwrap();
     assert!(read_all(&mut client).await.0.is_empty());
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use amqp_client::codec::{ReplyCode, connection};
 use amqp_client::error::{AttemptError, Error, ErrorKind, HandshakeError, Initiator, Phase};
 use amqp_client::{AuthError, ConnectOptions, Connection, Sasl};
+use amqp_tests::address::reserved as nobody;
 use amqp_tests::peer::{Greeting, Peer};
 use amqp_tests::{Broker, Version};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -28,12 +29,6 @@ where
         }
     });
     address
-}
-
-/// An address on which nobody listens.
-async fn nobody() -> SocketAddr {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    listener.local_addr().unwrap()
 }
 
 /// An address that accepts connections, and sends nothing.
@@ -100,7 +95,7 @@ async fn goes_on_after(address: SocketAddr) {
 
 #[tokio::test]
 async fn goes_on_where_nobody_listens_on_v4_3() {
-    goes_on_after(nobody().await).await;
+    goes_on_after(nobody()).await;
 }
 
 #[tokio::test]
@@ -153,7 +148,7 @@ async fn stops_at(
     options: impl Fn(ConnectOptions) -> ConnectOptions,
 ) -> Error {
     let (next, watch) = untouched().await;
-    let first = nobody().await;
+    let first = nobody();
     let error = connect(options(to([first, address, next])))
         .await
         .unwrap_err();
@@ -228,8 +223,8 @@ async fn stops_at_a_refusal_while_tuning() {
 
 #[tokio::test]
 async fn the_error_lists_every_address() {
-    let (refusing, other) = (nobody().await, answer(b"AMQP\x03\x01\x00\x00").await);
-    let (ending, also_refusing) = (answer(b"").await, nobody().await);
+    let (refusing, other) = (nobody(), answer(b"AMQP\x03\x01\x00\x00").await);
+    let (ending, also_refusing) = (answer(b"").await, nobody());
     let error = connect(to([refusing, other, ending, also_refusing]))
         .await
         .unwrap_err();
@@ -341,7 +336,7 @@ async fn no_share_is_too_small_to_be_of_use() {
 #[tokio::test]
 async fn several_uris_on_v4_3() {
     let second = broker().await.uri();
-    let first = format!("amqp://guest:guest@{}/%2f", nobody().await);
+    let first = format!("amqp://guest:guest@{}/%2f", nobody());
     let open = Connection::open([first.as_str(), second.as_str()]);
     let connection = soon("a connection", open).await.unwrap();
     connection.close().await.unwrap();

@@ -77,7 +77,7 @@ impl Node {
             ClientCertificates::Wanted => ("verify_peer", false),
             ClientCertificates::Required => ("verify_peer", true),
         };
-        let port = free_port();
+        let port = amqp_tests::address::reserved().port();
         let options = format!(
             "[{{cacertfile, \"{}\"}}, {{certfile, \"{}\"}}, {{keyfile, \"{}\"}}, {{verify, {verify}}}, \
               {{fail_if_no_peer_cert, {required}}}, {{versions, {versions}}}]",
@@ -113,11 +113,6 @@ impl Node {
             ))
             .await
     }
-}
-
-fn free_port() -> u16 {
-    let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    listener.local_addr().unwrap().port()
 }
 
 impl Listener {

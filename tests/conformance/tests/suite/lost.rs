@@ -145,7 +145,7 @@ enum Port {
 /// A node behind a port, and who kills it with all its connections (`kill`), and starts it again (`restart`).
 async fn behind(port: Port) -> (Target, Control) {
     let node = Broker::shared(Version::V4_0).await.address();
-    let (address, serves) = serve((Ipv4Addr::LOCALHOST, 0).into(), Some(node)).await;
+    let (address, serves) = serve(amqp_tests::address::reserved(), Some(node)).await;
     let serves = Arc::new(Mutex::new(serves));
     let operator = Control::new(move |what, _| {
         let serves = Arc::clone(&serves);

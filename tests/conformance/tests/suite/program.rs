@@ -240,8 +240,8 @@ async fn a_full_disk() {
 async fn long_run(closes: bool, further: &[&str]) -> Child {
     let broker = Broker::shared(Version::V4_0).await;
     let vhost = broker.vhost("signals").await;
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let address = listener.local_addr().expect("it is bound").to_string();
+    let address = amqp_tests::address::reserved().to_string();
+    let listener = TcpListener::bind(&address).await.expect("a free port");
     let uri = vhost.uri.replace(&broker.address().to_string(), &address);
     assert!(uri.contains(&address), "{uri}");
     let factor = if closes { "0.5" } else { "1" };

@@ -46,13 +46,7 @@ async fn server<F: Future<Output = ()> + Send + 'static>(
 
 #[tokio::test]
 async fn closed_port() {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
-        .await
-        .expect("a free port");
-    let address = listener
-        .local_addr()
-        .expect("a bound socket has an address");
-    drop(listener);
+    let address = amqp_tests::address::reserved();
     let unfit = unfit(&format!("amqp://{address}")).await;
     assert!(matches!(unfit, Unfit::NoConnection(_)), "{unfit}");
 }

@@ -14,10 +14,8 @@ const DEFINITIONS: &str = include_str!("definitions.json");
 #[tokio::test]
 async fn a_cluster_from_a_configuration_file_connects_to_the_node_that_is_up() {
     let broker = amqp_broker::Broker::start().await.unwrap();
-    // It is bound and does not listen, so it refuses connections.
-    let down = tokio::net::TcpSocket::new_v4().unwrap();
-    down.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let hosts: String = format!("{}, {}", down.local_addr().unwrap(), broker.address());
+    let down = amqp_tests::address::reserved();
+    let hosts: String = format!("{down}, {}", broker.address());
     let uri: Uri =
         serde_json::from_value(json!(format!("amqp://guest:guest@{hosts}\r\n"))).unwrap();
     assert_eq!(ConnectOptions::from(&uri).addresses_or_default().len(), 2);
