@@ -75,7 +75,7 @@ impl Meter {
         self.stamp(number, 1);
     }
 
-    /// Counts a delivery, in place of [`phases`](Self::phases). Returns whether it was the last one.
+    /// Counts a delivery, in place of `phases`. Returns whether it was the last one.
     ///
     /// The latency of a delivery begins with the one whose ack makes room for it within the prefetch limit.
     pub fn handled(&self) -> bool {
