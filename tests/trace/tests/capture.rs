@@ -263,6 +263,19 @@ fn a_damaged_capture_gets_an_error_after_what_could_be_read() {
 }
 
 #[test]
+fn a_block_of_any_kind_that_is_shorter_than_its_frame_is_damage() {
+    let whole = recorded("any-ipv4.pcapng");
+    for kind in [1, 3, 4, 6, 0x8000_0001_u32] {
+        for length in [4_u32, 8, 11] {
+            let block = [kind, length, length].map(u32::to_le_bytes).concat();
+            let (_, error) = decode(&[&whole[..], &block].concat(), &[]);
+            let fault = format!("at offset {} is malformed", whole.len());
+            assert!(error.unwrap().contains(&fault), "{kind:#x}, {length}");
+        }
+    }
+}
+
+#[test]
 fn names_input_that_was_packed_or_saved_as_text() {
     for (start, cause) in [
         (&b"\x1f\x8b\x08\0"[..], "gzip"),

@@ -11,6 +11,8 @@ use crate::segment::{Link, Segment};
 
 /// The largest record. tcpdump and Wireshark keep at most 256 KiB of a packet.
 const RECORD_MAX: usize = 4 << 20;
+/// The smallest block of a pcapng file: its type, and its length twice.
+const BLOCK_MIN: u32 = 12;
 /// The most interfaces in a section of a pcapng file.
 const INTERFACES_MAX: usize = 65_536;
 
@@ -173,6 +175,15 @@ fn pcapng_record<'a>(
     interfaces: &mut Vec<Interface>,
     input: &'a [u8],
 ) -> Result<Record<'a>, Stop> {
+    // For one kind of block, the library subtracts from the length before it has checked it.
+    let length: Option<&[u8; 4]> = input.get(4..).and_then(<[u8]>::first_chunk);
+    let length: Option<u32> = length.map(|bytes| match big_endian {
+        true => u32::from_be_bytes(*bytes),
+        false => u32::from_le_bytes(*bytes),
+    });
+    if length.is_some_and(|length| length < BLOCK_MIN) {
+        return Err(Stop::Damaged("is malformed"));
+    }
     let (rest, block) = match big_endian {
         true => parse(pcap_parser::parse_block_be, input)?,
         false => parse(pcap_parser::parse_block_le, input)?,
