@@ -186,6 +186,18 @@ impl Accounts {
                 assert!(!consumer.ended && consumer.channel == id);
                 consumer.ended = true;
             }
+            Event::LateCancelOk(consumer) => {
+                let consumer: &mut Consumer = self.consumer(consumer);
+                assert!(!consumer.ended);
+                consumer.ended = true;
+                let channel: Option<ChannelId> = Some(consumer.channel);
+                let given_up = |asked: &Asked| {
+                    asked.method == MethodId::BASIC_CANCEL
+                        && asked.channel == channel
+                        && !asked.waiting
+                };
+                assert!(self.requests.values().any(given_up), "no cancel is late");
+            }
             other => panic!("not checked yet: {other:?}"),
         }
     }
