@@ -83,7 +83,11 @@ impl Step<'_> {
     /// Whether the step may give the client a reason to close with an error, or keep it from closing.
     pub(super) fn disturbs(&self) -> bool {
         match self {
-            Step::Ask(_, ask) | Step::AskAgain(_, ask) => matches!(ask, Ask::CloseForOverflow),
+            Step::Ask(_, ask) | Step::AskAgain(_, ask) => match ask {
+                // The server may already have given this tag to a consumer whose consume-ok is on its way.
+                Ask::Consume { tag, .. } => *tag == Some(Number::SERVER_TAG),
+                ask => matches!(ask, Ask::CloseForOverflow),
+            },
             Step::Answer | Step::AnswerAll | Step::Transmit => false,
             Step::Say(..)
             | Step::SayAgain(..)
@@ -97,6 +101,11 @@ impl Step<'_> {
 /// One of a few channels, tags or names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Number(pub(super) u8);
+
+impl Number {
+    /// Stands for the first consumer tag that the server makes up.
+    const SERVER_TAG: Self = Self(4);
+}
 
 impl<'a> Arbitrary<'a> for Number {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
