@@ -453,6 +453,15 @@ impl Outgoing {
         self.batch.frames.push(FRAME_END);
     }
 
+    /// Moves the rest of a message that a channel has begun into the batch. Call this function before
+    /// [`drop_backlog`](Self::drop_backlog) if another frame of the channel follows, such as close-ok.
+    pub fn finish_body(&mut self, channel: u16, backlog: &mut Backlog) {
+        while let Some(Piece::Body(_)) = backlog.pieces.front() {
+            self.turns.retain(|other| *other != channel);
+            self.pump(channel, backlog, |_, _| {});
+        }
+    }
+
     /// Drops the backlog of a channel that has closed.
     pub fn drop_backlog(&mut self, channel: u16, backlog: &mut Backlog) {
         self.backlogged -= backlog.bytes;
