@@ -29,6 +29,10 @@ use crate::proto::PublishSeq;
 /// default 30 seconds. If the broker refuses a method, it closes the channel. The error contains the broker's reply
 /// code and text (see [`Error::closed`]).
 ///
+/// Calls and publishes reach the broker in the order in which their futures are first polled, so
+/// `join!(declare, bind, publish)` works. Only a publish that has to [wait for room](Self::publish)
+/// loses its place.
+///
 /// The client returns a [`UsageError`](crate::error::UsageError) for requests that every broker would refuse: names
 /// longer than 255 bytes, reserved names, methods that do not fit in a frame, and changes to the default exchange. The
 /// lower layers, [`proto`](crate::proto) and the codec, do not have these checks.

@@ -131,9 +131,9 @@ impl Connection {
 
     /// Closes the connection (connection.close with reply code 200), and waits until it has ended.
     ///
-    /// The client first ends the consumers as [`Channel::close`] does, and waits for outstanding confirms, for at most
-    /// half of the close deadline. Then it waits for the server's close-ok until the deadline. Once closing has begun,
-    /// new requests on the connection fail.
+    /// The client first ends the consumers as [`Channel::close`] does, and waits for outstanding confirms and commits,
+    /// for at most half of the close deadline. Then it waits for the server's close-ok until the deadline. Once closing
+    /// has begun, new requests on the connection fail.
     ///
     /// The client treats a clean end of the stream (EOF) like close-ok, but a connection reset is an error. An EOF may
     /// come from a proxy rather than the broker, so a successful close does not prove that your messages have arrived.

@@ -25,7 +25,7 @@ impl<M> Channel<M> {
     /// Waits until the channel has ended, and returns the reason.
     ///
     /// # Cancel safety
-    /// This method is cancel safe. A later call returns the same reason.
+    /// This method is cancel safe. A later call returns what [`close_reason`](Self::close_reason) does.
     ///
     /// ```no_run
     /// use amqp_client::ConfirmChannel;
@@ -38,7 +38,8 @@ impl<M> Channel<M> {
         self.core.ended().await
     }
 
-    /// Returns the reason why the channel ended, or `None` while the channel is open.
+    /// Returns the reason why the channel ended, or `None` while the channel is open. If the broker reports an
+    /// error while the program closes the channel, that error replaces the reason "closed by the client".
     pub fn close_reason(&self) -> Option<Arc<Closed>> {
         self.core.closed()
     }
@@ -55,7 +56,8 @@ impl<M> Channel<M> {
     /// it replies to that method.
     ///
     /// # Errors
-    /// The channel or connection had already ended for another reason, or no reply came within the close deadline.
+    /// The channel or connection ended for another reason, before or during this call. For example, the broker
+    /// refused the last publish (404). Or no reply came within the close deadline.
     ///
     /// # Cancel safety
     /// After the first poll the channel closes even if the future is dropped.
@@ -361,6 +363,12 @@ impl<M> Channel<M> {
     ///
     /// # Errors
     /// The channel or connection ended.
+    ///
+    /// A stream of RabbitMQ would skip the messages. The call therefore fails with
+    /// [`NotForStreams`](crate::error::UsageError::NotForStreams), and sends nothing, while the channel
+    /// consumes from a stream or may have unsettled deliveries from one. The client knows a stream by the
+    /// consumer's [offset](Consume::stream_offset), or by the header `x-stream-offset` of its first
+    /// delivery. If that delivery arrives during this call, the channel closes, and on 3.10 the connection.
     ///
     /// # Cancel safety
     /// If the future is dropped, a method that was already sent still takes effect.

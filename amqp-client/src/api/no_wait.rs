@@ -18,8 +18,8 @@ use crate::error::UsageError;
 /// The calls are not async. When a call returns `Ok`, the method is in the outgoing buffer:
 ///
 /// - The server processes the method after everything that was sent earlier on the channel, including publishes and
-///   acks, and before everything that is sent later. A no-wait method overtakes synchronous calls that are still queued
-///   behind an unanswered call.
+///   acks, and before everything that is sent later. It also follows the synchronous calls that are still
+///   queued behind an unanswered call.
 /// - If a later synchronous call on the same channel succeeds, the method has taken effect.
 /// - If the server refuses the method, it closes the channel. [`Channel::close_reason`](super::Channel::close_reason)
 ///   and the errors of later calls name the refused method. Publishes that are still unconfirmed when the channel

@@ -422,7 +422,7 @@ impl Client {
     ///
     /// The subscriptions hand out no more deliveries, and the client waits until the application has settled or dropped
     /// those that it holds. It then cancels the consumers, which makes the acks take effect, and requeues the unread
-    /// deliveries. With `no_ack`, unread deliveries are lost. Last, it waits until the messages in flight are confirmed.
+    /// deliveries. With `no_ack`, unread deliveries are lost. Last, it waits for the confirms and commits in flight.
     ///
     /// The close deadline, 30 seconds by default, applies once to the consumers and once to the rest. If the client is
     /// reconnecting and no subscription has resumed yet, it stops immediately.

@@ -113,15 +113,16 @@ limits! {
         events: usize = 256,
         /// How many bytes the outgoing buffer may hold before publishes have to wait. A message that is larger than
         /// this limit is sent when the buffer is empty. Default: 512 KiB. A publish waits as long as the options of its
-        /// channel allow, and then fails with [`NotSent::Full`](crate::error::NotSent::Full).
+        /// channel allow, and then fails with [`NotSent::Full`](crate::error::NotSent::Full). The messages that wait
+        /// behind a queued call of their channel may take as many bytes again.
         outgoing_bytes: usize = 512 << 10,
         /// How many bytes of control frames may wait to be sent. Control frames are all frames except publishes:
         /// replies to the server, acks and calls. Default: 2 MiB. Beyond the limit the client stops reading until it
         /// has written enough of these frames. Calls and heartbeats can still time out meanwhile.
         control_frame_bytes: usize = 2 << 20,
         /// How many bytes a channel may buffer for its replies to the server, such as flow-ok and cancel-ok, during a
-        /// commit or rollback. The channel cannot send these replies until the commit or rollback is complete. Default:
-        /// 4 MiB. Beyond the limit the connection is closed, with
+        /// commit or rollback. The same limit applies while the replies wait behind a queued call and a publish.
+        /// Default: 4 MiB. Beyond the limit the connection is closed, with
         /// [`Violation::TooManyHeldReplies`](crate::error::Violation::TooManyHeldReplies) (506).
         held_reply_bytes: usize = 4 << 20,
     }

@@ -352,6 +352,7 @@ impl State {
                 self.emit_event(Level::INFO, event);
             }
             ChannelClosed(id, closed, counts) => self.channel_closed(id, &closed, counts),
+            LateChannelError(id, closed) => self.correct_close_reason(id, closed),
             Opened => self.handshake_done(Ok(())),
             HandshakeFailed(error) => self.handshake_done(Err(error)),
             Blocked(reason) => self.emit_event(Level::WARN, Event::Blocked(reason)),
@@ -464,6 +465,25 @@ impl State {
             self.lost_channel(consumer, closed);
             self.end_consumer(consumer, ConsumerEnd::ChannelClosed(closed.clone()));
         }
+    }
+
+    /// Replaces the reason of a channel that has ended. Subscribers have been told of its end already.
+    fn correct_close_reason(&mut self, id: ChannelId, closed: Arc<Closed>) {
+        if let Some((_, channel)) = self
+            .channels
+            .iter_mut()
+            .find(|(_, channel)| channel.id == id)
+        {
+            channel.closed = Some(closed.clone());
+        }
+        let level: Level = level_of(&closed);
+        self.later.log(
+            level,
+            &Event::ChannelClosed {
+                channel: id,
+                closed,
+            },
+        );
     }
 
     /// Returns how the channel ended, or `None` if it has not ended.

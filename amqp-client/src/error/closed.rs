@@ -56,10 +56,12 @@ pub enum Violation {
         /// The limit.
         max: usize,
     },
-    /// The server sent too many methods that need a reply while a commit or rollback was pending. The client buffers
-    /// its replies during that time, and the buffer exceeded
+    /// The server sent too many methods that need a reply while the channel was waiting for a commit, a rollback
+    /// or another request. The client buffers its replies during that time, and the buffer exceeded
     /// [`Limits::held_reply_bytes`](crate::Limits::held_reply_bytes).
-    #[error("more than {max} bytes of replies wait for the end of a commit or rollback")]
+    #[error(
+        "more than {max} bytes of replies wait for the end of a commit, a rollback or another request"
+    )]
     TooManyHeldReplies {
         /// The limit.
         max: usize,
@@ -169,6 +171,10 @@ pub enum CloseCause {
     /// The program used the [`Permit`](crate::proto::Permit) of one message for another, which cannot be sent.
     #[error("the permit of one message was used for another, which cannot be sent")]
     WrongPermit,
+    /// A consumer turned out to read a stream after basic.recover had been called. It would have
+    /// missed messages.
+    #[error("a stream does not support basic.recover")]
+    RecoverOnStream,
 }
 
 /// An I/O error that can be cloned.

@@ -17,6 +17,12 @@ pub(crate) struct Behaviour {
     pub(crate) holds_back_settlements: bool,
     /// A basic.cancel from the broker can mean that it has requeued the consumer's deliveries.
     pub(crate) requeues_before_cancel: bool,
+    /// When two channel.close cross, the broker always answers ours, unless our close-ok comes
+    /// first. It can also send its close after it has forgotten the channel, and then takes our
+    /// close-ok for an error.
+    pub(crate) mishandles_crossed_closes: bool,
+    /// After basic.recover, a stream does not deliver the unsettled messages again.
+    pub(crate) recover_skips_streams: bool,
     /// A message that was published in a transaction is gone after tx.rollback.
     pub(crate) rolls_back: bool,
     /// A commit fails if a full classic queue rejects one of its messages.
@@ -56,6 +62,8 @@ impl Behaviour {
         holds_back_settlements: true,
         // The queue may have been deleted, and then an unread delivery is the only copy of its message.
         requeues_before_cancel: false,
+        mishandles_crossed_closes: false,
+        recover_skips_streams: true,
         rolls_back: false,
         refuses_commit_when_full: false,
         dead_letters: false,
@@ -76,6 +84,8 @@ impl Behaviour {
                 returns_before_ack: true,
                 holds_back_settlements: true,
                 requeues_before_cancel: (major, minor) >= (4, 3),
+                mishandles_crossed_closes: true,
+                recover_skips_streams: true,
                 rolls_back: true,
                 refuses_commit_when_full: true,
                 dead_letters: true,
@@ -93,6 +103,8 @@ impl Behaviour {
                 returns_before_ack: true,
                 holds_back_settlements: false,
                 requeues_before_cancel: false,
+                mishandles_crossed_closes: false,
+                recover_skips_streams: false,
                 rolls_back: true,
                 refuses_commit_when_full: false,
                 dead_letters: true,

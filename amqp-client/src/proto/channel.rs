@@ -1,31 +1,29 @@
 //! The state of one channel, and the operations on that channel.
-//!
-//! ```text
-//!   open_channel      open-ok            close (client)              close-ok
-//!  ------------> Opening ----> Open --------------------> Closing ------------> (number free)
-//!                                |  close (server), close-ok sent                    ^
-//!                                +---------------------------------------------------+
-//! ```
+//! [`life`] has the diagram of its states.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use amqp_codec::content::Assembler;
 use amqp_codec::link::{Backlog, Outgoing};
-use amqp_codec::{MethodFields, MethodId, ReplyCode, ShortStr, basic, channel, confirm, frame, tx};
+use amqp_codec::{MethodFields, MethodId, basic, channel, confirm, frame, tx};
 
+use self::deliveries::Early;
+use self::life::Life;
+use self::order::Deferred;
 use super::acks::Acks;
 use super::brokers::Behaviour;
 use super::consumers::Consumers;
 use super::delivery::DeliveryHead;
-use super::event::{Event, Events};
+use super::event::Events;
 use super::expiry::Expiry;
 use super::ids::{ChannelId, PublishSeq, RequestId};
 use super::publication;
 use super::publishes::{ConfirmStatus, PublishData, Publishes, Report};
-use super::rpc::{Abandoned, Deadline, Rpc, RpcQueue, ToSend};
+use super::rpc::{Abandoned, Deadline, Rpc, RpcQueue};
 use super::settlements::Settlements;
 use super::transaction::Transaction;
+use super::unsettled::Unsettled;
 use crate::config::{ConfirmOptions, Deadlines, Limits};
 use crate::counts::Counts;
 use crate::error::reply_text::can_imitate_a_refusal;
@@ -36,18 +34,23 @@ mod closing;
 mod consuming;
 mod content;
 mod deadlines;
+mod deliveries;
+pub(super) mod life;
+mod order;
 mod recv;
 mod round_trip;
 
 /// The parts of a connection that its channels use.
 pub(super) struct Shared<P> {
     pub(super) outgoing: Outgoing,
+    /// The memory of the messages that wait behind a request, on all channels.
+    pub(super) deferred_bytes: usize,
     pub(super) events: Events<P>,
     pub(super) bounds: Bounds,
     pub(super) deadlines: Deadlines,
     /// The latest time that the owner has passed in.
     pub(super) now: Instant,
-    /// The numbers of the channels that have publishes, requests or a deferred close whose timeout has not started yet.
+    /// The numbers of the channels that have publishes, requests or a close whose timeout has not started yet.
     /// 0 stands for the connection's own requests.
     pub(super) needs_deadlines: Vec<u16>,
     /// The numbers of the channels that may have acks, or a round trip to start, for the next write.
@@ -81,7 +84,9 @@ pub(super) struct Bounds {
 
 pub(super) struct Channel<P> {
     pub(super) id: ChannelId,
-    pub(super) state: State,
+    pub(super) life: Life,
+    /// Whether an earlier channel had this number. Its frames can still arrive.
+    is_successor: bool,
     pub(super) mode: Mode<P>,
     /// Whether the server accepts publishes (channel.flow).
     pub(super) flow: bool,
@@ -92,19 +97,22 @@ pub(super) struct Channel<P> {
     /// The prefetch count of the last basic.qos with `global` set. 0 means no limit.
     shared_prefetch: u16,
     rpcs: RpcQueue,
+    deferred: Deferred,
     incoming: Assembler<DeliveryHead>,
     /// The number of body bytes that have yet to arrive for the message in `incoming`.
     missing_body_bytes: u64,
     /// The number of bytes that the message in `incoming` contributes to [`Bounds::assembling`].
     assembling: usize,
-    pub(super) consumers: Consumers,
+    consumers: Consumers,
+    early: Option<Box<Early>>,
+    pub(super) unsettled: Unsettled,
     settlements: Settlements,
     acks: Acks,
     /// The channel's outgoing frames that are queued behind a large message body, and the unsent part of that body.
     pub(super) backlog: Backlog,
-    /// The code and text of a deferred channel.close, which is sent when every publish has its outcome.
-    close_when_settled: Option<(ReplyCode, ShortStr<'static>)>,
-    /// When the deferred close stops waiting for settlements to take effect.
+    /// Why the channel has ended, or is about to.
+    closed: Option<Arc<Closed>>,
+    /// When the present step of the close stops waiting.
     close_by: Option<Instant>,
     /// The requests that wait for the channel to be closed.
     close_requests: Vec<(RequestId, Deadline)>,
@@ -119,18 +127,6 @@ pub(super) struct Channel<P> {
     has_sent_imitation: bool,
     /// Whether the server can have no late objection but to a publish: it has answered each method, and waits for no ack.
     has_only_published: bool,
-}
-
-pub(super) enum State {
-    /// channel.open was sent.
-    Opening,
-    Open,
-    /// channel.close was sent. The channel ignores all incoming methods except close and close-ok.
-    Closing {
-        closed: Arc<Closed>,
-        /// Whether the client has answered a close that the server sent at the same time.
-        close_ok_sent: bool,
-    },
 }
 
 // With an explicit discriminant, checking the mode takes about 8 fewer instructions per publish.
@@ -151,14 +147,6 @@ pub(super) enum Select {
     Tx,
 }
 
-/// Tells the connection whether to keep or free a channel after the channel has handled a frame.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Next {
-    Stays,
-    /// Both sides have closed the channel, so its number can be reused.
-    Free,
-}
-
 impl<P: PublishData> Mode<P> {
     fn counts(&self) -> Counts {
         match self {
@@ -170,24 +158,33 @@ impl<P: PublishData> Mode<P> {
 
 impl<P: PublishData> Channel<P> {
     /// Opens a channel.
-    pub(super) fn open(id: ChannelId, request: RequestId, shared: &mut Shared<P>) -> Self {
+    pub(super) fn open(
+        id: ChannelId,
+        is_successor: bool,
+        request: RequestId,
+        shared: &mut Shared<P>,
+    ) -> Self {
         let mut channel = Channel {
             id,
-            state: State::Opening,
+            life: Life::Opening,
+            is_successor,
             mode: Mode::Plain,
             flow: true,
             wants_deliveries: true,
             prefetch: None,
             shared_prefetch: 0,
             rpcs: RpcQueue::default(),
+            deferred: Deferred::default(),
             incoming: Assembler::new(),
             missing_body_bytes: 0,
             assembling: 0,
-            consumers: Consumers::new(),
+            consumers: Consumers::default(),
+            early: None,
+            unsettled: Unsettled::new(),
             settlements: Settlements::default(),
             acks: Acks::default(),
             backlog: Backlog::default(),
-            close_when_settled: None,
+            closed: None,
             close_by: None,
             close_requests: Vec::new(),
             timer: None,
@@ -201,15 +198,15 @@ impl<P: PublishData> Channel<P> {
     }
 
     pub(super) fn is_open(&self) -> bool {
-        matches!(self.state, State::Open) && self.close_when_settled.is_none()
+        self.life == Life::Open
     }
 
     /// Returns the error for a call on a channel that is not open.
     #[cold]
     pub(super) fn not_open_error(&self) -> UsageError {
-        match &self.state {
-            State::Closing { closed, .. } => UsageError::ChannelClosed(closed.clone()),
-            State::Open | State::Opening => UsageError::NoChannel,
+        match &self.closed {
+            Some(closed) if self.life.has_ended() => UsageError::ChannelClosed(closed.clone()),
+            Some(_) | None => UsageError::NoChannel,
         }
     }
 
@@ -267,26 +264,6 @@ impl<P: PublishData> Channel<P> {
     }
 
     // ----- methods -----
-
-    /// Sends a method without waiting for a reply. While a commit or rollback is pending, buffers the method instead.
-    pub(super) fn send(&mut self, method: &impl MethodFields, shared: &mut Shared<P>) {
-        self.send_acks(shared);
-        self.has_only_published = false;
-        let number = self.id.number;
-        let held = match &mut self.mode {
-            Mode::Tx(transaction) => transaction.held(),
-            Mode::Plain | Mode::Selecting(_) | Mode::Confirm(_) => None,
-        };
-        let mut put = |buf: &mut Vec<u8>| {
-            let start: usize = buf.len();
-            encode(number, method, buf);
-            self.has_sent_imitation |= can_imitate_a_refusal(&[buf.split_at(start).1]);
-        };
-        match held {
-            Some(held) => put(held),
-            None => shared.outgoing.frames(&mut self.backlog, put),
-        }
-    }
 
     /// Queues a synchronous method. Sends it at once unless an earlier method still awaits its reply.
     pub(super) fn call(
@@ -347,9 +324,10 @@ impl<P: PublishData> Channel<P> {
         matches!(self.mode, Mode::Tx(_)) && self.rpcs.commits_and_rollbacks() > 1
     }
 
-    /// Whether a publish would overtake a request.
-    pub(super) fn has_unsent_request(&self) -> bool {
-        self.rpcs.has_unsent_request()
+    /// Whether frames are held back until a commit or rollback has its reply.
+    #[inline]
+    fn is_ending_transaction(&self) -> bool {
+        matches!(&self.mode, Mode::Tx(transaction) if transaction.is_ending())
     }
 
     fn rpc<M: MethodFields>(&self, request: Option<RequestId>, method: &M, no_ack: bool) -> Rpc {
@@ -358,38 +336,6 @@ impl<P: PublishData> Channel<P> {
         Rpc {
             no_ack,
             ..Rpc::new(request, M::ID, frame)
-        }
-    }
-
-    fn send_next_rpc(&mut self, shared: &mut Shared<P>) {
-        let Some(ToSend {
-            method,
-            frame,
-            prefetch,
-        }) = self.rpcs.next()
-        else {
-            return;
-        };
-        self.send_acks(shared);
-        self.settlements.method_sent(method);
-        self.has_sent_imitation |= can_imitate_a_refusal(&[&frame]);
-        match prefetch {
-            Some(count) if method == MethodId::BASIC_QOS => self.shared_prefetch = count,
-            None if method == MethodId::BASIC_QOS => self.prefetch = None,
-            // This basic.qos belongs to the method, so a later commit does not hold it back.
-            _ => {
-                let number: u16 = self.id.number;
-                for qos in self.qos_for(prefetch) {
-                    (shared.outgoing).frames(&mut self.backlog, |buf| encode(number, &qos, buf));
-                }
-            }
-        }
-        shared
-            .outgoing
-            .frames(&mut self.backlog, |buf| buf.extend_from_slice(&frame));
-        if method == MethodId::BASIC_RECOVER {
-            let tags = self.consumers.start_recover();
-            shared.events.push_back(Event::Recovering(self.id, tags));
         }
     }
 
@@ -416,11 +362,11 @@ impl<P: PublishData> Channel<P> {
                 | MethodId::TX_SELECT
                 | MethodId::TX_COMMIT
                 | MethodId::TX_ROLLBACK,
-            ) if matches!(self.state, State::Open) => {
-                self.start_close(ReplyCode::REPLY_SUCCESS, ShortStr::default(), shared);
-            }
+            ) => self.close_unwanted(shared),
             Abandoned::Unsent(_) | Abandoned::Unanswered(_) => {}
         }
+        self.send_due(shared);
+        self.close_if_settled(shared);
     }
 
     // ----- publishing -----
@@ -442,8 +388,13 @@ impl<P: PublishData> Channel<P> {
             return_number = publishes.return_number(unsent);
         }
         let number = self.id.number;
-        let (outgoing, backlog) = (&mut shared.outgoing, &mut self.backlog);
-        let start = publication::put(publication, return_number, number, seq, outgoing, backlog);
+        let start: u64 = if let Some(request) = self.request_ahead() {
+            self.defer_message(request, publication, return_number, seq, shared);
+            u64::MAX
+        } else {
+            let (outgoing, backlog) = (&mut shared.outgoing, &mut self.backlog);
+            publication::put(publication, return_number, number, seq, outgoing, backlog)
+        };
         if let Mode::Confirm(publishes) = &mut self.mode {
             if !self.needs_deadlines {
                 self.needs_deadlines = true;
@@ -456,7 +407,8 @@ impl<P: PublishData> Channel<P> {
         if let Mode::Tx(transaction) = &mut self.mode {
             transaction.published(&publication.message);
         }
-        outgoing
+        shared
+            .outgoing
             .bodies_to_drop()
             .push(unsent.take().message.into_body());
         None

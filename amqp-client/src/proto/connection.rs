@@ -38,8 +38,7 @@ mod time;
 mod tuning;
 
 /// Freed channel numbers are reused only when this many are free, or when all numbers up to `channel_max` have been
-/// used. Reuse is delayed because the server may repeat channel.close until it receives close-ok. A repeated close
-/// would end a new channel with the same number.
+/// used. The late frames of a closed channel then seldom meet a new channel with the same number.
 const MIN_FREE_NUMBERS: usize = 64;
 
 /// One connection as a state machine without a clock, a socket or a lock.
@@ -149,6 +148,7 @@ impl<P: PublishData> Connection<P> {
             negotiated: None,
             shared: Shared {
                 outgoing,
+                deferred_bytes: 0,
                 events: Events::new(),
                 bounds: Bounds {
                     limits: options.limits,
@@ -282,7 +282,9 @@ impl<P: PublishData> Connection<P> {
         let max = self
             .negotiated
             .map_or(0, |negotiated| negotiated.channel_max);
-        if self.free.len() < MIN_FREE_NUMBERS && self.channels.len() < usize::from(max) {
+        let is_new: bool =
+            self.free.len() < MIN_FREE_NUMBERS && self.channels.len() < usize::from(max);
+        if is_new {
             self.channels.push(None);
             #[expect(clippy::cast_possible_truncation, reason = "at most channel_max")]
             self.free.push_front(self.channels.len() as u16);
@@ -295,7 +297,7 @@ impl<P: PublishData> Connection<P> {
             incarnation: self.incarnations,
             number,
         };
-        let channel = Channel::open(id, request, &mut self.shared);
+        let channel = Channel::open(id, !is_new, request, &mut self.shared);
         if let Some(slot) = self.channels.get_mut(index(number)) {
             *slot = Some(Box::new(channel));
         }
@@ -395,7 +397,7 @@ impl<P: PublishData> Connection<P> {
             channels: self.open_channels(),
             timers: self.timers.len(),
             needs_deadlines: self.shared.needs_deadlines.len(),
-            waiting: self.shared.outgoing.waiting(),
+            waiting: self.shared.outgoing.waiting() + self.shared.deferred_bytes,
             events: self.shared.events.len(),
         }
     }

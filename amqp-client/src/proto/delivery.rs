@@ -18,6 +18,9 @@ use crate::message::Publication;
 pub struct DeliveryTag {
     pub(crate) channel: ChannelId,
     pub(crate) tag: u64,
+    /// The number alone does not tell: RabbitMQ 3.10 and 4.0 give a direct reply the number of the
+    /// next delivery.
+    pub(crate) needs_ack: bool,
 }
 
 impl DeliveryTag {
@@ -53,6 +56,7 @@ pub enum Settle {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct DeliveryHead {
     pub(super) tag: u64,
+    pub(super) needs_ack: bool,
     pub(super) redelivered: bool,
     pub(super) origin: Origin,
 }
@@ -60,8 +64,9 @@ pub(super) struct DeliveryHead {
 impl DeliveryHead {
     /// Detaches the delivery from consumer `id`, which the program has dropped. The delivery will be requeued.
     pub(super) fn forget_consumer(&mut self, id: ConsumerId) {
-        if let Origin::Consumer(consumer) = &mut self.origin {
-            consumer.take_if(|wanted| *wanted == id);
+        if matches!(self.origin, Origin::Consumer(Recipient::Consumer { id: own, .. }) if own == id)
+        {
+            self.origin = Origin::Consumer(Recipient::Nobody);
         }
     }
 }
@@ -69,9 +74,8 @@ impl DeliveryHead {
 /// The method that preceded a message's content frames.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Origin {
-    /// basic.deliver, with the consumer that receives the message. `None` means that no consumer receives it, for
-    /// example because the program has dropped the consumer.
-    Consumer(Option<ConsumerId>),
+    /// basic.deliver.
+    Consumer(Recipient),
     /// basic.get-ok, with the number of messages left in the queue.
     Get { message_count: u32 },
     /// basic.return. Only publishes with a sequence number below `next_seq` were made before the method frame arrived,
@@ -79,11 +83,27 @@ pub(super) enum Origin {
     Return { code: ReplyCode, next_seq: u64 },
 }
 
+/// Who gets the message of a basic.deliver.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Recipient {
+    /// With `is_first`, the message tells whether the consumer reads a stream.
+    Consumer {
+        id: ConsumerId,
+        is_first: bool,
+    },
+    /// The next consume-ok will tell.
+    Undecided,
+    Nobody,
+}
+
 /// A message from a queue, with all of its bytes in one allocation.
 ///
 /// This type is kept at 112 bytes or less, so that the compiler inlines moves instead of calling `memcpy`.
 pub struct Delivery {
-    tag: DeliveryTag,
+    // The fields of a `DeliveryTag`, which would take 8 more bytes as a whole.
+    channel: ChannelId,
+    tag: u64,
+    needs_ack: bool,
     redelivered: bool,
     content: Content<()>,
 }
@@ -102,7 +122,9 @@ impl Delivery {
     #[inline]
     pub(super) fn new(tag: DeliveryTag, redelivered: bool, content: Content<()>) -> Self {
         Delivery {
-            tag,
+            channel: tag.channel,
+            tag: tag.tag,
+            needs_ack: tag.needs_ack,
             redelivered,
             content,
         }
@@ -111,9 +133,16 @@ impl Delivery {
     /// Creates a delivery from a fully received message.
     pub(super) fn from_content(channel: ChannelId, content: Content<DeliveryHead>) -> Self {
         let DeliveryHead {
-            tag, redelivered, ..
+            tag,
+            needs_ack,
+            redelivered,
+            ..
         } = content.method;
-        let tag = DeliveryTag { channel, tag };
+        let tag = DeliveryTag {
+            channel,
+            tag,
+            needs_ack,
+        };
         Delivery::new(tag, redelivered, content.map(|_| ()))
     }
 
@@ -135,7 +164,11 @@ impl Delivery {
             incarnation: 0,
             number: 0,
         };
-        let tag = DeliveryTag { channel, tag: 1 };
+        let tag = DeliveryTag {
+            channel,
+            tag: 1,
+            needs_ack: false,
+        };
         Ok(Delivery::new(tag, redelivered, content))
     }
 
@@ -145,12 +178,22 @@ impl Delivery {
         let strings = [EXCHANGE, ROUTING_KEY].map(|index| self.content.string(index));
         let content = Content::new((), &strings, &self.properties(), Bytes::new());
         let content = content.unwrap_or_else(|_| self.content.clone());
-        Delivery::new(self.tag, self.redelivered, content)
+        Delivery::new(self.tag(), self.redelivered, content)
     }
 
     /// The tag that identifies the delivery in an ack, nack or reject.
+    #[inline]
     pub fn tag(&self) -> DeliveryTag {
-        self.tag
+        DeliveryTag {
+            channel: self.channel,
+            tag: self.tag,
+            needs_ack: self.needs_ack,
+        }
+    }
+
+    /// Records that the delivery has turned out to belong to a consumer with acks.
+    pub(super) fn require_ack(&mut self) {
+        self.needs_ack = true;
     }
 
     /// A hint that the message may have been delivered before.

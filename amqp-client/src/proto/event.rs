@@ -49,6 +49,10 @@ pub enum Event<P> {
     /// The server has answered the cancel of this consumer after the request had
     /// [timed out](RequestError::TimedOut). No more messages arrive for the consumer.
     LateCancelOk(ConsumerId),
+    /// The server has closed a channel that the program was closing at the same time, for example
+    /// because its last publish named a missing exchange. This reason replaces the one in the
+    /// earlier [`Event::ChannelClosed`].
+    LateChannelError(ChannelId, Arc<Closed>),
 }
 
 /// Events that the owner has not polled yet.

@@ -124,7 +124,7 @@
 //! | option | why not |
 //! |---|---|
 //! | addresses, `connect_deadline`, `tls` | The owner makes the transport. Check [`uses_tls`](crate::ConnectOptions::uses_tls) before you open a plain socket. To bring your own TLS, use an `amqp` URI with the TLS port. |
-//! | the limits `undelivered_bytes`, `returned_messages`, `returned_bytes` and `events` | They bound the buffers of the tokio driver. Here the owner takes every event. Give each consumer a prefetch limit. |
+//! | the limits `undelivered_bytes`, `returned_messages`, `returned_bytes` and `events` | They bound the buffers of the tokio driver. Here the owner takes every event. Give each consumer a prefetch limit. `undelivered_bytes` applies only to deliveries that arrive before their consume-ok. |
 
 use std::time::{Duration, Instant};
 
@@ -152,6 +152,7 @@ mod settlements;
 mod tags;
 mod trace;
 mod transaction;
+mod unsettled;
 mod view;
 
 pub use crate::error::RequestError;

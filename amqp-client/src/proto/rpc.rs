@@ -10,7 +10,11 @@ use std::time::Instant;
 
 use amqp_codec::{MethodId, ShortStr};
 
+use super::consumers::{Consumer, Source};
 use super::ids::RequestId;
+
+/// The place of a method in the order of its queue. It counts from 1, and never changes.
+pub(super) type Position = u64;
 
 /// A synchronous method that is waiting to be sent or waiting for its reply.
 #[derive(Debug)]
@@ -30,6 +34,9 @@ pub(super) struct Rpc {
     pub(super) prefetch: Option<u16>,
     /// The consumer tag of a basic.consume or basic.cancel. Empty if the server chooses the tag.
     pub(super) consumer_tag: ShortStr<'static>,
+    /// The consumer that a basic.consume starts.
+    pub(super) consumer: Option<Consumer>,
+    pub(super) position: Position,
     /// The encoded method frame. Empty once it is sent.
     pub(super) frame: Vec<u8>,
     pub(super) deadline: Deadline,
@@ -44,9 +51,15 @@ impl Rpc {
             is_round_trip: false,
             prefetch: None,
             consumer_tag: ShortStr::EMPTY,
+            consumer: None,
+            position: 0,
             frame,
             deadline: Deadline::NotStarted,
         }
+    }
+
+    pub(super) fn is_cancel(&self) -> bool {
+        self.method == MethodId::BASIC_CANCEL
     }
 }
 
@@ -108,6 +121,7 @@ pub(super) struct RpcQueue {
     /// The methods in sending order. If `in_flight` is set, the first method has been sent and waits for its reply.
     queue: VecDeque<Rpc>,
     in_flight: bool,
+    last_position: Position,
     /// The number of unanswered basic.qos methods that the client sent to set a consumer's prefetch. These methods are
     /// not in `queue`.
     prefetches: usize,
@@ -115,7 +129,9 @@ pub(super) struct RpcQueue {
 
 impl RpcQueue {
     /// Adds a method to the back of the queue. The caller must then call [`next`](Self::next) and send what it returns.
-    pub(super) fn push(&mut self, rpc: Rpc) {
+    pub(super) fn push(&mut self, mut rpc: Rpc) {
+        self.last_position += 1;
+        rpc.position = self.last_position;
         self.queue.push_back(rpc);
     }
 
@@ -161,6 +177,12 @@ impl RpcQueue {
         self.queue.front().filter(|_| self.in_flight)
     }
 
+    /// Like [`awaited`](Self::awaited), unless that method has named another consumer tag.
+    pub(super) fn awaited_for(&self, consumer_tag: &ShortStr<'_>) -> Option<&Rpc> {
+        self.awaited()
+            .filter(|rpc| rpc.consumer_tag.is_empty() || rpc.consumer_tag == *consumer_tag)
+    }
+
     /// The last queued method that starts or cancels the consumer with this tag.
     pub(super) fn last_for_consumer(&self, consumer_tag: &ShortStr<'_>) -> Option<&Rpc> {
         let has_tag = |rpc: &&Rpc| rpc.consumer_tag == *consumer_tag;
@@ -169,15 +191,19 @@ impl RpcQueue {
 
     /// Whether a queued method cancels the consumer with this tag.
     pub(super) fn cancels(&self, consumer_tag: &ShortStr<'_>) -> bool {
-        let is_cancel = |rpc: &Rpc| rpc.method == MethodId::BASIC_CANCEL;
         self.queue
             .iter()
-            .any(|rpc| is_cancel(rpc) && rpc.consumer_tag == *consumer_tag)
+            .any(|rpc| rpc.is_cancel() && rpc.consumer_tag == *consumer_tag)
     }
 
-    /// Whether any basic.cancel has no reply yet.
-    pub(super) fn has_cancel(&self) -> bool {
-        (self.queue.iter()).any(|rpc| rpc.method == MethodId::BASIC_CANCEL)
+    /// Whether any such method has no reply yet.
+    pub(super) fn has(&self, method: MethodId) -> bool {
+        self.queue.iter().any(|rpc| rpc.method == method)
+    }
+
+    pub(super) fn starts_a_stream_consumer(&self) -> bool {
+        let mut consumers = self.queue.iter().filter_map(|rpc| rpc.consumer);
+        consumers.any(|consumer| consumer.source == Source::Stream)
     }
 
     /// The number of commits and rollbacks without a reply.
@@ -186,9 +212,35 @@ impl RpcQueue {
         self.queue.iter().filter(ends).count()
     }
 
-    /// Whether a caller's method waits for the reply to an earlier one.
-    pub(super) fn has_unsent_request(&self) -> bool {
-        self.queue.iter().skip(1).any(|rpc| rpc.request.is_some())
+    /// Whether a method waits for the reply to an earlier one.
+    #[inline]
+    pub(super) fn has_unsent(&self) -> bool {
+        self.queue.len() > 1
+    }
+
+    fn unsent(&self) -> impl DoubleEndedIterator<Item = &Rpc> {
+        self.queue.iter().skip(self.in_flight.into())
+    }
+
+    /// The position of the next method to send. All methods before it were sent or abandoned.
+    pub(super) fn first_unsent(&self) -> Position {
+        self.unsent()
+            .next()
+            .map_or(Position::MAX, |rpc| rpc.position)
+    }
+
+    /// The position of the last unsent method that has a caller.
+    #[cold]
+    pub(super) fn last_unsent_request(&self) -> Option<Position> {
+        Some(self.unsent().rfind(|rpc| rpc.request.is_some())?.position)
+    }
+
+    /// The last position that is before every unsent basic.recover.
+    pub(super) fn before_unsent_recover(&self) -> Position {
+        let recover: Option<&Rpc> = self
+            .unsent()
+            .find(|rpc| rpc.method == MethodId::BASIC_RECOVER);
+        recover.map_or(Position::MAX, |rpc| rpc.position - 1)
     }
 
     /// Removes and returns the method that `reply` answers. Returns `None` if the reply is unexpected.
@@ -214,7 +266,7 @@ impl RpcQueue {
         let rpc = self.queue.get_mut(index)?;
         // A basic.cancel stays queued even if it is unsent. The client may rely on this cancel to stop a dropped
         // consumer, or to free the tag for a later basic.consume.
-        if (index == 0 && self.in_flight) || rpc.method == MethodId::BASIC_CANCEL {
+        if (index == 0 && self.in_flight) || rpc.is_cancel() {
             rpc.request = None;
             return Some(Abandoned::Unanswered(rpc.method));
         }

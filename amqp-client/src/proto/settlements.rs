@@ -30,7 +30,7 @@ pub(super) struct Settlements {
 pub(super) enum Wait {
     /// Only for time to pass.
     Pause,
-    /// For a cancel-ok or a confirm.
+    /// For a reply or a confirm.
     Reply,
 }
 

@@ -262,8 +262,8 @@ impl<P: PublishData> ChannelView<'_, P> {
     /// the first delivery that is still unsettled.
     ///
     /// # Errors
-    /// Fails without sending anything if the tag belongs to another channel, the delivery is already settled, the channel
-    /// is not open, or two commits or rollbacks wait for their replies. The broker requeues the unsettled deliveries of a
+    /// Fails without sending anything if the tag belongs to another channel, the delivery is already settled or needs no
+    /// ack, the channel is not open, or two commits or rollbacks wait for their replies. The broker requeues the unsettled deliveries of a
     /// channel that has ended, so those that you still get from it need nothing more.
     pub fn settle(&mut self, tag: DeliveryTag, how: Settle) -> Result<(), UsageError> {
         self.settle_up_to(tag, false, how)
@@ -291,8 +291,8 @@ impl<P: PublishData> ChannelView<'_, P> {
         if self.channel.is_two_transactions_ahead() {
             return Err(UsageError::WrongMode);
         }
-        let DeliveryTag { tag, .. } = tag;
-        if !self.channel.consumers.is_unsettled(tag) {
+        let DeliveryTag { tag, needs_ack, .. } = tag;
+        if !needs_ack || !self.channel.unsettled.contains(tag) {
             return Err(UsageError::UnknownDeliveryTag(tag));
         }
         self.channel.settle(tag, multiple, how, self.shared);
@@ -327,7 +327,8 @@ impl<P: PublishData> ChannelView<'_, P> {
 
     // ----- closing -----
 
-    /// Closes the channel at once. Unconfirmed publishes get the outcome `Unknown`.
+    /// Closes the channel at once. Unconfirmed publishes get the outcome `Unknown`. If the server
+    /// closes the channel too, the request fails with the server's reason.
     pub fn close(&mut self, request: Option<RequestId>, code: ReplyCode, text: ShortStr<'static>) {
         self.channel.close(request, true, code, text, self.shared);
     }
@@ -338,8 +339,8 @@ impl<P: PublishData> ChannelView<'_, P> {
         self.channel.close_because(code, cause, self.shared);
     }
 
-    /// Closes the channel as soon as every publish has its outcome, and on RabbitMQ after acks have had time to take
-    /// effect. In the meantime, calls that need an open channel fail.
+    /// Closes the channel as soon as every publish and commit has its outcome, and on RabbitMQ after acks have had time
+    /// to take effect. In the meantime, calls that need an open channel fail.
     pub fn close_when_settled(&mut self, request: Option<RequestId>) {
         let (code, text) = (ReplyCode::REPLY_SUCCESS, ShortStr::default());
         self.channel.close(request, false, code, text, self.shared);

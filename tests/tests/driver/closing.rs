@@ -203,8 +203,8 @@ async fn a_refused_call_returns_the_reason_and_frees_its_channel() {
     }
 }
 
-/// The server closes a channel while the client sends a large body. The rest of the body is not sent, and the frames of
-/// other channels are complete.
+/// The server closes a channel while the client sends a large body. RabbitMQ would answer a body that is cut
+/// short with 505.
 #[tokio::test(start_paused = true)]
 async fn channel_error_in_the_midst_of_a_body() {
     let (mut peer, connection) = connected_with(
@@ -223,18 +223,9 @@ async fn channel_error_in_the_midst_of_a_body() {
     peer.close_channel(on, ReplyCode::NOT_FOUND, "no exchange 'missing'")
         .await;
     settle().await;
-    let mut left_over = 0;
-    let close_ok = loop {
-        let frame = match peer.next_on(on).await {
-            amqp_tests::wire::Event::Frame(frame) => frame,
-            event => panic!("{event}"),
-        };
-        match frame.method() {
-            Some(method) if method.id() == MethodId::CHANNEL_CLOSE_OK => break true,
-            _ => left_over += frame.payload.len(),
-        }
-    };
-    assert!(close_ok && left_over < 900_000, "{left_over}");
+    let begun = peer.expect_content::<basic::Publish>(on).await;
+    assert_eq!(begun.body.len(), 900_000);
+    peer.expect::<channel::CloseOk>(on).await;
     let publish = peer.expect_content::<basic::Publish>(other_on).await;
     assert_eq!(publish.body, "whole");
     peer.expect_silence(Duration::from_secs(1)).await;

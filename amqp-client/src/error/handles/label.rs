@@ -146,6 +146,7 @@ pub(super) fn closed(end: &Closed) -> Label {
         (Some(CloseCause::Violation(_)), _) => "protocol violation",
         (Some(CloseCause::ConsumerOverflow { .. }), _) => "consumer too slow",
         (Some(CloseCause::WrongPermit), _) => "wrong permit",
+        (Some(CloseCause::RecoverOnStream), _) => "recover on a stream",
         (Some(CloseCause::Abandoned), _) => "runtime stopped",
         (None, Initiator::Client) if end.code == ReplyCode::REPLY_SUCCESS => "ended on request",
         (None, _) => return format!("code {}", end.code.0).into(),

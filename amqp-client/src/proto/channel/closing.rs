@@ -1,12 +1,13 @@
-//! Closes a channel, and fails its pending requests and publishes.
+//! Carries out the steps of a close that [`Life`] decides, and fails pending requests and publishes.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use amqp_codec::{Method, MethodId, ReplyCode, ShortStr, channel};
 
-use super::{Channel, Mode, Shared, State, encode};
-use crate::error::{CloseCause, Closed, RequestError, Violation};
+use super::life::{Answer, Life, Sends, Trigger};
+use super::{Channel, Mode, Shared, encode};
+use crate::error::{CloseCause, Closed, Initiator, RequestError, Violation};
 use crate::outcome::UnknownReason;
 use crate::proto::after;
 use crate::proto::event::{Event, Reply};
@@ -31,82 +32,100 @@ impl<P: PublishData> Channel<P> {
             self.close_requests.push((request, Deadline::NotStarted));
             self.ask_for_deadlines(shared);
         }
-        match self.state {
-            State::Open if at_once => self.start_close(code, text, shared),
-            State::Opening | State::Open => {
-                self.close_when_settled = Some((code, text));
-                self.close_if_settled(shared);
+        let closed = Closed::by_client(code, text);
+        if at_once && self.life.is_running() {
+            return self.close_with(closed, shared);
+        }
+        self.closed.get_or_insert_with(|| Arc::new(closed));
+        self.advance(Trigger::GracefulClose, shared);
+        self.close_if_settled(shared);
+    }
+
+    /// Moves the channel to its next state, and does what goes with that.
+    pub(super) fn advance(&mut self, trigger: Trigger, shared: &mut Shared<P>) {
+        let (next, sends): (Life, Sends) = self.life.next(trigger);
+        let before: Life = std::mem::replace(&mut self.life, next);
+        let Some(closed) = self.closed.clone() else {
+            return;
+        };
+        match sends {
+            Sends::Nothing => {}
+            Sends::Close => self.send_close(&closed, shared),
+            Sends::CloseOk => self.send_close_ok(shared),
+        }
+        if let Life::Reserved | Life::Free = next {
+            self.reply_to_close(&closed, shared);
+        }
+        if next.has_ended() && !before.has_ended() {
+            self.end(&closed, shared);
+        }
+        if next != before {
+            self.close_by = None;
+            if self.wait_of_close(shared).is_some() {
+                self.ask_for_deadlines(shared);
             }
-            State::Closing { .. } => {}
         }
     }
 
     #[inline]
     pub(in crate::proto) fn close_if_settled(&mut self, shared: &mut Shared<P>) {
-        if self.close_when_settled.is_some() {
+        if self.life == Life::Draining {
             self.close_if_settled_cold(shared);
         }
     }
 
     #[cold]
     fn close_if_settled_cold(&mut self, shared: &mut Shared<P>) {
-        if !self.is_ready_to_close() {
-            return;
+        match self.wait_before_close(shared) {
+            None => self.advance(Trigger::Close, shared),
+            Some(_) => self.ask_for_deadlines(shared),
         }
-        if self.wait_before_close(shared).is_none() {
-            self.send_deferred_close(shared);
-        } else {
-            self.ask_for_deadlines(shared);
-        }
-    }
-
-    /// Whether a close is deferred, and no longer waits for open-ok or for publishes.
-    fn is_ready_to_close(&self) -> bool {
-        self.close_when_settled.is_some()
-            && matches!(self.state, State::Open)
-            && !self.has_unsettled()
     }
 
     /// Returns what a graceful close of the channel or its connection still has to wait for.
     pub(in crate::proto) fn wait_before_close(&self, shared: &Shared<P>) -> Option<Wait> {
-        let needs_care = shared.broker.holds_back_settlements && matches!(self.state, State::Open);
-        if self.has_unsettled() || (needs_care && self.rpcs.has_cancel()) {
+        let needs_care: bool = shared.broker.holds_back_settlements && self.life.is_running();
+        if self.has_unsettled()
+            || self.rpcs.has(MethodId::TX_COMMIT)
+            || !self.deferred.is_empty()
+            || (needs_care && self.rpcs.has(MethodId::BASIC_CANCEL))
+        {
             return Some(Wait::Reply);
         }
         (needs_care && self.settlements.may_be_held_back()).then_some(Wait::Pause)
     }
 
-    /// Starts or shortens the time for which a deferred close waits for settlements.
+    /// Returns what the present state waits for, if that wait needs a timeout. Confirms have their own.
+    #[inline]
+    fn wait_of_close(&self, shared: &Shared<P>) -> Option<Wait> {
+        match self.life {
+            Life::Draining if !self.has_unsettled() => self.wait_before_close(shared),
+            Life::AwaitingCommit | Life::Crossed => Some(Wait::Reply),
+            _ => None,
+        }
+    }
+
+    /// Starts or shortens the time for which the present step of a close waits.
     #[inline]
     pub(super) fn start_close_timeout(&mut self, now: Instant, shared: &Shared<P>) {
-        if self.is_ready_to_close()
-            && let Some(wait) = self.wait_before_close(shared)
-        {
+        if let Some(wait) = self.wait_of_close(shared) {
             let at = after(now, wait.limit(shared.deadlines.close));
             self.close_by = Some(self.close_by.unwrap_or(at).min(at));
         }
     }
 
     pub(super) fn close_if_overdue(&mut self, now: Instant, shared: &mut Shared<P>) {
-        if self.close_by.take_if(|at| *at <= now).is_some() && self.is_ready_to_close() {
-            self.send_deferred_close(shared);
+        if self.close_by.take_if(|at| *at <= now).is_some() {
+            self.advance(Trigger::Timeout, shared);
         }
     }
 
-    fn send_deferred_close(&mut self, shared: &mut Shared<P>) {
-        if let Some((code, text)) = self.close_when_settled.take() {
-            self.start_close(code, text, shared);
-        }
-    }
-
-    /// Sends channel.close, and fails all pending requests and publishes.
-    pub(super) fn start_close(
-        &mut self,
-        code: ReplyCode,
-        text: ShortStr<'static>,
-        shared: &mut Shared<P>,
-    ) {
-        self.close_with(Arc::new(Closed::by_client(code, text)), shared);
+    /// Closes a channel that an abandoned request has left useless.
+    pub(super) fn close_unwanted(&mut self, shared: &mut Shared<P>) {
+        self.close_with(
+            Closed::by_client(ReplyCode::REPLY_SUCCESS, ShortStr::default()),
+            shared,
+        );
     }
 
     /// Closes the channel because the server violated the protocol on this channel.
@@ -115,7 +134,7 @@ impl<P: PublishData> Channel<P> {
         violation: Violation,
         shared: &mut Shared<P>,
     ) {
-        self.close_with(Arc::new(Closed::by_violation(violation)), shared);
+        self.close_with(Closed::by_violation(violation), shared);
     }
 
     /// Closes the channel because of a client-side error.
@@ -125,47 +144,121 @@ impl<P: PublishData> Channel<P> {
         cause: CloseCause,
         shared: &mut Shared<P>,
     ) {
-        if let State::Opening | State::Open = self.state {
-            self.close_with(Arc::new(Closed::by_library(code, cause)), shared);
+        self.close_with(Closed::by_library(code, cause), shared);
+    }
+
+    fn close_with(&mut self, closed: Closed, shared: &mut Shared<P>) {
+        if self.life.has_ended() {
+            return;
+        }
+        self.closed = Some(Arc::new(closed));
+        match self.awaits_commit_ok() {
+            true => self.advance(Trigger::CloseDuringCommit, shared),
+            false => self.advance(Trigger::Close, shared),
         }
     }
 
-    fn close_with(&mut self, closed: Arc<Closed>, shared: &mut Shared<P>) {
+    /// Whether a commit was sent, and has neither been answered nor timed out.
+    fn awaits_commit_ok(&self) -> bool {
+        matches!(&self.mode, Mode::Tx(transaction) if !transaction.is_in_round_trip())
+            && self.rpcs.awaited().is_some_and(|rpc| {
+                rpc.method == MethodId::TX_COMMIT && rpc.deadline != Deadline::Missed
+            })
+    }
+
+    fn send_close(&mut self, closed: &Closed, shared: &mut Shared<P>) {
         self.send_acks(shared);
-        let number = self.id.number;
+        self.send_all_deferred(shared);
+        let number: u16 = self.id.number;
         let close = channel::Close {
             reply_code: closed.code,
             reply_text: closed.text.as_borrowed(),
             ..Default::default()
         };
-        // Sends the close even while a commit is unanswered, which RabbitMQ allows. Frames that were buffered to be
-        // sent after the commit-ok are dropped.
         shared
             .outgoing
             .frames(&mut self.backlog, |buf| encode(number, &close, buf));
-        self.state = State::Closing {
-            closed: closed.clone(),
-            close_ok_sent: false,
+    }
+
+    fn send_close_ok(&mut self, shared: &mut Shared<P>) {
+        self.send_acks(shared);
+        let number: u16 = self.id.number;
+        // RabbitMQ ends the connection if a method interrupts a body, even on a channel that it has closed.
+        shared.outgoing.finish_body(number, &mut self.backlog);
+        shared.outgoing.drop_backlog(number, &mut self.backlog);
+        shared
+            .outgoing
+            .write(|buf| encode(number, &channel::CloseOk {}, buf));
+    }
+
+    pub(super) fn recv_close(&mut self, close: &channel::Close<'_>, shared: &mut Shared<P>) {
+        let closed: Arc<Closed> = Arc::new(self.describe_close(close, shared));
+        let answer: Answer = self.answer_if_crossed(&closed, shared);
+        if !self.life.has_ended() {
+            self.closed = Some(closed);
+        } else if let Some(own) = &mut self.closed
+            && own.initiator == Initiator::Client
+        {
+            *own = closed.clone();
+            shared
+                .events
+                .push_back(Event::LateChannelError(self.id, closed));
+        }
+        self.advance(Trigger::ServerClose(answer), shared);
+    }
+
+    fn answer_if_crossed(&self, closed: &Closed, shared: &Shared<P>) -> Answer {
+        // A close that is still in the backlog is dropped with it, and so crosses nothing.
+        if !shared.broker.mishandles_crossed_closes || !self.backlog.is_empty() {
+            return Answer::AtOnce;
+        }
+        match (closed.code, closed.method) {
+            // A commit can fail, and a consumer time out, after RabbitMQ has handled our close.
+            (ReplyCode::PRECONDITION_FAILED, None | Some(MethodId::TX_COMMIT)) => {
+                Answer::IfRepeated
+            }
+            _ => Answer::AfterCloseOk,
+        }
+    }
+
+    fn describe_close(&self, close: &channel::Close<'_>, shared: &mut Shared<P>) -> Closed {
+        let method = MethodId {
+            class: close.class_id,
+            method: close.method_id,
         };
-        self.end(&closed, shared);
+        let mut closed = Closed::by_server(close.reply_code, &close.reply_text, method);
+        // LavinMQ names no method if it refuses the properties or the size of a message.
+        if [ReplyCode::PRECONDITION_FAILED, ReplyCode::CONTENT_TOO_LARGE].contains(&closed.code)
+            && self.has_only_published
+            && self.publishes_in_flight() > 0
+            && self.rpcs.awaited().is_none()
+        {
+            closed.method.get_or_insert(MethodId::BASIC_PUBLISH);
+        }
+        closed.may_hide_expiry = shared.expiry.may_be_hidden_in(&closed);
+        closed.may_be_imitated = self.has_sent_imitation
+            || matches!(&self.mode, Mode::Confirm(it) if it.publications().any(super::imitates));
+        closed
     }
 
-    /// Ends the channel after the server has closed it. The application's pending close requests succeed.
-    pub(super) fn closed_by_server(&mut self, closed: &Arc<Closed>, shared: &mut Shared<P>) {
-        self.reply_to_close(shared);
-        self.end(closed, shared);
-    }
-
-    pub(super) fn reply_to_close(&mut self, shared: &mut Shared<P>) {
+    fn reply_to_close(&mut self, closed: &Arc<Closed>, shared: &mut Shared<P>) {
         for (request, _) in self.close_requests.drain(..) {
-            let ok = Reply::Method(Method::from(channel::CloseOk {}));
-            shared.events.push_back(Event::Reply(request, Ok(ok)));
+            let reply: Result<Reply, RequestError> = match closed.initiator == Initiator::Server {
+                true => Err(RequestError::ChannelClosed {
+                    method: MethodId::CHANNEL_CLOSE,
+                    closed: closed.clone(),
+                }),
+                false => Ok(Reply::Method(Method::from(channel::CloseOk {}))),
+            };
+            shared.events.push_back(Event::Reply(request, reply));
         }
     }
 
     /// Ends the channel. Fails all pending requests except close requests.
     fn end(&mut self, closed: &Arc<Closed>, shared: &mut Shared<P>) {
         self.incoming.reset();
+        self.early = None;
+        self.drop_deferred(shared);
         self.release_assembly(shared);
         if let Mode::Confirm(publishes) = &mut self.mode {
             let alone = publishes.in_flight() == 1;
@@ -215,13 +308,10 @@ impl<P: PublishData> Channel<P> {
             };
             shared.events.push_back(Event::Reply(request, Err(error)));
         }
-        match self.state {
-            State::Opening | State::Open => {
-                self.report_end(Arc::new(Closed::with_connection(connection)), shared);
-            }
-            // `Event::ChannelClosed` was already emitted when channel.close was sent.
-            State::Closing { .. } => {}
+        if !self.life.has_ended() {
+            self.report_end(Arc::new(Closed::with_connection(connection)), shared);
         }
+        self.drop_deferred(shared);
         shared
             .outgoing
             .drop_backlog(self.id.number, &mut self.backlog);

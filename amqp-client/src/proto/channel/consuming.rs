@@ -3,6 +3,8 @@
 use amqp_codec::{MethodId, ShortStr, basic};
 
 use super::{Channel, Mode, Shared, encode};
+use crate::error::UsageError;
+use crate::proto::consumers::Consumer;
 #[cfg(feature = "tokio")]
 use crate::proto::delivery::Delivery;
 use crate::proto::delivery::Settle;
@@ -23,6 +25,7 @@ impl<P: PublishData> Channel<P> {
         let mut rpc = self.rpc(Some(request), consume, consume.no_ack);
         rpc.consumer_tag = consume.consumer_tag.clone().into_owned();
         rpc.prefetch = prefetch;
+        rpc.consumer = Some(Consumer::new(consume));
         self.queue(rpc, shared);
     }
 
@@ -35,10 +38,8 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) {
         let tag = consume.consumer_tag.clone().into_owned();
-        self.consumers.start(tag, Some(id), consume.no_ack);
-        for qos in self.qos_for(prefetch) {
-            self.send(&qos, shared);
-        }
+        self.consumers.start(tag, Consumer::new(consume), Some(id));
+        self.send_prefetch(prefetch, shared);
         self.send(consume, shared);
     }
 
@@ -82,7 +83,7 @@ impl<P: PublishData> Channel<P> {
             // If `request` is `None`, the caller has abandoned the consume. The client then cancels that consumer
             // before it sends the next consume, so the tag is free.
             Some(last) => last.method == MethodId::BASIC_CONSUME && last.request.is_some(),
-            None => self.consumers.has(tag.as_bytes()),
+            None => self.consumers.running(tag.as_bytes()).is_some(),
         }
     }
 
@@ -104,6 +105,17 @@ impl<P: PublishData> Channel<P> {
     ) {
         let rpc = self.rpc(Some(request), get, get.no_ack);
         self.queue(rpc, shared);
+    }
+
+    /// Refuses basic.recover if it would hit the deliveries of a stream.
+    pub(in crate::proto) fn check_recover(&self, shared: &Shared<P>) -> Result<(), UsageError> {
+        let has_stream: bool = self.rpcs.starts_a_stream_consumer()
+            || self.consumers.any_reads_a_stream()
+            || self.unsettled.may_include_a_stream();
+        match has_stream && shared.broker.recover_skips_streams {
+            true => Err(UsageError::NotForStreams(MethodId::BASIC_RECOVER)),
+            false => Ok(()),
+        }
     }
 
     /// Cancels a consumer that the program has dropped. Deliveries that arrive before the cancel-ok are requeued.
@@ -145,15 +157,14 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) {
         let mode = &mut self.mode;
-        self.consumers.settle(delivery_tag, multiple, |delivery| {
+        self.unsettled.settle(delivery_tag, multiple, |delivery| {
             if let Mode::Tx(transaction) = mode {
                 transaction.settled(delivery, multiple);
             }
         });
         // While a transaction ends, its rollback may yet make earlier deliveries unsettled again.
-        let is_ending: bool =
-            matches!(&self.mode, Mode::Tx(transaction) if transaction.is_ending());
-        match (how, multiple, is_ending) {
+        let must_wait: bool = self.is_ending_transaction() || !self.deferred.is_empty();
+        match (how, multiple, must_wait) {
             (Settle::Ack, false, false) if shared.joins_acks => {
                 self.ack_at_next_write(delivery_tag, shared)
             }
@@ -161,10 +172,19 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
+    /// A tag below which `multiple` covers no delivery that is still unsettled.
+    #[inline]
+    fn joinable_below(&self) -> u64 {
+        match self.early {
+            Some(_) => 0,
+            None => self.unsettled.settled_below(),
+        }
+    }
+
     #[inline]
     fn ack_at_next_write(&mut self, delivery_tag: u64, shared: &mut Shared<P>) {
         self.settlements.count();
-        self.acks.push(delivery_tag, self.consumers.settled_below());
+        self.acks.push(delivery_tag, self.joinable_below());
         if self.acks.is_full() {
             self.send_acks(shared);
         } else {
@@ -210,8 +230,8 @@ impl<P: PublishData> Channel<P> {
         let tags = unread.iter().map(|delivery| delivery.tag().number());
         // A transaction needs each tag, to requeue it again after a rollback.
         let can_join = !matches!(self.mode, Mode::Tx(_))
-            && self.consumers.settled_below() > 0
-            && self.consumers.unsettled().take(unread.len()).eq(tags)
+            && self.joinable_below() > 0
+            && self.unsettled.iter().take(unread.len()).eq(tags)
             && !unread.iter().any(Delivery::has_stream_offset);
         match unread {
             [_, .., last] if can_join => {
@@ -245,7 +265,7 @@ impl<P: PublishData> Channel<P> {
                     multiple,
                     ..Default::default()
                 };
-                self.send(&ack, shared);
+                self.respond(&ack, shared);
             }
             Settle::Nack { requeue } => {
                 let nack = basic::Nack {
@@ -254,7 +274,7 @@ impl<P: PublishData> Channel<P> {
                     requeue,
                     ..Default::default()
                 };
-                self.send(&nack, shared);
+                self.respond(&nack, shared);
             }
             Settle::Reject { requeue } => {
                 let reject = basic::Reject {
@@ -262,7 +282,7 @@ impl<P: PublishData> Channel<P> {
                     requeue,
                     ..Default::default()
                 };
-                self.send(&reject, shared);
+                self.respond(&reject, shared);
             }
         }
     }

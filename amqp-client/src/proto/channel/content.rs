@@ -6,13 +6,12 @@ use amqp_codec::content::{Announced, Content, Property, SmallContent};
 use amqp_codec::{Limits, MethodId, ReplyCode, ShortStr, basic};
 use bytes::Bytes;
 
-use super::{Channel, Mode, Next, Shared};
+use super::{Channel, Mode, Shared};
 use crate::error::Violation;
 use crate::message::{Message, Publication, RETURN_NUMBER};
 use crate::outcome::{FollowedBy, Returned};
 use crate::proto::delivery::{Delivery, DeliveryHead, DeliveryTag, Origin, Settle, short};
 use crate::proto::event::{Event, Reply};
-use crate::proto::ids::ConsumerId;
 use crate::proto::publishes::{IncomingReturn, PublishData, ReturnOf};
 
 /// Content headers up to this size are not charged to `assembly_bytes`.
@@ -38,6 +37,7 @@ impl<P: PublishData> Channel<P> {
         ];
         let head = DeliveryHead {
             tag: 0,
+            needs_ack: false,
             redelivered: false,
             origin,
         };
@@ -54,24 +54,26 @@ impl<P: PublishData> Channel<P> {
         deliver: &basic::Deliver<'_>,
         content: &SmallContent<'_>,
         shared: &mut Shared<P>,
-    ) -> Result<Next, Violation> {
+    ) -> Result<(), Violation> {
         self.incoming.expect_method()?;
-        let consumer = self.consumers.recv_deliver(deliver)?;
+        let (recipient, needs_ack) = self.route(deliver)?;
         let tag = DeliveryTag {
             channel: self.id,
             tag: deliver.delivery_tag,
+            needs_ack,
         };
         let content = Content::from_small((), &delivery_strings(deliver), content);
         let delivery = Delivery::new(tag, deliver.redelivered, content);
-        self.deliver(consumer, delivery, shared)?;
-        Ok(Next::Stays)
+        self.deliver(recipient, delivery, shared)
     }
 
     pub(super) fn recv_deliver(&mut self, deliver: &basic::Deliver<'_>) -> Result<(), Violation> {
+        let (recipient, needs_ack) = self.route(deliver)?;
         let head = DeliveryHead {
             tag: deliver.delivery_tag,
+            needs_ack,
             redelivered: deliver.redelivered,
-            origin: Origin::Consumer(self.consumers.recv_deliver(deliver)?),
+            origin: Origin::Consumer(recipient),
         };
         Ok(self.incoming.start(head, &delivery_strings(deliver))?)
     }
@@ -81,13 +83,17 @@ impl<P: PublishData> Channel<P> {
         let Some(get) = get.filter(|rpc| rpc.method == MethodId::BASIC_GET) else {
             return Err(self.unexpected(MethodId::BASIC_GET_OK));
         };
-        self.consumers.recv_delivery(ok.delivery_tag, get.no_ack)?;
+        let needs_ack: bool = !get.no_ack;
+        if needs_ack {
+            self.unsettled.insert(ok.delivery_tag)?;
+        }
         let origin = Origin::Get {
             message_count: ok.message_count,
         };
         let strings = [ok.exchange.as_bytes(), ok.routing_key.as_bytes()];
         let head = DeliveryHead {
             tag: ok.delivery_tag,
+            needs_ack,
             redelivered: ok.redelivered,
             origin,
         };
@@ -99,7 +105,7 @@ impl<P: PublishData> Channel<P> {
         payload: &[u8],
         offset: u64,
         shared: &mut Shared<P>,
-    ) -> Result<Next, Violation> {
+    ) -> Result<(), Violation> {
         let announced = Announced::decode(payload).map_err(|fault| fault.shifted(offset))?;
         let content = self
             .incoming
@@ -113,7 +119,7 @@ impl<P: PublishData> Channel<P> {
                 }
             }
         }
-        Ok(Next::Stays)
+        Ok(())
     }
 
     pub(super) fn recv_body(
@@ -121,9 +127,9 @@ impl<P: PublishData> Channel<P> {
         payload: &[u8],
         source: Option<&Bytes>,
         shared: &mut Shared<P>,
-    ) -> Result<Next, Violation> {
+    ) -> Result<(), Violation> {
         if payload.is_empty() && shared.bounds.has_lenient_body_frames && self.incoming.is_idle() {
-            return Ok(Next::Stays);
+            return Ok(());
         }
         // The last body frame is not charged to `assembly_bytes`, because it completes the message.
         let missing_body_bytes = self.missing_body_bytes.saturating_sub(payload.len() as u64);
@@ -138,7 +144,7 @@ impl<P: PublishData> Channel<P> {
             }
             self.recv_content(content, shared)?;
         }
-        Ok(Next::Stays)
+        Ok(())
     }
 
     /// Charges `bytes` of an incomplete message to `assembly_bytes`. Fails if the limit would be exceeded.
@@ -168,45 +174,15 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
         match content.method.origin {
-            Origin::Consumer(consumer) => {
+            Origin::Consumer(recipient) => {
                 let delivery = Delivery::from_content(self.id, content);
-                self.deliver(consumer, delivery, shared)
+                self.deliver(recipient, delivery, shared)
             }
             Origin::Get { message_count } => self.recv_get_content(content, message_count, shared),
             Origin::Return { code, next_seq } => {
                 self.recv_return(code, next_seq, content, shared);
-                self.close_if_settled(shared);
                 Ok(())
             }
-        }
-    }
-
-    /// Passes a delivery to its consumer. Requeues the delivery if `consumer` is `None`.
-    #[inline]
-    fn deliver(
-        &mut self,
-        consumer: Option<ConsumerId>,
-        delivery: Delivery,
-        shared: &mut Shared<P>,
-    ) -> Result<(), Violation> {
-        match consumer {
-            Some(consumer) => {
-                shared.events.delivered(consumer, delivery);
-                Ok(())
-            }
-            None => self.requeue_undeliverable(&delivery, shared),
-        }
-    }
-
-    #[cold]
-    fn requeue_undeliverable(
-        &mut self,
-        delivery: &Delivery,
-        shared: &mut Shared<P>,
-    ) -> Result<(), Violation> {
-        match self.requeue_dropped(delivery, shared) {
-            true => self.charge_held_reply(&basic::Nack::default(), shared),
-            false => Ok(()),
         }
     }
 
@@ -218,16 +194,19 @@ impl<P: PublishData> Channel<P> {
         delivery: &Delivery,
         shared: &mut Shared<P>,
     ) -> bool {
-        let DeliveryTag { tag, .. } = delivery.tag();
-        if !self.consumers.is_unsettled(tag) {
+        let DeliveryTag { tag, needs_ack, .. } = delivery.tag();
+        if !needs_ack || !self.unsettled.contains(tag) {
             return false;
         }
-        self.consumers.settle(tag, false, |_| {});
+        self.unsettled.settle(tag, false, |_| {});
         // RabbitMQ before 4.0 closes the connection (540) if the client nacks a message from a stream.
         let should_requeue = !delivery.has_stream_offset();
         match should_requeue {
             true => self.requeue(tag, shared),
-            false => self.consumers.lose_track(),
+            false => {
+                self.unsettled.lose_track();
+                self.unsettled.note_stream();
+            }
         }
         should_requeue
     }
@@ -238,7 +217,7 @@ impl<P: PublishData> Channel<P> {
         if let Mode::Tx(transaction) = &mut self.mode
             && !transaction.requeued(tag)
         {
-            self.consumers.lose_track();
+            self.unsettled.lose_track();
         }
         self.send_settle(tag, false, Settle::Nack { requeue: true }, shared);
     }

@@ -3,19 +3,17 @@
 //! While a commit or rollback is unanswered, the channel buffers its outgoing frames instead of sending them. These
 //! buffered frames are called *held* frames.
 
-use std::sync::Arc;
-
 use amqp_codec::link::InputFrame;
-use amqp_codec::{Method, MethodFields, MethodId, ReplyCode, ShortStr, basic, channel, frame};
+use amqp_codec::{Method, MethodId, basic, channel};
 use bytes::Bytes;
 
-use super::{Channel, Mode, Next, Select, Shared, State, encode};
-use crate::error::{Closed, Violation};
+use super::life::{Trigger, may_be_late};
+use super::{Channel, Mode, Select, Shared};
+use crate::error::Violation;
 use crate::proto::event::{Event, Reply};
-use crate::proto::ids::ConsumerId;
 use crate::proto::methods::{connection_methods, plain_replies, sent_by_clients};
 use crate::proto::publishes::{PublishData, Publishes, Verdict};
-use crate::proto::rpc::{Deadline, Rpc};
+use crate::proto::rpc::Rpc;
 use crate::proto::transaction::{Ended, Transaction};
 
 impl<P: PublishData> Channel<P> {
@@ -24,42 +22,29 @@ impl<P: PublishData> Channel<P> {
         input: InputFrame<'_>,
         source: Option<&Bytes>,
         shared: &mut Shared<P>,
-    ) -> Result<Next, Violation> {
-        match (&self.state, input) {
-            (State::Closing { .. }, InputFrame::Method { method, .. }) => {
-                self.recv_method_while_closing(method, shared)
+    ) -> Result<(), Violation> {
+        if !self.life.is_running() {
+            if self.life.has_ended() {
+                return self.recv_after_end(input, shared);
             }
-            (State::Opening | State::Open, InputFrame::Method { method, .. }) => {
-                self.recv_method(method, shared)
+            if self.is_successor && may_be_late(input) && !refuses_open(input) {
+                return Ok(());
             }
-            (
-                State::Opening | State::Open,
-                InputFrame::Header {
-                    payload, offset, ..
-                },
-            ) => self.recv_header(payload, offset, shared),
-            (State::Opening | State::Open, InputFrame::Body { payload, .. }) => {
-                self.recv_body(payload, source, shared)
-            }
-            (
-                State::Opening | State::Open,
-                InputFrame::Content {
-                    method: Method::BasicDeliver(deliver),
-                    content,
-                    ..
-                },
-            ) => self.recv_whole_delivery(deliver, content, shared),
-            (State::Opening | State::Open, InputFrame::Content { method, .. }) => {
-                Err(self.unexpected(method.id()))
-            }
-            (_, InputFrame::Ack { tag, multiple, .. }) => self.recv_ack(tag, multiple, shared),
-            (
-                State::Closing { .. },
-                InputFrame::Content { .. } | InputFrame::Header { .. } | InputFrame::Body { .. },
-            )
-            | (State::Opening | State::Open | State::Closing { .. }, InputFrame::Heartbeat) => {
-                Ok(Next::Stays)
-            }
+        }
+        match input {
+            InputFrame::Method { method, .. } => self.recv_method(method, shared),
+            InputFrame::Header {
+                payload, offset, ..
+            } => self.recv_header(payload, offset, shared),
+            InputFrame::Body { payload, .. } => self.recv_body(payload, source, shared),
+            InputFrame::Content {
+                method: Method::BasicDeliver(deliver),
+                content,
+                ..
+            } => self.recv_whole_delivery(deliver, content, shared),
+            InputFrame::Content { method, .. } => Err(self.unexpected(method.id())),
+            InputFrame::Ack { tag, multiple, .. } => self.recv_ack(tag, multiple, shared),
+            InputFrame::Heartbeat => Ok(()),
         }
     }
 
@@ -68,46 +53,37 @@ impl<P: PublishData> Channel<P> {
         tag: u64,
         multiple: bool,
         shared: &mut Shared<P>,
-    ) -> Result<Next, Violation> {
-        if let State::Closing { .. } = self.state {
-            return Ok(Next::Stays);
-        }
+    ) -> Result<(), Violation> {
         self.incoming.expect_method()?;
-        self.recv_confirm(tag, multiple, Verdict::Ack, shared)?;
-        Ok(Next::Stays)
+        self.recv_confirm(tag, multiple, Verdict::Ack, shared)
     }
 
-    /// Handles a method that arrives after the client has sent channel.close. The specification requires the client to
-    /// ignore every method except close and close-ok.
-    fn recv_method_while_closing(
+    /// Discards all but the methods that bring the close forward, as the specification requires.
+    #[cold]
+    fn recv_after_end(
         &mut self,
-        method: &Method<'_>,
+        input: InputFrame<'_>,
         shared: &mut Shared<P>,
-    ) -> Result<Next, Violation> {
-        if let Method::ChannelClose(_) = method {
-            self.recv_simultaneous_close(shared);
-        } else if let Method::ChannelCloseOk(_) = method {
-            // If the channel still has unsent frames in `backlog`, the client's channel.close has not been sent yet, so
-            // this close-ok cannot be the reply.
-            if !self.backlog.is_empty() {
-                return Err(self.unexpected(method.id()));
-            }
-            self.reply_to_close(shared);
-            return Ok(Next::Free);
+    ) -> Result<(), Violation> {
+        let InputFrame::Method { method, .. } = input else {
+            return Ok(());
+        };
+        match method {
+            Method::ChannelClose(close) => self.recv_close(close, shared),
+            // While the client's close is in the backlog, this cannot be the reply.
+            Method::ChannelCloseOk(_) if !self.backlog.is_empty() => self.recv_stray_close_ok()?,
+            Method::ChannelCloseOk(_) => self.advance(Trigger::CloseOk, shared),
+            Method::TxCommitOk(_) => self.advance(Trigger::CommitOk, shared),
+            _ => {}
         }
-        Ok(Next::Stays)
+        Ok(())
     }
 
-    /// Handles a channel.close from the server while the client is also closing the channel. Sends close-ok only once,
-    /// because RabbitMQ may repeat its close but treats a second close-ok as an error.
-    fn recv_simultaneous_close(&mut self, shared: &mut Shared<P>) {
-        if let State::Closing {
-            close_ok_sent: sent @ false,
-            ..
-        } = &mut self.state
-        {
-            *sent = true;
-            self.send(&channel::CloseOk {}, shared);
+    /// An earlier channel whose close has crossed the server's may not have waited for close-ok.
+    fn recv_stray_close_ok(&self) -> Result<(), Violation> {
+        match self.is_successor {
+            true => Ok(()),
+            false => Err(self.unexpected(MethodId::CHANNEL_CLOSE_OK)),
         }
     }
 
@@ -115,7 +91,7 @@ impl<P: PublishData> Channel<P> {
         &mut self,
         method: &Method<'_>,
         shared: &mut Shared<P>,
-    ) -> Result<Next, Violation> {
+    ) -> Result<(), Violation> {
         self.incoming.expect_method()?;
         match method {
             Method::BasicAck(ack) => {
@@ -132,10 +108,8 @@ impl<P: PublishData> Channel<P> {
             Method::BasicGetOk(ok) => self.recv_get_ok(ok)?,
             Method::BasicCancel(cancel) => self.recv_cancel(cancel, shared)?,
             Method::ChannelFlow(flow) => self.recv_flow(flow, shared)?,
-            Method::ChannelClose(close) => {
-                self.recv_close(close, shared);
-                return Ok(Next::Free);
-            }
+            Method::ChannelClose(close) => self.recv_close(close, shared),
+            Method::ChannelCloseOk(_) => self.recv_stray_close_ok()?,
             Method::ChannelOpenOk(_) => self.recv_open_ok(method, shared)?,
             Method::ConfirmSelectOk(_) | Method::TxSelectOk(_) => {
                 self.recv_select_ok(method, shared)?;
@@ -150,12 +124,12 @@ impl<P: PublishData> Channel<P> {
             Method::BasicGetEmpty(_) => self.recv_get_empty(method, shared)?,
             Method::BasicQosOk(_) if self.rpcs.recv_prefetch_ok() => {}
             plain_replies!() => self.recv_plain_reply(method, shared)?,
-            // The server must not send a client-only method, a channel 0 method, or an unrequested close-ok.
-            sent_by_clients!() | connection_methods!() | Method::ChannelCloseOk(_) => {
+            // The server must not send a client-only method or a channel 0 method.
+            sent_by_clients!() | connection_methods!() => {
                 return Err(self.unexpected(method.id()));
             }
         }
-        Ok(Next::Stays)
+        Ok(())
     }
 
     pub(super) fn unexpected(&self, method: MethodId) -> Violation {
@@ -179,9 +153,7 @@ impl<P: PublishData> Channel<P> {
             return Err(Violation::UnknownConfirm { tag, last: 0 });
         };
         let now = shared.now;
-        publishes.recv_confirm(tag, multiple, verdict, now, &mut shared.report(self.id))?;
-        self.close_if_settled(shared);
-        Ok(())
+        publishes.recv_confirm(tag, multiple, verdict, now, &mut shared.report(self.id))
     }
 
     // ----- replies -----
@@ -220,12 +192,11 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
         let rpc = self.take_answered_rpc(method)?;
-        self.state = State::Open;
+        self.advance(Trigger::OpenOk, shared);
         if rpc.request.is_none() {
-            self.start_close(ReplyCode::REPLY_SUCCESS, ShortStr::default(), shared);
+            self.close_unwanted(shared);
         } else {
             self.reply(&rpc, Reply::Channel(self.id), shared);
-            self.close_if_settled(shared);
         }
         Ok(())
     }
@@ -275,7 +246,7 @@ impl<P: PublishData> Channel<P> {
                 // `multiple`, which settles the delivery again as part of the next transaction.
                 Mode::Tx(next) if Some(delivery) <= held_through => next.settled(delivery, true),
                 Mode::Tx(_) | Mode::Plain | Mode::Selecting(_) | Mode::Confirm(_) => {
-                    self.consumers.restore(delivery)
+                    self.unsettled.restore(delivery)
                 }
             }
         }
@@ -304,61 +275,13 @@ impl<P: PublishData> Channel<P> {
         self.hold_for_next_commit_or_rollback();
     }
 
-    fn recv_consume_ok(
-        &mut self,
-        ok: &basic::ConsumeOk<'_>,
-        method: &Method<'_>,
-        shared: &mut Shared<P>,
-    ) -> Result<(), Violation> {
-        let tag = ok.consumer_tag.clone().into_owned();
-        // A tag may be reused if a cancel is already queued for the consumer that had the tag.
-        let is_taken = self.consumers.has(tag.as_bytes()) && !self.rpcs.cancels(&tag);
-        if is_taken || self.is_wrong_tag(&tag) {
-            return Err(self.unexpected(method.id()));
-        }
-        let rpc = self.take_answered_rpc(method)?;
-        let id = rpc.request.map(ConsumerId);
-        self.consumers.start(tag.clone(), id, rpc.no_ack);
-        if id.is_none() {
-            let cancel = self.cancel_rpc(None, tag);
-            self.rpcs.push_first(cancel);
-        }
-        self.reply_as_is(&rpc, method, shared);
-        Ok(())
-    }
-
-    /// Whether the consumer tag in a reply differs from the tag that the pending request named.
-    fn is_wrong_tag(&self, tag: &ShortStr<'_>) -> bool {
-        let requested_tag = self.rpcs.awaited().map(|rpc| &rpc.consumer_tag);
-        requested_tag.is_some_and(|requested_tag| !requested_tag.is_empty() && requested_tag != tag)
-    }
-
-    fn recv_cancel_ok(
-        &mut self,
-        ok: &basic::CancelOk<'_>,
-        method: &Method<'_>,
-        shared: &mut Shared<P>,
-    ) -> Result<(), Violation> {
-        if self.is_wrong_tag(&ok.consumer_tag) {
-            return Err(self.unexpected(method.id()));
-        }
-        let rpc = self.take_answered_rpc(method)?;
-        let ended: Option<ConsumerId> = self.consumers.end(ok.consumer_tag.as_bytes());
-        if let (Some(consumer), Deadline::Missed) = (ended, rpc.deadline) {
-            shared.events.push_back(Event::LateCancelOk(consumer));
-        }
-        self.reply_as_is(&rpc, method, shared);
-        self.close_if_settled(shared);
-        Ok(())
-    }
-
     fn recv_recover_ok(
         &mut self,
         method: &Method<'_>,
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
         let rpc = self.take_answered_rpc(method)?;
-        self.consumers.recovered();
+        self.unsettled.recovered();
         self.reply_as_is(&rpc, method, shared);
         Ok(())
     }
@@ -375,86 +298,26 @@ impl<P: PublishData> Channel<P> {
 
     // ----- methods that the server initiates -----
 
-    /// Counts `answer`, a reply to the server, against the `held_reply_bytes` limit if a commit or rollback is pending.
-    /// The client buffers its replies during that time. Without the limit, a server could make the buffer grow
-    /// indefinitely.
-    pub(super) fn charge_held_reply(
-        &mut self,
-        answer: &impl MethodFields,
-        shared: &Shared<P>,
-    ) -> Result<(), Violation> {
-        let max = shared.bounds.limits.held_reply_bytes;
-        let held = match &mut self.mode {
-            Mode::Tx(transaction) => transaction.count_held_reply(frame::method_frame_len(answer)),
-            Mode::Plain | Mode::Selecting(_) | Mode::Confirm(_) => 0,
-        };
-        match held > max {
-            true => Err(Violation::TooManyHeldReplies { max }),
-            false => Ok(()),
-        }
-    }
-
-    fn recv_cancel(
-        &mut self,
-        cancel: &basic::Cancel<'_>,
-        shared: &mut Shared<P>,
-    ) -> Result<(), Violation> {
-        let tag = cancel.consumer_tag.as_bytes();
-        let consumer = match cancel.no_wait {
-            // Keeps the consumer registered, so that `forget_consumer` below sends basic.cancel. After a consumer
-            // timeout, RabbitMQ 4.3 keeps delivering to the consumer until the client also cancels it.
-            true => self.consumers.id_of(tag),
-            false => self.consumers.end(tag),
-        };
-        if let Some(consumer) = consumer {
-            self.forget_consumer(consumer, shared);
-            let tag = cancel.consumer_tag.clone().into_owned();
-            shared
-                .events
-                .push_back(Event::ConsumerCancelled(self.id, consumer, tag));
-        }
-        if !cancel.no_wait {
-            let consumer_tag = cancel.consumer_tag.as_borrowed();
-            let ok = basic::CancelOk { consumer_tag };
-            self.send(&ok, shared);
-            self.charge_held_reply(&ok, shared)?;
-        }
-        Ok(())
-    }
-
     fn recv_flow(&mut self, flow: &channel::Flow, shared: &mut Shared<P>) -> Result<(), Violation> {
         self.flow = flow.active;
         let ok = channel::FlowOk {
             active: flow.active,
             ..Default::default()
         };
-        self.send(&ok, shared);
+        self.respond(&ok, shared);
         self.charge_held_reply(&ok, shared)
     }
+}
 
-    fn recv_close(&mut self, close: &channel::Close<'_>, shared: &mut Shared<P>) {
-        self.send_acks(shared);
-        let number = self.id.number;
-        shared.outgoing.drop_backlog(number, &mut self.backlog);
-        shared
-            .outgoing
-            .write(|buf| encode(number, &channel::CloseOk {}, buf));
-        let method = MethodId {
-            class: close.class_id,
-            method: close.method_id,
-        };
-        let mut closed = Closed::by_server(close.reply_code, &close.reply_text, method);
-        // LavinMQ names no method if it refuses the properties or the size of a message.
-        if [ReplyCode::PRECONDITION_FAILED, ReplyCode::CONTENT_TOO_LARGE].contains(&closed.code)
-            && self.has_only_published
-            && self.publishes_in_flight() > 0
-            && self.rpcs.awaited().is_none()
-        {
-            closed.method.get_or_insert(MethodId::BASIC_PUBLISH);
-        }
-        closed.may_hide_expiry = shared.expiry.may_be_hidden_in(&closed);
-        closed.may_be_imitated = self.has_sent_imitation
-            || matches!(&self.mode, Mode::Confirm(it) if it.publications().any(super::imitates));
-        self.closed_by_server(&Arc::new(closed), shared);
-    }
+/// Whether a frame is the server's refusal of channel.open, and not the repeated close of an
+/// earlier channel.
+fn refuses_open(input: InputFrame<'_>) -> bool {
+    let InputFrame::Method {
+        method: Method::ChannelClose(close),
+        ..
+    } = input
+    else {
+        return false;
+    };
+    close.class_id == MethodId::CHANNEL_OPEN.class || !close.reply_code.is_soft()
 }

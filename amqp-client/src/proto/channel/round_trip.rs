@@ -63,7 +63,6 @@ impl<P: PublishData> Channel<P> {
             publishes.end_round_trip(now, &mut shared.report(self.id));
         }
         self.reply_as_is(&rpc, method, shared);
-        self.close_if_settled(shared);
         Ok(())
     }
 }

@@ -14,13 +14,13 @@ use crate::proto::publishes::PublishData;
 use crate::proto::settlements::Wait;
 
 impl<P: PublishData> Connection<P> {
-    /// Starts to close the connection. The connection first waits for outstanding confirms, and on RabbitMQ for acks to
-    /// take effect, for at most half of the close deadline. It then sends connection.close, and the server has the
-    /// remaining time to reply.
+    /// Starts to close the connection. The connection first waits for outstanding confirms and commits, and on RabbitMQ
+    /// for acks to take effect, for at most half of the close deadline. It then sends connection.close, and the server
+    /// has the remaining time to reply.
     /// [`Event::Closed`] reports that the close is complete. A second call has no effect.
     ///
-    /// The close does not wait for requests, so get the reply to a commit first. Deliveries can be settled only until
-    /// the connection has stopped waiting, which may be at once.
+    /// The close does not wait for other requests. Deliveries can be settled only until the connection has stopped
+    /// waiting, which may be at once.
     pub fn close(&mut self, now: Instant, code: ReplyCode, text: ShortStr<'static>) {
         let closed = Arc::new(Closed::by_client(code, text));
         let (drain_deadline, deadline) = (
@@ -60,6 +60,9 @@ impl<P: PublishData> Connection<P> {
         }
         if wait.is_none() || now >= *drain_deadline {
             let (closed, deadline) = (closed.clone(), *deadline);
+            for channel in self.channels.iter_mut().flatten() {
+                channel.send_all_deferred(&mut self.shared);
+            }
             self.state = State::Closing {
                 closed,
                 sent: false,

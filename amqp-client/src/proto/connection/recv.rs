@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::{Connection, State, index};
 use crate::error::{CloseCause, Closed, HandshakeError, Violation};
-use crate::proto::channel::Next;
+use crate::proto::channel::life::{Life, may_be_late};
 use crate::proto::event::{Event, Reply};
 use crate::proto::handshake::Handshake;
 use crate::proto::input::Input;
@@ -252,32 +252,30 @@ impl<P: PublishData> Connection<P> {
             // A closing connection ignores the frame, because the peer may have sent it before it received the client's
             // connection.close.
             let closing = matches!(self.state, State::Closing { .. });
-            // RabbitMQ may repeat channel.close until it receives close-ok. A repeated close is ignored, because
-            // RabbitMQ expects only one close-ok.
-            let repeated = was_open && is_channel_close(input);
-            return if closing || repeated {
+            return if closing || (was_open && may_be_late(input)) {
                 Ok(())
             } else {
                 Err(Violation::ChannelNotOpen(number))
             };
         };
-        let next = match input {
-            InputFrame::Ack { tag, multiple, .. } => {
+        let handled: Result<(), Violation> = match input {
+            InputFrame::Ack { tag, multiple, .. } if channel.is_open() => {
                 channel.recv_ack(tag, multiple, &mut self.shared)
             }
             input => channel.recv_frame(input, source, &mut self.shared),
         };
-        match next {
-            Ok(Next::Stays) => {
+        match handled {
+            Ok(()) if channel.life == Life::Free => {
+                self.free_channel(number);
+                Ok(())
+            }
+            Ok(()) => {
+                channel.close_if_settled(&mut self.shared);
                 if channel.awaits_returns() {
                     // One round trip then serves all the acks of this input.
                     channel.list_for_next_write(&mut self.shared);
                     self.set_timer(number);
                 }
-                Ok(())
-            }
-            Ok(Next::Free) => {
-                self.free_channel(number);
                 Ok(())
             }
             // A "soft error" (the specification's term) closes only the channel.
@@ -289,7 +287,7 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    fn free_channel(&mut self, number: u16) {
+    pub(super) fn free_channel(&mut self, number: u16) {
         if let Some(mut channel) = self.channels.get_mut(index(number)).and_then(Option::take) {
             self.shared
                 .outgoing
@@ -305,16 +303,6 @@ impl<P: PublishData> Connection<P> {
 
 pub(super) fn unexpected(method: MethodId) -> Violation {
     Violation::UnexpectedMethod { method, channel: 0 }
-}
-
-fn is_channel_close(frame: InputFrame<'_>) -> bool {
-    matches!(
-        frame,
-        InputFrame::Method {
-            method: Method::ChannelClose(_),
-            ..
-        }
-    )
 }
 
 fn closed_by_server(close: &connection::Close<'_>) -> Closed {

@@ -6,6 +6,7 @@ use std::time::Instant;
 use super::{Connection, State, index};
 use crate::error::{CloseCause, Closed};
 use crate::proto::after;
+use crate::proto::channel::life::Life;
 use crate::proto::publishes::PublishData;
 
 impl<P: PublishData> Connection<P> {
@@ -117,7 +118,10 @@ impl<P: PublishData> Connection<P> {
             };
             channel.timer = None;
             channel.expire(now, &mut self.shared);
-            self.set_timer(number);
+            match channel.life == Life::Free {
+                true => self.free_channel(number),
+                false => self.set_timer(number),
+            }
         }
     }
 }

@@ -139,26 +139,6 @@ fn channels_up_to_the_limit() {
 }
 
 #[test]
-fn a_simultaneous_close_is_answered_before_the_channel_number_is_reused() {
-    let mut session = Session::with_channels(1);
-    let id = session.channel();
-    let request = session.conn.next_request();
-    session
-        .view(id)
-        .close(Some(request), ReplyCode::REPLY_SUCCESS, text(""));
-    assert_eq!(session.sent(), ["1 channel.close 200"]);
-    assert!(matches!(session.events()[..], [Event::ChannelClosed(..)]));
-    session.feed(wire().channel_close(1, ReplyCode::PRECONDITION_FAILED, "crossing"));
-    // RabbitMQ may repeat its close, but treats a second close-ok as an error.
-    session.feed(wire().channel_close(1, ReplyCode::PRECONDITION_FAILED, "crossing"));
-    assert_eq!(session.sent(), ["1 channel.close-ok"]);
-    assert!(session.events().is_empty(), "still closing");
-    session.feed(wire().method(1, channel::CloseOk {}));
-    assert!(matches!(session.events()[..], [Event::Reply(answered, Ok(_))] if answered == request));
-    assert_eq!(session.channel().number, 1);
-}
-
-#[test]
 fn a_repeated_close_is_answered_once() {
     let mut session = Session::open();
     session.channel();
@@ -270,7 +250,7 @@ fn each_call_to_close_gets_a_reply() {
         .collect();
     assert_eq!(answered, [requests[0], requests[2], requests[3]]);
 
-    // A close request also gets a reply if the server closes the channel first, or if the connection ends.
+    // A close request fails if the server closes the channel first, or if the connection ends.
     for server_closes in [true, false] {
         let id = session.confirm_channel(ConfirmOptions::default());
         session.publish(id, plain("x"));
@@ -284,7 +264,7 @@ fn each_call_to_close_gets_a_reply() {
         session.sent();
         let is_answer = |event: &&Event<u64>| {
             matches!(event, Event::Reply(answered, result)
-            if *answered == request && result.is_ok() == server_closes)
+            if *answered == request && result.is_err())
         };
         assert_eq!(session.events().iter().filter(is_answer).count(), 1);
     }

@@ -2,7 +2,7 @@ use super::*;
 
 impl Session {
     /// Starts a consumer with this tag.
-    fn consume(&mut self, id: ChannelId, tag: &str) -> Result<ConsumerId, UsageError> {
+    pub(super) fn consume(&mut self, id: ChannelId, tag: &str) -> Result<ConsumerId, UsageError> {
         let request = self.conn.next_request();
         self.view(id).consume(request, &tagged(tag), None)?;
         Ok(ConsumerId(request))
@@ -15,18 +15,18 @@ impl Session {
         Ok(consumer)
     }
 
-    fn cancel(&mut self, id: ChannelId, tag: &str) {
+    pub(super) fn cancel(&mut self, id: ChannelId, tag: &str) {
         let request = self.conn.next_request();
         self.view(id).cancel(request, text(tag)).expect("open");
     }
 
     /// Feeds a basic.consume-ok with this tag.
-    fn feed_consume_ok(&mut self, tag: &str) {
+    pub(super) fn feed_consume_ok(&mut self, tag: &str) {
         let consumer_tag = text(tag);
         self.feed(wire().method(1, basic::ConsumeOk { consumer_tag }));
     }
 
-    fn feed_cancel_ok(&mut self, tag: &str) {
+    pub(super) fn feed_cancel_ok(&mut self, tag: &str) {
         let consumer_tag = text(tag);
         self.feed(wire().method(1, basic::CancelOk { consumer_tag }));
     }
@@ -47,14 +47,13 @@ fn in_use<T>(tag: &str) -> Result<T, UsageError> {
 fn a_no_wait_consumer_gets_its_messages() {
     let mut session = Session::open();
     let id = session.channel();
-    // A no-wait consume is sent at once, even if earlier methods are unanswered or still queued.
+    // A no-wait consume follows the earlier methods, but does not wait for the reply to the last.
     session.consume(id, "first").expect("open");
     session.consume(id, "second").expect("open");
     let consumer = session.consume_no_wait(id, "c").expect("a tag of its own");
-    assert_eq!(
-        session.sent(),
-        ["1 basic.consume", "1 basic.consume no-wait"]
-    );
+    session.expect(&["1 basic.consume"], &[]);
+    session.feed_consume_ok("first");
+    session.expect(&["1 basic.consume", "1 basic.consume no-wait"], &["ok"]);
     session.feed(wire().deliver(1, "c", 1));
     match &session.events()[..] {
         [Event::Delivered(recipient, delivery)] if *recipient == consumer => {
@@ -62,9 +61,6 @@ fn a_no_wait_consumer_gets_its_messages() {
         }
         other => panic!("{other:?}"),
     }
-    session.feed_consume_ok("first");
-    assert_eq!(session.sent(), ["1 basic.consume"]);
-    assert!(matches!(session.events()[..], [Event::Reply(_, Ok(_))]));
 
     session.cancel(id, "c");
     session.feed_consume_ok("second");

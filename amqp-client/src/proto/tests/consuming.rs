@@ -1,7 +1,12 @@
 use super::*;
 
 impl Session {
-    fn consumer(&mut self, id: ChannelId, tag: &'static str, no_ack: bool) -> ConsumerId {
+    pub(super) fn consumer(
+        &mut self,
+        id: ChannelId,
+        tag: &'static str,
+        no_ack: bool,
+    ) -> ConsumerId {
         let request = self.conn.next_request();
         let consume = basic::Consume {
             no_ack,
@@ -34,7 +39,12 @@ impl Session {
         self.events().into_iter().map(delivered).collect()
     }
 
-    fn settle(&mut self, tag: DeliveryTag, multiple: bool, how: Settle) -> Result<(), UsageError> {
+    pub(super) fn settle(
+        &mut self,
+        tag: DeliveryTag,
+        multiple: bool,
+        how: Settle,
+    ) -> Result<(), UsageError> {
         let mut view = self.view(tag.channel());
         match multiple {
             true => view.settle_multiple(tag, how),

@@ -368,7 +368,11 @@ fn a_close_by_the_server_drops_frames_behind_a_large_body() {
     let mut batch = Batch::new();
     assert!(session.conn.poll_transmit(session.now, &mut batch));
     session.feed(wire().channel_close(1, ReplyCode::NOT_FOUND, "no"));
-    assert_eq!(session.sent(), ["1 channel.close-ok"]);
+    session.client_bytes = batch.copy_to_bytes(batch.remaining()).to_vec();
+    let mut whole = vec!["1 basic.publish", "1 header 600000"];
+    whole.extend(["1 body 4088"; 146]);
+    whole.extend(["1 body 3152", "1 channel.close-ok"]);
+    assert_eq!(session.sent(), whole);
     let unknown =
         |event: &Event<u64>| matches!(event, Event::Settled(_, _, Outcome::Unknown { .. }));
     assert_eq!(

@@ -147,6 +147,7 @@ fn requeued_deliveries_cannot_be_acked_after_a_rollback() {
     assert_eq!(session.sent(), ["1 tx.rollback"]);
     session.feed(wire().method(1, tx::RollbackOk {}));
     let tag = DeliveryTag {
+        needs_ack: true,
         channel: id,
         tag: 100,
     };

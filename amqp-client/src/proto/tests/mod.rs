@@ -14,7 +14,7 @@ use amqp_codec::{
 use bytes::{Buf, Bytes};
 
 use super::*;
-use crate::config::{ConfirmOptions, ConnectOptions};
+use crate::config::{BrokerKind, ConfirmOptions, ConnectOptions};
 use crate::error::{CloseCause, Closed, NotSent, UsageError};
 use crate::message::{Message, Publication, Unsent};
 use crate::outcome::{Outcome, Returned, UnknownReason};
@@ -23,12 +23,15 @@ mod acks;
 mod channels;
 mod closing;
 mod confirms;
+mod consumer_races;
 mod consumer_tags;
 mod consuming;
 mod cuts;
 mod flow;
 mod handshake;
 mod hostile;
+mod late_frames;
+mod order;
 mod other_brokers;
 mod owner;
 mod properties;
@@ -36,6 +39,8 @@ mod publishes;
 mod returns;
 mod rpcs;
 mod transactions;
+
+const RABBITMQ: BrokerKind = BrokerKind::RabbitMq { major: 4, minor: 0 };
 
 /// A client connection under test. The test acts as its transport, server and clock.
 struct Session {
@@ -264,6 +269,32 @@ impl Session {
             ..tune()
         };
         Session::open_with(options(), tune)
+    }
+
+    /// Connects to this kind of broker, and opens the only channel that it allows.
+    fn on(broker: BrokerKind) -> (Self, ChannelId) {
+        let mut session = Session::open_with(options().broker(broker).channel_max(1), tune());
+        let id = session.channel();
+        (session, id)
+    }
+
+    /// Checks the frames and the events since the last check.
+    #[track_caller]
+    fn expect(&mut self, sent: &[&str], events: &[&str]) {
+        assert_eq!(self.sent(), sent);
+        let describe = |event| match event {
+            Event::Reply(_, Ok(_)) => "ok".to_owned(),
+            Event::Reply(_, Err(RequestError::ChannelClosed { closed, .. })) => {
+                format!("failed {}", closed.code.0)
+            }
+            Event::ChannelClosed(_, closed, _) => format!("ended {}", closed.code.0),
+            Event::LateChannelError(_, closed) => format!("corrected {}", closed.code.0),
+            Event::Delivered(_, delivery) => format!("delivery {}", delivery.tag().number()),
+            Event::ConsumerCancelled(.., tag) => format!("cancelled {tag}"),
+            other => format!("{other:?}"),
+        };
+        let seen: Vec<_> = self.events().into_iter().map(describe).collect();
+        assert_eq!(seen, events);
     }
 
     /// Opens a channel.

@@ -352,11 +352,8 @@ fn nothing_overtakes_a_request_that_waits_for_its_turn() {
     let (view, request) = (&mut session.view(id), RequestId(9));
     view.queue_declare(request, QueueDeclare::new("q")).unwrap();
     view.consume(request, &Default::default(), Some(5)).unwrap();
-    assert_eq!(
-        view.publish(plain("a"), 1).unwrap_err().reason,
-        NotSent::Full
-    );
     view.settle(tags[0], Settle::Ack).unwrap();
+    view.publish(plain(""), 1).unwrap();
     view.commit(request).unwrap();
     assert!(view.permit(&Message::new("a")).is_err());
     view.settle(tags[1], Settle::Ack).unwrap();
@@ -367,7 +364,15 @@ fn nothing_overtakes_a_request_that_waits_for_its_turn() {
     );
     assert_eq!(session.sent(), ["1 queue.declare", "1 basic.ack 1"]);
     session.feed(wire().method(1, queue::DeclareOk::default()));
-    assert_eq!(session.sent(), ["1 basic.qos", "1 basic.consume"]);
+    assert_eq!(
+        session.sent(),
+        [
+            "1 basic.qos",
+            "1 basic.consume",
+            "1 basic.publish",
+            "1 header 0"
+        ]
+    );
     session.feed(wire().method(1, basic::QosOk {}).method(
         1,
         basic::ConsumeOk {

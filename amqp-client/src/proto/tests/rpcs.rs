@@ -16,7 +16,7 @@ fn declare_ok(name: &'static str) -> queue::DeclareOk<'static> {
 }
 
 impl Session {
-    fn call(&mut self, id: ChannelId, method: impl MethodFields) -> RequestId {
+    pub(super) fn call(&mut self, id: ChannelId, method: impl MethodFields) -> RequestId {
         let request = self.conn.next_request();
         self.view(id)
             .call(request, &method)

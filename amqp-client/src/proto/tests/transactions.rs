@@ -17,7 +17,7 @@ impl Session {
         assert_eq!(self.events().len(), 1);
     }
 
-    fn commit(&mut self, id: ChannelId) -> RequestId {
+    pub(super) fn commit(&mut self, id: ChannelId) -> RequestId {
         let request = self.conn.next_request();
         self.view(id).commit(request).expect("in tx mode");
         request
@@ -259,20 +259,6 @@ fn a_disconnect_before_commit_ok_fails_the_commit() {
         other => panic!("{other:?}"),
     }
     session.assert_ended();
-}
-
-#[test]
-fn an_abandoned_commit_closes_the_channel() {
-    let (mut session, id) = tx_channel();
-    session.publish(id, plain("a"));
-    let request = session.commit(id);
-    session.sent();
-    session.view(id).abandon(request);
-    assert_eq!(session.sent(), ["1 channel.close 200"]);
-    // RabbitMQ sends close-ok, but no commit-ok.
-    session.feed(wire().method(1, channel::CloseOk {}));
-    assert!(matches!(session.events()[..], [Event::ChannelClosed(..)]));
-    assert_eq!(session.conn.footprint().channels, 0);
 }
 
 #[test]

@@ -19,7 +19,8 @@ impl<P: PublishData> ChannelView<'_, P> {
     /// # Errors
     /// Fails if the channel is not open, if the method does not fit in a frame, or if its own function would fail. A
     /// method without a reply, or one that a client does not send on an open channel, is refused with
-    /// [`UsageError::WrongFunction`].
+    /// [`UsageError::WrongFunction`]. basic.recover is refused with [`UsageError::NotForStreams`] while
+    /// the channel reads a stream, or may have unsettled deliveries from one.
     pub fn call(
         &mut self,
         request: RequestId,
@@ -51,6 +52,7 @@ impl<P: PublishData> ChannelView<'_, P> {
             (Some(Method::BasicQos(qos)), _) if qos.global && qos.prefetch_size == 0 => {
                 return self.set_shared_prefetch(request, qos.prefetch_count);
             }
+            (Some(Method::BasicRecover(_)), _) => self.channel.check_recover(self.shared)?,
             (Some(Method::ChannelFlow(flow)), _) => self.channel.wants_deliveries = flow.active,
             (Some(Method::ChannelClose(close)), _) => {
                 self.close(
@@ -109,6 +111,7 @@ impl<P: PublishData> ChannelView<'_, P> {
                     .cancel(None, it.consumer_tag.into_owned(), self.shared)
             }
             Some(Method::BasicRecoverAsync(basic::RecoverAsync { requeue, .. })) => {
+                self.channel.check_recover(self.shared)?;
                 let recover = basic::Recover {
                     requeue,
                     ..Default::default()
@@ -123,12 +126,20 @@ impl<P: PublishData> ChannelView<'_, P> {
     fn settle_number(&mut self, tag: u64, multiple: bool, how: Settle) -> Result<(), UsageError> {
         // With `multiple`, 0 stands for all deliveries.
         let tag: Option<u64> = match (tag, multiple) {
-            (0, true) => self.channel.consumers.unsettled().last(),
+            (0, true) => self.channel.unsettled.iter().last(),
             _ => Some(tag),
         };
         let channel = self.channel.id;
         tag.map_or(Ok(()), |tag| {
-            self.settle_up_to(DeliveryTag { channel, tag }, multiple, how)
+            self.settle_up_to(
+                DeliveryTag {
+                    channel,
+                    tag,
+                    needs_ack: true,
+                },
+                multiple,
+                how,
+            )
         })
     }
 }

@@ -23,7 +23,7 @@ impl<P: PublishData> ChannelView<'_, P> {
     /// returns `None` and drops `data`.
     ///
     /// A publish never overtakes an earlier request of its channel, such as a binding. While a request waits for its
-    /// turn, the publish fails with [`NotSent::Full`].
+    /// turn, the channel keeps the message, and sends it right behind that request.
     ///
     /// # Errors
     /// The error has the reason and the message. If the reason [is temporary](NotSent::is_temporary), try again after
@@ -33,20 +33,12 @@ impl<P: PublishData> ChannelView<'_, P> {
         publication: Publication,
         data: P,
     ) -> Result<Option<PublishSeq>, PublishError> {
-        if self.channel.has_unsent_request() {
-            let invalid: Option<UsageError> = self.check_message(&publication.message).err();
-            return Err(PublishError::new(
-                invalid.map_or(NotSent::Full, NotSent::Usage),
-                publication,
-            ));
-        }
         let mut unsent = Unsent::new(publication);
         let published = self.publish_unsent(&mut unsent, || data);
         published.map_err(|reason| PublishError::new(reason, unsent.take()))
     }
 
-    /// Like [`publish`](Self::publish), but moves the publication only once, and does not wait for the requests of
-    /// other tasks that share the channel.
+    /// Like [`publish`](Self::publish), but moves the publication only once.
     #[inline]
     pub(crate) fn publish_unsent(
         &mut self,
@@ -60,8 +52,7 @@ impl<P: PublishData> ChannelView<'_, P> {
     }
 
     /// Checks whether this message can be published now. This is the first half of [`publish`](Self::publish), for a
-    /// tuned driver that makes `P` only for a message that is sent. Such a publish can overtake a request that waits
-    /// for its turn.
+    /// tuned driver that makes `P` only for a message that is sent.
     ///
     /// # Errors
     /// Returns the reason why the message cannot be published. A permanent error takes precedence over a temporary
@@ -133,6 +124,8 @@ impl<P: PublishData> ChannelView<'_, P> {
         if !room_in_channel
             || !self.channel.flow
             || !outgoing.has_room(&self.channel.backlog, need.body_len)
+            || (self.channel.request_ahead().is_some()
+                && self.shared.deferred_bytes > self.shared.bounds.limits.outgoing_bytes)
         {
             return Err(channel_full_error(&self.channel.mode, need));
         }

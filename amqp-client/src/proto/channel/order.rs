@@ -1,0 +1,280 @@
+//! Sends the frames of a channel in the order of the calls.
+//!
+//! A request is sent when the one before it has its reply. Publishes and no-wait methods do not
+//! overtake it meanwhile: they are *deferred*, and go out right behind it. Acks and answers to the
+//! server may overtake a request, but not what is deferred.
+
+#![expect(
+    clippy::arithmetic_side_effects,
+    reason = "sums of lengths in memory; only what was added is subtracted"
+)]
+
+use std::collections::VecDeque;
+
+use amqp_codec::{MethodFields, MethodId, frame};
+
+use super::{Channel, Mode, Shared, encode};
+use crate::error::Violation;
+use crate::error::reply_text::can_imitate_a_refusal;
+use crate::message::Publication;
+use crate::proto::event::Event;
+use crate::proto::ids::PublishSeq;
+use crate::proto::publication;
+use crate::proto::publishes::PublishData;
+use crate::proto::rpc::{Position, ToSend};
+
+#[derive(Debug, Default)]
+pub(super) struct Deferred {
+    /// Each output, with the position of the last request that must be sent before it.
+    outputs: VecDeque<(Position, Output)>,
+    /// The bytes of answers to the server that were added since `outputs` was last empty.
+    reply_bytes: usize,
+}
+
+#[derive(Debug)]
+enum Output {
+    Frames(Vec<u8>),
+    /// The prefetch of a consumer. Whether it needs a basic.qos depends on the requests before it.
+    Prefetch(Option<u16>),
+    Message {
+        publication: Box<Publication>,
+        return_number: Option<u64>,
+        seq: Option<u64>,
+    },
+}
+
+impl Deferred {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.outputs.is_empty()
+    }
+
+    fn last(&self) -> Option<Position> {
+        self.outputs.back().map(|(position, _)| *position)
+    }
+
+    fn add_frames(&mut self, behind: Position, put: impl FnOnce(&mut Vec<u8>)) {
+        let index: usize = self
+            .outputs
+            .partition_point(|(position, _)| *position <= behind);
+        match self.outputs.range_mut(..index).next_back() {
+            Some((position, Output::Frames(frames))) if *position == behind => put(frames),
+            Some(_) | None => {
+                let mut frames: Vec<u8> = Vec::new();
+                put(&mut frames);
+                self.outputs.insert(index, (behind, Output::Frames(frames)));
+            }
+        }
+    }
+}
+
+impl<P: PublishData> Channel<P> {
+    /// Returns the request behind which a publish or a no-wait method has to wait, if any.
+    #[inline]
+    pub(in crate::proto) fn request_ahead(&self) -> Option<Position> {
+        match self.rpcs.has_unsent() {
+            true => self.rpcs.last_unsent_request().max(self.deferred.last()),
+            false => None,
+        }
+    }
+
+    /// Sends a method of the program that has no reply.
+    pub(in crate::proto) fn send(&mut self, method: &impl MethodFields, shared: &mut Shared<P>) {
+        self.send_behind(self.request_ahead(), method, shared);
+    }
+
+    /// Sends an ack, a nack, a reject, or an answer to a method of the server.
+    pub(super) fn respond(&mut self, method: &impl MethodFields, shared: &mut Shared<P>) {
+        // Behind a basic.recover, a delivery tag would no longer be valid.
+        let last: Option<Position> = self.deferred.last();
+        let behind: Option<Position> = last.map(|last| last.min(self.rpcs.before_unsent_recover()));
+        self.send_behind(behind, method, shared);
+        if behind.is_some() {
+            self.send_due(shared);
+        }
+    }
+
+    fn send_behind(
+        &mut self,
+        request: Option<Position>,
+        method: &impl MethodFields,
+        shared: &mut Shared<P>,
+    ) {
+        self.send_acks(shared);
+        self.has_only_published = false;
+        let number: u16 = self.id.number;
+        let held: Option<&mut Vec<u8>> = match &mut self.mode {
+            Mode::Tx(transaction) => transaction.held(),
+            Mode::Plain | Mode::Selecting(_) | Mode::Confirm(_) => None,
+        };
+        let mut put = |buf: &mut Vec<u8>| {
+            let start: usize = buf.len();
+            encode(number, method, buf);
+            self.has_sent_imitation |= can_imitate_a_refusal(&[buf.split_at(start).1]);
+        };
+        match (held, request) {
+            (Some(held), _) => put(held),
+            (None, Some(request)) => self.deferred.add_frames(request, put),
+            (None, None) => shared.outgoing.frames(&mut self.backlog, put),
+        }
+    }
+
+    /// Sets the prefetch for a consumer that is started with no-wait.
+    pub(super) fn send_prefetch(&mut self, prefetch: Option<u16>, shared: &mut Shared<P>) {
+        match self.request_ahead() {
+            Some(request) if !self.is_ending_transaction() => {
+                self.deferred
+                    .outputs
+                    .push_back((request, Output::Prefetch(prefetch)));
+            }
+            Some(_) | None => {
+                for qos in self.qos_for(prefetch) {
+                    self.send(&qos, shared);
+                }
+            }
+        }
+    }
+
+    #[cold]
+    pub(super) fn defer_message(
+        &mut self,
+        request: Position,
+        publication: &Publication,
+        return_number: Option<u64>,
+        seq: Option<u64>,
+        shared: &mut Shared<P>,
+    ) {
+        shared.deferred_bytes += size_in_memory(publication);
+        let message = Output::Message {
+            publication: Box::new(publication.clone()),
+            return_number,
+            seq,
+        };
+        self.deferred.outputs.push_back((request, message));
+    }
+
+    /// Counts an answer to the server against `held_reply_bytes` if it cannot be sent yet. Without
+    /// the limit, a server that withholds a reply could make the answers pile up.
+    pub(super) fn charge_held_reply(
+        &mut self,
+        answer: &impl MethodFields,
+        shared: &Shared<P>,
+    ) -> Result<(), Violation> {
+        let max: usize = shared.bounds.limits.held_reply_bytes;
+        let len: usize = frame::method_frame_len(answer);
+        let held: usize = match &mut self.mode {
+            Mode::Tx(transaction) if transaction.is_ending() => transaction.count_held_reply(len),
+            _ if self.deferred.is_empty() => 0,
+            _ => {
+                self.deferred.reply_bytes += len;
+                self.deferred.reply_bytes
+            }
+        };
+        match held > max {
+            true => Err(Violation::TooManyHeldReplies { max }),
+            false => Ok(()),
+        }
+    }
+
+    /// Sends the next request unless one waits for its reply, and what was deferred behind it.
+    pub(super) fn send_next_rpc(&mut self, shared: &mut Shared<P>) {
+        let Some(ToSend {
+            method,
+            frame,
+            prefetch,
+        }) = self.rpcs.next()
+        else {
+            return;
+        };
+        self.send_acks(shared);
+        // Its reply says nothing about acks that are deferred.
+        if self.deferred.is_empty() {
+            self.settlements.method_sent(method);
+        }
+        self.has_sent_imitation |= can_imitate_a_refusal(&[&frame]);
+        match prefetch {
+            Some(count) if method == MethodId::BASIC_QOS => self.shared_prefetch = count,
+            None if method == MethodId::BASIC_QOS => self.prefetch = None,
+            // This basic.qos belongs to the method, so a later commit does not hold it back.
+            _ => self.write(Output::Prefetch(prefetch), shared),
+        }
+        self.write(Output::Frames(frame), shared);
+        if method == MethodId::BASIC_RECOVER {
+            let tags: Vec<u64> = self.unsettled.start_recover();
+            shared.events.push_back(Event::Recovering(self.id, tags));
+        }
+        self.send_due(shared);
+    }
+
+    /// Sends what was deferred behind requests that have been sent or abandoned since.
+    pub(super) fn send_due(&mut self, shared: &mut Shared<P>) {
+        self.send_deferred_before(self.rpcs.first_unsent(), shared);
+    }
+
+    /// Sends all that is deferred, because a close no longer waits for the requests before it.
+    pub(in crate::proto) fn send_all_deferred(&mut self, shared: &mut Shared<P>) {
+        self.send_deferred_before(Position::MAX, shared);
+    }
+
+    fn send_deferred_before(&mut self, unsent: Position, shared: &mut Shared<P>) {
+        while self
+            .deferred
+            .outputs
+            .front()
+            .is_some_and(|(behind, _)| *behind < unsent)
+            && let Some((_, output)) = self.deferred.outputs.pop_front()
+        {
+            self.write(output, shared);
+        }
+        if self.deferred.is_empty() {
+            self.deferred = Deferred::default();
+        }
+    }
+
+    pub(super) fn drop_deferred(&mut self, shared: &mut Shared<P>) {
+        for (_, output) in std::mem::take(&mut self.deferred).outputs {
+            if let Output::Message { publication, .. } = output {
+                release(*publication, shared);
+            }
+        }
+    }
+
+    fn write(&mut self, output: Output, shared: &mut Shared<P>) {
+        let (number, outgoing) = (self.id.number, &mut shared.outgoing);
+        match output {
+            Output::Frames(frames) => {
+                outgoing.frames(&mut self.backlog, |buf| buf.extend_from_slice(&frames));
+            }
+            Output::Prefetch(prefetch) => {
+                for qos in self.qos_for(prefetch) {
+                    outgoing.frames(&mut self.backlog, |buf| encode(number, &qos, buf));
+                }
+            }
+            Output::Message {
+                publication,
+                return_number,
+                seq,
+            } => {
+                let backlog = &mut self.backlog;
+                let start: u64 =
+                    publication::put(&publication, return_number, number, seq, outgoing, backlog);
+                if let (Mode::Confirm(publishes), Some(seq)) = (&mut self.mode, seq) {
+                    publishes.set_start(PublishSeq(seq), start);
+                }
+                release(*publication, shared);
+            }
+        }
+    }
+}
+
+fn release<P>(publication: Publication, shared: &mut Shared<P>) {
+    shared.deferred_bytes -= size_in_memory(&publication);
+    shared
+        .outgoing
+        .bodies_to_drop()
+        .push(publication.message.into_body());
+}
+
+fn size_in_memory(Publication { message, .. }: &Publication) -> usize {
+    size_of::<Publication>() + message.encoded_properties().encoded_len() + message.body().len()
+}

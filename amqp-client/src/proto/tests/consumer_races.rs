@@ -1,0 +1,214 @@
+//! The beginnings and ends of consumers: frames that come early, late or twice.
+
+use super::*;
+
+impl Wire {
+    fn streamed(self, consumer_tag: &str, delivery_tag: u64) -> Self {
+        let deliver = basic::Deliver {
+            consumer_tag: text(consumer_tag),
+            delivery_tag,
+            ..Default::default()
+        };
+        let headers = table! { "x-stream-offset" => 7 };
+        let properties = Properties {
+            headers: Some(RawTable::from_bytes(headers.as_bytes())),
+            ..Properties::EMPTY
+        };
+        self.content(1, deliver, &properties, b"body")
+    }
+}
+
+impl Session {
+    fn end_consumer(&mut self, id: ChannelId, tag: &str) {
+        self.view(id).cancel(RequestId(90), text(tag)).unwrap();
+        self.feed(wire().method(
+            1,
+            basic::CancelOk {
+                consumer_tag: text(tag),
+            },
+        ));
+        self.expect(&[&format!("1 basic.cancel {tag}")], &["ok"]);
+    }
+
+    fn recover(&mut self, id: ChannelId) -> Result<(), UsageError> {
+        self.view(id)
+            .call(RequestId(91), &basic::Recover::default())
+    }
+
+    fn delivery(&mut self, wire: Wire) -> Delivery {
+        self.feed(wire);
+        match self.events().remove(0) {
+            Event::Delivered(_, delivery) => delivery,
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+fn consume_ok(tag: &str) -> Wire {
+    wire().method(
+        1,
+        basic::ConsumeOk {
+            consumer_tag: text(tag),
+        },
+    )
+}
+
+#[test]
+fn a_direct_reply_cannot_settle_the_delivery_with_the_same_tag() {
+    let (mut session, id) = Session::on(RABBITMQ);
+    session.consumer(id, "replies", true);
+    session.consumer(id, "jobs", false);
+    let reply = session.delivery(wire().deliver(1, "replies", 1));
+    let job = session.delivery(wire().deliver(1, "jobs", 1));
+    for multiple in [false, true] {
+        let settled = session.settle(reply.tag(), multiple, Settle::Ack);
+        assert_eq!(settled, Err(UsageError::UnknownDeliveryTag(1)));
+    }
+    session.view(id).requeue_dropped(&reply);
+    session.expect(&[], &[]);
+    session.settle(job.tag(), false, Settle::Ack).unwrap();
+    session.expect(&["1 basic.ack 1"], &[]);
+}
+
+#[test]
+fn deliveries_before_consume_ok_reach_their_consumer() {
+    for (asked, given) in [("", "new"), ("new", "new"), ("old", "old")] {
+        let (mut session, id) = Session::on(RABBITMQ);
+        session.consumer(id, "old", false);
+        session.end_consumer(id, "old");
+        session.consume(id, asked).unwrap();
+        session.feed(wire().streamed(given, 1).deliver(1, "old", 2));
+        for byte in wire().streamed(given, 3).0 {
+            session.feed_bytes(&[byte]);
+        }
+        session.feed(consume_ok(given).streamed(given, 4));
+        session.expect(
+            &["1 basic.consume", "1 basic.nack 2 requeue"],
+            &["delivery 1", "delivery 3", "delivery 4", "ok"],
+        );
+    }
+}
+
+#[test]
+fn only_the_programs_own_multiple_ack_covers_an_early_delivery() {
+    for (multiple, sent) in [(false, "1 basic.ack 3"), (true, "1 basic.ack 3 multiple")] {
+        let (mut session, id) = Session::on(RABBITMQ);
+        session.consumer(id, "other", false);
+        session.consume(id, "").unwrap();
+        let second = session.delivery(wire().streamed("new", 1).deliver(1, "other", 2));
+        let third = session.delivery(wire().deliver(1, "other", 3));
+        session.settle(second.tag(), false, Settle::Ack).unwrap();
+        session.settle(third.tag(), multiple, Settle::Ack).unwrap();
+        session.expect(&["1 basic.consume", "1 basic.ack 2", sent], &[]);
+        let first = session.delivery(consume_ok("new"));
+        assert_eq!(
+            session.settle(first.tag(), false, Settle::Ack).is_err(),
+            multiple
+        );
+    }
+}
+
+#[test]
+fn early_deliveries_are_bounded_by_the_prefetch_or_the_budget() {
+    let limits = crate::Limits::default().undelivered_bytes(1);
+    let mut session = Session::open_with(options().limits(limits), tune());
+    let id = session.channel();
+    session
+        .view(id)
+        .consume(RequestId(9), &Default::default(), Some(2))
+        .unwrap();
+    session.feed(wire().streamed("c", 1).streamed("c", 2));
+    session.expect(&["1 basic.qos", "1 basic.consume"], &[]);
+    session.feed(wire().streamed("c", 3));
+    session.expect(&["1 channel.close 506"], &["failed 506", "ended 506"]);
+}
+
+#[test]
+fn a_cancel_before_consume_ok_ends_the_consumer() {
+    let (mut session, id) = Session::on(RABBITMQ);
+    session.consume(id, "").unwrap();
+    let cancel = basic::Cancel {
+        consumer_tag: text("c"),
+        no_wait: true,
+        ..Default::default()
+    };
+    session.feed(wire().method(1, cancel));
+    session.feed(consume_ok("c"));
+    session.expect(
+        &["1 basic.consume", "1 basic.cancel c"],
+        &["ok", "cancelled c"],
+    );
+}
+
+#[test]
+fn a_second_cancel_ok_is_ignored() {
+    let (mut session, id) = Session::on(RABBITMQ);
+    session.consumer(id, "c", false);
+    session.consumer(id, "d", false);
+    session.end_consumer(id, "c");
+    session.feed_cancel_ok("c");
+    // It answers neither the cancel of another consumer, nor a consume with its own tag.
+    session.cancel(id, "d");
+    session.consume(id, "c").unwrap();
+    session.feed_cancel_ok("c");
+    session.expect(&["1 basic.cancel d"], &[]);
+    session.feed_cancel_ok("d");
+    session.feed_cancel_ok("c");
+    session.expect(&["1 basic.consume"], &["ok"]);
+}
+
+#[test]
+fn late_deliveries_without_acks_are_not_requeued() {
+    let (mut session, id) = Session::on(RABBITMQ);
+    session.consumer(id, "c", true);
+    session.end_consumer(id, "c");
+    session.feed(wire().deliver(1, "c", 1));
+    session.consume(id, "c").unwrap();
+    session.feed(wire().deliver(1, "c", 2));
+    session.feed(consume_ok("c").deliver(1, "c", 3));
+    session.expect(&["1 basic.consume"], &["delivery 3", "ok"]);
+}
+
+#[test]
+fn recover_is_refused_while_it_would_hit_a_stream() {
+    let refused = Err(UsageError::NotForStreams(MethodId::BASIC_RECOVER));
+    let (mut session, id) = Session::on(RABBITMQ);
+    let consume = basic::Consume {
+        arguments: table! { "x-stream-offset" => "first" },
+        ..Default::default()
+    };
+    session
+        .view(id)
+        .consume(RequestId(9), &consume, None)
+        .unwrap();
+    assert_eq!(session.recover(id), refused);
+    session.feed(consume_ok("first"));
+    assert_eq!(
+        session.view(id).send(&basic::RecoverAsync::default()),
+        refused
+    );
+    session.expect(&["1 basic.consume"], &["ok"]);
+    session.end_consumer(id, "first");
+
+    // Without an offset, the first delivery tells.
+    session.consumer(id, "next", false);
+    let delivery = session.delivery(wire().streamed("next", 1));
+    assert_eq!(session.recover(id), refused);
+    session.end_consumer(id, "next");
+    assert_eq!(session.recover(id), refused);
+    session.settle(delivery.tag(), false, Settle::Ack).unwrap();
+    assert_eq!(session.recover(id), Ok(()));
+}
+
+#[test]
+fn a_stream_that_shows_itself_during_a_recover_ends_the_channel() {
+    let (mut session, id) = Session::on(RABBITMQ);
+    session.consumer(id, "c", false);
+    session.recover(id).unwrap();
+    session.events();
+    session.feed(wire().streamed("c", 1));
+    session.expect(
+        &["1 basic.recover", "1 channel.close 406"],
+        &["failed 406", "ended 406"],
+    );
+}

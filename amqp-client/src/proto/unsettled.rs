@@ -1,0 +1,123 @@
+//! The deliveries of one channel that the client has not acked, nacked or rejected.
+
+use super::tags::TagRing;
+use crate::error::Violation;
+
+#[derive(Debug)]
+pub(super) struct Unsettled {
+    tags: TagRing<()>,
+    /// Whether the client is waiting for basic.recover-ok. The server also requeues the deliveries
+    /// that arrive during that wait.
+    is_recovering: bool,
+    /// Whether the server may hold a delivery as unsettled that is not in `tags`. `multiple` would
+    /// include it.
+    has_lost_track: bool,
+    /// The highest tag that was settled with `multiple`.
+    settled_through: u64,
+    /// The deliveries below this tag may be from a stream.
+    streams_below: u64,
+}
+
+impl Unsettled {
+    pub(super) fn new() -> Self {
+        Unsettled {
+            tags: TagRing::new(),
+            is_recovering: false,
+            has_lost_track: false,
+            settled_through: 0,
+            streams_below: 0,
+        }
+    }
+
+    /// Records a delivery that needs an ack, unless basic.recover is pending.
+    #[inline]
+    pub(super) fn insert(&mut self, tag: u64) -> Result<(), Violation> {
+        if self.is_recovering {
+            // A server may also send the recovered messages before recover-ok.
+            self.lose_track();
+        } else if !self.tags.insert(tag, ()) {
+            return Err(Violation::DeliveryTag(tag));
+        }
+        Ok(())
+    }
+
+    /// Like [`insert`](Self::insert), for a delivery that later ones may have overtaken.
+    pub(super) fn insert_overtaken(&mut self, tag: u64) -> Result<(), Violation> {
+        if tag <= self.settled_through {
+            // It is settled already, but a rollback would undo that.
+            self.lose_track();
+        } else if tag < self.tags.next_tag() && !self.contains(tag) {
+            self.restore(tag);
+        } else {
+            self.insert(tag)?;
+        }
+        Ok(())
+    }
+
+    /// Records that a delivery which the client has forgotten may still be unsettled at the server.
+    pub(super) fn lose_track(&mut self) {
+        self.has_lost_track = true;
+    }
+
+    /// A tag below which the client has settled every delivery.
+    #[inline]
+    pub(super) fn settled_below(&self) -> u64 {
+        match self.has_lost_track {
+            true => 0,
+            false => self.tags.first().unwrap_or(u64::MAX),
+        }
+    }
+
+    /// The tags, lowest first.
+    pub(super) fn iter(&self) -> impl Iterator<Item = u64> {
+        self.tags.iter_after(0).map(|(tag, ())| tag)
+    }
+
+    pub(super) fn contains(&self, tag: u64) -> bool {
+        self.tags.contains(tag)
+    }
+
+    /// Settles a delivery. With `multiple`, also settles all earlier deliveries. Calls `on_settled`
+    /// for each tag that it settles.
+    pub(super) fn settle(&mut self, tag: u64, multiple: bool, mut on_settled: impl FnMut(u64)) {
+        if multiple {
+            self.settled_through = self.settled_through.max(tag);
+            self.tags.remove_through(tag, |tag, ()| on_settled(tag));
+        } else if self.tags.remove(tag).is_some() {
+            on_settled(tag);
+        }
+    }
+
+    /// Makes a delivery unsettled again, after a rollback.
+    pub(super) fn restore(&mut self, tag: u64) {
+        self.tags.restore(tag, ());
+    }
+
+    /// Records that any of the deliveries so far may be from a stream.
+    pub(super) fn note_stream(&mut self) {
+        self.streams_below = self.tags.next_tag();
+    }
+
+    /// Whether the server may hold a delivery from a stream as unsettled.
+    pub(super) fn may_include_a_stream(&self) -> bool {
+        self.settled_below() < self.streams_below
+    }
+
+    /// Records that basic.recover was sent. Removes all tags, because the server will deliver those
+    /// messages again with new tags. Returns the removed tags in order.
+    pub(super) fn start_recover(&mut self) -> Vec<u64> {
+        let mut tags: Vec<u64> = Vec::new();
+        self.tags.remove_all(|tag, ()| tags.push(tag));
+        self.is_recovering = true;
+        tags
+    }
+
+    #[inline]
+    pub(super) fn is_recovering(&self) -> bool {
+        self.is_recovering
+    }
+
+    pub(super) fn recovered(&mut self) {
+        self.is_recovering = false;
+    }
+}
