@@ -250,7 +250,7 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
-    pub(super) fn send_settle(
+    fn send_settle(
         &mut self,
         delivery_tag: u64,
         multiple: bool,

@@ -10,7 +10,7 @@ use super::{Channel, Mode, Shared};
 use crate::error::Violation;
 use crate::message::{Message, Publication, RETURN_NUMBER};
 use crate::outcome::{FollowedBy, Returned};
-use crate::proto::delivery::{Delivery, DeliveryHead, DeliveryTag, Origin, Settle, short};
+use crate::proto::delivery::{Delivery, DeliveryHead, DeliveryTag, Origin, short};
 use crate::proto::event::{Event, Reply};
 use crate::proto::publishes::{IncomingReturn, PublishData, ReturnOf};
 
@@ -219,7 +219,14 @@ impl<P: PublishData> Channel<P> {
         {
             self.unsettled.lose_track();
         }
-        self.send_settle(tag, false, Settle::Nack { requeue: true }, shared);
+        self.settlements.count();
+        let nack = basic::Nack {
+            delivery_tag: tag,
+            requeue: true,
+            ..Default::default()
+        };
+        // Unlike an ack, it loses nothing by overtaking a deferred publish.
+        self.send_behind(None, &nack, shared);
     }
 
     fn recv_get_content(

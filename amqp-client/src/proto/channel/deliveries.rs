@@ -112,7 +112,10 @@ impl<P: PublishData> Channel<P> {
     ) {
         let needs_ack: bool = delivery.tag().needs_ack;
         if is_first {
-            let source: Source = match needs_ack && delivery.has_stream_offset() {
+            // Any publisher can set the header, but a stream never redelivers.
+            let is_stream: bool =
+                needs_ack && !delivery.redelivered() && delivery.has_stream_offset();
+            let source: Source = match is_stream {
                 true => Source::Stream,
                 false => Source::Queue,
             };

@@ -94,7 +94,8 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
-    fn send_behind(
+    /// Sends a method behind this request, or at once, unless a commit or rollback holds it back.
+    pub(super) fn send_behind(
         &mut self,
         request: Option<Position>,
         method: &impl MethodFields,

@@ -212,3 +212,16 @@ fn a_stream_that_shows_itself_during_a_recover_ends_the_channel() {
         &["failed 406", "ended 406"],
     );
 }
+
+#[test]
+fn a_delivery_that_is_half_read_at_a_recover_is_not_handed_out() {
+    let (mut session, id) = Session::on(RABBITMQ);
+    session.consumer(id, "c", false);
+    let delivery = wire().deliver(1, "c", 1).0;
+    let (begun, rest) = delivery.split_at(delivery.len() - 1);
+    session.feed_bytes(begun);
+    session.recover(id).unwrap();
+    session.events();
+    session.feed_bytes(rest);
+    session.expect(&["1 basic.recover"], &[]);
+}
