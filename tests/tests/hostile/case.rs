@@ -138,6 +138,8 @@ pub(crate) enum End {
     ClosedThen(ReplyCode, ReplyCode, Reason),
     /// The server has closed the channel with this code.
     ChannelByServer(ReplyCode),
+    /// Both sides have closed the channel, and the call reports that.
+    Crossed,
     /// The server has closed the connection with this code.
     ConnectionByServer(ReplyCode),
     /// The connection is lost.

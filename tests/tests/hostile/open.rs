@@ -110,7 +110,9 @@ pub(crate) async fn run(case: Case) {
             );
         }
         End::NotClosed => assert!(matches!(fate, Fate::Ended), "{name}: {fate:?}"),
-        End::CommitUnknown => assert!(matches!(fate, Fate::Ended), "{name}: {fate:?}"),
+        End::CommitUnknown | End::Crossed => {
+            assert!(matches!(fate, Fate::Ended), "{name}: {fate:?}")
+        }
         End::ClosedByClient | End::AnsweredThen(..) => {
             assert!(matches!(fate, Fate::Fine), "{name}: {fate:?}");
         }
@@ -147,6 +149,7 @@ pub(crate) async fn run(case: Case) {
         | End::Call(_)
         | End::Channel(..)
         | End::ChannelByServer(_)
+        | End::Crossed
         | End::CommitUnknown
             if scene != Scene::ClosingConnection =>
         {
@@ -209,7 +212,7 @@ fn of_end(end: &End) -> Vec<Told> {
         }
         End::Channel(..) => (ON, MethodId::CHANNEL_CLOSE),
         End::Connection(..) | End::AnsweredThen(..) => (0, MethodId::CONNECTION_CLOSE),
-        End::ChannelByServer(_) => (ON, MethodId::CHANNEL_CLOSE_OK),
+        End::ChannelByServer(_) | End::Crossed => (ON, MethodId::CHANNEL_CLOSE_OK),
         End::ConnectionByServer(_) => (0, MethodId::CONNECTION_CLOSE_OK),
         End::Nothing
         | End::Outcomes(_)
@@ -237,7 +240,12 @@ async fn check_end(
     hears: bool,
 ) {
     let (closed, code, reason, initiator) = match end {
-        End::Nothing | End::Outcomes(_) | End::Call(_) | End::NotOpened(_) | End::CommitUnknown => {
+        End::Nothing
+        | End::Outcomes(_)
+        | End::Call(_)
+        | End::NotOpened(_)
+        | End::Crossed
+        | End::CommitUnknown => {
             return;
         }
         End::NotClosed => {

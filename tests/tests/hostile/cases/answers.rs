@@ -238,7 +238,13 @@ fn twice() -> Vec<Case> {
             basic::GetEmpty::default(),
         ),
         again("twice/consume_ok", Scene::StartingConsumer, consume_ok("c")),
-        again("twice/cancel_ok", Scene::Cancelling, cancel_ok("c")),
+        // RabbitMQ does this.
+        case(
+            "twice/cancel_ok",
+            Scene::Cancelling,
+            [send(method(ON, cancel_ok("c")).repeat(2))],
+        )
+        .answered(),
         again("twice/recover_ok", Scene::Recovering, basic::RecoverOk {}),
         again(
             "twice/confirm_select_ok",
@@ -269,17 +275,13 @@ fn twice() -> Vec<Case> {
             ReplyCode::COMMAND_INVALID,
             unexpected(MethodId::BASIC_GET_OK, ON).into(),
         )),
-        // The number is free again, so that a frame on it is an error 504.
+        // The number is free again, so that a late frame on it is discarded.
         case(
             "twice/channel_close_ok",
             Scene::ClosingChannel,
             [send(method(ON, channel::CloseOk {}).repeat(2))],
         )
-        .answered()
-        .end(End::AnsweredThen(
-            ReplyCode::CHANNEL_ERROR,
-            Violation::ChannelNotOpen(ON).into(),
-        )),
+        .answered(),
         case(
             "twice/connection_close_ok",
             Scene::ClosingConnection,

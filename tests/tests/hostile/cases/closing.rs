@@ -89,6 +89,14 @@ fn channels() -> Vec<Case> {
             Scene::Confirming,
             [send([close(404), ack(ON, 2, true)].concat())],
         )
+        .end(by_server(404)),
+        case(
+            "close/channel_and_an_open_ok_behind_it",
+            Scene::Confirming,
+            [send(
+                [close(404), method(ON, channel::OpenOk::default())].concat(),
+            )],
+        )
         .end(End::ClosedThen(
             ReplyCode(404),
             ReplyCode::CHANNEL_ERROR,
@@ -194,13 +202,13 @@ fn ours() -> Vec<Case> {
         .concat()
     };
     vec![
-        // Both closes are answered. The client's close has no answer yet at that time.
+        // The server's close is answered once, and the client's call fails with it.
         case(
             "closing/channel_crossed_again_and_again",
             Scene::ClosingChannel,
             [send(close(404).repeat(100))],
         )
-        .told(ON, MethodId::CHANNEL_CLOSE_OK, 1),
+        .end(End::Crossed),
         case(
             "closing/channel_and_anything_before_its_answer",
             Scene::ClosingChannel,

@@ -1,10 +1,10 @@
 //! Acks, nacks and returns for two publishes in flight, with the numbers 1 and 2.
 
-use amqp_client::codec::ReplyCode;
+use amqp_client::codec::{ReplyCode, tx};
 use amqp_client::error::Violation;
 
 use crate::case::{Case, End, ON, Scene, WITNESS, case};
-use crate::wire::{ack, nack, returned, send};
+use crate::wire::{ack, method, nack, returned, send};
 
 pub(crate) fn cases() -> Vec<Case> {
     let unknown = |name, scene, bytes, tag, last| {
@@ -99,7 +99,8 @@ pub(crate) fn cases() -> Vec<Case> {
         unknown(
             "confirm/ack_in_a_transaction",
             Scene::Committing,
-            ack(ON, 1, false),
+            // The close waits for the reply to the commit.
+            [ack(ON, 1, false), method(ON, tx::CommitOk {})].concat(),
             1,
             0,
         ),

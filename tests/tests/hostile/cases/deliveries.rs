@@ -73,8 +73,7 @@ pub(crate) fn cases() -> Vec<Case> {
             "delivery/before_the_consumer_is_there",
             Scene::StartingConsumer,
             [send(delivery(ON, b"c", 1, b"x"))],
-        )
-        .told(ON, MethodId::BASIC_NACK, 1),
+        ),
         case(
             "delivery/to_a_consumer_that_the_server_cancelled",
             Scene::Unread,
@@ -106,7 +105,8 @@ pub(crate) fn cases() -> Vec<Case> {
             Scene::StartingConsumer,
             [send(cancel("c", false))],
         )
-        .told(ON, MethodId::BASIC_CANCEL_OK, 1),
+        .told(ON, MethodId::BASIC_CANCEL_OK, 1)
+        .told(ON, MethodId::BASIC_CANCEL, 1),
         case(
             "delivery/consumer_started_again_by_the_server",
             Scene::Unread,

@@ -158,7 +158,8 @@ pub(crate) fn cases() -> Vec<Case> {
             Scene::StartingConsumer,
             [Flood(5000, |tag| delivery(ON, b"c", tag, &[7; 100]))],
         )
-        .told(ON, MethodId::BASIC_NACK, 5000),
+        .options(|options| options.limits(Limits::default().undelivered_bytes(64 << 10)))
+        .channel(ReplyCode::RESOURCE_ERROR, Reason::Overflow),
         // Answers wait until the commit is answered. More than 4 MiB of them close the connection.
         case(
             "flood/returns_in_a_transaction",
