@@ -98,6 +98,7 @@ mod large;
 mod lifecycle;
 mod methods;
 mod mixed;
+mod overlapping;
 mod protocol;
 mod recording;
 mod returns;
