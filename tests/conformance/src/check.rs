@@ -89,6 +89,7 @@ pub enum Source {
     /// The text of the specification, by section: `4.2.3 General Frame Format`.
     Text(&'static str),
     /// A document of RabbitMQ, by title: `Consumer Acknowledgements and Publisher Confirms`.
+    /// For what no document says, a file of its source.
     RabbitMq(&'static str),
 }
 

@@ -18,7 +18,7 @@ struct Edition {
 }
 
 /// The editions from 2 on. Every other check is of edition 1.
-const EDITIONS: [Edition; 2] = [
+const EDITIONS: [Edition; 3] = [
     Edition {
         added: "queue.{classic,quorum,stream}/* */in-teardown
             {basic.cancel,basic.consume,basic.qos,channel.open,queue.bind,tx.select}/answered
@@ -40,6 +40,12 @@ const EDITIONS: [Edition; 2] = [
             confirm/unroutable-acked connection.blocked/not-told-without-the-capability
             queue.declare/name-of-127-octets routing.default/by-queue-name tx.commit/returns-come-before-commit-ok",
         changed_like: Some("basic.return/says-why-and-where-to"),
+    },
+    Edition {
+        added: "races/*",
+        // The client may wait for the server's close-ok before it sends its own.
+        changed: "endings/channel-closes-cross",
+        changed_like: None,
     },
 ];
 
@@ -88,9 +94,9 @@ mod tests {
             let of_edition = |edition| checks.iter().filter(|it| of(it.name) == edition).count();
             (1..=LATEST).map(of_edition).collect::<Vec<_>>()
         };
-        assert_eq!(added(checks::all()), [523, 144, 1], "{hint}");
-        // No profile of a client is older than these checks, so they can count as the oldest.
-        assert_eq!(added(client::all()), [123, 0, 0], "{hint}");
+        assert_eq!(added(checks::all()), [523, 144, 1, 0], "{hint}");
+        // No profile of a client is older than the first 123 checks, so they can count as the oldest.
+        assert_eq!(added(client::all()), [123, 0, 0, 10], "{hint}");
     }
 
     #[test]

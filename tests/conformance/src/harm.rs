@@ -36,13 +36,14 @@ const MESSAGES: &str = "
     tx/*-discards tx.commit/{ack*,next-*,publishes-*,returns-*,then-close-at-once} tx.rollback/{acks-*,publishes-*}
 
     {confirms,returns,transactions}/* deliveries/{ack*,multiple-ack,reject,tag-*,with-consume-ok,before-cancel-ok}
-    endings/{*-ends-confirms,ack-before-*,cut-within-a-delivery,close-sends-*,publish-on-*} frames/long-routing-key";
+    endings/{*-ends-confirms,ack-before-*,cut-within-a-delivery,close-sends-*,publish-on-*} frames/long-routing-key
+    races/delivery-before-*";
 const VALID: &str = "
     */exclusive-*refused* authentication/{amqplain-accepted,refused-once-*} queue.delete/if-unused-*
     exchange.delete/if-unused-* content/{*-amid-frames,another-*,empty-*,in-frames-*}
     framing/{many-frames-*,method-octet-by-octet} handshake/frame-of-4096-octets
 
-    connection/refused-*";
+    connection/refused-* races/*";
 const INVALID: &str = "
     */*refuse* authentication/* content/* framing/* {channel,connection}.open/twice limits/reply-text-*
     handshake/{*-answered-by-own*,*-instead-of-*,*-twice,channel-before-open,frame-*,locale-not-offered}

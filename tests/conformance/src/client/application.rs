@@ -249,6 +249,15 @@ impl Application {
         self.calls.iter().filter(|it| it.answer.is_none()).count()
     }
 
+    /// Whether a call with this name has ended with an error.
+    pub(super) fn has_failed(&self, name: &str) -> bool {
+        self.calls
+            .iter()
+            .filter(|made| made.call.name == name)
+            .filter_map(|made| made.answer.as_ref())
+            .any(|answer| answer.result == Told::Error)
+    }
+
     pub(super) fn answer(&self, call: Call) -> Option<&Answer> {
         self.calls[call.id - 1].answer.as_ref()
     }

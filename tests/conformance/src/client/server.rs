@@ -68,6 +68,13 @@ struct Channel {
     unacked: BTreeSet<u64>,
 }
 
+/// What the server calls itself.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Product {
+    Suite,
+    RabbitMq,
+}
+
 /// What the server has to deal with next.
 pub(super) enum Happened {
     Connected(io::Result<TcpStream>),
@@ -78,11 +85,16 @@ pub(super) enum Happened {
 pub(super) struct Server<'a> {
     /// What a server of another protocol says instead of connection.start, before it hangs up.
     pub(super) greeting: Option<&'static [u8]>,
+    pub(super) product: Product,
     pub(super) tune: connection::Tune,
     /// The client's answer to it.
     pub(super) tuned: connection::TuneOk,
     /// Methods that get no routine answer.
     pub(super) held: Vec<MethodId>,
+    /// Frames of a closed channel, which are sent when its number is opened again.
+    pub(super) before_open_ok: BTreeMap<u16, Vec<DecodedFrame>>,
+    /// Whether it takes the client's bytes from the socket.
+    pub(super) reads: bool,
     pub(super) sends_heartbeats: bool,
     /// Whether each byte is written alone.
     pub(super) trickles: bool,
@@ -119,6 +131,7 @@ impl<'a> Server<'a> {
             .map_err(no_port)?;
         Ok(Self {
             greeting: None,
+            product: Product::Suite,
             tune: connection::Tune {
                 channel_max: 2047,
                 frame_max: 131_072,
@@ -126,6 +139,8 @@ impl<'a> Server<'a> {
             },
             tuned: connection::TuneOk::default(),
             held: Vec::new(),
+            before_open_ok: BTreeMap::new(),
+            reads: true,
             sends_heartbeats: true,
             trickles: false,
             heard: Vec::new(),
@@ -250,7 +265,7 @@ impl<'a> Server<'a> {
             }
         };
         tokio::select! {
-            event = received => Happened::Received(event),
+            event = received, if self.reads => Happened::Received(event),
             accepted = self.listener.accept() => Happened::Connected(accepted.map(|(stream, _)| stream)),
             () = sleep_until(due), if beats => Happened::HeartbeatDue,
         }
@@ -293,7 +308,7 @@ impl<'a> Server<'a> {
     async fn greet(&mut self) -> Result<(), Failure> {
         match self.greeting {
             Some(greeting) => self.send_bytes(greeting).await.map(|()| self.cut()),
-            None => self.send(&[method(0, start())]).await,
+            None => self.send(&[method(0, start(self.product))]).await,
         }
     }
 
@@ -316,6 +331,11 @@ impl<'a> Server<'a> {
         let Some(mut heard) = self.assemble(&frame)? else {
             return Ok(());
         };
+        if heard.method.id() == MethodId::CHANNEL_OPEN
+            && let Some(late) = self.before_open_ok.remove(&heard.channel)
+        {
+            self.send(&late).await?;
+        }
         let answer = self.answer(&mut heard);
         heard.mode = self.mode(heard.channel);
         let is_due = !heard.method.no_wait() && !self.held.contains(&heard.method.id());
@@ -487,8 +507,12 @@ fn out_of_order(error: ContentError) -> Failure {
     Failure::new("the frames of each content together, and whole", error)
 }
 
-/// The server announces the extensions of RabbitMQ, under its own name.
-fn start() -> connection::Start<'static> {
+/// The server announces the extensions of RabbitMQ, under either name.
+fn start(product: Product) -> connection::Start<'static> {
+    let (name, version): (&str, &str) = match product {
+        Product::Suite => ("amqp-conformance", env!("CARGO_PKG_VERSION")),
+        Product::RabbitMq => ("RabbitMQ", "4.0.5"),
+    };
     let capabilities = table! {
         "publisher_confirms" => true,
         "exchange_exchange_bindings" => true,
@@ -503,8 +527,8 @@ fn start() -> connection::Start<'static> {
         version_minor: 9,
         server_properties: table! {
             "capabilities" => capabilities,
-            "product" => "amqp-conformance",
-            "version" => env!("CARGO_PKG_VERSION"),
+            "product" => name,
+            "version" => version,
             "platform" => "Rust",
         },
         mechanisms: "PLAIN AMQPLAIN".into(),

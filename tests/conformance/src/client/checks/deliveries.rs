@@ -8,7 +8,7 @@ use super::fields::same;
 use crate::check::Source::{Spec, Text};
 use crate::check::{Check, check};
 use crate::client::application::{Offer, Seen, Told};
-use crate::client::frames::{content, method};
+use crate::client::frames::content;
 use crate::client::server::Settled::{Acked, Discarded, Requeued};
 use crate::client::steps::{Consumer, MOMENT, QUEUE, is_whole, large, on_queue};
 use crate::failure::{Failure, ensure, ensure_eq};
@@ -232,7 +232,7 @@ fn settling() -> Vec<Check> {
                 s.deliver(&new, before).await?;
                 let stale = s.call("ack", json!({"channel": "a", "tag": 1, "multiple": false}))?;
                 s.answer(stale).await?;
- s.round_trip(later).await?;
+                s.round_trip(later).await?;
                 s.deliver(&new, after).await?;
                 s.ack(later, 2).await?;
                 s.round_trip(later).await?;
@@ -261,8 +261,7 @@ fn consumers() -> Vec<Check> {
                 s.begin("plain").await?;
                 let (call, heard) = s.unanswered("consume", on_queue("a"), MethodId::BASIC_CONSUME).await?;
                 let consumer = Consumer::new("a", QUEUE, &heard)?;
-                let started = method(heard.channel, basic::ConsumeOk { consumer_tag: consumer.tag.clone() });
-                s.send([vec![started], consumer.delivers(1, "first")].concat()).await?;
+                s.send([vec![consumer.consume_ok()], consumer.delivers(1, "first")].concat()).await?;
                 s.expect(call, Told::Ok).await?;
                 s.delivery(&consumer, 1, "first").await.map(drop)
             }),
@@ -273,8 +272,7 @@ fn consumers() -> Vec<Check> {
             .play(async |s| {
                 let consumer = s.begin_consuming().await?;
                 let (call, _) = s.unanswered("cancel", on_queue("a"), MethodId::BASIC_CANCEL).await?;
-                let cancelled = method(consumer.channel, basic::CancelOk { consumer_tag: consumer.tag.clone() });
-                s.send([consumer.delivers(1, "late"), vec![cancelled]].concat()).await?;
+                s.send([consumer.delivers(1, "late"), vec![consumer.cancel_ok()]].concat()).await?;
                 s.expect(call, Told::Ok).await?;
                 s.round_trip("a").await?;
                 let is_kept = s.server.settled.iter().all(|(_, _, fate)| *fate == Requeued);

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::CONFIRMS;
 use crate::check::Source::{RabbitMq, Spec, Text};
 use crate::check::{Builder, Check, Source, check};
-use crate::client::application::{Offer, Seen, Told};
+use crate::client::application::{Call, Offer, Seen, Told};
 use crate::client::frames::{encode, method};
 use crate::client::server::Mode;
 use crate::client::steps::{
@@ -264,13 +264,15 @@ fn handshakes() -> Vec<Check> {
             }),
         crossing(check("endings/channel-closes-cross"))
             .must(Spec("channel.close, rule stability"), "a close that arrives after one's own close is answered with close-ok")
-            .sends("channel.close after the client's, and close-ok after the client's close-ok")
+            .sends("channel.close after the client's, and close-ok after the client's close-ok or after 2 s")
             .play(async |s| {
                 s.begin("plain").await?;
                 s.open("b", "plain").await?;
-                let (call, heard) = s.unanswered("close_channel", on("a"), MethodId::CHANNEL_CLOSE).await?;
-                s.close_channel(heard.channel).await?;
-                s.send([method(heard.channel, channel::CloseOk {})]).await?;
+                let (call, number): (Call, u16) = s.cross_closes().await?;
+                // A client may answer second: RabbitMQ can lose its close-ok if it answers first.
+                s.comes_within(s.patience / 5, number, MethodId::CHANNEL_CLOSE_OK).await?;
+                s.send([method(number, channel::CloseOk {})]).await?;
+                s.reply(number, MethodId::CHANNEL_CLOSE_OK).await?;
                 s.answer(call).await?;
                 s.round_trip("b").await.map(drop)
             }),

@@ -13,6 +13,7 @@ mod deliveries;
 mod endings;
 mod fields;
 mod frames;
+mod races;
 mod returns;
 mod transactions;
 
@@ -27,6 +28,7 @@ pub(crate) fn all() -> Vec<Check> {
         endings::checks(),
         transactions::checks(),
         deliveries::checks(),
+        races::checks(),
         frames::checks(),
         fields::checks(),
         connection::checks(),

@@ -143,6 +143,16 @@ impl Consumer {
         }
     }
 
+    pub(in crate::client) fn consume_ok(&self) -> DecodedFrame {
+        let consumer_tag: ShortStr<'static> = self.tag.clone();
+        method(self.channel, basic::ConsumeOk { consumer_tag })
+    }
+
+    pub(in crate::client) fn cancel_ok(&self) -> DecodedFrame {
+        let consumer_tag: ShortStr<'static> = self.tag.clone();
+        method(self.channel, basic::CancelOk { consumer_tag })
+    }
+
     pub(in crate::client) fn cancel(&self) -> DecodedFrame {
         let cancel = basic::Cancel {
             consumer_tag: self.tag.clone(),

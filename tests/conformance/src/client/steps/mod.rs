@@ -131,6 +131,21 @@ impl Session<'_> {
         heard.await?
     }
 
+    /// Whether the client sends this method in time. It is left for a later step to take.
+    pub(super) async fn comes_within(
+        &mut self,
+        time: Duration,
+        channel: u16,
+        id: MethodId,
+    ) -> Result<bool, Stop> {
+        let wanted = |heard: &Heard| heard.channel == channel && heard.method.id() == id;
+        let look = |session: &mut Self| {
+            let has_come: bool = session.server.heard.iter().any(wanted);
+            (has_come || session.server.has_ended()).then_some(has_come)
+        };
+        Ok(self.watch(time, look).await? == Some(true))
+    }
+
     pub(super) async fn event(
         &mut self,
         expected: &str,
@@ -191,6 +206,15 @@ impl Session<'_> {
         self.reply(channel, MethodId::CHANNEL_CLOSE_OK)
             .await
             .map(drop)
+    }
+
+    /// Both sides close the channel `a`, and neither has answered. Returns the call and the number.
+    pub(super) async fn cross_closes(&mut self) -> Result<(Call, u16), Stop> {
+        let (call, heard): (Call, Heard) = self
+            .unanswered("close_channel", on("a"), MethodId::CHANNEL_CLOSE)
+            .await?;
+        self.send([channel_close(heard.channel)]).await?;
+        Ok((call, heard.channel))
     }
 
     /// After the channel `a` was closed, opens channels until one has its number. The server must allow two channels. Returns its name.

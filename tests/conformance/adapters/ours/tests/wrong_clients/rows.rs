@@ -28,6 +28,7 @@ pub(crate) fn all() -> Vec<Row> {
         endings(),
         transactions(),
         deliveries(),
+        races(),
         frames(),
         fields(),
         connection(),
@@ -217,6 +218,41 @@ fn deliveries() -> Vec<Row> {
         ("deliveries/cancel-by-the-server", "ignores it", drops(hears(Id::BASIC_CANCEL)), "no: the event `cancelled`"),
         ("deliveries/cancel-is-not-answered", "ignores no-wait", method(Client, answers), "basic.cancel-ok"),
         ("deliveries/unknown-consumer", "swallows it", messages(Client, |_| vec![]), "the next call succeeds"),
+    ]
+}
+
+#[rustfmt::skip]
+fn races() -> Vec<Row> {
+    let requeue = || Item::method(Server, 1, &basic::Reject { delivery_tag: 1, requeue: true, ..Default::default() });
+    let after_close = |then: Change| from(hears(Id::CHANNEL_CLOSE), then);
+    let cuts_a_body = || replaces(frame_of(BODY, Server), |_| vec![Item::method(Server, 1, &channel::CloseOk {})]);
+    let large_header = |item: &Item| item.header(Server).is_some_and(|(_, header)| header.body_size > 1000);
+    let answers_first = || replaces(hears(Id::CHANNEL_CLOSE), |_| vec![Item::method(Server, 1, &channel::CloseOk {})]);
+    let close_call = |item: &Item| matches!(item, Item::Call(call) if call["call"] == "close_channel");
+    let closes_at_once = || replaces(close_call, |_| vec![Item::method(Server, 1, &channel::Close::default())]);
+    let first_delivery = |by: Vec<Item>| {
+        let mut by: Option<Vec<Item>> = Some(by);
+        messages(Client, move |message| by.take().unwrap_or(message))
+    };
+    vec![
+        ("races/delivery-after-channel-close", "takes it for an error", chokes_on(hears(Id::BASIC_DELIVER)), "declare: error"),
+        ("races/delivery-after-channel-close", "requeues it", messages(Client, move |_| vec![requeue()]), "basic.reject"),
+        ("races/delivery-before-open-ok", "takes it for an error", chokes_on(hears(Id::BASIC_DELIVER)), "open: error"),
+        ("races/delivery-before-open-ok", "requeues it", first_delivery(vec![requeue()]), "it is settled on the new channel"),
+        ("races/channel-close-within-a-publish", "leaves out the body",
+            from(large_header, cuts_a_body()), "method frame before the content was complete"),
+        ("races/closes-cross-without-close-ok", "answers and waits for ever",
+            answers_first().and(hangs_at(sends(Id::CHANNEL_CLOSE_OK))), "no: an end of close_channel"),
+        ("races/close-ok-before-open-ok", "takes it for an error", after_close(chokes_on(hears(Id::CHANNEL_CLOSE_OK))), "open: error"),
+        ("races/close-during-a-refused-commit", "closes and answers at once",
+            closes_at_once().and(answers_first()), "channel.close and close-ok"),
+        ("races/delivery-before-consume-ok", "drops it", first_delivery(vec![]), "delivery 2"),
+        ("races/delivery-after-cancel-ok", "takes it for an error", chokes_on(hears(Id::BASIC_DELIVER)), "declare: error | cancel: error"),
+        ("races/delivery-after-cancel-ok", "requeues it twice", first_delivery(vec![requeue(), requeue()]), "a tag that is not outstanding"),
+        ("races/second-cancel-ok", "takes it for an error",
+            from(sends(Id::QUEUE_DECLARE), chokes_on(hears(Id::BASIC_CANCEL_OK))), "declare: error"),
+        ("races/cancels-cross", "expects no answer any more",
+            from(hears(Id::BASIC_CANCEL), chokes_on(hears(Id::BASIC_CANCEL_OK))), "declare: error"),
     ]
 }
 
