@@ -29,6 +29,10 @@ macro_rules! violations {
         /// or of this crate's decoder. To accept another answer, look at [`Failure::close`](super::Failure::close).
         /// RabbitMQ 4.3 itself answers five of them otherwise: `HeartbeatOnChannel` and `ContentOnChannelZero` with 505,
         /// `TruncatedMethod` with 501, `UnknownExchangeType` with 406, and `UnknownMethod` by ending the stream.
+        ///
+        /// No violation of a server is an order of frames that RabbitMQ shows. A client may accept
+        /// deliveries after channel.close, before consume-ok or after cancel-ok, a second cancel-ok,
+        /// and a direct reply that shares its tag with another delivery.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         #[non_exhaustive]
         pub enum Violation {
@@ -75,7 +79,7 @@ violations! {
         ConnectionMethodOnChannel = COMMAND_INVALID,
         /// A method is one that only the other side may send: 503.
         WrongDirection = COMMAND_INVALID,
-        /// A method is on a channel that is not open: 504.
+        /// A method is on a channel that is not open: 504. A server uses a number that never was.
         ChannelNotOpen = CHANNEL_ERROR,
         /// A content header is on channel 0: 504.
         ContentOnChannelZero = CHANNEL_ERROR,
@@ -111,9 +115,9 @@ violations! {
         UnknownExchangeType = COMMAND_INVALID,
     }
     servers {
-        /// The server answers a request that the client did not send: 503.
+        /// The server answers a request that the client did not send, with tx.commit-ok: 503.
         UnrequestedReply = COMMAND_INVALID,
-        /// The server gives two deliveries the same tag: 406.
+        /// The server gives two deliveries that need an ack the same tag: 406.
         RepeatedDeliveryTag = PRECONDITION_FAILED,
     }
 }
