@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use amqp_client::error::CloseCause;
+use amqp_client::error::{CloseCause, Closed, Initiator};
 use amqp_client::proto::{
     ChannelId, ConsumerId, Delivery, Event, PublishData, PublishSeq, Reply, RequestError, RequestId,
 };
@@ -26,6 +26,8 @@ pub(super) struct Accounts {
     pub(super) words_before: usize,
     /// The server has only sent correct answers so far.
     pub(super) honest: bool,
+    /// The server's close of a channel has crossed the user's.
+    pub(super) closes_crossed: bool,
     opened: bool,
     over: bool,
 }
@@ -76,6 +78,8 @@ pub(super) struct Opened {
     pub(super) confirm_timeout: Option<Duration>,
     /// The channel closes when its publishes are settled.
     pub(super) draining: bool,
+    /// Who has closed it, by the latest report.
+    closed_by: Option<Initiator>,
     counts: Counts,
     publishes: u64,
     /// The number of publishes that have reached the server.
@@ -122,6 +126,7 @@ impl Accounts {
             opening,
             confirm_timeout: None,
             draining: false,
+            closed_by: None,
             counts: Counts::default(),
             publishes: 0,
             received: 0,
@@ -162,8 +167,10 @@ impl Accounts {
             }
             Event::Blocked(_) | Event::Unblocked => assert!(self.opened),
             Event::ChannelClosed(id, closed, counts) => {
-                self.channel_closed(id, counts, &closed.cause)
+                self.channel_closed(id, counts, &closed.cause);
+                self.channel(id).closed_by = Some(closed.initiator);
             }
+            Event::LateChannelError(id, closed) => self.late_error(id, &closed),
             Event::Reply(request, result) => self.replied(request, result),
             Event::Settled(id, kept, outcome) => {
                 let publish = &self.publishes[kept.index];
@@ -335,6 +342,13 @@ impl Accounts {
                 let channel = id.expect("on a channel");
                 self.started(ConsumerId(request), channel);
             }
+            Reply::Method(Method::ChannelCloseOk(_)) => {
+                let by: Option<Initiator> = self.channel(id.expect("on a channel")).closed_by;
+                assert!(
+                    by.is_some_and(|by| by != Initiator::Server),
+                    "the close hides an error"
+                );
+            }
             Reply::Got(Some((delivery, _))) => self.deliveries.push(delivery),
             _ => {}
         }
@@ -373,6 +387,18 @@ impl Accounts {
         for consumer in &mut self.consumers {
             consumer.ended |= consumer.channel == id;
         }
+    }
+
+    /// The server's reason replaces the user's, once, when its close arrives.
+    fn late_error(&mut self, id: ChannelId, closed: &Closed) {
+        assert_eq!(closed.initiator, Initiator::Server);
+        assert!(
+            self.words
+                .closed(id.number, closed.code, self.words_before..self.words.len())
+        );
+        let before: Option<Initiator> = self.channel(id).closed_by.replace(closed.initiator);
+        assert_eq!(before, Some(Initiator::Client));
+        self.closes_crossed = true;
     }
 
     pub(super) fn started(&mut self, id: ConsumerId, channel: ChannelId) {

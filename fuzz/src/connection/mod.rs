@@ -28,21 +28,34 @@ use crate::memory::Memory;
 /// Frames are in a valid order, nothing loops forever, and memory is limited by the bytes that were sent.
 /// If nothing disturbs a generated conversation, the client accepts it, or answers its violation with the right code.
 pub fn connection(data: &[u8]) {
+    let closes_crossed: bool = play(data, PROMPT_BROKER);
+    // With RabbitMQ, crossing closes take a channel through further states.
+    if closes_crossed {
+        play(data, BrokerKind::RabbitMq { major: 4, minor: 0 });
+    }
+}
+
+/// With this broker each outcome comes with its confirm, and a close needs no pause.
+const PROMPT_BROKER: BrokerKind = BrokerKind::LavinMq;
+
+/// Returns whether two closes of a channel have crossed.
+fn play(data: &[u8], broker: BrokerKind) -> bool {
     let (data, conversation) = conversation::split(data, Violation::OF_SERVERS);
     let mut u = Unstructured::new(data);
     let Ok(setup) = u.arbitrary::<Setup>() else {
-        return;
+        return false;
     };
     // Prints the steps of a session, to examine a finding.
     let shown = std::env::var_os("FUZZ_SHOW").is_some();
     if shown {
-        eprintln!("{setup:?}");
+        eprintln!("{broker:?} {setup:?}");
     }
     let violation = conversation.as_ref().and_then(|it| it.violation);
     let peer = conversation.map(|it| Peer::server(it.choices));
-    let mut session = Session::new(&setup, peer, violation);
+    let mut session = Session::new(&setup, broker, peer, violation);
     // A user who closes during the handshake sends no connection.close.
     let mut is_undisturbed = session.server.converses
+        && broker == PROMPT_BROKER
         && setup.begin != Begin::Nothing
         && setup.limits() == Limits::default();
     session.begin(setup.begin);
@@ -65,6 +78,7 @@ pub fn connection(data: &[u8]) {
         eprintln!("{}", session.server.peer.transcript());
     }
     session.end();
+    session.accounts.closes_crossed
 }
 
 /// Like [`connection()`], but nothing disturbs the conversation. The bytes of `user` choose the calls on four channels.
@@ -81,7 +95,7 @@ pub fn connection_with(server: Peer, violation: Option<Violation>, user: &[u8]) 
         control_frame_bytes: None,
         held_reply_bytes: None,
     };
-    let mut session = Session::new(&setup, Some(server), violation);
+    let mut session = Session::new(&setup, PROMPT_BROKER, Some(server), violation);
     session.begin(setup.begin);
     let mut u = Unstructured::new(user);
     while let (false, Ok((number, ask, dice))) = (u.is_empty(), u.arbitrary::<(Number, Ask, u8)>())
@@ -147,11 +161,15 @@ struct Session {
 }
 
 impl Session {
-    fn new(setup: &Setup, peer: Option<Peer>, violation: Option<Violation>) -> Self {
+    fn new(
+        setup: &Setup,
+        broker: BrokerKind,
+        peer: Option<Peer>,
+        violation: Option<Violation>,
+    ) -> Self {
         let memory = Memory::now();
         let limits = setup.limits();
-        // The accounts expect each outcome with its confirm, and a close without a pause.
-        let options = ConnectOptions::new().broker(BrokerKind::LavinMq);
+        let options = ConnectOptions::new().broker(broker);
         let options = options.limits(limits);
         assert_eq!(options.validate(), Ok(()));
         let now = Instant::now();

@@ -2,7 +2,7 @@
 
 use amqp_codec::basic::Properties;
 use amqp_codec::conversation::Peer;
-use amqp_codec::{Limits, Method, MethodFields, RawFrame, connection, content, frame};
+use amqp_codec::{Limits, Method, MethodFields, RawFrame, ReplyCode, connection, content, frame};
 
 use super::steps::{FrameMax, Setup};
 
@@ -79,7 +79,7 @@ pub(super) fn message(
     crate::encoded(|bytes| content::encode(channel, method, properties, body, WHOLE, bytes))
 }
 
-/// The server's answers to publishes, in their order, whoever chose them.
+/// The server's answers to publishes and its closes of channels, in their order, whoever chose them.
 #[derive(Default)]
 pub(super) struct Words {
     /// An incomplete frame.
@@ -99,6 +99,7 @@ enum Said {
     Ack { tag: u64, multiple: bool },
     Nack { tag: u64, multiple: bool },
     Return,
+    Close(ReplyCode),
 }
 
 /// The first answer to a publish.
@@ -147,6 +148,7 @@ impl Words {
                 multiple: nack.multiple,
             },
             Ok(Method::BasicReturn(_)) => Said::Return,
+            Ok(Method::ChannelClose(close)) => Said::Close(close.reply_code),
             Ok(_) | Err(_) => return,
         };
         self.words.push(Word {
@@ -178,6 +180,17 @@ impl Words {
     /// Whether a message came back on the channel.
     pub(super) fn returned(&self, channel: u16, range: std::ops::Range<usize>) -> bool {
         self.on(channel, range).any(|said| said == Said::Return)
+    }
+
+    /// Whether the server closed the channel with this code.
+    pub(super) fn closed(
+        &self,
+        channel: u16,
+        code: ReplyCode,
+        range: std::ops::Range<usize>,
+    ) -> bool {
+        self.on(channel, range)
+            .any(|said| said == Said::Close(code))
     }
 
     fn on(&self, channel: u16, range: std::ops::Range<usize>) -> impl Iterator<Item = Said> {

@@ -164,10 +164,7 @@ impl WireChannel {
             assert_eq!(self.state, State::Open, "{frame:?}");
             return self.take_content(number, frame, payload, limits);
         };
-        if let Method::ChannelCloseOk(_) = method {
-            // The server has closed the channel. The rest of a content is not sent any more.
-            self.content = Assembler::new();
-        }
+        // RabbitMQ ends the connection even for a close-ok within a content.
         let whole = self.content.expect_method();
         assert_eq!(whole, Ok(()), "{method:?} within a content");
         self.state = match (self.state, method) {
@@ -176,8 +173,7 @@ impl WireChannel {
                 State::Open
             }
             (State::Open, Method::ChannelClose(_)) => State::Closing,
-            (State::Open, Method::ChannelCloseOk(_)) => State::Closed,
-            (State::Closing, Method::ChannelCloseOk(_)) => State::Closing,
+            (State::Open | State::Closing, Method::ChannelCloseOk(_)) => State::Closed,
             (State::Open, method) => {
                 let id = method.id();
                 assert_ne!(id.direction(), Some(Direction::ToClient), "{id}");
