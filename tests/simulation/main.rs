@@ -7,6 +7,7 @@
 //!   broker does. Nothing else decides anything, so that a seed that fails does so again.
 //! - [`truth`] is what the broker knows, [`log`] what the programs were told; [`checks`] compares them at the end, and
 //!   [`explain`] looks for the reason of each failure when it happens.
+//! - In some seeds of both simulations, [`races`] puts the broker's frames into RabbitMQ's untidy orders.
 //! - There is no second thread. What one could do between a connection's task having found nothing to do and its going to
 //!   sleep, a program does from within the poll of its stream
 //!   ([`act_meanwhile`](journal::Journal::act_meanwhile)).
@@ -28,6 +29,7 @@ mod journal;
 mod log;
 mod network;
 mod plan;
+mod races;
 mod random;
 mod runner;
 mod service;
@@ -71,7 +73,8 @@ fn chosen_seeds() -> Option<Range<u64>> {
 }
 
 /// Runs the chosen seeds, or the first `usual` ones. Ten times as many must come to all that is to be `reached`.
-fn run(simulation: Simulation, usual: u64, reached: &[&str]) {
+/// The usual ones must play all these `orders` of frames.
+fn run(simulation: Simulation, usual: u64, reached: &[&str], orders: &[&str]) {
     if let Ok(seed) = std::env::var("AMQP_SIM_SEED") {
         let report = (simulation.simulate)(seed.parse().expect("AMQP_SIM_SEED is a number"), true);
         for line in &report.lines {
@@ -79,10 +82,15 @@ fn run(simulation: Simulation, usual: u64, reached: &[&str]) {
         }
         return assert!(report.faults.is_empty(), "{:#?}", report.faults);
     }
-    let summary = runner::run(simulation, chosen_seeds().unwrap_or(0..usual));
+    let seeds: Range<u64> = chosen_seeds().unwrap_or(0..usual);
+    let has_usual: bool = seeds.start == 0 && seeds.end >= usual;
+    let summary = runner::run(simulation, seeds);
     eprintln!("{} seeds, {} events", summary.seeds, summary.events);
     for (what, seeds) in &summary.seen {
         eprintln!("{seeds:>7} seeds: {what}");
+    }
+    for order in orders.iter().filter(|_| has_usual) {
+        assert!(summary.seen.contains_key(order), "in no seed: {order}");
     }
     for what in reached {
         assert!(
@@ -94,12 +102,31 @@ fn run(simulation: Simulation, usual: u64, reached: &[&str]) {
 
 #[test]
 fn the_client_tells_the_truth_and_ends_every_call() {
-    run(CONNECTIONS, 100, &world::REACHED);
+    let orders = [
+        races::AFTER_CLOSE,
+        races::BEFORE_OPEN_OK,
+        races::CLOSE_IN_BODY,
+        races::SHARED_TAG,
+        races::BEFORE_CONSUME_OK,
+        races::SECOND_CANCEL_OK,
+        races::AFTER_CANCEL_OK,
+        races::NO_ACK_AFTER_CANCEL_OK,
+        races::LATE_CLOSE,
+        races::LOST_CLOSE_OK,
+    ];
+    run(CONNECTIONS, 100, &world::REACHED, &orders);
 }
 
 #[test]
 fn services_hold_their_invariants() {
-    run(SERVICES, 40, service::REACHED);
+    let orders = [
+        races::AFTER_CLOSE,
+        races::SHARED_TAG,
+        races::BEFORE_CONSUME_OK,
+        races::SECOND_CANCEL_OK,
+        races::AFTER_CANCEL_OK,
+    ];
+    run(SERVICES, 40, service::REACHED, &orders);
 }
 
 /// The checks find a broker that lies, so that they can fail.

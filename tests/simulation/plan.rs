@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
+use amqp_broker::Version;
+
 use super::network::{Cut, Ending, Roads};
+use super::races::Races;
 use super::random::Random;
 
 /// Under which conditions the simulation runs.
@@ -25,6 +28,8 @@ pub(crate) struct Plan {
     pub(crate) deadlines: Deadlines,
     pub(crate) roads: Roads,
     pub(crate) broker: Manners,
+    /// `None` unless the broker plays RabbitMQ.
+    pub(crate) races: Option<Races>,
     /// How often in a thousand times a future is dropped before it is ready.
     pub(crate) drops: u32,
     /// How often in a thousand times a task lets others run first.
@@ -239,8 +244,21 @@ impl Plan {
             deadlines,
             roads,
             broker,
+            // RabbitMQ returns a message before it acks it.
+            races: races(seed, calm, deadlines).filter(|_| !broker.acks_first),
             drops: random.pick(&[0, 60, 300]),
             yields: random.pick(&[0, 100, 500]),
         }
     }
+}
+
+fn races(seed: u64, calm: bool, deadlines: Deadlines) -> Option<Races> {
+    let random = &mut Random::of(seed, "races", 0);
+    let version: Version = random.pick(&[Version::V4_0, Version::V4_0, Version::V4_3]);
+    let mut races = Races::draw(version, random.chance(350), random);
+    races.deletes_queues = true;
+    if !calm {
+        races.commit_delay = 2 * deadlines.rpc;
+    }
+    random.chance(650).then_some(races)
 }

@@ -6,15 +6,16 @@ use std::time::Duration;
 use amqp_broker::protocol::{
     ChannelId, ConsumerId, Delivered, Message, Outcome, Publish, PublishId, Redelivered,
 };
-use amqp_client::RETURN_NUMBER;
 use amqp_client::codec::basic::Properties;
 use amqp_client::codec::{Method, ReplyCode, ShortStr, basic, exchange, queue, table, tx};
+use amqp_client::{DIRECT_REPLY_TO, RETURN_NUMBER};
 use tokio::time::Instant;
 
 use super::content::{body, finds_no_queue, number_of};
 use super::wire::Wire;
 use super::{Desk, Job};
 use crate::plan::Lie;
+use crate::races::Races;
 use crate::truth::{ChannelTruth, DeliveryTruth, PublishTruth};
 
 /// In a calm simulation, a client has given back unwanted messages within this time, and the broker, which may stop
@@ -70,18 +71,25 @@ struct Letter {
     id: u64,
     len: usize,
     redelivered: bool,
+    is_from_stream: bool,
 }
 
 impl Letter {
     fn message(self) -> Message {
         let (exchange, key) = (ShortStr::from_static("e"), ShortStr::from_static("k"));
         let body = body(self.id, self.len).into();
-        Message::new(&exchange, &key, &Properties::EMPTY, body)
+        let offset = || table! { "x-stream-offset" => self.id as i64 }.into();
+        let properties = Properties {
+            headers: self.is_from_stream.then(offset),
+            ..Properties::EMPTY
+        };
+        Message::new(&exchange, &key, &properties, body)
     }
 }
 
 struct Consumer {
     tag: String,
+    queue: ShortStr<'static>,
     no_ack: bool,
     /// The number of messages that were not delivered before.
     left: u64,
@@ -353,6 +361,12 @@ impl Channel {
 
     fn commit(&mut self, desk: &mut Desk) {
         let published = std::mem::take(&mut self.in_transaction);
+        if published
+            .iter()
+            .any(|publish| publish.message.routing_key() == "full")
+        {
+            return self.close(ReplyCode::PRECONDITION_FAILED, desk);
+        }
         for publish in published.iter().filter(|publish| returns(publish)) {
             send_return(publish.id, &publish.message, desk);
         }
@@ -374,6 +388,7 @@ impl Channel {
     ) {
         let consumer = Consumer {
             tag: consume.consumer_tag.to_string(),
+            queue: consume.queue.clone().into_owned(),
             no_ack: consume.no_ack,
             left: desk.world.plan.broker.deliveries,
             again: VecDeque::new(),
@@ -423,6 +438,7 @@ impl Channel {
                 Letter {
                     id: desk.world.number(),
                     len: desk.random.pick(&[8, 20, 100, 100, 6000, 20_000]),
+                    is_from_stream: consumer.queue == "stream",
                     redelivered: false,
                 }
             }
@@ -456,7 +472,11 @@ impl Channel {
             }
         }
         let name = consumer.tag.clone();
-        self.record_delivery(name, letter, no_ack, desk);
+        // The truth has the tags that the client sees.
+        let shares_tags: bool = desk.world.plan.races.is_some_and(Races::shares_reply_tags);
+        if !(shares_tags && consumer.queue == DIRECT_REPLY_TO) {
+            self.record_delivery(name, letter, no_ack, desk);
+        }
         if desk.random.chance(desk.world.plan.broker.cancel) {
             desk.world.saw("consumer cancelled by the broker");
             self.consumers.remove(&id);
@@ -489,6 +509,7 @@ impl Channel {
         let letter = Letter {
             id: desk.world.number(),
             len: desk.random.pick(&[8, 100, 6000]),
+            is_from_stream: false,
             redelivered: false,
         };
         self.record_delivery("get".to_owned(), letter, get.no_ack, desk);

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use amqp_broker::Version;
 use amqp_broker::protocol::{
     Batch, ChannelEnded, ChannelId, Config, Connection, ConsumerId, Ended, Event, Input,
 };
@@ -29,6 +30,7 @@ use self::channel::{Channel, Kept};
 use self::wire::Wire;
 use super::network::{End, Ending};
 use super::plan::{End as HowItEnds, Lie, Stop};
+use super::races::Socket;
 use super::random::Random;
 use super::world::World;
 
@@ -42,7 +44,7 @@ const CLOSE: Duration = Duration::from_secs(60);
 
 /// One connection of the broker.
 pub(crate) struct Broker {
-    end: End,
+    end: Socket,
     input: Input,
     batch: Batch,
     /// The part of the last batch that was not written yet.
@@ -108,16 +110,26 @@ impl Desk {
 impl Broker {
     pub(crate) fn new(world: Arc<World>, number: usize, end: End, random: Random) -> Self {
         let now = Instant::now();
-        let config = Config::default()
+        let mut config = Config::default()
             .channel_max(world.plan.channel_max)
             .frame_max(world.plan.frame_max)
             .heartbeat(world.plan.heartbeat)
             .handshake_timeout(CLOSE)
             .close_timeout(CLOSE)
             .output_max(32 * 1024);
+        if let Some(races) = world.plan.races.filter(|races| !races.hides_its_name) {
+            let name: &str = match races.version {
+                Version::V4_0 => "RabbitMQ 4.0",
+                _ => "RabbitMQ 4.3",
+            };
+            config
+                .server_properties
+                .insert("behaves_like", name)
+                .unwrap();
+        }
         let (connection, input) = Connection::accept(Arc::new(config), now.into_std());
         Broker {
-            end,
+            end: Socket::new(end, world.plan.races, &world, number),
             input,
             batch: Batch::new(),
             output: BytesMut::new(),

@@ -251,8 +251,9 @@ pub(super) async fn goes_idle(user: &User) {
         let wires = stage.wires();
         let open = wires.all.iter().filter(|it| it.is_open);
         let (connections, channels) = (open.clone().count(), open.map(|it| it.channels.len()).sum::<usize>());
-        // Of the broker, of the simulation and of the client: 2 each. Then 2 for each connection.
-        let tasks = Handle::current().metrics().num_alive_tasks().saturating_sub(6 + 2 * connections);
+        // Of the broker, of the simulation and of the client: 2 each. Then 2 for each connection, and 1 for its races.
+        let each: usize = 2 + usize::from(stage.plan.races.is_some());
+        let tasks = Handle::current().metrics().num_alive_tasks().saturating_sub(6 + each * connections);
         let bodies = Arc::strong_count(&stage.bodies) - 1;
         let consumers: usize = (0..stage.plan.queues.len()).map(|it| user.at_broker(it).consumers()).sum();
         let is_idle = connections <= 2 && channels <= 2 * exchanges + 24 && (tasks, bodies, consumers) == (0, 0, 0);

@@ -9,6 +9,7 @@ use amqp_client::{
 
 use super::names;
 use crate::network::Roads;
+use crate::races::Races;
 use crate::random::Random;
 
 /// The queue that gets all dead letters.
@@ -27,6 +28,7 @@ pub(super) struct Plan {
     pub(super) hides_its_name: bool,
     /// A durable queue that is declared without a type is a stream. So are then the queues of parked messages.
     pub(super) defaults_to_stream: bool,
+    pub(super) races: Option<Races>,
     pub(super) roads: Roads,
     pub(super) channel_max: u16,
     pub(super) frame_max: u32,
@@ -144,6 +146,7 @@ impl Plan {
             version,
             hides_its_name: false,
             defaults_to_stream,
+            races: None,
             roads: Roads {
                 latency: random.pick(&[0, 1, 5, 30]),
                 window: 1 << 20,
@@ -168,9 +171,15 @@ impl Plan {
             7 => plan.hides_its_name = true,
             8 => plan.version = Version::LavinMq,
             9 => plan.version = Version::RobustMq,
-            _ => return plan,
+            _ => {}
         }
-        plan.fit_to_broker();
+        if plan.hides_its_name || plan.version != version {
+            plan.fit_to_broker();
+        }
+        let random = &mut Random::of(seed, "races", 0);
+        if matches!(plan.version, Version::V4_0 | Version::V4_3) && random.chance(750) {
+            plan.races = Some(Races::draw(version, plan.hides_its_name, random));
+        }
         plan
     }
 

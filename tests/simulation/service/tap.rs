@@ -15,6 +15,7 @@ use tokio::time::sleep;
 
 use super::stage::{Stage, Taken, Trap, Wire, id_of};
 use crate::network::{self, End};
+use crate::races::Socket;
 use crate::random::Random;
 
 /// Opens a connection to the broker of the stage.
@@ -32,6 +33,7 @@ pub(super) async fn open(
     stage.note(format_args!("{number}: a connection of service {service}"));
     let mut random = Random::of(stage.seed, "network", number as u64);
     let (end, server) = network::connect(&stage, stage.plan.roads, number, &mut random, || ());
+    let server = Socket::new(server, stage.plan.races, &stage, number);
     stage.broker.serve(server);
     let tap = Tap {
         stage,

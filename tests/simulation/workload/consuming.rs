@@ -106,7 +106,7 @@ async fn read(actor: &mut Actor, mut consumer: Consumer, who: Who, no_ack: bool,
 }
 
 /// Nothing has arrived for a while, so that all earlier frames have.
-fn all_came(actor: &Actor, consumer: &Consumer, who: Who) {
+pub(super) fn all_came(actor: &Actor, consumer: &Consumer, who: Who) {
     let world = &actor.world;
     let Some(token) = who.token else { return };
     if !world.plan.calm {
@@ -144,7 +144,6 @@ fn take(
     alone: bool,
 ) -> bool {
     let world = actor.world.clone();
-    let Some(token) = who.token else { return false };
     let delivery = match next {
         None => return false,
         Some(Err(error)) => {
@@ -154,6 +153,19 @@ fn take(
         Some(Ok(delivery)) => delivery,
     };
     let tag = delivery.tag().number();
+    record(actor, consumer, &delivery, who);
+    if no_ack {
+        cannot_ack(actor, &delivery, who);
+        return true;
+    }
+    settle(actor, who, &delivery, tag, alone);
+    true
+}
+
+/// Writes a delivery into the log.
+pub(super) fn record(actor: &Actor, consumer: &Consumer, delivery: &Delivery, who: Who) {
+    let (world, tag) = (&actor.world, delivery.tag().number());
+    let Some(token) = who.token else { return };
     match number_of(delivery.body()) {
         Ok(id) => {
             let received = Received {
@@ -169,22 +181,22 @@ fn take(
                 .or_default()
                 .push(received);
         }
-        Err(error) => who.fault(&world, format_args!("delivery {tag}: {error}")),
+        Err(error) => who.fault(world, format_args!("delivery {tag}: {error}")),
     }
     world.saw("delivery");
-    if no_ack {
-        match delivery.ack() {
-            Err(UsageError::UnknownDeliveryTag(_)) => {}
-            Err(error) => who.explain_usage(&world, "ack of what needs none", &error),
-            Ok(()) => who.fault(
-                &world,
-                format_args!("delivery {tag} needs no ack, and was acked"),
-            ),
-        }
-        return true;
+}
+
+/// The client refuses to ack a delivery that needs no ack.
+pub(super) fn cannot_ack(actor: &Actor, delivery: &Delivery, who: Who) {
+    let (world, tag) = (&actor.world, delivery.tag().number());
+    match delivery.ack() {
+        Err(UsageError::UnknownDeliveryTag(_)) => {}
+        Err(error) => who.explain_usage(world, "ack of what needs none", &error),
+        Ok(()) => who.fault(
+            world,
+            format_args!("delivery {tag} needs no ack, and was acked"),
+        ),
     }
-    settle(actor, who, &delivery, tag, alone);
-    true
 }
 
 /// Acks, nacks or rejects, or leaves the delivery to the end of the channel.

@@ -6,6 +6,7 @@ mod calls;
 mod confirms;
 mod consuming;
 mod plain;
+mod racing;
 mod transactions;
 
 use std::sync::Arc;
@@ -221,7 +222,8 @@ async fn no_channel_is_left(actor: &mut Actor, connection: &Connection, who: Who
 
 /// One channel after the other, until the steps are done.
 async fn channels(mut actor: Actor, connection: Connection, who: Who) {
-    let rounds = actor.random.between(1, 3);
+    let has_races: bool = actor.world.plan.races.is_some();
+    let rounds = actor.random.between(1, 3) + if has_races { 2 } else { 0 };
     for _ in 0..rounds {
         actor.pause(30).await;
         if !connection.is_open() {
@@ -245,6 +247,9 @@ async fn channels(mut actor: Actor, connection: Connection, who: Who) {
             continue;
         };
         match actor.random.between(0, 9) {
+            _ if has_races && actor.random.chance(600) => {
+                racing::run(&mut actor, &connection, channel, who).await
+            }
             0..=5 => confirms::run(&mut actor, channel, who).await,
             6..=7 => plain::run(&mut actor, channel, who).await,
             _ => transactions::run(&mut actor, channel, who).await,

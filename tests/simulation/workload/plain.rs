@@ -124,7 +124,7 @@ async fn absent(actor: &mut Actor, channel: &Channel, who: Who) {
     }
 }
 
-async fn close(actor: &mut Actor, channel: &Channel, who: Who) {
+pub(super) async fn close(actor: &mut Actor, channel: &Channel, who: Who) {
     let world = actor.world.clone();
     let Some(token) = who.token else { return };
     if actor.random.chance(150) {
