@@ -99,6 +99,17 @@ impl Who {
         }
     }
 
+    /// The close of a channel has succeeded, so the broker must not have closed it for an error.
+    pub(crate) fn closed_cleanly(self, world: &World) {
+        world.saw("channel closed");
+        let code: Option<u16> = self
+            .token
+            .and_then(|token| world.truth().channel(token)?.closed);
+        if let Some(code) = code {
+            self.fault(world, format_args!("close hides the broker's {code}"));
+        }
+    }
+
     /// Why a call failed.
     pub(crate) fn explain_error(self, world: &World, what: &str, error: &Error) {
         if let Some(closed) = error.closed() {

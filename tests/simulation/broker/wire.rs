@@ -102,6 +102,8 @@ impl Wire {
             Method::ChannelOpen(_) => *line = Line::default(),
             Method::ChannelCloseOk(_) => line.closing = false,
             _ if line.closing => return,
+            // A close waits for the answer to a commit, which cannot time out in a calm seed.
+            Method::ChannelClose(_) if plan.calm && line.asked == Some(MethodId::TX_COMMIT) => {}
             Method::ChannelClose(_) => line.asked = None,
             Method::TxSelect(_) => line.transacted = true,
             _ => {}

@@ -175,7 +175,7 @@ async fn close(actor: &mut Actor, channel: &ConfirmChannel, who: Who) {
         0 | 1 => {
             let bound = plan.deadlines.close;
             match actor.risky(what, bound, channel.close()).await {
-                Some(Ok(())) => world.saw("channel closed"),
+                Some(Ok(())) => who.closed_cleanly(&world),
                 Some(Err(error)) => who.explain_error(&world, "close", &error),
                 None => {}
             }

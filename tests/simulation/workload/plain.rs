@@ -140,7 +140,7 @@ pub(super) async fn close(actor: &mut Actor, channel: &Channel, who: Who) {
     let what = format!("{}: close channel {token}", who.connection);
     let result: Option<Result<(), Error>> = actor.risky(what, bound, channel.close()).await;
     match result {
-        Some(Ok(())) => world.saw("channel closed"),
+        Some(Ok(())) => who.closed_cleanly(&world),
         Some(Err(error)) => who.explain_error(&world, "close", &error),
         None => {}
     }

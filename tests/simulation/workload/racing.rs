@@ -58,7 +58,7 @@ async fn ack_direct_reply(actor: &mut Actor, channel: &Channel, who: Who) -> Opt
     Some(())
 }
 
-/// The consumer gets every delivery, whether or not the client refuses to recover.
+/// The client refuses to recover, or else the consumer gets every delivery.
 async fn recover_stream(actor: &mut Actor, channel: &Channel, who: Who) -> Option<()> {
     let consume = Consume::new("stream").stream_offset(StreamOffset::First);
     let consuming = channel.consume(consume.prefetch(2));
@@ -80,7 +80,8 @@ async fn recover_stream(actor: &mut Actor, channel: &Channel, who: Who) -> Optio
 }
 
 fn is_refused_for_stream(error: &Error) -> bool {
-    std::error::Error::source(error).is_some_and(|source| source.is::<UsageError>())
+    let usage = std::error::Error::source(error).and_then(|source| source.downcast_ref());
+    matches!(usage, Some(UsageError::NotForStreams(_)))
 }
 
 /// The broker's close meets deliveries, a long body, or the client's close.
