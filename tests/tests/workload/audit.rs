@@ -1,0 +1,52 @@
+//! Looks for the ledger's messages in their queues, without the client under test.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use amqp_codec::{Table, basic, table};
+use amqp_tests::RawClient;
+use tokio::time::timeout;
+
+use crate::ledger::{Id, Ledger};
+use crate::queues::{Kind, Queue};
+use crate::verdict::{PATIENCE, Verdict};
+
+pub(crate) async fn run(address: SocketAddr, vhost: &str, ledger: &Ledger, verdict: &Verdict) {
+    for (queue, mut owed) in ledger.owed() {
+        let search = search(address, vhost, &queue, &mut owed);
+        if timeout(PATIENCE, search).await.is_err() {
+            return verdict.fault(
+                0,
+                format!("{} lacks the confirmed messages {owed:?}", queue.name),
+            );
+        }
+    }
+}
+
+/// Reads until nothing is owed. An empty queue would prove nothing, because the messages of a
+/// closed channel return to it a moment later.
+async fn search(address: SocketAddr, vhost: &str, queue: &Queue, owed: &mut BTreeSet<Id>) {
+    let mut raw = RawClient::open(address, vhost).await;
+    raw.set_deadline(2 * PATIENCE);
+    raw.open_channel(1).await;
+    let qos = basic::Qos {
+        prefetch_count: u16::MAX,
+        ..Default::default()
+    };
+    raw.call::<basic::QosOk>(1, qos).await;
+    let consume = basic::Consume {
+        queue: queue.name.as_str().try_into().unwrap(),
+        no_wait: true,
+        arguments: match queue.kind {
+            Kind::Stream => table! { "x-stream-offset" => "first" },
+            Kind::Classic | Kind::Quorum => Table::default(),
+        },
+        ..Default::default()
+    };
+    raw.send(1, consume).await;
+    while !owed.is_empty() {
+        let message = raw.expect_content::<basic::Deliver>(1).await;
+        let id = message.properties.message_id.unwrap();
+        owed.remove(&id.to_string_lossy().parse().unwrap());
+    }
+}

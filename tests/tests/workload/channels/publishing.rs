@@ -1,0 +1,126 @@
+//! The steps that publish.
+
+use amqp_client::error::UsageError;
+use amqp_client::{Binding, Consume, DIRECT_REPLY_TO, Error, Message};
+
+use super::session::{Mode, Session};
+use crate::ledger::Id;
+use crate::queues::{Kind, Queue};
+use crate::verdict::ensure;
+
+impl<M: Mode> Session<'_, M> {
+    pub(super) async fn publish_some(&mut self) -> Result<(), Error> {
+        let queue = self.actor.pick_queue();
+        for _ in 0..self.actor.rng.choice([1, 3, 10, 30]).unwrap() {
+            let size = self.actor.rng.choice([0, 1, 16, 100, 300, 5000]).unwrap();
+            self.publish(&queue, size).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn publish_large(&mut self) -> Result<(), Error> {
+        let queue = self.actor.pick_queue();
+        let mut size = self.actor.rng.usize(..=self.actor.allowance);
+        if queue.kind == Kind::Stream {
+            // Each new consumer reads it again.
+            size /= 16;
+        }
+        self.actor.allowance -= size;
+        self.publish(&queue, size).await
+    }
+
+    async fn publish(&mut self, queue: &Queue, size: usize) -> Result<(), Error> {
+        let (id, message) = self.message(queue, size);
+        let publish = self.channel.publish("", &queue.name, message);
+        if let Some(sent) = self.actor.may_drop(publish).await? {
+            self.track(queue, id, sent);
+        }
+        Ok(())
+    }
+
+    pub(super) fn message(&mut self, queue: &Queue, size: usize) -> (Id, Message) {
+        let (id, message) = self.seed.ledger.message(queue, size);
+        let message = match self.actor.rng.u8(..4) {
+            0 => message,
+            1 => message.persistent(),
+            2 => message.mandatory(),
+            _ => message.persistent().mandatory(),
+        };
+        (id, message)
+    }
+
+    pub(super) fn track(&mut self, queue: &Queue, id: Id, sent: M::Sent) {
+        match M::confirm(sent) {
+            Some(confirm) => self.confirms.push((id, confirm)),
+            None if queue.keeps_commits() => self.uncommitted.push(id),
+            None => {}
+        }
+    }
+
+    pub(super) async fn await_confirms(&mut self) -> Result<(), Error> {
+        for (id, confirm) in self.confirms.drain(..) {
+            self.seed.ledger.outcome(id, confirm.await)?;
+        }
+        Ok(())
+    }
+
+    /// The message needs the binding, so it is lost unless the calls keep their order.
+    pub(super) async fn joined_calls(&mut self) -> Result<(), Error> {
+        let queue = self.actor.private.clone();
+        let (id, message) = self.message(&queue, 16);
+        let key = id.to_string();
+        let (declared, (), sent) = tokio::try_join!(
+            self.channel.queue_declare(queue.declaration()),
+            self.channel
+                .bind(Binding::queue(&queue.name).to("amq.direct").key(&key)),
+            async { Ok(self.channel.publish("amq.direct", &key, message).await?) },
+        )?;
+        self.track(&queue, id, sent);
+        ensure(declared.name == queue.name.as_str(), || {
+            format!("another call's answer: {declared:?}")
+        })
+    }
+
+    /// The same with no-wait, behind a call that may still be unanswered.
+    pub(super) async fn no_wait_calls(&mut self) -> Result<(), Error> {
+        let other = self.actor.pick_queue().declaration().passive();
+        self.actor
+            .may_drop(self.channel.queue_declare(other))
+            .await?;
+        let queue = self.actor.private.clone();
+        let (id, message) = self.message(&queue, 16);
+        let key = id.to_string();
+        self.channel.no_wait().queue_declare(queue.declaration())?;
+        self.channel
+            .no_wait()
+            .bind(Binding::queue(&queue.name).to("amq.direct").key(&key))?;
+        let sent = self.channel.publish("amq.direct", &key, message).await?;
+        self.track(&queue, id, sent);
+        Ok(())
+    }
+
+    /// Sends a request and reads its reply. An ack of the reply must be refused, even though 3.10
+    /// and 4.0 give its tag to the next delivery too.
+    pub(super) async fn direct_reply(&mut self) -> Result<(), Error> {
+        if self.replies.is_none() {
+            self.replies = Some(self.channel.consume(Consume::direct_reply_to()).await?);
+        }
+        let body = self.actor.rng.u64(..).to_string();
+        let request = Message::new(body.clone()).reply_to(DIRECT_REPLY_TO.as_bytes());
+        self.channel
+            .publish("", crate::operator::ECHO, request)
+            .await?;
+        self.commit().await?;
+        let reply = self.replies.as_mut().unwrap().next().await;
+        let reply = reply.ok_or_else(|| Error::other("the consumer has ended"))??;
+        ensure(reply.body() == body.as_bytes(), || {
+            format!("another request's reply: {reply:?}")
+        })?;
+        self.get().await?;
+        match reply.ack() {
+            Ok(()) => Err(Error::other("the ack of a direct reply was accepted")),
+            Err(UsageError::UnknownDeliveryTag(_)) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+}

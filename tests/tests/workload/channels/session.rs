@@ -1,0 +1,116 @@
+//! An actor's use of one channel: some random steps, and an ending.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use amqp_client::{Channel, Confirm, Consumer, Error, TxChannel, mode};
+
+use super::actor::Actor;
+use super::consuming::Reader;
+use super::settling::Deliveries;
+use super::steps::Step;
+use crate::ledger::Id;
+use crate::seed::Seed;
+
+pub(super) struct Session<'a, M> {
+    pub(super) actor: &'a mut Actor,
+    pub(super) seed: Arc<Seed>,
+    pub(super) channel: Channel<M>,
+    pub(super) readers: Vec<Reader>,
+    pub(super) replies: Option<Consumer>,
+    pub(super) deliveries: Deliveries,
+    pub(super) confirms: Vec<(Id, Confirm)>,
+    /// The publishes that the next commit confirms.
+    pub(super) uncommitted: Vec<Id>,
+    pub(super) has_read_stream: bool,
+}
+
+impl<'a, M: Mode> Session<'a, M> {
+    pub(super) fn new(actor: &'a mut Actor, channel: Channel<M>) -> Self {
+        Session {
+            seed: actor.seed.clone(),
+            actor,
+            channel,
+            readers: Vec::new(),
+            replies: None,
+            deliveries: Deliveries::default(),
+            confirms: Vec::new(),
+            uncommitted: Vec::new(),
+            has_read_stream: false,
+        }
+    }
+
+    pub(super) async fn run(mut self) -> Option<()> {
+        let (verdict, number) = (self.seed.verdict.clone(), self.channel.id().number);
+        self.take_steps().await;
+        let ending = *self.actor.rng.choice(&self.actor.mix.endings)?;
+        verdict
+            .attempt(number, &format!("{ending:?}"), self.end(ending))
+            .await
+    }
+
+    /// Stops at the first error.
+    async fn take_steps(&mut self) -> Option<()> {
+        let (verdict, number) = (self.seed.verdict.clone(), self.channel.id().number);
+        for _ in 0..self.actor.rng.choice([0, 5, 10, 20, 40])? {
+            let step = *self.actor.rng.choice(&self.actor.mix.steps)?;
+            verdict
+                .attempt(number, &format!("{step:?}"), self.take(step))
+                .await?;
+            self.seed.steps.fetch_add(1, Ordering::Relaxed);
+        }
+        Some(())
+    }
+
+    async fn take(&mut self, step: Step) -> Result<(), Error> {
+        match step {
+            Step::Publish => self.publish_some().await,
+            Step::PublishLarge => self.publish_large().await,
+            Step::AwaitConfirms => self.await_confirms().await,
+            Step::JoinedCalls => self.joined_calls().await,
+            Step::NoWaitCalls => self.no_wait_calls().await,
+            Step::DirectReply => self.direct_reply().await,
+            Step::Consume => self.consume().await,
+            Step::Read => self.read().await,
+            Step::CatchUp => self.catch_up().await,
+            Step::Cancel => self.cancel().await,
+            Step::CancelDuringDelete => self.cancel_during_delete().await,
+            Step::DropConsumer => {
+                drop(self.take_reader(|_| true));
+                Ok(())
+            }
+            Step::Restart => self.restart().await,
+            Step::Get => self.get().await,
+            Step::Settle => self.settle_some(),
+            Step::SettleMultiple => self.settle_multiple(),
+            Step::Recover => self.recover().await,
+            Step::Commit => self.commit().await,
+            Step::Rollback => self.rollback().await,
+        }
+    }
+}
+
+/// Lets the same steps run in each mode of a channel.
+pub(super) trait Mode: mode::Mode + Sized {
+    fn confirm(_: Self::Sent) -> Option<Confirm> {
+        None
+    }
+
+    fn transactional(_: &mut Channel<Self>) -> Option<&mut TxChannel> {
+        None
+    }
+}
+
+impl Mode for mode::Plain {}
+
+impl Mode for mode::Confirms {
+    fn confirm(sent: Confirm) -> Option<Confirm> {
+        Some(sent)
+    }
+}
+
+impl Mode for mode::Tx {
+    fn transactional(channel: &mut TxChannel) -> Option<&mut TxChannel> {
+        Some(channel)
+    }
+}

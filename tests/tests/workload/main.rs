@@ -1,0 +1,58 @@
+//! Random lawful calls on a real RabbitMQ, to meet the orders of frames that our imitations of it
+//! lack. docs/testing.md lists the checks.
+//!
+//! [`channels`] has the actors, which use `Connection` and `Channel`. The other modules serve any
+//! kind of actor.
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests")]
+
+mod audit;
+mod channels;
+mod frames;
+mod ledger;
+mod operator;
+mod queues;
+mod seed;
+mod summary;
+mod verdict;
+
+use std::time::{Duration, Instant};
+
+use amqp_tests::{Broker, Version};
+
+use summary::Summary;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn channels_v3_10() {
+    run(Version::V3_10).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn channels_v4_0() {
+    run(Version::V4_0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn channels_v4_3() {
+    run(Version::V4_3).await;
+}
+
+async fn run(version: Version) {
+    let duration = Duration::from_secs(variable("AMQP_WORKLOAD_SECONDS").unwrap_or(15));
+    let chosen = variable("AMQP_WORKLOAD_SEED");
+    // Not the shared node, because the workload makes processes of RabbitMQ crash.
+    let broker = Broker::start(version).await;
+    let mut summary = Summary::default();
+    let began = Instant::now();
+    while began.elapsed() < duration || summary.needs_more_seeds() {
+        let number = chosen.unwrap_or_else(|| fastrand::u64(..1_000_000_000));
+        let seed = seed::run(&broker, number, channels::run).await;
+        summary.add(&seed);
+    }
+    println!("{version:?}: {summary}");
+    summary.check();
+}
+
+fn variable(name: &str) -> Option<u64> {
+    let value = std::env::var(name).ok()?.parse();
+    Some(value.unwrap_or_else(|_| panic!("{name} is not a number")))
+}

@@ -1,0 +1,120 @@
+//! One short run in a virtual host of its own: the queues, the actors, and then the audit.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::time::Duration;
+
+use amqp_client::{ConnectOptions, Connection};
+use amqp_tests::proxy::{Faults, Plan};
+use amqp_tests::{Broker, Proxy};
+use fastrand::Rng;
+
+use crate::audit;
+use crate::frames::Frames;
+use crate::ledger::Ledger;
+use crate::operator::Operator;
+use crate::queues::Queues;
+use crate::verdict::{PATIENCE, Verdict};
+
+/// What the actors share.
+pub(crate) struct Seed {
+    pub(crate) number: u64,
+    /// These lead through the proxy.
+    pub(crate) options: ConnectOptions,
+    pub(crate) queues: Arc<Queues>,
+    pub(crate) ledger: Arc<Ledger>,
+    pub(crate) operator: Operator,
+    pub(crate) frames: Frames,
+    pub(crate) verdict: Verdict,
+    pub(crate) steps: AtomicUsize,
+}
+
+/// Runs `actors`, which must close their connections. They return `None` after a finding.
+pub(crate) async fn run(
+    broker: &Broker,
+    number: u64,
+    actors: impl AsyncFnOnce(Arc<Seed>, Rng) -> Option<()>,
+) -> Arc<Seed> {
+    let mut rng = Rng::with_seed(number);
+    let vhost = broker.vhost("workload").await;
+    let (frames, verdict) = (Frames::default(), Verdict::default());
+    let proxy = proxy(broker, &mut rng, frames.clone(), verdict.clone()).await;
+    let operator = Operator {
+        connection: Connection::open(options(&vhost.uri)).await.unwrap(),
+        queues: Arc::new(Queues::random(&mut rng)),
+        ledger: Arc::default(),
+    };
+    let seed = Arc::new(Seed {
+        number,
+        options: options(&proxy.uri(&vhost.name)),
+        queues: operator.queues.clone(),
+        ledger: operator.ledger.clone(),
+        operator,
+        frames,
+        verdict,
+        steps: AtomicUsize::new(0),
+    });
+    let play = async {
+        act(&seed, rng, actors).await;
+        audit::run(broker.address(), &vhost.name, &seed.ledger, &seed.verdict).await;
+    };
+    tokio::select! {
+        biased;
+        () = seed.verdict.found() => {}
+        () = play => {}
+    }
+    // In the background, because the deletion of a crashed queue can take long.
+    let delete = format!(r#"rabbit_vhost:delete(<<"{}">>, <<"guest">>)"#, vhost.name);
+    broker
+        .eval(&format!("spawn(fun() -> {delete} end), ok"))
+        .await;
+    seed
+}
+
+async fn act(
+    seed: &Arc<Seed>,
+    mut rng: Rng,
+    actors: impl AsyncFnOnce(Arc<Seed>, Rng) -> Option<()>,
+) {
+    let prepare = seed.operator.prepare();
+    let Some(echo) = seed.verdict.require(0, "the operator", prepare).await else {
+        return;
+    };
+    let is_over = Cell::new(false);
+    let operator = seed
+        .operator
+        .run(rng.fork(), &seed.verdict, || is_over.get());
+    let actors = async {
+        actors(seed.clone(), rng).await;
+        is_over.set(true);
+    };
+    tokio::select! {
+        _ = async { tokio::join!(operator, actors) } => {}
+        Err(error) = echo => seed.verdict.call_failed(0, "the operator", &error),
+    }
+}
+
+async fn proxy(broker: &Broker, rng: &mut Rng, frames: Frames, verdict: Verdict) -> Proxy {
+    let proxy = Proxy::start(broker.address()).await;
+    proxy.keep(0);
+    proxy.hook(move || frames.hook(&verdict));
+    let latency = Duration::from_millis(rng.choice([0, 0, 0, 0, 1, 2]).unwrap());
+    proxy.plan_every(move |_| Plan {
+        to_server: Faults::default().delay(latency),
+        to_client: Faults::default().delay(latency),
+    });
+    proxy
+}
+
+/// With these deadlines, a call that waits one out hangs, even if it would then succeed.
+fn options(uri: &str) -> ConnectOptions {
+    let deadline = 10 * PATIENCE;
+    ConnectOptions::try_from(uri)
+        .unwrap()
+        .connect_deadline(deadline)
+        .handshake_deadline(deadline)
+        .rpc_deadline(deadline)
+        .confirm_deadline(deadline)
+        .close_deadline(deadline)
+}

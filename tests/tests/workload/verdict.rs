@@ -1,0 +1,108 @@
+//! What ends a seed early, and whose fault it is.
+
+use std::time::Duration;
+
+use amqp_client::Error;
+use amqp_client::error::{CloseCause, Initiator};
+use amqp_codec::ReplyCode;
+use tokio::sync::watch;
+
+/// What takes longer than this hangs.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Clone)]
+pub(crate) enum Finding {
+    /// The client is to blame. The channel is 0 if the fault belongs to none.
+    Fault { channel: u16, text: String },
+    /// No client could have done better.
+    Apart(&'static str),
+}
+
+/// Keeps the first finding of a seed, because later ones are mostly its consequences.
+#[derive(Clone, Default)]
+pub(crate) struct Verdict(watch::Sender<Option<Finding>>);
+
+impl Verdict {
+    pub(crate) fn finding(&self) -> Option<Finding> {
+        self.0.borrow().clone()
+    }
+
+    pub(crate) async fn found(&self) {
+        self.0.subscribe().wait_for(Option::is_some).await.unwrap();
+    }
+
+    pub(crate) fn fault(&self, channel: u16, text: String) {
+        self.record(Finding::Fault { channel, text });
+    }
+
+    pub(crate) fn apart(&self, reason: &'static str) {
+        self.record(Finding::Apart(reason));
+    }
+
+    fn record(&self, finding: Finding) {
+        self.0.send_modify(|first| _ = first.get_or_insert(finding));
+    }
+
+    /// Judges the broker's channel.close or connection.close.
+    pub(crate) fn broker_closed(&self, channel: u16, code: ReplyCode, text: &str) {
+        let has = |phrase| text.contains(phrase);
+        match code {
+            ReplyCode::NOT_FOUND => {}
+            ReplyCode::PRECONDITION_FAILED if has("inequivalent arg") || has("partial tx") => {}
+            ReplyCode::INTERNAL_ERROR => self.apart("RabbitMQ has crashed (541)"),
+            ReplyCode::RESOURCE_ERROR => self.apart("RabbitMQ has crashed (506)"),
+            _ => self.fault(channel, format!("the broker blames the client: {text}")),
+        }
+    }
+
+    /// Judges the error of a lawful call, which only the broker may make fail.
+    pub(crate) fn call_failed(&self, channel: u16, call: &str, error: &Error) {
+        let closed = error.closed().map(|closed| match &closed.cause {
+            Some(CloseCause::Connection(connection)) => connection,
+            _ => closed,
+        });
+        match closed.filter(|closed| closed.initiator == Initiator::Server) {
+            Some(closed) => {
+                self.broker_closed(channel, closed.code, &closed.text.to_string_lossy());
+            }
+            None => self.fault(channel, format!("{call}: {error:#}")),
+        }
+    }
+
+    /// Awaits a call that the broker may refuse, and judges its error.
+    pub(crate) async fn attempt<T>(
+        &self,
+        channel: u16,
+        call: &str,
+        future: impl Future<Output = Result<T, Error>>,
+    ) -> Option<T> {
+        match tokio::time::timeout(PATIENCE, future).await {
+            Ok(Ok(value)) => return Some(value),
+            Ok(Err(error)) => self.call_failed(channel, call, &error),
+            Err(_) => self.fault(channel, format!("{call} hangs")),
+        }
+        None
+    }
+
+    /// Awaits a call that must succeed.
+    pub(crate) async fn require<T>(
+        &self,
+        channel: u16,
+        call: &str,
+        future: impl Future<Output = Result<T, Error>>,
+    ) -> Option<T> {
+        let value = self.attempt(channel, call, future).await;
+        if value.is_none() {
+            self.fault(channel, format!("{call} was refused"));
+        }
+        value
+    }
+}
+
+/// A check within a call. Its error is judged as a fault.
+pub(crate) fn ensure(holds: bool, fault: impl FnOnce() -> String) -> Result<(), Error> {
+    match holds {
+        true => Ok(()),
+        false => Err(Error::other(fault())),
+    }
+}
