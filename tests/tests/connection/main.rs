@@ -89,7 +89,6 @@ macro_rules! unless_different_in_memory {
 mod acknowledgements;
 mod blocked;
 mod channel_errors;
-mod concurrent;
 mod conversations;
 mod cuts;
 mod flow;

@@ -56,6 +56,7 @@ impl<'a> Named<'a> {
             "connection" | "faults" | "secure" | "driver" | "harness" => {
                 format!("tests/tests/{suite}/{module}.rs")
             }
+            "workload" => "tests/tests/workload/main.rs".to_owned(),
             "proto" => format!("amqp-client/src/proto/tests/{module}.rs"),
             "auth" => "amqp-client/src/auth/tests.rs".to_owned(),
             "link" => format!("amqp-codec/src/link/{module}/tests.rs"),

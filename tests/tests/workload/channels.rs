@@ -3,6 +3,7 @@
 mod actor;
 mod bystander;
 mod consuming;
+mod declaring;
 mod ending;
 mod publishing;
 mod session;

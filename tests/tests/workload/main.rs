@@ -50,6 +50,11 @@ async fn run(version: Version) {
     }
     println!("{version:?}: {summary}");
     summary.check();
+    // A 541 does not tell its cause, and the client can avoid this one.
+    assert!(
+        !broker.log().contains("not supported by stream queues"),
+        "the client has requeued a delivery of a stream"
+    );
 }
 
 fn variable(name: &str) -> Option<u64> {

@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::session::Session;
 use super::steps::Mix;
+use crate::ledger::LARGEST_BODY;
 use crate::queues::{Kind, Queue};
 use crate::seed::Seed;
 use crate::verdict::PATIENCE;
@@ -39,7 +40,7 @@ impl Actor {
             mix: mix.clone(),
             private: Queue::private(kind),
             allowance: rng
-                .choice([1 << 18, 1 << 18, 1 << 20, crate::ledger::LARGEST_BODY])
+                .choice([1 << 18, 1 << 18, 1 << 20, LARGEST_BODY])
                 .unwrap(),
             rng,
             connection: connection.clone(),

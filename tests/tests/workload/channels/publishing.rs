@@ -1,10 +1,11 @@
 //! The steps that publish.
 
 use amqp_client::error::UsageError;
-use amqp_client::{Binding, Consume, DIRECT_REPLY_TO, Error, Message};
+use amqp_client::{Consume, DIRECT_REPLY_TO, Error, Message};
 
 use super::session::{Mode, Session};
 use crate::ledger::Id;
+use crate::operator::ECHO;
 use crate::queues::{Kind, Queue};
 use crate::verdict::ensure;
 
@@ -64,41 +65,6 @@ impl<M: Mode> Session<'_, M> {
         Ok(())
     }
 
-    /// The message needs the binding, so it is lost unless the calls keep their order.
-    pub(super) async fn joined_calls(&mut self) -> Result<(), Error> {
-        let queue = self.actor.private.clone();
-        let (id, message) = self.message(&queue, 16);
-        let key = id.to_string();
-        let (declared, (), sent) = tokio::try_join!(
-            self.channel.queue_declare(queue.declaration()),
-            self.channel
-                .bind(Binding::queue(&queue.name).to("amq.direct").key(&key)),
-            async { Ok(self.channel.publish("amq.direct", &key, message).await?) },
-        )?;
-        self.track(&queue, id, sent);
-        ensure(declared.name == queue.name.as_str(), || {
-            format!("another call's answer: {declared:?}")
-        })
-    }
-
-    /// The same with no-wait, behind a call that may still be unanswered.
-    pub(super) async fn no_wait_calls(&mut self) -> Result<(), Error> {
-        let other = self.actor.pick_queue().declaration().passive();
-        self.actor
-            .may_drop(self.channel.queue_declare(other))
-            .await?;
-        let queue = self.actor.private.clone();
-        let (id, message) = self.message(&queue, 16);
-        let key = id.to_string();
-        self.channel.no_wait().queue_declare(queue.declaration())?;
-        self.channel
-            .no_wait()
-            .bind(Binding::queue(&queue.name).to("amq.direct").key(&key))?;
-        let sent = self.channel.publish("amq.direct", &key, message).await?;
-        self.track(&queue, id, sent);
-        Ok(())
-    }
-
     /// Sends a request and reads its reply. An ack of the reply must be refused, even though 3.10
     /// and 4.0 give its tag to the next delivery too.
     pub(super) async fn direct_reply(&mut self) -> Result<(), Error> {
@@ -107,9 +73,7 @@ impl<M: Mode> Session<'_, M> {
         }
         let body = self.actor.rng.u64(..).to_string();
         let request = Message::new(body.clone()).reply_to(DIRECT_REPLY_TO.as_bytes());
-        self.channel
-            .publish("", crate::operator::ECHO, request)
-            .await?;
+        self.channel.publish("", ECHO, request).await?;
         self.commit().await?;
         let reply = self.replies.as_mut().unwrap().next().await;
         let reply = reply.ok_or_else(|| Error::other("the consumer has ended"))??;

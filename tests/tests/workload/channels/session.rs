@@ -67,6 +67,7 @@ impl<'a, M: Mode> Session<'a, M> {
             Step::Publish => self.publish_some().await,
             Step::PublishLarge => self.publish_large().await,
             Step::AwaitConfirms => self.await_confirms().await,
+            Step::ConcurrentCalls => self.concurrent_calls().await,
             Step::JoinedCalls => self.joined_calls().await,
             Step::NoWaitCalls => self.no_wait_calls().await,
             Step::DirectReply => self.direct_reply().await,

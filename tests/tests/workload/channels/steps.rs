@@ -7,6 +7,7 @@ pub(super) enum Step {
     Publish,
     PublishLarge,
     AwaitConfirms,
+    ConcurrentCalls,
     JoinedCalls,
     NoWaitCalls,
     DirectReply,
@@ -46,7 +47,8 @@ const USUAL_STEPS: [Step; 6] = [
     Step::Commit,
 ];
 
-const OPTIONAL_STEPS: [Step; 16] = [
+const OPTIONAL_STEPS: [Step; 17] = [
+    Step::ConcurrentCalls,
     Step::PublishLarge,
     Step::JoinedCalls,
     Step::NoWaitCalls,
