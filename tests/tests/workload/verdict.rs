@@ -49,6 +49,8 @@ impl Verdict {
         match code {
             ReplyCode::NOT_FOUND => {}
             ReplyCode::PRECONDITION_FAILED if has("inequivalent arg") || has("partial tx") => {}
+            // The answer to a consume while the stream starts or is being deleted.
+            ReplyCode::PRECONDITION_FAILED if has("does not have a running replica") => {}
             ReplyCode::INTERNAL_ERROR => self.apart("RabbitMQ has crashed (541)"),
             ReplyCode::RESOURCE_ERROR => self.apart("RabbitMQ has crashed (506)"),
             _ => self.fault(channel, format!("the broker blames the client: {text}")),
