@@ -138,7 +138,7 @@ impl Ledger {
 impl State {
     fn is_excused(&self, id: Id) -> bool {
         let queue = &self.messages[id].queue;
-        queue.deletes_itself() || self.excused.get(queue).is_some_and(|below| id < *below)
+        queue.is_unreliable() || self.excused.get(queue).is_some_and(|below| id < *below)
     }
 }
 

@@ -9,6 +9,7 @@ mod audit;
 mod channels;
 mod frames;
 mod ledger;
+mod node;
 mod operator;
 mod queues;
 mod seed;
@@ -17,7 +18,7 @@ mod verdict;
 
 use std::time::{Duration, Instant};
 
-use amqp_tests::{Broker, Version};
+use amqp_tests::Version;
 
 use summary::Summary;
 
@@ -39,8 +40,7 @@ async fn channels_v4_3() {
 async fn run(version: Version) {
     let duration = Duration::from_secs(variable("AMQP_WORKLOAD_SECONDS").unwrap_or(15));
     let chosen = variable("AMQP_WORKLOAD_SEED");
-    // Not the shared node, because the workload makes processes of RabbitMQ crash.
-    let broker = Broker::start(version).await;
+    let broker = node::start(version).await;
     let mut summary = Summary::default();
     let began = Instant::now();
     while began.elapsed() < duration || summary.needs_more_seeds() {

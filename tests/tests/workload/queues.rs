@@ -66,7 +66,8 @@ impl Queue {
         let features: &[Feature] = match (kind, usage) {
             (Kind::Stream, _) => &[Plain],
             (Kind::Classic, Usage::Disposable) => &[Plain, Plain, Full, SingleActive, AutoDelete],
-            (Kind::Classic | Kind::Quorum, _) => &[Plain, Plain, Full, SingleActive],
+            (Kind::Classic, _) => &[Plain, Plain, Full],
+            (Kind::Quorum, _) => &[Plain, Plain, Full, SingleActive],
         };
         Queue::new(kind, *rng.choice(features).unwrap(), usage)
     }
@@ -89,8 +90,13 @@ impl Queue {
         }
     }
 
-    pub(crate) fn deletes_itself(&self) -> bool {
-        self.feature == Feature::AutoDelete
+    /// Whether it can lose messages unasked. On 3.10, a classic queue with a single active consumer
+    /// can crash: `rabbit_amqqueue_process:attempt_delivery` wrongly asserts that it is empty.
+    pub(crate) fn is_unreliable(&self) -> bool {
+        matches!(
+            (self.kind, self.feature),
+            (Kind::Classic, Feature::AutoDelete | Feature::SingleActive)
+        )
     }
 
     pub(crate) fn allows_get(&self) -> bool {

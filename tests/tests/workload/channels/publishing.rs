@@ -40,6 +40,7 @@ impl<M: Mode> Session<'_, M> {
     }
 
     pub(super) fn message(&mut self, queue: &Queue, size: usize) -> (Id, Message) {
+        self.published += 1;
         let (id, message) = self.seed.ledger.message(queue, size);
         let message = match self.actor.rng.u8(..4) {
             0 => message,

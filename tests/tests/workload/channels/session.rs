@@ -12,6 +12,10 @@ use super::steps::Step;
 use crate::ledger::Id;
 use crate::seed::Seed;
 
+/// The steps end after this many publishes, well within a channel's first 400 credits. On 3.10, a
+/// busy quorum queue that is deleted blocks new credit for good (`eol` in `rabbit_fifo_client`).
+const PUBLISHES: usize = 250;
+
 pub(super) struct Session<'a, M> {
     pub(super) actor: &'a mut Actor,
     pub(super) seed: Arc<Seed>,
@@ -22,6 +26,7 @@ pub(super) struct Session<'a, M> {
     pub(super) confirms: Vec<(Id, Confirm)>,
     /// The publishes that the next commit confirms.
     pub(super) uncommitted: Vec<Id>,
+    pub(super) published: usize,
     pub(super) has_read_stream: bool,
 }
 
@@ -36,6 +41,7 @@ impl<'a, M: Mode> Session<'a, M> {
             deliveries: Deliveries::default(),
             confirms: Vec::new(),
             uncommitted: Vec::new(),
+            published: 0,
             has_read_stream: false,
         }
     }
@@ -58,6 +64,9 @@ impl<'a, M: Mode> Session<'a, M> {
                 .attempt(number, &format!("{step:?}"), self.take(step))
                 .await?;
             self.seed.steps.fetch_add(1, Ordering::Relaxed);
+            if self.published >= PUBLISHES {
+                break;
+            }
         }
         Some(())
     }
