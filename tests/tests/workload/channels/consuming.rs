@@ -9,6 +9,7 @@ use tokio::time::timeout;
 
 use super::actor::usage_error;
 use super::session::{Mode, Session};
+use super::steps::Step;
 use crate::ledger::Id;
 use crate::queues::{Kind, Queue, Usage};
 use crate::verdict::ensure;
@@ -59,6 +60,8 @@ impl<M: Mode> Session<'_, M> {
         if queue.kind == Kind::Stream {
             self.has_read_stream = true;
             (consume, next_offset) = match rng.u8(..4) {
+                // Without an offset, the client cannot know in time that it must refuse a recover.
+                0 if !self.actor.mix.steps.contains(&Step::Recover) => (consume, None),
                 0 => (consume.stream_offset(StreamOffset::Next), None),
                 1 => (consume.stream_offset(StreamOffset::Last), None),
                 _ => (consume.stream_offset(StreamOffset::First), Some(0)),

@@ -2,7 +2,7 @@
 
 use fastrand::Rng;
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     Publish,
     PublishLarge,
