@@ -4,6 +4,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use amqp_client::{QueueDeclare, QueueOverflow, QueueType};
+use amqp_tests::Version;
 use fastrand::Rng;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,16 +59,17 @@ impl Queue {
         Queue::new(kind, Feature::Plain, Usage::Private)
     }
 
-    fn random(rng: &mut Rng, usage: Usage) -> Self {
+    fn random(rng: &mut Rng, usage: Usage, version: Version) -> Self {
         use Feature::{AutoDelete, Full, Plain, SingleActive};
         let kind = rng
             .choice([Kind::Classic, Kind::Classic, Kind::Quorum, Kind::Stream])
             .unwrap();
         let features: &[Feature] = match (kind, usage) {
             (Kind::Stream, _) => &[Plain],
-            (Kind::Classic, Usage::Disposable) => &[Plain, Plain, Full, SingleActive, AutoDelete],
-            (Kind::Classic, _) => &[Plain, Plain, Full],
-            (Kind::Quorum, _) => &[Plain, Plain, Full, SingleActive],
+            (Kind::Classic, Usage::Disposable) => &[Plain, Plain, Full, AutoDelete],
+            // With a single active consumer, `rabbit_amqqueue_process:attempt_delivery` can crash there.
+            (Kind::Classic, _) if version == Version::V3_10 => &[Plain, Plain, Full],
+            (Kind::Classic | Kind::Quorum, _) => &[Plain, Plain, Full, SingleActive],
         };
         Queue::new(kind, *rng.choice(features).unwrap(), usage)
     }
@@ -90,13 +92,9 @@ impl Queue {
         }
     }
 
-    /// Whether it can lose messages unasked. On 3.10, a classic queue with a single active consumer
-    /// can crash: `rabbit_amqqueue_process:attempt_delivery` wrongly asserts that it is empty.
+    /// Whether it can lose messages unasked.
     pub(crate) fn is_unreliable(&self) -> bool {
-        matches!(
-            (self.kind, self.feature),
-            (Kind::Classic, Feature::AutoDelete | Feature::SingleActive)
-        )
+        self.feature == Feature::AutoDelete
     }
 
     pub(crate) fn allows_get(&self) -> bool {
@@ -116,10 +114,12 @@ impl Queue {
 pub(crate) struct Queues(Mutex<Vec<Queue>>);
 
 impl Queues {
-    pub(crate) fn random(rng: &mut Rng) -> Self {
+    pub(crate) fn random(rng: &mut Rng, version: Version) -> Self {
         let mut usages = vec![Usage::Kept; rng.usize(1..=3)];
         usages.extend(vec![Usage::Disposable; rng.usize(0..=2)]);
-        let queues = usages.into_iter().map(|usage| Queue::random(rng, usage));
+        let queues = usages
+            .into_iter()
+            .map(|usage| Queue::random(rng, usage, version));
         Queues(Mutex::new(queues.collect()))
     }
 

@@ -42,7 +42,7 @@ pub(crate) async fn run(
     let proxy = proxy(broker, &mut rng, frames.clone(), verdict.clone()).await;
     let operator = Operator {
         connection: Connection::open(options(&vhost.uri)).await.unwrap(),
-        queues: Arc::new(Queues::random(&mut rng)),
+        queues: Arc::new(Queues::random(&mut rng, broker.version())),
         ledger: Arc::default(),
     };
     let seed = Arc::new(Seed {
