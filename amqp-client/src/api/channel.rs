@@ -44,7 +44,8 @@ use crate::proto::PublishSeq;
 /// [`no_wait`](Self::no_wait) sends methods with the no-wait flag, so that the broker does not reply.
 ///
 /// # Cancel safety
-/// Dropping the future of any call leaves the channel usable. The reply is ignored. If the call started a consumer, the
+/// Dropping the future of a commit, a rollback or a change of mode closes the channel. After any other call the channel
+/// stays usable, and the reply is ignored. If the call started a consumer, the
 /// client cancels the consumer. If the call fetched a message, the client requeues the message. A declare, bind or
 /// delete that was already sent still takes effect.
 ///

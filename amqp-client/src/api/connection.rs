@@ -135,6 +135,9 @@ impl Connection {
     /// for at most half of the close deadline. Then it waits for the server's close-ok until the deadline. Once closing
     /// has begun, new requests on the connection fail.
     ///
+    /// Of other calls, it waits only for a get without acks. The rest fail if they have no reply yet, and may or may
+    /// not take effect. Errors of channels, such as a refused publish, do not make this call fail.
+    ///
     /// The client treats a clean end of the stream (EOF) like close-ok, but a connection reset is an error. An EOF may
     /// come from a proxy rather than the broker, so a successful close does not prove that your messages have arrived.
     /// Only a confirm proves that.

@@ -22,10 +22,11 @@ impl<M> Channel<M> {
         self.core.id()
     }
 
-    /// Waits until the channel has ended, and returns the reason.
+    /// Waits until the channel has ended, and returns the reason. If the program closes the channel, this does not
+    /// wait for the broker's answer. Only [`close`](Self::close) waits for an error that is still on its way.
     ///
     /// # Cancel safety
-    /// This method is cancel safe. A later call returns what [`close_reason`](Self::close_reason) does.
+    /// This method is cancel safe.
     ///
     /// ```no_run
     /// use amqp_client::ConfirmChannel;
@@ -44,7 +45,8 @@ impl<M> Channel<M> {
         self.core.closed()
     }
 
-    /// Closes the channel (channel.close). In confirm mode, first waits for the outcomes of the channel's publishes.
+    /// Closes the channel (channel.close). First waits for the outcomes of the channel's publishes in confirm mode,
+    /// and then for the replies to its earlier calls, for at most half of the close deadline.
     ///
     /// On RabbitMQ, `close` first cancels the consumers, requeues their unread deliveries, and waits for cancel-ok.
     /// Otherwise a quorum queue could miss acks, and would count the unread deliveries as failed. No reply confirms the
@@ -56,8 +58,8 @@ impl<M> Channel<M> {
     /// it replies to that method.
     ///
     /// # Errors
-    /// The channel or connection ended for another reason, before or during this call. For example, the broker
-    /// refused the last publish (404). Or no reply came within the close deadline.
+    /// The channel or connection had ended already, or the broker ends it during this call, for example because it
+    /// refuses the last publish (404). Or no reply came within the close deadline.
     ///
     /// # Cancel safety
     /// After the first poll the channel closes even if the future is dropped.
@@ -368,7 +370,8 @@ impl<M> Channel<M> {
     /// [`NotForStreams`](crate::error::UsageError::NotForStreams), and sends nothing, while the channel
     /// consumes from a stream or may have unsettled deliveries from one. The client knows a stream by the
     /// consumer's [offset](Consume::stream_offset), or by the header `x-stream-offset` of its first
-    /// delivery. If that delivery arrives during this call, the channel closes, and on 3.10 the connection.
+    /// delivery, which a message that was copied from a stream to another queue can have too. If that
+    /// delivery arrives during this call, the channel closes. A stream of 3.10 then ends the connection.
     ///
     /// # Cancel safety
     /// If the future is dropped, a method that was already sent still takes effect.

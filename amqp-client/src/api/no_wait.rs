@@ -164,7 +164,8 @@ impl<'c> NoWait<'c> {
     ///
     /// # Errors
     /// Fails if the tag is missing or in use, if a name is too long, if an argument is invalid, or if the channel is
-    /// not open. A tag is in use while a consumer with that tag is starting, running or being cancelled on the channel.
+    /// not open. A tag is in use until its consumer is cancelled or dropped. For a tag that the channel has used before,
+    /// the client leaves out the no-wait flag, so that the reply separates the deliveries of the two consumers.
     pub fn consume(self, consume: Consume) -> Result<Consumer, UsageError> {
         Consumer::start_no_wait(self.core, consume)
     }

@@ -11,7 +11,7 @@ use std::time::Instant;
 use amqp_codec::{MethodId, ShortStr};
 
 use super::consumers::{Consumer, Source};
-use super::ids::RequestId;
+use super::ids::{ConsumerId, RequestId};
 
 /// The place of a method in the order of its queue. It counts from 1, and never changes.
 pub(super) type Position = u64;
@@ -36,6 +36,8 @@ pub(super) struct Rpc {
     pub(super) consumer_tag: ShortStr<'static>,
     /// The consumer that a basic.consume starts.
     pub(super) consumer: Option<Consumer>,
+    /// The id of that consumer, if the program has it already and does not wait for the reply.
+    pub(super) no_wait_id: Option<ConsumerId>,
     pub(super) position: Position,
     /// The encoded method frame. Empty once it is sent.
     pub(super) frame: Vec<u8>,
@@ -52,10 +54,21 @@ impl Rpc {
             prefetch: None,
             consumer_tag: ShortStr::EMPTY,
             consumer: None,
+            no_wait_id: None,
             position: 0,
             frame,
             deadline: Deadline::NotStarted,
         }
+    }
+
+    /// Whether the program has asked for the method, and has not given it up.
+    pub(super) fn is_wanted(&self) -> bool {
+        self.request.is_some() || self.no_wait_id.is_some()
+    }
+
+    /// Whether only the reply tells what became of messages: that of a commit, or of a get without acks.
+    pub(super) fn moves_messages(&self) -> bool {
+        self.method == MethodId::TX_COMMIT || (self.method == MethodId::BASIC_GET && self.no_ack)
     }
 
     pub(super) fn is_cancel(&self) -> bool {
@@ -197,8 +210,15 @@ impl RpcQueue {
     }
 
     /// Whether any such method has no reply yet.
-    pub(super) fn has(&self, method: MethodId) -> bool {
-        self.queue.iter().any(|rpc| rpc.method == method)
+    pub(super) fn has(&self, is_such: impl Fn(&Rpc) -> bool) -> bool {
+        self.queue.iter().any(is_such)
+    }
+
+    /// Records that the program has dropped a no-wait consumer, if that has not started yet.
+    pub(super) fn forget_consumer(&mut self, id: ConsumerId) {
+        for rpc in &mut self.queue {
+            rpc.no_wait_id.take_if(|own| *own == id);
+        }
     }
 
     pub(super) fn starts_a_stream_consumer(&self) -> bool {
@@ -229,10 +249,10 @@ impl RpcQueue {
             .map_or(Position::MAX, |rpc| rpc.position)
     }
 
-    /// The position of the last unsent method that has a caller.
+    /// The position of the last unsent method that the program wants.
     #[cold]
     pub(super) fn last_unsent_request(&self) -> Option<Position> {
-        Some(self.unsent().rfind(|rpc| rpc.request.is_some())?.position)
+        Some(self.unsent().rfind(|rpc| rpc.is_wanted())?.position)
     }
 
     /// The last position that is before every unsent basic.recover.

@@ -106,23 +106,19 @@ impl<P: PublishData> ChannelView<'_, P> {
         consume: &basic::Consume<'_>,
         prefetch: Option<u16>,
     ) -> Result<(), UsageError> {
-        let consume = basic::Consume {
-            no_wait: false,
-            ..consume.clone()
-        };
-        self.check(&consume)?;
-        self.check_consumer_tag(&consume, true)?;
+        self.check(consume)?;
+        self.check_consumer_tag(consume)?;
         self.channel
-            .consume(request, &consume, prefetch, self.shared);
+            .consume(request, consume, prefetch, self.shared);
         Ok(())
     }
 
-    /// Starts a consumer without waiting for a reply. Always sets the `no_wait` flag. Messages for the consumer can
-    /// arrive at any time after this call. The server closes the channel if it refuses the consumer.
+    /// Starts a consumer without waiting for a reply. Sets the `no_wait` flag, unless the channel has used the tag
+    /// before. No reply is reported, and messages for the consumer can arrive at any time after this call.
+    /// The server closes the channel if it refuses the consumer.
     ///
     /// # Errors
-    /// Fails in the same cases as [`consume`](Self::consume). Also fails if the consumer tag is empty, or if a consumer with
-    /// this tag exists or is being started or cancelled.
+    /// Fails in the same cases as [`consume`](Self::consume). Also fails if the consumer tag is empty.
     pub fn consume_no_wait(
         &mut self,
         consumer: ConsumerId,
@@ -137,22 +133,17 @@ impl<P: PublishData> ChannelView<'_, P> {
         if consume.consumer_tag.is_empty() {
             return Err(UsageError::NoConsumerTag);
         }
-        self.check_consumer_tag(&consume, false)?;
+        self.check_consumer_tag(&consume)?;
         self.channel
             .consume_no_wait(consumer, &consume, prefetch, self.shared);
         Ok(())
     }
 
     /// Checks that the consumer tag is not in use. RabbitMQ closes the connection with code 530 if a second consumer on
-    /// the channel uses the same tag. `after_queued_methods` is true if the basic.consume waits behind the queued
-    /// synchronous methods, which may free the tag.
-    fn check_consumer_tag(
-        &self,
-        consume: &basic::Consume<'_>,
-        after_queued_methods: bool,
-    ) -> Result<(), UsageError> {
+    /// the channel uses the same tag.
+    fn check_consumer_tag(&self, consume: &basic::Consume<'_>) -> Result<(), UsageError> {
         let tag = &consume.consumer_tag;
-        if self.channel.has_consumer(tag, after_queued_methods) {
+        if self.channel.has_consumer(tag) {
             return Err(UsageError::ConsumerTagInUse(tag.clone().into_owned()));
         }
         Ok(())
@@ -180,6 +171,10 @@ impl<P: PublishData> ChannelView<'_, P> {
     /// Fails if the channel is not open, or if the method does not fit in a frame.
     pub fn get(&mut self, request: RequestId, get: &basic::Get<'_>) -> Result<(), UsageError> {
         self.check(get)?;
+        // The close of the connection waits for such a get, so new ones could hold it up.
+        if let (Refusal::Closing(closed), true) = (self.refusal, get.no_ack) {
+            return Err(UsageError::ConnectionClosed(closed.clone()));
+        }
         self.channel.get(request, get, self.shared);
         Ok(())
     }
@@ -339,7 +334,7 @@ impl<P: PublishData> ChannelView<'_, P> {
         self.channel.close_because(code, cause, self.shared);
     }
 
-    /// Closes the channel as soon as every publish and commit has its outcome, and on RabbitMQ after acks have had time
+    /// Closes the channel as soon as every publish and request has its outcome, and on RabbitMQ after acks have had time
     /// to take effect. In the meantime, calls that need an open channel fail.
     pub fn close_when_settled(&mut self, request: Option<RequestId>) {
         let (code, text) = (ReplyCode::REPLY_SUCCESS, ShortStr::default());

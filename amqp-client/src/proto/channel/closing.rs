@@ -13,7 +13,7 @@ use crate::proto::after;
 use crate::proto::event::{Event, Reply};
 use crate::proto::ids::RequestId;
 use crate::proto::publishes::PublishData;
-use crate::proto::rpc::Deadline;
+use crate::proto::rpc::{Deadline, Rpc};
 use crate::proto::settlements::Wait;
 
 impl<P: PublishData> Channel<P> {
@@ -82,13 +82,16 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
-    /// Returns what a graceful close of the channel or its connection still has to wait for.
+    /// Returns what a graceful close of the channel or its connection still has to wait for. The
+    /// close of a channel is one of its calls, and so follows all earlier ones.
     pub(in crate::proto) fn wait_before_close(&self, shared: &Shared<P>) -> Option<Wait> {
         let needs_care: bool = shared.broker.holds_back_settlements && self.life.is_running();
         if self.has_unsettled()
-            || self.rpcs.has(MethodId::TX_COMMIT)
+            || self.rpcs.has(|rpc| {
+                rpc.request.is_some() && (self.life == Life::Draining || rpc.moves_messages())
+            })
             || !self.deferred.is_empty()
-            || (needs_care && self.rpcs.has(MethodId::BASIC_CANCEL))
+            || (needs_care && self.rpcs.has(Rpc::is_cancel))
         {
             return Some(Wait::Reply);
         }

@@ -22,11 +22,25 @@ impl<P: PublishData> Channel<P> {
         prefetch: Option<u16>,
         shared: &mut Shared<P>,
     ) {
-        let mut rpc = self.rpc(Some(request), consume, consume.no_ack);
-        rpc.consumer_tag = consume.consumer_tag.clone().into_owned();
-        rpc.prefetch = prefetch;
-        rpc.consumer = Some(Consumer::new(consume));
-        self.queue(rpc, shared);
+        self.queue(self.consume_rpc(Some(request), consume, prefetch), shared);
+    }
+
+    fn consume_rpc(
+        &self,
+        request: Option<RequestId>,
+        consume: &basic::Consume<'_>,
+        prefetch: Option<u16>,
+    ) -> Rpc {
+        let consume = basic::Consume {
+            no_wait: false,
+            ..consume.clone()
+        };
+        Rpc {
+            consumer_tag: consume.consumer_tag.clone().into_owned(),
+            prefetch,
+            consumer: Some(Consumer::new(&consume)),
+            ..self.rpc(request, &consume, consume.no_ack)
+        }
     }
 
     /// Starts a consumer with no-wait. The server sends no consume-ok, so the consumer is registered immediately.
@@ -38,6 +52,14 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) {
         let tag = consume.consumer_tag.clone().into_owned();
+        // Only a consume-ok separates its deliveries from those of an earlier consumer with the tag.
+        if self.consumers.ended(tag.as_bytes()).is_some()
+            || self.rpcs.last_for_consumer(&tag).is_some()
+        {
+            let mut rpc: Rpc = self.consume_rpc(None, consume, prefetch);
+            rpc.no_wait_id = Some(id);
+            return self.queue(rpc, shared);
+        }
         self.consumers.start(tag, Consumer::new(consume), Some(id));
         self.send_prefetch(prefetch, shared);
         self.send(consume, shared);
@@ -70,19 +92,14 @@ impl<P: PublishData> Channel<P> {
         methods
     }
 
-    /// Whether `tag` will still be in use when the server receives a new basic.consume. `after_queued_methods` is true
-    /// if the new basic.consume waits behind the queued methods, and false if it is sent immediately.
-    pub(in crate::proto) fn has_consumer(
-        &self,
-        tag: &ShortStr<'_>,
-        after_queued_methods: bool,
-    ) -> bool {
+    /// Whether `tag` will still be in use when the server receives a new basic.consume. That waits behind the
+    /// queued methods, which may free the tag.
+    pub(in crate::proto) fn has_consumer(&self, tag: &ShortStr<'_>) -> bool {
         match self.rpcs.last_for_consumer(tag) {
             _ if tag.is_empty() => false,
-            Some(_) if !after_queued_methods => true,
-            // If `request` is `None`, the caller has abandoned the consume. The client then cancels that consumer
+            // If the caller has abandoned the consume, the client cancels that consumer
             // before it sends the next consume, so the tag is free.
-            Some(last) => last.method == MethodId::BASIC_CONSUME && last.request.is_some(),
+            Some(last) => last.method == MethodId::BASIC_CONSUME && last.is_wanted(),
             None => self.consumers.running(tag.as_bytes()).is_some(),
         }
     }
@@ -120,6 +137,7 @@ impl<P: PublishData> Channel<P> {
 
     /// Cancels a consumer that the program has dropped. Deliveries that arrive before the cancel-ok are requeued.
     pub(in crate::proto) fn forget_consumer(&mut self, id: ConsumerId, shared: &mut Shared<P>) {
+        self.rpcs.forget_consumer(id);
         let tag = self.consumers.forget(id);
         if let Some(head) = self.incoming.method_mut() {
             head.forget_consumer(id);

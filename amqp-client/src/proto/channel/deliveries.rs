@@ -166,12 +166,13 @@ impl<P: PublishData> Channel<P> {
         let Some(&Rpc {
             consumer: Some(consumer),
             request,
+            no_wait_id,
             ..
         }) = rpc
         else {
             return Err(self.unexpected(method.id()));
         };
-        let id: Option<ConsumerId> = request.map(ConsumerId);
+        let id: Option<ConsumerId> = request.map(ConsumerId).or(no_wait_id);
         self.consumers.start(tag.clone(), consumer, id);
         let early: Early = *self.early.take().unwrap_or_default();
         let is_cancelled: bool = early.cancelled.as_ref() == Some(&tag);

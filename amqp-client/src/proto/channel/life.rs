@@ -35,7 +35,7 @@ pub(in crate::proto) enum Life {
     /// The program has closed the channel before open-ok.
     OpeningToClose,
     Open,
-    /// A graceful close waits for confirms, commits and acks to take effect.
+    /// A graceful close waits for confirms and replies, and for acks to take effect.
     Draining,
     /// channel.close waits for the reply to a commit, because a commit that fails behind it would
     /// lead to `CrossedInDoubt`.

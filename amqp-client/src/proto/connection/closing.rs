@@ -19,8 +19,8 @@ impl<P: PublishData> Connection<P> {
     /// has the remaining time to reply.
     /// [`Event::Closed`] reports that the close is complete. A second call has no effect.
     ///
-    /// The close does not wait for other requests. Deliveries can be settled only until the connection has stopped
-    /// waiting, which may be at once.
+    /// Of other requests, the close waits only for a get without acks. Deliveries can be settled only until the
+    /// connection has stopped waiting, which may be at once.
     pub fn close(&mut self, now: Instant, code: ReplyCode, text: ShortStr<'static>) {
         let closed = Arc::new(Closed::by_client(code, text));
         let (drain_deadline, deadline) = (

@@ -225,3 +225,24 @@ fn a_delivery_that_is_half_read_at_a_recover_is_not_handed_out() {
     session.feed_bytes(rest);
     session.expect(&["1 basic.recover"], &[]);
 }
+
+#[test]
+fn a_no_wait_consumer_gets_nothing_from_an_earlier_one_with_its_tag() {
+    for is_dropped in [false, true] {
+        let (mut session, id) = Session::on(RABBITMQ);
+        session.consumer(id, "c", true);
+        session.end_consumer(id, "c");
+        let new = session.consume_no_wait(id, "c").unwrap();
+        assert!(session.consume(id, "c").is_err());
+        if is_dropped {
+            session.view(id).forget_consumer(new);
+        }
+        session.feed(wire().deliver(1, "c", 1));
+        session.expect(&["1 basic.consume"], &[]);
+        session.feed(consume_ok("c").deliver(1, "c", 2));
+        match is_dropped {
+            true => session.expect(&["1 basic.cancel c", "1 basic.nack 2 requeue"], &[]),
+            false => session.expect(&[], &["delivery 2"]),
+        }
+    }
+}

@@ -8,7 +8,11 @@ impl Session {
         Ok(ConsumerId(request))
     }
 
-    fn consume_no_wait(&mut self, id: ChannelId, tag: &str) -> Result<ConsumerId, UsageError> {
+    pub(super) fn consume_no_wait(
+        &mut self,
+        id: ChannelId,
+        tag: &str,
+    ) -> Result<ConsumerId, UsageError> {
         let consumer = ConsumerId(self.conn.next_request());
         self.view(id)
             .consume_no_wait(consumer, &tagged(tag), None)?;
@@ -115,14 +119,12 @@ fn a_consumer_tag_in_use_is_refused() {
         .consume(other, "c")
         .expect("a tag of another channel");
 
-    // While a cancel is pending, a normal consume may reuse the tag, because it is queued behind the cancel. A no-wait
-    // consume is refused, because it could overtake the cancel.
+    // While a cancel is pending, a consume may reuse the tag, because it is queued behind the cancel.
     session.feed_consume_ok("made-1");
     session.feed_consume_ok("made-2");
     session.cancel(id, "c");
     session.sent();
-    assert_eq!(session.consume_no_wait(id, "c"), in_use("c"));
-    session.consume(id, "c").expect("behind the cancel");
+    session.consume_no_wait(id, "c").expect("behind the cancel");
     assert_eq!(session.consume(id, "c"), in_use("c"));
     assert!(session.sent().is_empty(), "the cancel is unanswered");
     session.feed_cancel_ok("c");

@@ -88,10 +88,9 @@ fn a_close_stays_behind_a_publish() {
     declare_bind_publish(&mut session, id);
     session.view(id).close_when_settled(None);
     session.feed(declare_ok());
-    assert_eq!(
-        session.sent(),
-        ["1 queue.bind", PUBLISH, HEADER, "1 channel.close 200"]
-    );
+    session.expect(&["1 queue.bind", PUBLISH, HEADER], &["ok"]);
+    session.feed(wire().method(1, queue::BindOk {}));
+    session.expect(&["1 channel.close 200"], &["ok", "ended 200"]);
 
     let (mut session, id) = Session::on(RABBITMQ);
     declare_bind_publish(&mut session, id);
@@ -119,4 +118,21 @@ fn what_waits_behind_a_request_is_bounded() {
         session.feed(wire().method(1, channel::Flow::default()));
     }
     assert_closes_with(&mut session, ReplyCode::RESOURCE_ERROR);
+}
+
+#[test]
+fn the_close_of_a_connection_waits_for_a_get_without_acks() {
+    let (mut session, id) = Session::on(RABBITMQ);
+    let get = basic::Get {
+        no_ack: true,
+        ..Default::default()
+    };
+    session.call(id, get.clone());
+    session
+        .conn
+        .close(session.now, ReplyCode::REPLY_SUCCESS, text(""));
+    assert!(session.view(id).get(RequestId(9), &get).is_err());
+    session.expect(&["1 basic.get"], &[]);
+    session.feed(wire().method(1, basic::GetEmpty::default()));
+    session.expect(&["0 connection.close 200"], &["ok"]);
 }
