@@ -402,6 +402,14 @@ impl Session {
         describe(&bytes)
     }
 
+    /// Like `sent`, but checks every field.
+    #[track_caller]
+    fn expect_bytes(&mut self, expected: Wire) {
+        self.transmit();
+        let bytes = std::mem::take(&mut self.client_bytes);
+        assert_eq!(bytes, expected.0, "{:?}", describe(&bytes));
+    }
+
     /// Returns the events that have occurred since the last call.
     fn events(&mut self) -> Vec<Event<u64>> {
         self.events

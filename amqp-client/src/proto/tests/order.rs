@@ -80,6 +80,7 @@ fn a_publish_does_not_wait_for_an_abandoned_request() {
     let bind = declare_bind_publish(&mut session, id);
     session.view(id).abandon(bind);
     session.expect(&[PUBLISH, HEADER], &[]);
+    assert_eq!(session.conn.footprint().waiting, 0);
 }
 
 #[test]
@@ -135,4 +136,54 @@ fn the_close_of_a_connection_waits_for_a_get_without_acks() {
     session.expect(&["1 basic.get"], &[]);
     session.feed(wire().method(1, basic::GetEmpty::default()));
     session.expect(&["0 connection.close 200"], &["ok"]);
+}
+
+#[test]
+fn each_queued_consumer_gets_its_own_prefetch() {
+    let qos = |prefetch_count, global| basic::Qos {
+        prefetch_count,
+        global,
+        ..Default::default()
+    };
+    let consume = |tag, no_wait| basic::Consume {
+        consumer_tag: text(tag),
+        no_wait,
+        ..Default::default()
+    };
+    let (mut session, id) = Session::on(RABBITMQ);
+    let mut view = session.view(id);
+    view.set_shared_prefetch(RequestId(7), 30).unwrap();
+    view.consume(RequestId(8), &consume("a", false), Some(5))
+        .unwrap();
+    view.consume_no_wait(ConsumerId(RequestId(9)), &consume("b", true), Some(10))
+        .unwrap();
+    session.feed(wire().method(1, basic::QosOk {}));
+    session.expect_bytes(
+        wire()
+            .method(1, qos(30, true))
+            .method(1, qos(5, false))
+            .method(1, qos(30, true))
+            .method(1, consume("a", false))
+            .method(1, qos(10, false))
+            .method(1, qos(30, true))
+            .method(1, consume("b", true)),
+    );
+}
+
+#[test]
+fn a_nack_and_a_close_go_out_with_all_their_fields() {
+    let (mut session, id) = Session::on(RABBITMQ);
+    let tags = session.deliver_to_consumer(id, 1..=2);
+    session
+        .settle(tags[1], true, Settle::Nack { requeue: false })
+        .unwrap();
+    session
+        .view(id)
+        .close(None, ReplyCode::NOT_FOUND, text("why"));
+    let close = channel::Close {
+        reply_code: ReplyCode::NOT_FOUND,
+        reply_text: text("why"),
+        ..Default::default()
+    };
+    session.expect_bytes(wire().nack(1, 2, true).method(1, close));
 }

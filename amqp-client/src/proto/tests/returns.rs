@@ -333,6 +333,17 @@ fn a_return_after_the_outcome_names_the_publish() {
     assert_eq!(session.status(id).counts.late_returns, 3);
 }
 
+#[test]
+fn many_acked_publishes_wait_for_returns_at_once() {
+    let (mut session, id) = session_with(ConfirmOptions::default().wait_for_returns(seconds(1)));
+    publish_all(&mut session, id, &vec![mandatory("same"); 1000]);
+    session.feed(wire().ack(1, 1000, true));
+    assert_eq!(session.outcomes(), []);
+    session.advance(seconds(1));
+    let all: Vec<_> = (1..=1000).map(|seq| (seq, "acked")).collect();
+    assert_eq!(session.outcomes(), all);
+}
+
 /// The RobustMQ broker sends the ack before the return.
 #[test]
 fn an_acked_publish_may_wait_for_its_return() {
