@@ -51,6 +51,8 @@ impl Verdict {
             ReplyCode::PRECONDITION_FAILED if has("inequivalent arg") || has("partial tx") => {}
             // The answer to a consume while the stream starts or is being deleted.
             ReplyCode::PRECONDITION_FAILED if has("does not have a running replica") => {}
+            // The same from 3.10's `check_queue_exists_in_local_node`, after a deletion.
+            ReplyCode::PRECONDITION_FAILED if has("not have a replica") && has("'disposable-") => {}
             ReplyCode::INTERNAL_ERROR => self.apart("RabbitMQ has crashed (541)"),
             ReplyCode::RESOURCE_ERROR => self.apart("RabbitMQ has crashed (506)"),
             _ => self.fault(channel, format!("the broker blames the client: {text}")),
