@@ -21,6 +21,9 @@ pub(crate) struct Behaviour {
     /// first. It can also send its close after it has forgotten the channel, and then takes our
     /// close-ok for an error.
     pub(crate) mishandles_crossed_closes: bool,
+    /// A channel that the broker has closed can deliver even after the next open-ok of its number.
+    /// Each channel counts its delivery tags from 1, without gaps.
+    pub(crate) delivers_after_next_open: bool,
     /// After basic.recover, a stream does not deliver the unsettled messages again.
     pub(crate) recover_skips_streams: bool,
     /// A message that was published in a transaction is gone after tx.rollback.
@@ -63,6 +66,7 @@ impl Behaviour {
         // The queue may have been deleted, and then an unread delivery is the only copy of its message.
         requeues_before_cancel: false,
         mishandles_crossed_closes: false,
+        delivers_after_next_open: false,
         recover_skips_streams: true,
         rolls_back: false,
         refuses_commit_when_full: false,
@@ -85,6 +89,7 @@ impl Behaviour {
                 holds_back_settlements: true,
                 requeues_before_cancel: (major, minor) >= (4, 3),
                 mishandles_crossed_closes: true,
+                delivers_after_next_open: true,
                 recover_skips_streams: true,
                 rolls_back: true,
                 refuses_commit_when_full: true,
@@ -104,6 +109,7 @@ impl Behaviour {
                 holds_back_settlements: false,
                 requeues_before_cancel: false,
                 mishandles_crossed_closes: false,
+                delivers_after_next_open: false,
                 recover_skips_streams: false,
                 rolls_back: true,
                 refuses_commit_when_full: false,

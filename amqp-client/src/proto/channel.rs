@@ -9,7 +9,7 @@ use amqp_codec::link::{Backlog, Outgoing};
 use amqp_codec::{MethodFields, MethodId, basic, channel, confirm, frame, tx};
 
 use self::deliveries::Early;
-use self::life::Life;
+use self::life::{Life, Past};
 use self::order::Deferred;
 use super::acks::Acks;
 use super::brokers::Behaviour;
@@ -85,8 +85,9 @@ pub(super) struct Bounds {
 pub(super) struct Channel<P> {
     pub(super) id: ChannelId,
     pub(super) life: Life,
-    /// Whether an earlier channel had this number. Its frames can still arrive.
-    is_successor: bool,
+    pub(super) past: Past,
+    /// The highest delivery tag of this channel. It is exact only with [`Past::MayDeliver`].
+    highest_tag: u64,
     pub(super) mode: Mode<P>,
     /// Whether the server accepts publishes (channel.flow).
     pub(super) flow: bool,
@@ -160,14 +161,15 @@ impl<P: PublishData> Channel<P> {
     /// Opens a channel.
     pub(super) fn open(
         id: ChannelId,
-        is_successor: bool,
+        past: Past,
         request: RequestId,
         shared: &mut Shared<P>,
     ) -> Self {
         let mut channel = Channel {
             id,
             life: Life::Opening,
-            is_successor,
+            past,
+            highest_tag: 0,
             mode: Mode::Plain,
             flow: true,
             wants_deliveries: true,

@@ -19,6 +19,7 @@ use amqp_codec::{EncodeError, LongStr, MethodFields, ProtocolHeader, ShortStr, c
 
 use super::after;
 use super::brokers::Behaviour;
+use super::channel::life::Past;
 use super::channel::{Bounds, Channel, Mode, Shared};
 use super::event::Events;
 use super::expiry::Expiry;
@@ -56,7 +57,7 @@ pub struct Connection<P = ()> {
     /// The channels, ordered by channel number. Channel 1 has index 0.
     channels: Vec<Option<Box<Channel<P>>>>,
     /// The numbers of closed channels, in the order in which the numbers will be reused.
-    free: VecDeque<u16>,
+    free: VecDeque<(u16, Past)>,
     /// The number of channels opened so far. It supplies [`ChannelId::incarnation`], which distinguishes channels that
     /// have the same channel number.
     incarnations: u64,
@@ -282,22 +283,21 @@ impl<P: PublishData> Connection<P> {
         let max = self
             .negotiated
             .map_or(0, |negotiated| negotiated.channel_max);
-        let is_new: bool =
-            self.free.len() < MIN_FREE_NUMBERS && self.channels.len() < usize::from(max);
-        if is_new {
+        if self.free.len() < MIN_FREE_NUMBERS && self.channels.len() < usize::from(max) {
             self.channels.push(None);
             #[expect(clippy::cast_possible_truncation, reason = "at most channel_max")]
-            self.free.push_front(self.channels.len() as u16);
+            self.free
+                .push_front((self.channels.len() as u16, Past::Unused));
         }
-        let number = self.free.pop_front();
-        let number = number.ok_or(UsageError::TooManyChannels { max })?;
+        let free: Option<(u16, Past)> = self.free.pop_front();
+        let (number, past) = free.ok_or(UsageError::TooManyChannels { max })?;
         self.incarnations = self.incarnations.wrapping_add(1);
         let id = ChannelId {
             connection: self.id,
             incarnation: self.incarnations,
             number,
         };
-        let channel = Channel::open(id, !is_new, request, &mut self.shared);
+        let channel = Channel::open(id, past, request, &mut self.shared);
         if let Some(slot) = self.channels.get_mut(index(number)) {
             *slot = Some(Box::new(channel));
         }

@@ -163,6 +163,11 @@ impl Consumers {
         }
     }
 
+    pub(super) fn reads_a_stream(&self, id: ConsumerId) -> bool {
+        let mut consumers = self.by_tag.values();
+        consumers.any(|consumer| consumer.id() == Some(id) && consumer.source == Source::Stream)
+    }
+
     pub(super) fn any_reads_a_stream(&self) -> bool {
         let mut consumers = self.by_tag.values();
         consumers.any(|consumer| consumer.source == Source::Stream)

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use amqp_codec::{Method, MethodId, ReplyCode, ShortStr, channel};
 
-use super::life::{Answer, Life, Sends, Trigger};
+use super::life::{Answer, Life, Past, Sends, Trigger};
 use super::{Channel, Mode, Shared, encode};
 use crate::error::{CloseCause, Closed, Initiator, RequestError, Violation};
 use crate::outcome::UnknownReason;
@@ -206,6 +206,9 @@ impl<P: PublishData> Channel<P> {
             shared
                 .events
                 .push_back(Event::LateChannelError(self.id, closed));
+        }
+        if shared.broker.delivers_after_next_open {
+            self.past = Past::MayDeliver;
         }
         self.advance(Trigger::ServerClose(answer), shared);
     }

@@ -83,6 +83,7 @@ impl<P: PublishData> Channel<P> {
         let Some(get) = get.filter(|rpc| rpc.method == MethodId::BASIC_GET) else {
             return Err(self.unexpected(MethodId::BASIC_GET_OK));
         };
+        self.highest_tag = self.highest_tag.max(ok.delivery_tag);
         let needs_ack: bool = !get.no_ack;
         if needs_ack {
             self.unsettled.insert(ok.delivery_tag)?;

@@ -2,6 +2,7 @@
 
 use amqp_codec::{Method, ReplyCode, ShortStr, basic};
 
+use super::life::Past;
 use super::{Channel, Shared};
 use crate::error::{CloseCause, Violation};
 use crate::proto::consumers::{Consumer, Source};
@@ -30,6 +31,13 @@ impl<P: PublishData> Channel<P> {
         &mut self,
         deliver: &basic::Deliver<'_>,
     ) -> Result<(Recipient, bool), Violation> {
+        if self.past == Past::MayDeliver {
+            // The earlier channel may have had the same consumer tag, but its delivery tags leave a gap.
+            if deliver.delivery_tag > self.highest_tag.saturating_add(1) {
+                return Ok(self.route_to_the_past());
+            }
+            self.highest_tag = self.highest_tag.max(deliver.delivery_tag);
+        }
         let tag: &ShortStr<'_> = &deliver.consumer_tag;
         let (recipient, needs_ack) = match self.consumers.running(tag.as_bytes()) {
             Some(consumer) => (consumer.recipient(), consumer.needs_acks),
@@ -54,14 +62,16 @@ impl<P: PublishData> Channel<P> {
     fn route_late(&mut self, tag: &ShortStr<'_>) -> (Recipient, bool) {
         match self.consumers.ended(tag.as_bytes()) {
             Some(ended) => (ended.recipient(), ended.needs_acks),
-            // RabbitMQ has a writer for each channel, so that of an earlier channel with this
-            // number can still be at work. A nack for its delivery would hit one of ours.
-            None if self.is_successor => {
-                self.unsettled.lose_track();
-                (Recipient::Nobody, false)
-            }
-            None => (Recipient::Nobody, true),
+            None if self.past == Past::Unused => (Recipient::Nobody, true),
+            None => self.route_to_the_past(),
         }
+    }
+
+    /// Discards a delivery of an earlier channel. A nack for it would hit one of this channel.
+    #[cold]
+    fn route_to_the_past(&mut self) -> (Recipient, bool) {
+        self.unsettled.lose_track();
+        (Recipient::Nobody, false)
     }
 
     /// Returns the consumer that waits for its consume-ok, if that can name this tag.
@@ -125,7 +135,7 @@ impl<P: PublishData> Channel<P> {
         // whether its tag is still valid.
         if !needs_ack || !self.unsettled.is_recovering() {
             shared.events.delivered(id, delivery);
-        } else if shared.broker.recover_skips_streams && self.consumers.any_reads_a_stream() {
+        } else if shared.broker.recover_skips_streams && self.consumers.reads_a_stream(id) {
             self.close_because(
                 ReplyCode::PRECONDITION_FAILED,
                 CloseCause::RecoverOnStream,

@@ -22,7 +22,7 @@
 //! | state | a frame that is not in the diagram |
 //! |---|---|
 //! | `Free`, `Opening`, `OpeningToClose` | is discarded if the number has been used before |
-//! | `Open`, `Draining` | is handled |
+//! | `Open`, `Draining` | is handled, unless its tags show that it belongs to the [`Past`] |
 //! | all others | is discarded: for the program, the channel has ended |
 
 use amqp_codec::link::InputFrame;
@@ -50,6 +50,15 @@ pub(in crate::proto) enum Life {
     /// not, a channel.open would. Only a repeated close tells which it is.
     Reserved,
     Free,
+}
+
+/// What the earlier channels with a number may still send.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::proto) enum Past {
+    Unused,
+    Used,
+    /// The broker has closed one of them, and may go on delivering on it after the next open-ok.
+    MayDeliver,
 }
 
 /// What moves a number from one state to the next.

@@ -7,7 +7,7 @@ use amqp_codec::link::InputFrame;
 use amqp_codec::{Method, MethodId, basic, channel};
 use bytes::Bytes;
 
-use super::life::{Trigger, may_be_late};
+use super::life::{Past, Trigger, may_be_late};
 use super::{Channel, Mode, Select, Shared};
 use crate::error::Violation;
 use crate::proto::event::{Event, Reply};
@@ -27,7 +27,7 @@ impl<P: PublishData> Channel<P> {
             if self.life.has_ended() {
                 return self.recv_after_end(input, shared);
             }
-            if self.is_successor && may_be_late(input) && !refuses_open(input) {
+            if self.past != Past::Unused && may_be_late(input) && !refuses_open(input) {
                 return Ok(());
             }
         }
@@ -81,7 +81,7 @@ impl<P: PublishData> Channel<P> {
 
     /// An earlier channel whose close has crossed the server's may not have waited for close-ok.
     fn recv_stray_close_ok(&self) -> Result<(), Violation> {
-        match self.is_successor {
+        match self.past != Past::Unused {
             true => Ok(()),
             false => Err(self.unexpected(MethodId::CHANNEL_CLOSE_OK)),
         }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::{Connection, State, index};
 use crate::error::{CloseCause, Closed, HandshakeError, Violation};
-use crate::proto::channel::life::{Life, may_be_late};
+use crate::proto::channel::life::{Life, Past, may_be_late};
 use crate::proto::event::{Event, Reply};
 use crate::proto::handshake::Handshake;
 use crate::proto::input::Input;
@@ -295,8 +295,8 @@ impl<P: PublishData> Connection<P> {
             if let Some(at) = channel.timer {
                 self.timers.remove(&(at, number));
             }
+            self.free.push_back((number, channel.past.max(Past::Used)));
             self.keep_outcomes(*channel);
-            self.free.push_back(number);
         }
     }
 }

@@ -246,3 +246,30 @@ fn a_no_wait_consumer_gets_nothing_from_an_earlier_one_with_its_tag() {
         }
     }
 }
+
+#[test]
+fn a_stream_consumer_that_starts_behind_a_recover_does_no_harm() {
+    let (mut session, id) = Session::on(RABBITMQ);
+    session.consumer(id, "queue", false);
+    session.recover(id).unwrap();
+    session.events();
+    let consume = basic::Consume {
+        consumer_tag: text("stream"),
+        arguments: table! { "x-stream-offset" => "first" },
+        ..Default::default()
+    };
+    session
+        .view(id)
+        .consume_no_wait(ConsumerId(RequestId(9)), &consume, None)
+        .unwrap();
+    session.feed(
+        wire()
+            .deliver(1, "queue", 1)
+            .method(1, basic::RecoverOk {})
+            .streamed("stream", 2),
+    );
+    session.expect(
+        &["1 basic.recover", "1 basic.consume no-wait"],
+        &["delivery 2", "ok"],
+    );
+}

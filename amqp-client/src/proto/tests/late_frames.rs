@@ -195,3 +195,24 @@ fn a_graceful_close_waits_for_a_commit() {
     session.feed(wire().method(1, tx::CommitOk {}));
     session.expect(&["0 connection.close 200"], &["ok"]);
 }
+
+#[test]
+fn late_deliveries_do_not_reach_a_consumer_with_the_same_tag_on_the_next_channel() {
+    let mut session = closed_by_server();
+    let id = session.channel();
+    session.consume(id, "c").unwrap();
+    session.feed(wire().deliver(1, "c", 3));
+    session.feed_consume_ok("c");
+    session.feed(wire().deliver(1, "c", 1));
+    session.call(id, basic::Get::default());
+    let got = basic::GetOk {
+        delivery_tag: 2,
+        ..Default::default()
+    };
+    session.feed(wire().content(1, got, &Properties::EMPTY, b""));
+    session.feed(wire().deliver(1, "c", 4).deliver(1, "c", 3));
+    session.expect(
+        &["1 basic.consume", "1 basic.get"],
+        &["delivery 1", "delivery 3", "ok", "ok"],
+    );
+}
