@@ -26,7 +26,8 @@ pub(super) struct Early {
 
 impl<P: PublishData> Channel<P> {
     /// Handles basic.deliver. Returns who gets the message, and whether it needs an ack.
-    #[inline]
+    // Without `always` here and on `deliver`, a delivery exceeds its limit of instructions.
+    #[inline(always)]
     pub(super) fn route(
         &mut self,
         deliver: &basic::Deliver<'_>,
@@ -85,7 +86,7 @@ impl<P: PublishData> Channel<P> {
     }
 
     /// Handles a complete delivery.
-    #[inline]
+    #[inline(always)]
     pub(super) fn deliver(
         &mut self,
         recipient: Recipient,
