@@ -117,6 +117,9 @@ pub enum UnknownReason {
     UnknownReturn,
     /// This library has no record of the publish. That is a bug; please report it.
     Untracked,
+    /// Like [`TimedOut`](Self::TimedOut), but the client was not reading the connection, because the
+    /// buffer of a consumer was full. See `Overflow::StallConnection`.
+    ConnectionStalled,
 }
 
 /// Shows only the reason. [`closed`](UnknownReason::closed) returns how the channel or connection ended.
@@ -124,6 +127,9 @@ impl fmt::Display for UnknownReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             UnknownReason::TimedOut => "no confirm came in time",
+            UnknownReason::ConnectionStalled => {
+                return write!(f, "no confirm came in time: {}", crate::error::STALLED);
+            }
             UnknownReason::Refused(_) => "the broker refused the publish",
             UnknownReason::ChannelClosed(_) => "the channel ended before the confirm came",
             UnknownReason::ConnectionClosed { written: true, .. } => {
@@ -142,9 +148,10 @@ impl UnknownReason {
     /// Returns how the channel or connection ended, or `None` if the outcome is unknown for another reason.
     pub fn closed(&self) -> Option<&Closed> {
         match self {
-            UnknownReason::TimedOut | UnknownReason::UnknownReturn | UnknownReason::Untracked => {
-                None
-            }
+            UnknownReason::TimedOut
+            | UnknownReason::ConnectionStalled
+            | UnknownReason::UnknownReturn
+            | UnknownReason::Untracked => None,
             UnknownReason::Refused(closed)
             | UnknownReason::ChannelClosed(closed)
             | UnknownReason::ConnectionClosed { closed, .. } => Some(closed),

@@ -236,6 +236,14 @@ impl Clone for ConfirmChannel {
     }
 }
 
+#[cfg(feature = "client")]
+impl Channel {
+    /// Returns another handle, for callers that do not publish with it.
+    pub(crate) fn share(&self) -> Channel {
+        Channel::new(self.core.clone())
+    }
+}
+
 impl<M> fmt::Debug for Channel<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Channel")

@@ -219,6 +219,16 @@ impl Connection {
     pub fn open_channels(&self) -> usize {
         self.core.open_channels()
     }
+
+    /// The error for an operation whose answer is overdue.
+    #[cfg(feature = "client")]
+    pub(crate) fn timed_out(
+        &self,
+        operation: crate::error::Operation,
+        after: std::time::Duration,
+    ) -> Error {
+        self.core.shared().timed_out(operation, after)
+    }
 }
 
 impl std::fmt::Debug for Connection {

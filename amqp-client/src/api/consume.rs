@@ -30,7 +30,7 @@ use crate::proto::{ConsumerId, STREAM_OFFSET};
 pub const DIRECT_REPLY_TO: ShortStr<'static> = short!("amq.rabbitmq.reply-to");
 
 /// The default prefetch limit of a consumer.
-const DEFAULT_PREFETCH: u16 = 100;
+pub(crate) const DEFAULT_PREFETCH: u16 = 100;
 
 /// The options of a consumer (basic.consume, and basic.qos for the prefetch).
 ///
@@ -42,7 +42,7 @@ const DEFAULT_PREFETCH: u16 = 100;
 /// // This consumer gets messages before the queue's other consumers, as long as it settles them fast enough.
 /// let first = Consume::new("orders").priority(10);
 /// // A consumer without acks has no prefetch limit. Only its memory budget limits its buffered deliveries.
-/// let ticks = Consume::new("ticks").no_ack().budget(1 << 20, Overflow::CloseChannel);
+/// let ticks = Consume::new("ticks").no_ack().budget(1 << 20, Overflow::StallConnection);
 /// ```
 #[derive(Debug, Clone)]
 #[must_use]
@@ -149,7 +149,7 @@ impl Consume {
 
     /// Sets the budget, which is the memory limit for this consumer's unread deliveries. `overflow` sets what happens
     /// when the budget is exceeded. Memory use may briefly reach twice the budget. The defaults are
-    /// [`Limits::undelivered_bytes`](crate::Limits::undelivered_bytes) and [`Overflow::CloseChannel`].
+    /// [`Limits::undelivered_bytes`](crate::Limits::undelivered_bytes) and [`Overflow::StallConnection`].
     ///
     /// Deliveries within the [prefetch limit](Self::prefetch) are always buffered, even beyond the budget. The budget
     /// therefore only matters for consumers without acks or without a prefetch limit, and for a broker that ignores the
@@ -210,6 +210,10 @@ impl Consume {
 /// Dropping a `Consumer` cancels it in the background, and requeues its unread deliveries. Without acks, the unread
 /// deliveries are lost. Deliveries that the program has already read can still be settled.
 ///
+/// The stream passes over a message that is [too large](crate::error::MessageTooLarge), with a warning in the log and an
+/// [`Event::MessageTooLarge`](crate::Event::MessageTooLarge). Such a message keeps its place in the prefetch limit. The
+/// one that fills the limit is also returned as an error, because no more deliveries can arrive.
+///
 /// Deliveries from a RabbitMQ stream queue can only be acked, because RabbitMQ before 4.0 ends the connection if such a
 /// delivery is requeued or rejected.
 pub struct Consumer {
@@ -221,6 +225,8 @@ pub struct Consumer {
     taken: DeliveryBatch,
     cancelled_by_server: bool,
     on_drop: OnDrop,
+    /// What the messages that were too large have left of the prefetch limit. 0 without a limit.
+    prefetch_left: u16,
 }
 
 impl Consumer {
@@ -239,6 +245,7 @@ impl Consumer {
             taken,
             cancelled_by_server: false,
             on_drop: consume.on_drop(),
+            prefetch_left: prefetch.unwrap_or(0),
         };
         // If the call fails or this future is dropped, `Consumer::drop` cancels the consumer on the server.
         let ok = call.reply::<basic::Consume>().await?;
@@ -264,6 +271,7 @@ impl Consumer {
             taken,
             cancelled_by_server: false,
             on_drop: consume.on_drop(),
+            prefetch_left: prefetch.unwrap_or(0),
         })
     }
 
@@ -275,7 +283,8 @@ impl Consumer {
     /// Waits for the next delivery. Returns `None` once the stream has ended. `Consumer` also implements [`Stream`].
     ///
     /// # Errors
-    /// The channel has closed. The error is the last item of the stream.
+    /// The channel has closed, and the error is the last item of the stream. Or messages that are too large have filled
+    /// the prefetch limit.
     ///
     /// # Cancel safety
     /// This method is cancel safe. Dropping the future does not lose a delivery.
@@ -339,6 +348,21 @@ impl Consumer {
         };
         Poll::Ready(Ok(Delivery::new(self.core.clone(), next, self.on_drop)))
     }
+
+    /// Reports a message that is too large. An error would make most programs end the consumer,
+    /// which costs the prefetched messages a delivery attempt, so there is one only if none are left.
+    #[cold]
+    fn pass_over(&mut self, mut delivery: Delivery, cx: &Context<'_>) -> Poll<Error> {
+        delivery.disarm();
+        self.core.report_too_large(delivery.to_too_large());
+        let fills_the_limit: bool = self.prefetch_left == 1;
+        self.prefetch_left = self.prefetch_left.saturating_sub(1);
+        if fills_the_limit {
+            return Poll::Ready(delivery.to_too_large().into());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
 }
 
 impl Stream for Consumer {
@@ -346,6 +370,9 @@ impl Stream for Consumer {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         Poll::Ready(match std::task::ready!(self.poll_delivery(cx)) {
+            Ok(delivery) if delivery.is_too_large() => {
+                Some(Err(std::task::ready!(self.pass_over(delivery, cx))))
+            }
             Ok(delivery) => Some(Ok(delivery)),
             Err(ConsumerEnd::Cancelled) => None,
             Err(ConsumerEnd::CancelledByServer) => {

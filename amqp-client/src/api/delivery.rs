@@ -144,7 +144,6 @@ impl Delivery {
     }
 
     /// Makes the drop do nothing.
-    #[cfg(feature = "client")]
     pub(crate) fn disarm(&mut self) {
         *self.settled.get_mut() = true;
     }

@@ -399,6 +399,27 @@ impl<M> Channel<M> {
         Returns::new(self.core.clone())
     }
 
+    /// Whether a consumer's full buffer keeps the connection from being read.
+    #[cfg(feature = "client")]
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.core.shared().is_stalled()
+    }
+
+    /// The reason for a publish whose confirm is overdue.
+    #[cfg(feature = "client")]
+    pub(crate) fn why_unconfirmed(&self) -> crate::outcome::UnknownReason {
+        self.core.why_unconfirmed()
+    }
+
+    #[cfg(feature = "client")]
+    pub(crate) fn requeue_too_large(&self) {
+        // If the channel has ended, the messages are back already.
+        let _ = self.core.with(|view| {
+            view.requeue_too_large();
+            Ok(())
+        });
+    }
+
     /// Keeps no messages for [`returns`](Self::returns), which nobody will call.
     #[cfg(feature = "client")]
     pub(crate) fn without_returns(self) -> Self {

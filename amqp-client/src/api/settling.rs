@@ -26,7 +26,7 @@ impl ConfirmChannel {
             .await
             .is_err()
         {
-            return Err(Error::timeout(Operation::Confirms, deadline));
+            return Err(self.core.shared().timed_out(Operation::Confirms, deadline));
         }
         let mut reported = self.mode.reported.lock();
         // The counts are read under the lock. Otherwise a concurrent call could store newer counts in `reported` first,

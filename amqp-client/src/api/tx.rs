@@ -93,7 +93,7 @@ impl TxChannel {
 impl Channel {
     /// Like [`tx_select`](Self::tx_select), but this handle stays. It must not publish afterwards.
     pub(crate) async fn tx_select_shared(&self) -> Result<TxChannel, Error> {
-        Channel::new(self.core.clone()).tx_select().await
+        self.share().tx_select().await
     }
 }
 

@@ -9,7 +9,7 @@ use amqp_codec::ShortStr;
 
 pub use self::not_declared::NotDeclared;
 use crate::api::Connection;
-use crate::error::{Chain, Closed, Error, OneLine};
+use crate::error::{Chain, Closed, Error, MessageTooLarge, OneLine};
 
 /// The state of a [`Client`](super::Client).
 #[derive(Debug, Clone)]
@@ -75,10 +75,15 @@ pub enum ClientEvent {
     Disconnected(Arc<Closed>),
     /// The client is closed. Calls that are still running may report more events after this one.
     Closed,
-    /// Messages will never reach the application. A subscription with [`no_ack`](crate::Consume::no_ack) has exceeded
-    /// its [budget](crate::Consume::budget), has ended with unread deliveries or was given up while it started, the
-    /// retention of a stream has or may have removed unread messages, or a worker on a stream has stopped and could
-    /// not park a failed message.
+    /// Messages will never reach the application, or may not. The [guide](crate::guide::losses) has
+    /// the details of these cases:
+    ///
+    /// - A subscription with [`no_ack`](crate::Consume::no_ack) has ended with unread deliveries, was
+    ///   given up while it started, has skipped a message that is too large, or was interrupted after
+    ///   it had exceeded its [budget](crate::Consume::budget).
+    /// - Unread messages have gone back to a quorum queue, and have reached its delivery limit.
+    /// - The retention of a stream has removed unread messages.
+    /// - A worker on a stream has stopped, and could not park a failed message.
     #[non_exhaustive]
     MessagesLost {
         /// The queue of the subscription.
@@ -99,6 +104,15 @@ pub enum ClientEvent {
     NotRenewed {
         /// The error of the provider or the broker.
         error: Arc<Error>,
+    },
+    /// A subscription has passed over a message that exceeds the client's limits, and
+    /// [goes on with the others](crate::guide::losses#messages-that-are-too-large).
+    #[non_exhaustive]
+    MessageTooLarge {
+        /// The queue of the subscription.
+        queue: ShortStr<'static>,
+        /// What is known about the message.
+        message: MessageTooLarge,
     },
 }
 
@@ -127,6 +141,9 @@ impl ClientEvent {
             ClientEvent::Closed => tracing::info!("the client is closed"),
             ClientEvent::MessagesLost { queue, count } => {
                 tracing::warn!(queue = %OneLine(queue), count, "a subscription has lost messages");
+            }
+            ClientEvent::MessageTooLarge { queue, message } => {
+                tracing::warn!(queue = %OneLine(queue), error = %message, "a delivery was skipped");
             }
             ClientEvent::NotRenewed { error } => {
                 tracing::warn!(error = %Chain(error), "cannot renew the secret");

@@ -67,14 +67,17 @@ pub enum NotReady {
         /// The length of the backlog.
         waiting: u64,
     },
-    /// The subscription to this queue gets no more messages, because the application has dropped as many deliveries
-    /// unsettled as its prefetch limit allows.
+    /// The subscription to this queue gets no more messages, because deliveries that the application has dropped
+    /// unsettled, or that are [too large](crate::error::MessageTooLarge), fill its prefetch limit.
     Stalled(ShortStr<'static>),
     /// A worker holds a failed message that no queue takes, or a server may not reply. The text says why.
     Handling(String),
     /// The client is connected, but the broker has just cost it a connection by violating the protocol, and may do so
     /// again. The text names the violation. The report ends after ten seconds without another one.
     Violation(String),
+    /// The unread deliveries of the subscription to this queue exceed its
+    /// [budget](crate::Consume::budget), so everything else on its connection has to wait.
+    BufferFull(ShortStr<'static>),
 }
 
 impl Health {
@@ -102,6 +105,8 @@ impl Health {
                 causes.push(NotReady::Consumer(feed.queue().clone()));
             } else if feed.is_stalled() {
                 causes.push(NotReady::Stalled(feed.queue().clone()));
+            } else if feed.has_full_buffer() {
+                causes.push(NotReady::BufferFull(feed.queue().clone()));
             }
         }
         let not_restored = parts.topology.not_restored();
@@ -208,7 +213,12 @@ impl fmt::Display for NotReady {
             NotReady::Consumer(queue) => write!(f, "no consumer on the queue '{}'", OneLine(queue)),
             NotReady::Stalled(queue) => write!(
                 f,
-                "the subscription to '{}' is stalled by deliveries that were dropped unsettled",
+                "the subscription to '{}' is stalled by deliveries that were dropped unsettled or are too large",
+                OneLine(queue)
+            ),
+            NotReady::BufferFull(queue) => write!(
+                f,
+                "unread deliveries from '{}' stall the connection",
                 OneLine(queue)
             ),
             NotReady::Handling(why) => f.write_str(why),

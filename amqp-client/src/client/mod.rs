@@ -108,7 +108,8 @@ use tokio::time::timeout;
 
 pub use consume::delivery::{Acker, Delivery, DeliveryBuilder, Settled, Verdict};
 pub use consume::feed::Interruption;
-pub use consume::subscription::{Item, Subscription};
+pub use consume::reader::Item;
+pub use consume::subscription::Subscription;
 pub use consume::tx::delivery::TxDelivery;
 pub use consume::tx::subscription::TxSubscription;
 pub use event::{ClientEvent, NotDeclared, State};
@@ -307,12 +308,13 @@ impl Client {
     /// RabbitMQ 4.3 a quorum queue counts each unread message against its delivery limit. For a steady flow,
     /// [`consume`](Self::consume) is much faster.
     ///
-    /// The delivery has a channel of its own until it is settled. If it is dropped instead, the message goes back to
-    /// the queue as a failed delivery.
+    /// The unsettled deliveries from one queue share a channel, so you can hold any number of them. If you drop a
+    /// delivery, the message goes back to the queue as a failed delivery.
     ///
     /// # Errors
     /// Fails if the client is closed or does not connect in time, if the queue does not exist, or if it is a quorum
-    /// queue with a single active consumer.
+    /// queue with a single active consumer. Fails if the message is [too large](crate::error::MessageTooLarge); the
+    /// next call then takes the message behind it.
     ///
     /// A stream cannot be read in this way. If it is in the client's topology, the error is
     /// [`UsageError::NotForStreams`](crate::error::UsageError::NotForStreams). Otherwise RabbitMQ closes the connection

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 
 use tokio::sync::watch;
 
-use super::consume::feed::Feeds;
+use super::consume::feeds::Feeds;
 use super::consume::state::ConsumeState;
 use super::ids::Ids;
 use super::metrics::recorder::Recorder;

@@ -182,8 +182,7 @@ async fn become_ready(parts: &Parts, session: &Arc<Session>) -> Infallible {
 async fn wait_for_consume_attempts(parts: &Parts, session: u64) {
     let all_attempted = async {
         for feed in parts.consume.subscriptions.all() {
-            let tried = feed.wait_for(|it| it.tried_session.is_none_or(|tried| tried >= session));
-            if timeout(SILENT_QUEUE, tried).await.is_err() {
+            if timeout(SILENT_QUEUE, feed.tried(session)).await.is_err() {
                 // The others have had that time too.
                 break;
             }

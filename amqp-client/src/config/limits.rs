@@ -79,13 +79,15 @@ limits! {
         /// Exceeding the limit causes [`TableTooLong`](amqp_codec::DecodeErrorKind::TableTooLong) (506), with the same
         /// effects as for `table_depth`.
         table_entries: u32 = amqp_codec::Limits::default().table_entries,
-        /// The largest body of a message in bytes. Default: 128 MiB. A content header that announces a larger body
+        /// The largest body of a message in bytes. Default: 128 MiB. A larger delivery is skipped and reported as
+        /// [`MessageTooLarge`](crate::error::MessageTooLarge), and its channel goes on. A larger returned message
         /// closes the channel, with [`TooLarge`](amqp_codec::ContentError::TooLarge) (311).
         message_bytes: u64 = amqp_codec::Limits::default().body_max,
         /// The total size in bytes of the partly received messages on all channels, including content headers of more
         /// than 1 KiB. These messages may occupy up to twice their size in memory. Default: 256 MiB. A frame that
         /// exceeds the limit closes its channel, with
-        /// [`Violation::TooMuchInAssembly`](crate::error::Violation::TooMuchInAssembly) (311).
+        /// [`Violation::TooMuchInAssembly`](crate::error::Violation::TooMuchInAssembly) (311). A delivery that could
+        /// never fit is skipped, as for `message_bytes`.
         assembly_bytes: usize = 256 << 20,
         /// How many channels may be open. The client asks for this number in tune-ok, or for the server's limit if that
         /// is smaller. 0 asks for the server's limit. Default: 0. If neither side sets a limit, the client uses 65,535.
@@ -94,11 +96,8 @@ limits! {
         channels: u16 = 0,
         /// How many bytes of unread deliveries the client buffers for each consumer. `Consume::budget` overrides this
         /// limit for a single consumer. Deliveries within the prefetch limit are always buffered, whatever their size.
-        /// Large bodies may occupy twice their size in memory. Default: 64 MiB. Beyond the limit the channel is closed
-        /// with
-        /// [`CloseCause::ConsumerOverflow`](crate::error::CloseCause::ConsumerOverflow) (506). With
-        /// `Overflow::StallConnection`, the client instead stops reading from the socket until the program takes
-        /// deliveries from the consumer.
+        /// Large bodies may occupy twice their size in memory. Default: 64 MiB. Beyond the limit the client reads from
+        /// the socket only as fast as the program takes deliveries, unless `Consume::budget` names another `Overflow`.
         undelivered_bytes: usize = 64 << 20,
         /// How many returned messages may wait for `Channel::returns`, on all channels together.
         /// Default: 1,024. Beyond the limit, the client drops the oldest message of the channel with the fullest

@@ -67,7 +67,10 @@ impl Call {
             Err(RequestError::ChannelClosed { .. }) => fail(&span, "ChannelClosed"),
             Err(RequestError::ConnectionClosed { .. }) => fail(&span, "ConnectionClosed"),
             Err(RequestError::Usage(_)) => fail(&span, "Usage"),
-            Err(RequestError::TimedOut { .. }) => fail(&span, "Timeout"),
+            Err(RequestError::TimedOut { .. } | RequestError::ConnectionStalled { .. }) => {
+                fail(&span, "Timeout")
+            }
+            Err(RequestError::MessageTooLarge(_)) => fail(&span, "MessageTooLarge"),
         }
         answer
     }

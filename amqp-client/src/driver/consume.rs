@@ -3,15 +3,18 @@
 use std::task::{Context, Poll};
 
 use amqp_codec::{MethodId, ShortStr, basic};
-use tracing::Instrument;
+use tracing::{Instrument, Level};
 
 use super::call::Call;
+use super::event::Event;
 use super::handle::{ChannelCore, View};
 #[cfg(feature = "client")]
 use super::state::Unread;
 use super::state::{Bounds, ConsumerEnd, DeliveryBatch, State};
 use super::trace;
-use crate::error::{Error, UsageError};
+use crate::error::{Error, MessageTooLarge, UsageError};
+#[cfg(feature = "client")]
+use crate::outcome::UnknownReason;
 use crate::proto::{ConsumerId, Delivery, Reply, RequestId};
 
 impl ChannelCore {
@@ -83,7 +86,7 @@ impl ChannelCore {
             .map(Some)
     }
 
-    /// Returns the next delivery, and moves all other buffered deliveries to the consumer's [`DeliveryBatch`] buffer,
+    /// Returns the next delivery, and moves further deliveries to the consumer's [`DeliveryBatch`] buffer,
     /// which must be empty.
     pub(crate) fn poll_deliveries(
         &self,
@@ -93,6 +96,15 @@ impl ChannelCore {
         self.shared().poll(cx, |state: &mut State, wakeup| {
             state.poll_deliveries(consumer, wakeup)
         })
+    }
+
+    pub(crate) fn report_too_large(&self, message: MessageTooLarge) {
+        let event = Event::MessageTooLarge {
+            channel: self.id(),
+            message,
+        };
+        self.shared()
+            .with(|state| state.emit_event(Level::WARN, event));
     }
 
     /// Removes a consumer after its handle has told the program that the consumer has ended.
@@ -130,6 +142,23 @@ impl ChannelCore {
 
     pub(crate) fn peek<R>(&self, consumer: ConsumerId, read: fn(&Delivery) -> R) -> Option<R> {
         self.shared().read(|state| state.peek(consumer, read))
+    }
+
+    pub(crate) fn stalls(&self, consumer: ConsumerId) -> bool {
+        self.shared().read(|state| state.stalls(consumer))
+    }
+
+    pub(crate) fn why_unconfirmed(&self) -> UnknownReason {
+        self.shared().read(State::why_unconfirmed)
+    }
+
+    pub(crate) fn stop_reading(&self, consumer: ConsumerId) -> bool {
+        self.shared().with(|state| state.stop_reading(consumer))
+    }
+
+    pub(crate) fn deliver_again(&self, consumer: ConsumerId, copy: Delivery) -> bool {
+        self.shared()
+            .with(|state| state.deliver_again(consumer, copy))
     }
 
     pub(crate) fn give_back(&self, consumer: ConsumerId) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use amqp_codec::{ReplyCode, ShortStr};
 use tracing::Level;
 
-use crate::error::{Closed, OneLine};
+use crate::error::{Closed, MessageTooLarge, OneLine, STALLED};
 use crate::proto::ChannelId;
 
 /// Something that happened on a connection.
@@ -56,6 +56,21 @@ pub enum Event {
     /// The given number of events were dropped because they were not read in time. See
     /// [`Limits::events`](crate::Limits::events).
     Lagged(u64),
+    /// The unread deliveries of a consumer have exceeded its budget for the first time, and
+    /// [stall the connection](crate::Overflow::StallConnection).
+    #[non_exhaustive]
+    Stalled {
+        /// The channel of the consumer.
+        channel: ChannelId,
+    },
+    /// A [`Consumer`](crate::Consumer) has passed over a message that exceeds the limits.
+    #[non_exhaustive]
+    MessageTooLarge {
+        /// The channel of the consumer.
+        channel: ChannelId,
+        /// What is known about the message.
+        message: MessageTooLarge,
+    },
 }
 
 /// Logs an event.
@@ -94,6 +109,10 @@ pub(super) fn log(level: Level, event: &Event) {
             log!(channel = channel.number, code = code.0, %exchange, %routing_key, "the broker has returned a message");
         }
         Event::Closed(closed) => log!(%closed, "connection closed"),
+        Event::Stalled { channel } => log!(channel = channel.number, "{STALLED}"),
+        Event::MessageTooLarge { channel, message } => {
+            log!(channel = channel.number, error = %message, "a delivery was skipped");
+        }
         Event::Lagged(_) => {}
     }
 }

@@ -41,7 +41,7 @@ impl ConnectionCore {
         }
     }
 
-    pub(super) fn shared(&self) -> &Shared {
+    pub(crate) fn shared(&self) -> &Shared {
         &self.shared
     }
 
@@ -165,7 +165,7 @@ pub(crate) struct ChannelCore {
 }
 
 impl ChannelCore {
-    pub(super) fn shared(&self) -> &Arc<Shared> {
+    pub(crate) fn shared(&self) -> &Arc<Shared> {
         &self.connection.shared
     }
 

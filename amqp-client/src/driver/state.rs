@@ -6,6 +6,7 @@
 
 mod consumers;
 mod events;
+mod overflow;
 mod publishes;
 mod requests;
 mod returns;
@@ -24,9 +25,9 @@ use tokio::sync::Notify;
 use tracing::Level;
 
 use self::consumers::ConsumerSlot;
-pub use self::consumers::Overflow;
 pub(crate) use self::consumers::{Bounds, ConsumerEnd, DeliveryBatch};
 use self::events::Events;
+pub use self::overflow::Overflow;
 pub(crate) use self::publishes::OutcomeWaker;
 use self::requests::RequestSlot;
 use self::returns::{ReturnTotals, ReturnsQueue};
@@ -203,8 +204,8 @@ pub(super) struct State {
     consumers: IdMap<ConsumerId, ConsumerSlot>,
     /// The number and total size of the unread returned messages on all channels.
     return_totals: ReturnTotals,
-    /// The number of consumers that stall the connection.
-    stalled: usize,
+    /// The consumers that stall the connection.
+    stalling: Vec<ConsumerId>,
     /// Whether the task must be woken, because a consumer has stopped stalling the connection.
     wake_to_read: bool,
     events: Events,
@@ -248,7 +249,7 @@ impl State {
             by_number: IdMap::default(),
             consumers: IdMap::default(),
             return_totals: ReturnTotals::default(),
-            stalled: 0,
+            stalling: Vec::new(),
             wake_to_read: false,
             events,
             handshake: None,
@@ -293,7 +294,9 @@ impl State {
     /// Whether the task may read: the connection has not ended, no consumer stalls it, and the unsent replies are
     /// within `Limits::control_frame_bytes`.
     pub(super) fn may_read(&self) -> bool {
-        !self.conn.has_too_many_replies() && !self.is_stalled() && self.conn.closed().is_none()
+        !self.conn.has_too_many_replies()
+            && (!self.is_stalled() || self.reads_on_for_an_answer())
+            && self.conn.closed().is_none()
     }
 
     /// Whether there is work to do after the state is unlocked.
@@ -311,7 +314,7 @@ impl State {
     }
 
     fn hand_out_all(&mut self) {
-        self.conn.take_delivered(&mut self.delivered);
+        self.conn.take_all_delivered(&mut self.delivered);
         self.hand_out_delivered();
         while let Some(event) = self.conn.poll_other_event() {
             self.hand_out(event);
@@ -330,7 +333,10 @@ impl State {
             // This arm only keeps the match exhaustive. `hand_out_all` gets settled publishes from `take_settled`.
             Settled(_, waiting, _) => self.later.wake(waiting.0),
             Delivered(consumer, delivery) => self.delivered(consumer, [delivery]),
+            // The same holds here: `take_all_delivered` keeps such a delivery among the others.
+            MessageTooLarge(..) => {}
             Reply(request, result) => {
+                let result = result.map_err(|error| self.why_unanswered(error));
                 if let (Some(consumer), Ok(_)) = (self.cancels.remove(&request), &result) {
                     self.end_consumer(consumer, ConsumerEnd::Cancelled);
                 }
@@ -365,7 +371,7 @@ impl State {
     }
 
     /// Logs an event, and passes it to the subscribers.
-    fn emit_event(&mut self, level: Level, event: Event) {
+    pub(super) fn emit_event(&mut self, level: Level, event: Event) {
         self.later.log(level, &event);
         self.events.push(event, &mut self.later);
     }
@@ -442,6 +448,7 @@ impl State {
             self.forget_consumer(consumer);
         }
         if let Ok(mut view) = self.conn.channel(channel.id) {
+            view.requeue_too_large();
             view.close_when_settled(None);
         }
     }

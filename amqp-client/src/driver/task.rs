@@ -356,7 +356,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         if let Some(write_failure) = self.write_failure.take_if(|failure| failure.until <= now) {
             self.transport_ended(CloseCause::Io(IoError::from(write_failure.error)));
         } else {
-            let handle_timeout = |state: &mut State| state.conn.handle_timeout(now);
+            let handle_timeout = |state: &mut State| state.handle_timeout(now);
             self.shared.with_task(&mut self.later, handle_timeout);
         }
         Poll::Ready(())

@@ -6,7 +6,7 @@ use std::time::Duration;
 use amqp_codec::content::Property;
 use amqp_codec::{DecodeError, EncodeError, MethodId, ShortStr, TooLong};
 
-use super::Closed;
+use super::{Closed, MessageTooLarge};
 use crate::message::Publication;
 
 /// An invalid call. Nothing was sent.
@@ -216,4 +216,20 @@ pub enum RequestError {
         /// The deadline that has passed.
         after: Duration,
     },
+    /// Like [`TimedOut`](Self::TimedOut), but the tokio driver was not reading the connection,
+    /// because the buffer of a consumer was full.
+    #[error("{method} was not answered within {after:?}: {STALLED}")]
+    ConnectionStalled {
+        /// The request's method.
+        method: MethodId,
+        /// The deadline that has passed.
+        after: Duration,
+    },
+    /// The reply to basic.get was a message above the limits. The channel stays open.
+    #[error(transparent)]
+    MessageTooLarge(Box<MessageTooLarge>),
 }
+
+/// The cause of a timeout during a stall, and its remedy.
+pub(crate) const STALLED: &str = "a consumer's unread deliveries stall the connection \
+    (give that consumer acks and a prefetch limit, or a connection of its own)";

@@ -6,8 +6,8 @@ use amqp_codec::MethodId;
 
 use super::connect::list;
 use super::{
-    Attempt, AttemptError, Chain, Closed, ConnectError, HandshakeError, NotSent, TlsError,
-    UsageError,
+    Attempt, AttemptError, Chain, Closed, ConnectError, HandshakeError, MessageTooLarge, NotSent,
+    STALLED, TlsError, UsageError,
 };
 use crate::config::ConfigError;
 use crate::counts::Counts;
@@ -60,6 +60,9 @@ pub enum ErrorKind {
     NotAcked,
     /// An application error was wrapped with [`Error::other`]. The text and the source come from the wrapped error.
     Other,
+    /// A delivery exceeds the limits, and was skipped. Its channel stays open. Source:
+    /// [`MessageTooLarge`].
+    MessageTooLarge,
 }
 
 /// An operation that has a deadline.
@@ -123,6 +126,13 @@ enum Repr {
         operation: Operation,
         after: Duration,
     },
+    #[error("{operation} took longer than {after:?}: {STALLED}")]
+    Stalled {
+        operation: Operation,
+        after: Duration,
+    },
+    #[error("a delivery was skipped (message too large)")]
+    MessageTooLarge(#[source] MessageTooLarge),
     #[error("the call cannot be made ({})", .0.label())]
     Usage(#[source] UsageError),
     #[error("the message was not sent ({})", label::not_sent(.reason))]
@@ -185,6 +195,11 @@ impl Error {
         Repr::Timeout { operation, after }.into()
     }
 
+    /// A timeout while a consumer's full buffer keeps the connection from being read.
+    pub(crate) fn stalled(operation: Operation, after: Duration) -> Self {
+        Repr::Stalled { operation, after }.into()
+    }
+
     /// A client got no connection in time. `last` is the error of its last attempt, if one has failed.
     #[cfg(feature = "client")]
     pub(crate) fn no_connection(after: Duration, last: Option<Arc<Error>>) -> Self {
@@ -207,6 +222,7 @@ impl Error {
             Repr::ConnectionClosed(closed) => Repr::ConnectionClosed(closed.clone()).into(),
             Repr::ChannelClosed(closed) => Repr::ChannelClosed(closed.clone()).into(),
             Repr::Timeout { operation, after } => Error::timeout(*operation, *after),
+            Repr::Stalled { operation, after } => Error::stalled(*operation, *after),
             Repr::NoConnection(error) => Repr::NoConnection(error.clone()).into(),
             Repr::Usage(error) => Repr::Usage(error.clone()).into(),
             _ => Error::other(format!("{self:#}")),
@@ -248,7 +264,10 @@ impl Error {
             #[cfg(feature = "client")]
             Repr::ClosedBecause(..) => ErrorKind::ConnectionClosed,
             Repr::ChannelClosed(_) => ErrorKind::ChannelClosed,
-            Repr::ConnectTimeout { .. } | Repr::Timeout { .. } => ErrorKind::Timeout,
+            Repr::ConnectTimeout { .. } | Repr::Timeout { .. } | Repr::Stalled { .. } => {
+                ErrorKind::Timeout
+            }
+            Repr::MessageTooLarge(_) => ErrorKind::MessageTooLarge,
             #[cfg(feature = "client")]
             Repr::NoConnection(_) => ErrorKind::Timeout,
             Repr::Usage(_) => ErrorKind::Usage,
@@ -275,7 +294,7 @@ impl Error {
             Repr::ConnectTimeout { .. } => Some(Operation::Connect),
             #[cfg(feature = "client")]
             Repr::NoConnection(_) => Some(Operation::Connect),
-            Repr::Timeout { operation, .. } => Some(*operation),
+            Repr::Timeout { operation, .. } | Repr::Stalled { operation, .. } => Some(*operation),
             Repr::Commit(CommitError::Unknown(error) | CommitError::NotSent(error)) => {
                 error.operation()
             }
@@ -311,6 +330,8 @@ impl Error {
             | Repr::Connect(_)
             | Repr::ConnectTimeout { .. }
             | Repr::Timeout { .. }
+            | Repr::Stalled { .. }
+            | Repr::MessageTooLarge(_)
             | Repr::Usage(_)
             | Repr::Commit(CommitError::NotCommitted(_))
             | Repr::NotAcked(_)

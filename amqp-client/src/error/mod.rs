@@ -9,13 +9,16 @@ mod closed;
 mod handshake;
 pub(crate) mod reply_text;
 mod text;
+mod too_large;
 
+pub(crate) use call::STALLED;
 pub use call::{NotSent, PublishError, RequestError, UsageError};
 pub use closed::{CloseCause, Closed, Initiator, IoError, Violation};
 pub use handshake::{HandshakeError, Step};
 #[cfg(feature = "tokio")]
 pub(crate) use text::Chain;
 pub(crate) use text::{Invisible, NoControls, OneLine, is_invisible, short_text};
+pub use too_large::MessageTooLarge;
 
 pub use amqp_codec::link::TuneError;
 

@@ -17,6 +17,10 @@ pub(crate) struct Behaviour {
     pub(crate) holds_back_settlements: bool,
     /// A basic.cancel from the broker can mean that it has requeued the consumer's deliveries.
     pub(crate) requeues_before_cancel: bool,
+    /// A quorum queue drops a message after 20 failed deliveries, unless it has another limit.
+    pub(crate) limits_deliveries: bool,
+    /// A requeue with basic.nack counts as a failed delivery.
+    pub(crate) counts_requeues: bool,
     /// When two channel.close cross, the broker always answers ours, unless our close-ok comes
     /// first. It can also send its close after it has forgotten the channel, and then takes our
     /// close-ok for an error.
@@ -65,6 +69,8 @@ impl Behaviour {
         holds_back_settlements: true,
         // The queue may have been deleted, and then an unread delivery is the only copy of its message.
         requeues_before_cancel: false,
+        limits_deliveries: false,
+        counts_requeues: true,
         mishandles_crossed_closes: false,
         delivers_after_next_open: false,
         recover_skips_streams: true,
@@ -88,6 +94,8 @@ impl Behaviour {
                 returns_before_ack: true,
                 holds_back_settlements: true,
                 requeues_before_cancel: (major, minor) >= (4, 3),
+                limits_deliveries: major >= 4,
+                counts_requeues: (major, minor) < (4, 3),
                 mishandles_crossed_closes: true,
                 delivers_after_next_open: true,
                 recover_skips_streams: true,
@@ -108,6 +116,8 @@ impl Behaviour {
                 returns_before_ack: true,
                 holds_back_settlements: false,
                 requeues_before_cancel: false,
+                limits_deliveries: false,
+                counts_requeues: true,
                 mishandles_crossed_closes: false,
                 delivers_after_next_open: false,
                 recover_skips_streams: false,

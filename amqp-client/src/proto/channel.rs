@@ -39,6 +39,7 @@ pub(super) mod life;
 mod order;
 mod recv;
 mod round_trip;
+mod too_large;
 
 /// The parts of a connection that its channels use.
 pub(super) struct Shared<P> {
@@ -102,6 +103,8 @@ pub(super) struct Channel<P> {
     incoming: Assembler<DeliveryHead>,
     /// The number of body bytes that have yet to arrive for the message in `incoming`.
     missing_body_bytes: u64,
+    /// The size of the body that is arriving, if it is too large to be kept.
+    skipped_body: Option<u64>,
     /// The number of bytes that the message in `incoming` contributes to [`Bounds::assembling`].
     assembling: usize,
     consumers: Consumers,
@@ -179,6 +182,7 @@ impl<P: PublishData> Channel<P> {
             deferred: Deferred::default(),
             incoming: Assembler::new(),
             missing_body_bytes: 0,
+            skipped_body: None,
             assembling: 0,
             consumers: Consumers::default(),
             early: None,

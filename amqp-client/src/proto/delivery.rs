@@ -9,6 +9,7 @@ use amqp_codec::{DecodeError, Limits, ReplyCode, ShortStr, Table, Value};
 use bytes::Bytes;
 
 use super::ids::{ChannelId, ConsumerId};
+use crate::error::MessageTooLarge;
 use crate::message::Message;
 #[cfg(feature = "client")]
 use crate::message::Publication;
@@ -105,6 +106,9 @@ pub struct Delivery {
     tag: u64,
     needs_ack: bool,
     redelivered: bool,
+    /// Whether the body was skipped. Such a delivery keeps its place among the others inside this
+    /// crate, and leaves it only as a [`MessageTooLarge`].
+    is_too_large: bool,
     content: Content<()>,
 }
 
@@ -117,6 +121,8 @@ pub(crate) const STREAM_OFFSET: &str = "x-stream-offset";
 /// The indices of the strings in `content`.
 const EXCHANGE: usize = 0;
 const ROUTING_KEY: usize = 1;
+/// Only a delivery that is too large has this one: the size of its body, in eight bytes.
+const SKIPPED_SIZE: usize = 2;
 
 impl Delivery {
     #[inline]
@@ -126,6 +132,7 @@ impl Delivery {
             tag: tag.tag,
             needs_ack: tag.needs_ack,
             redelivered,
+            is_too_large: false,
             content,
         }
     }
@@ -144,6 +151,44 @@ impl Delivery {
             needs_ack,
         };
         Delivery::new(tag, redelivered, content.map(|_| ()))
+    }
+
+    /// Creates a delivery for a message whose body of `size` bytes is skipped.
+    pub(super) fn too_large(channel: ChannelId, header: &Content<DeliveryHead>, size: u64) -> Self {
+        let strings: [&[u8]; 3] = [
+            header.string(EXCHANGE),
+            header.string(ROUTING_KEY),
+            &size.to_be_bytes(),
+        ];
+        // Encoding fails only for headers of 4 GiB, and these have arrived in one frame.
+        let content = Content::new(header.method, &strings, &header.properties(), Bytes::new());
+        Delivery {
+            is_too_large: true,
+            ..Delivery::from_content(channel, content.unwrap_or_else(|_| header.clone()))
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_too_large(&self) -> bool {
+        self.is_too_large
+    }
+
+    /// Describes a delivery that [is too large](Self::is_too_large).
+    #[cold]
+    pub(crate) fn to_too_large(&self) -> MessageTooLarge {
+        let size = self.content.string(SKIPPED_SIZE).try_into();
+        MessageTooLarge {
+            size: size.map_or(0, u64::from_be_bytes),
+            exchange: self.exchange().into_owned(),
+            routing_key: self.routing_key().into_owned(),
+            message_id: self.message_id().map(ShortStr::into_owned),
+        }
+    }
+
+    /// Returns a copy that is marked as redelivered.
+    #[cfg(feature = "client")]
+    pub(crate) fn to_redelivered(&self) -> Self {
+        Delivery::new(self.tag(), true, self.content.clone())
     }
 
     /// Creates a delivery that no channel has received. No channel accepts its tag.

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use amqp_codec::{Method, MethodId, ShortStr};
 
-use super::delivery::Delivery;
+use super::delivery::{Delivery, DeliveryTag};
 use super::ids::{ChannelId, ConsumerId, PublishId, RequestId};
 use crate::counts::Counts;
-use crate::error::{Closed, HandshakeError, RequestError};
+use crate::error::{Closed, HandshakeError, MessageTooLarge, RequestError};
 use crate::outcome::{Outcome, Returned};
 
 /// Something that happened on the connection.
@@ -53,6 +53,15 @@ pub enum Event<P> {
     /// because its last publish named a missing exchange. This reason replaces the one in the
     /// earlier [`Event::ChannelClosed`].
     LateChannelError(ChannelId, Arc<Closed>),
+    /// A message for a consumer exceeds the limits, and its body is skipped. It counts towards the
+    /// prefetch limit until the channel closes, unless you settle it with this tag.
+    MessageTooLarge(ConsumerId, DeliveryTag, Box<MessageTooLarge>),
+}
+
+impl<P> Event<P> {
+    fn too_large(consumer: ConsumerId, delivery: &Delivery) -> Self {
+        Event::MessageTooLarge(consumer, delivery.tag(), Box::new(delivery.to_too_large()))
+    }
 }
 
 /// Events that the owner has not polled yet.
@@ -114,6 +123,16 @@ impl<P> Events<P> {
         self.settled.pop_front()
     }
 
+    /// Turns the deliveries that are too large into other events.
+    pub(super) fn set_too_large_apart(&mut self) {
+        let too_large = (self.delivered.iter()).filter(|(_, delivery)| delivery.is_too_large());
+        for (consumer, delivery) in too_large.rev() {
+            self.other.push_front(Event::too_large(*consumer, delivery));
+        }
+        self.delivered
+            .retain(|(_, delivery)| !delivery.is_too_large());
+    }
+
     /// Moves the deliveries to the end of `taken`.
     pub(super) fn take_delivered(&mut self, taken: &mut VecDeque<(ConsumerId, Delivery)>) {
         move_all(&mut self.delivered, taken);
@@ -123,6 +142,9 @@ impl<P> Events<P> {
     #[inline]
     pub(super) fn pop_front(&mut self) -> Option<Event<P>> {
         match self.delivered.pop_front() {
+            Some((consumer, delivery)) if delivery.is_too_large() => {
+                Some(Event::too_large(consumer, &delivery))
+            }
             Some((consumer, delivery)) => Some(Event::Delivered(consumer, delivery)),
             None => self.other.pop_front(),
         }

@@ -1,5 +1,8 @@
 //! The deliveries of one channel that the client has not acked, nacked or rejected.
 
+use std::collections::BTreeSet;
+
+use super::delivery::Delivery;
 use super::tags::TagRing;
 use crate::error::Violation;
 
@@ -16,6 +19,8 @@ pub(super) struct Unsettled {
     settled_through: u64,
     /// The deliveries below this tag may be from a stream.
     streams_below: u64,
+    /// The deliveries whose bodies were skipped. Some may be settled by now.
+    too_large: BTreeSet<u64>,
 }
 
 impl Unsettled {
@@ -26,6 +31,7 @@ impl Unsettled {
             has_lost_track: false,
             settled_through: 0,
             streams_below: 0,
+            too_large: BTreeSet::new(),
         }
     }
 
@@ -91,6 +97,32 @@ impl Unsettled {
     /// Makes a delivery unsettled again, after a rollback.
     pub(super) fn restore(&mut self, tag: u64) {
         self.tags.restore(tag, ());
+    }
+
+    pub(super) fn note_if_too_large(&mut self, delivery: &Delivery) {
+        if !delivery.is_too_large() || !delivery.tag().needs_ack {
+            return;
+        }
+        // Only now and then, so that a run of such messages takes linear time.
+        if self.too_large.len().is_power_of_two() {
+            self.too_large.retain(|tag| self.tags.contains(*tag));
+        }
+        self.too_large.insert(delivery.tag().number());
+        if delivery.has_stream_offset() {
+            self.note_stream();
+        }
+    }
+
+    pub(super) fn is_too_large(&self, tag: u64) -> bool {
+        self.too_large.contains(&tag)
+    }
+
+    /// The unsettled deliveries whose bodies were skipped, lowest tag first.
+    pub(super) fn too_large(&self) -> impl Iterator<Item = u64> {
+        self.too_large
+            .iter()
+            .copied()
+            .filter(|tag| self.contains(*tag))
     }
 
     /// Records that any of the deliveries so far may be from a stream.

@@ -265,7 +265,7 @@ impl<P: PublishData> ChannelView<'_, P> {
     }
 
     /// Acks or nacks a delivery and all earlier unsettled deliveries. A reject settles only the given delivery, because
-    /// basic.reject has no `multiple` flag.
+    /// basic.reject has no `multiple` flag. A message that was [too large](super::Event::MessageTooLarge) is left out.
     ///
     /// # Errors
     /// Fails in the same cases as [`settle`](Self::settle).
@@ -310,6 +310,14 @@ impl<P: PublishData> ChannelView<'_, P> {
     pub(crate) fn requeue_unread(&mut self, unread: &[Delivery]) {
         if self.check_open().is_ok() {
             self.channel.requeue_unread(unread, self.shared);
+        }
+    }
+
+    /// Requeues the deliveries whose bodies were skipped.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn requeue_too_large(&mut self) {
+        if self.check_open().is_ok() {
+            self.channel.requeue_too_large(self.shared);
         }
     }
 

@@ -38,6 +38,26 @@ impl Consumer {
         self.core.peek(self.id, read)
     }
 
+    /// Whether the consumer's full buffer keeps the connection from being read.
+    pub(crate) fn stalls(&self) -> bool {
+        self.core.stalls(self.id)
+    }
+
+    /// Cancels a consumer that nobody reads any more, once. Whenever its buffer is full, that is
+    /// emptied, so that cancel-ok can arrive.
+    pub(crate) fn stop(&self) {
+        if self.core.stop_reading(self.id) {
+            // This fails only if the channel has ended, and the consumer with it.
+            let _ = self.start_cancel();
+        }
+    }
+
+    /// Makes an unsettled delivery an unread one again, without the broker. Returns `false` if the
+    /// consumer has ended.
+    pub(crate) fn deliver_again(&self, delivery: &proto::Delivery) -> bool {
+        self.core.deliver_again(self.id, delivery.to_redelivered())
+    }
+
     /// Requeues the unread deliveries that need an ack.
     pub(crate) fn give_back(&self) {
         self.core.give_back(self.id);

@@ -20,8 +20,9 @@ pub use self::builder::DeliveryBuilder;
 use self::progress::{Fate, Progress};
 pub use self::progress::{Settled, Verdict};
 use self::received::Received;
+pub(super) use self::received::Taken;
 use self::spans::fail_process_span;
-use super::source::{Source, Taken};
+use super::feed::Source;
 use super::state::ConsumeState;
 use crate::api;
 use crate::client::metrics::snapshot::Failure;
@@ -153,7 +154,7 @@ impl Delivery {
     /// Makes the holder responsible for a message from a stream, even after its consumer has ended. The subscription
     /// does not deliver it again.
     pub(in crate::client) fn keep_if_from_stream(&mut self) {
-        if let Some(received) = self.received().filter(|it| it.source.is_stream()) {
+        if let Some(received) = self.received().filter(|it| it.is_stream() == Some(true)) {
             received.move_past();
             self.progress(|progress| progress.is_kept = true);
         }
@@ -176,13 +177,14 @@ impl Delivery {
     }
 
     pub(in crate::client) fn is_from_stream(&self) -> bool {
-        self.received().is_some_and(|it| it.source.is_stream())
+        self.received()
+            .is_some_and(|it| it.is_stream() == Some(true))
     }
 
     /// The offset of a message that is from a stream, or from a queue of unknown type that may be one.
     pub(in crate::client) fn offset_in_stream(&self) -> Option<u64> {
         let received = self.received()?;
-        (received.offset).filter(|_| received.source.is_stream.get() != Some(&false))
+        (received.offset).filter(|_| received.is_stream() != Some(false))
     }
 
     /// Changes the prefetch limit of the consumer that has received this message.
@@ -194,7 +196,7 @@ impl Delivery {
 
     /// Waits until the end of its channel has put the message back into its queue.
     pub(in crate::client) async fn taken_back(&self) {
-        match self.received().filter(|it| !it.source.is_stream()) {
+        match self.received().filter(|it| it.is_stream() != Some(true)) {
             Some(received) => drop(received.source.channel.closed().await),
             None => std::future::pending().await,
         }

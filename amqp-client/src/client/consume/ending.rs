@@ -12,13 +12,13 @@ use std::time::Duration;
 use amqp_codec::{ReplyCode, ShortStr};
 use tokio::time::timeout;
 
-use super::feed::Feed;
-use super::life::{Life, Phase};
-use super::source::Source;
+use super::delivery_limit;
+use super::feed::{Feed, Source};
+use super::life::{Cause, Life, Phase, Trigger};
 use super::state::ConsumeState;
 use crate::api::Consumer;
 use crate::client::topology::description::QueueFacts;
-use crate::error::OneLine;
+use crate::driver::Unread;
 
 /// How long an ending consumer may keep unread messages from other consumers. Nothing tells when the application will
 /// settle what it holds, and it can still do so afterwards.
@@ -28,12 +28,9 @@ const GRACE: Duration = Duration::from_secs(1);
 /// send. If the time is too short, only the order suffers.
 const REFILL: Duration = Duration::from_millis(500);
 
-/// The delivery limit of RabbitMQ 4, unless the queue or a policy sets another one.
-const DEFAULT_DELIVERY_LIMIT: u64 = 20;
-
 /// Ends the last consumer of a subscription that has stopped. `facts` are those of its queue.
 pub(super) async fn end(shared: &ConsumeState, feed: &Feed, source: &Source, facts: QueueFacts) {
-    let was_dropped = feed.status().dropped;
+    let was_dropped = feed.phase().cause() == Some(Cause::Dropped);
     let patience = async |consumer: &Consumer| {
         // A late cancel could delete a queue that the application has declared again.
         if was_dropped && facts.auto_delete {
@@ -53,8 +50,12 @@ pub(super) async fn end(shared: &ConsumeState, feed: &Feed, source: &Source, fac
         }
     }
     release(shared, source, facts).await;
-    feed.update(|status| status.released = true);
-    close(shared, source).await;
+    let is_near_limit: bool = delivery_limit::endangers(source, facts);
+    if is_near_limit || feed.read(|life| life.window.is_careful()) {
+        shared.subscriptions.ask_for_care(feed.queue());
+    }
+    feed.advance(Trigger::Released);
+    close(shared, source, facts).await;
 }
 
 /// Ends a source without waiting in step 2. Held deliveries stay valid for as long as the broker allows.
@@ -63,14 +64,29 @@ pub(super) fn end_in_background(
     source: Arc<Source>,
     facts: QueueFacts,
 ) {
-    source.advance(Phase::Draining);
     let runtime = &shared.connections.runtime;
     let (shared, open) = (shared.clone(), shared.open_consumers.subscribe());
     runtime.spawn(async move {
         release(&shared, &source, facts).await;
-        close(&shared, &source).await;
+        keep_too_large(&source).await;
+        close(&shared, &source, facts).await;
         drop(open);
     });
+}
+
+/// Keeps the messages that are too large from coming again, for as long as the subscription consumes.
+async fn keep_too_large(source: &Source) {
+    let is_released = |life: &Life| matches!(life.phase(), Phase::Released(_) | Phase::Ended(_));
+    if source
+        .feed
+        .read(|life| life.window.may_keep_channel(source.key))
+    {
+        tokio::select! {
+            biased;
+            _ = source.channel.closed() => {}
+            () = source.feed.wait_for(is_released) => {}
+        }
+    }
 }
 
 /// Waits until the dropped subscriptions to a queue have given their messages back, so that the next reader gets them
@@ -78,7 +94,7 @@ pub(super) fn end_in_background(
 pub(super) async fn wait_for_dropped(shared: &ConsumeState, queue: &ShortStr<'_>) {
     let released = async {
         for feed in shared.subscriptions.of(queue) {
-            feed.wait_for(|it| it.released || !(it.started && it.dropped))
+            feed.wait_for(|life| life.phase() != Phase::Stopping(Cause::Dropped))
                 .await;
         }
     };
@@ -91,14 +107,14 @@ async fn release(shared: &ConsumeState, source: &Source, facts: QueueFacts) {
     let Some(consumer) = &source.consumer else {
         return;
     };
-    let is_drained = source.life(|life| life.is_drained());
+    let is_drained = source.feed.read(|life| life.is_drained(source.key));
     if is_drained && hands_over_by_closing(source, consumer, facts).await {
         let _ = source
             .channel
             .close_with(ReplyCode::REPLY_SUCCESS, "")
             .await;
     } else {
-        source.cancel();
+        consumer.stop();
         let _ = timeout(shared.options.call_deadline(), consumer.ended()).await;
         consumer.give_back();
         commit_requeues(shared, source).await;
@@ -120,46 +136,49 @@ async fn commit_requeues(shared: &ConsumeState, source: &Source) {
 /// A full prefetch limit proves that all acks are in effect. A quorum queue counts the close as a failed delivery, so
 /// no message goes back in this way twice.
 async fn hands_over_by_closing(source: &Source, consumer: &Consumer, facts: QueueFacts) -> bool {
-    let Some(room) = source.life(|life| life.room(source.consume.prefetch)) else {
+    let Some(room) = source.feed.read(|life| life.window.room(source.key)) else {
         return false;
     };
     facts.single_active
         && facts.delivery_limit != Some(0)
         && source.needs_acks()
         && matches!(
-            timeout(REFILL, consumer.wait_for_unread(room)).await,
+            timeout(REFILL, consumer.wait_for_unread(room as usize)).await,
             Ok(Ok(()))
         )
-        && consumer.unread().highest_count == 0
+        && consumer.unread().highest_count.unwrap_or(0) == 0
 }
 
 fn report_unread(shared: &ConsumeState, source: &Source, consumer: &Consumer, facts: QueueFacts) {
-    let (queue, unread) = (&source.consume.method.queue, consumer.unread());
-    if unread.count > 0 && !source.needs_acks() && !source.is_stream() {
-        shared.report_loss(queue, Some(unread.count as u64));
-    }
-    let limit = facts.delivery_limit.unwrap_or(DEFAULT_DELIVERY_LIMIT);
-    if unread.highest_count >= (limit / 2).max(1) {
-        tracing::warn!(
-            queue = %OneLine(queue),
-            delivery_count = unread.highest_count,
-            "unread messages went back to a quorum queue, which removes them at its delivery limit: \
-             use a lower prefetch, or Client::get"
-        );
+    let unread: Unread = consumer.unread();
+    match unread.highest_count {
+        _ if source.feed.is_stream() => {}
+        Some(count) if source.needs_acks() => delivery_limit::report(shared, source, count, facts),
+        _ if unread.count > 0 => shared.report_loss(source.queue(), Some(unread.count as u64)),
+        _ => {}
     }
 }
 
 /// Step 5, as soon as the application holds no delivery.
-async fn close(shared: &ConsumeState, source: &Source) {
+async fn close(shared: &ConsumeState, source: &Source, facts: QueueFacts) {
     tokio::select! {
         biased;
         _ = source.channel.closed() => {}
-        () = source.drained() => {
-            commit_requeues(shared, source).await;
-            // If the close fails, the channel ends with its connection.
-            drop(source.channel.close().await);
-        }
+        () = source.drained() => {}
     }
-    shared.recorder.taken_back(source.life(Life::end));
+    if let Some(count) = source
+        .feed
+        .read(|life| life.window.highest_too_large(source.key))
+    {
+        source.channel.requeue_too_large();
+        delivery_limit::report(shared, source, count, facts);
+    }
+    if source.channel.close_reason().is_none() {
+        commit_requeues(shared, source).await;
+        // If the close fails, the channel ends with its connection.
+        drop(source.channel.close().await);
+    }
+    let abandoned: u64 = source.feed.change(|life| life.window.close(source.key));
+    shared.recorder.taken_back(abandoned);
     source.drained().await;
 }

@@ -1,15 +1,17 @@
-//! What a subscription shares with its owner and with the client.
+//! Keeps the life of a subscription under its lock, and wakes those who wait for it.
 
-use std::sync::{Arc, Weak};
+mod source;
+
+use std::sync::Arc;
 use std::task::Waker;
 
 use amqp_codec::ShortStr;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
-use super::life::Phase;
-use super::source::Source;
+pub(super) use self::source::{Inlet, Source};
+use super::life::{Cause, Life, Phase, Trigger, Wake};
 use crate::api::{Consume, Consumer};
-use crate::client::session::watched::Watched;
 use crate::error::{Closed, Error};
 
 /// Why a subscription was interrupted.
@@ -24,184 +26,234 @@ pub enum Interruption {
     Cancelled,
 }
 
+/// What a subscription shares with its owner, its deliveries and the client.
 pub(in crate::client) struct Feed {
     pub(super) consume: Consume,
-    slot: Mutex<Slot>,
-    status: Watched<Status>,
+    locked: Mutex<Locked>,
+    changed: Notify,
 }
 
-/// What the subscription reads at each poll.
-#[derive(Default)]
-struct Slot {
+struct Locked {
+    life: Life,
+    /// The consumer that was accepted last. It refers to the feed, so the owner must take it out in
+    /// the end. Its drop takes the lock.
     source: Option<Arc<Source>>,
-    interrupted: Option<Interruption>,
-    ended: bool,
+    /// What the reader has yet to be told.
+    interruption: Option<Interruption>,
     error: Option<Arc<Error>>,
-    waker: Option<Waker>,
-}
-
-/// What other tasks can wait for.
-#[derive(Clone, Copy, Default)]
-pub(in crate::client) struct Status {
-    /// The last session on which the subscription has tried to consume. `None` if recovery need not wait for it.
-    pub(in crate::client) tried_session: Option<u64>,
-    /// The prefetch limit that the application wants.
-    pub(super) prefetch: u16,
-    /// The consumer was cancelled to change its prefetch, and the next one is on its way or waits for its turn.
-    pub(super) changing: bool,
-    /// The first consumer has started.
-    pub(super) started: bool,
-    /// The queue has had a consumer since the subscription was made. Only then does the broker auto-delete it.
-    pub(super) queue_was_used: bool,
-    /// The subscription hands out no more deliveries.
-    pub(super) stopped: bool,
-    /// The application has dropped the subscription.
-    pub(super) dropped: bool,
-    /// The last consumer is cancelled, and its unread deliveries have gone back.
-    pub(super) released: bool,
-    /// The channel of the last consumer has closed.
-    pub(super) finished: bool,
+    reader: Option<Waker>,
 }
 
 pub(super) enum Next {
-    Source(Option<Arc<Source>>),
+    Take(Permit),
+    Wait,
     Interrupted(Interruption),
     End,
 }
 
+/// Lets the reader take one delivery. That counts as held before it leaves the buffer, so the owner
+/// finds it in one of the two places.
+pub(super) struct Permit {
+    pub(super) source: Arc<Source>,
+    pub(super) is_stream: Option<bool>,
+    pub(super) is_careful: bool,
+}
+
 impl Feed {
+    pub(super) fn new(consume: Consume) -> Arc<Self> {
+        let locked = Locked {
+            life: Life::new(consume.prefetch),
+            source: None,
+            interruption: None,
+            error: None,
+            reader: None,
+        };
+        Arc::new(Feed {
+            consume,
+            locked: Mutex::new(locked),
+            changed: Notify::new(),
+        })
+    }
+
     pub(in crate::client) fn queue(&self) -> &ShortStr<'static> {
         &self.consume.method.queue
     }
 
-    pub(super) fn status(&self) -> Status {
-        *self.status.borrow()
+    pub(super) fn read<T>(&self, read: impl FnOnce(&Life) -> T) -> T {
+        read(&self.locked.lock().life)
     }
 
-    pub(super) fn update(&self, change: impl FnOnce(&mut Status)) {
-        self.status.modify(change);
+    pub(super) fn phase(&self) -> Phase {
+        self.read(Life::phase)
     }
 
-    pub(in crate::client) async fn wait_for(&self, holds: impl Fn(&Status) -> bool) {
-        self.status.wait_for(holds).await;
+    /// Whether the queue is known to be a stream.
+    pub(super) fn is_stream(&self) -> bool {
+        self.read(|life| life.is_stream == Some(true))
     }
 
-    /// Returns what the subscription does next. `waker` is woken when that changes.
+    pub(super) async fn wait_for(&self, holds: impl Fn(&Life) -> bool) {
+        loop {
+            let changed = self.changed.notified();
+            if self.read(&holds) {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// Returns what the reader does next. `waker` is woken when that changes.
+    #[inline]
     pub(super) fn next(&self, waker: &Waker) -> Next {
         // Cloning and dropping a waker run the executor's code, so both happen outside of the lock.
         let mut spare: Option<Waker>;
-        let mut slot = self.slot.lock();
-        if !slot.waker.as_ref().is_some_and(|it| it.will_wake(waker)) {
-            drop(slot);
+        let mut locked = self.locked.lock();
+        if !locked
+            .reader
+            .as_ref()
+            .is_some_and(|old| old.will_wake(waker))
+        {
+            drop(locked);
             spare = Some(waker.clone());
-            slot = self.slot.lock();
-            std::mem::swap(&mut slot.waker, &mut spare);
+            locked = self.locked.lock();
+            std::mem::swap(&mut locked.reader, &mut spare);
         }
-        match slot.interrupted.take() {
-            _ if slot.ended => Next::End,
-            Some(interruption) => Next::Interrupted(interruption),
-            None => Next::Source(slot.source.clone()),
+        let Locked {
+            life,
+            source,
+            interruption,
+            ..
+        } = &mut *locked;
+        if life.phase().cause().is_some() {
+            return Next::End;
+        }
+        match (interruption.take(), source) {
+            (Some(interruption), _) => Next::Interrupted(interruption),
+            (None, Some(source)) if life.hold() => Next::Take(Permit {
+                source: source.clone(),
+                is_stream: life.is_stream,
+                is_careful: life.window.is_careful(),
+            }),
+            (None, _) => Next::Wait,
         }
     }
 
-    /// Applies `change` to the slot, and wakes the subscription.
-    fn change<T>(&self, change: impl FnOnce(&mut Slot) -> T) -> T {
-        let (result, waker) = {
-            let mut slot = self.slot.lock();
-            (change(&mut slot), slot.waker.take())
-        };
-        if let Some(waker) = waker {
-            waker.wake();
+    /// Changes the life in a way that says who has to know.
+    #[inline]
+    pub(super) fn step(&self, step: impl FnOnce(&mut Life) -> Wake) {
+        let wake: Wake = step(&mut self.locked.lock().life);
+        if wake != Wake::Nobody {
+            self.wake(wake);
         }
+    }
+
+    /// Changes the life, and wakes everybody.
+    pub(super) fn change<T>(&self, change: impl FnOnce(&mut Life) -> T) -> T {
+        self.change_locked(|locked| change(&mut locked.life))
+    }
+
+    fn change_locked<T>(&self, change: impl FnOnce(&mut Locked) -> T) -> T {
+        let result: T = change(&mut self.locked.lock());
+        self.wake(Wake::Everybody);
         result
     }
 
-    /// Replaces the source, and returns the old one.
-    pub(super) fn replace(&self, source: Option<Arc<Source>>) -> Option<Arc<Source>> {
-        self.change(|slot| std::mem::replace(&mut slot.source, source))
+    fn wake(&self, wake: Wake) {
+        let reader: Option<Waker> = self.locked.lock().reader.take();
+        if let Some(reader) = reader {
+            reader.wake();
+        }
+        if wake == Wake::Everybody {
+            self.changed.notify_waiters();
+        }
     }
 
-    pub(super) fn activate(&self, source: &Source) {
-        source.advance(Phase::Active);
-        self.change(|_| ());
+    pub(super) fn advance(&self, trigger: Trigger) {
+        self.change(|life| life.advance(trigger));
     }
 
-    pub(super) fn interrupt(&self, interruption: Interruption) {
-        self.change(|slot| slot.interrupted.replace(interruption));
+    /// Makes `source` the current consumer.
+    pub(super) fn accept(&self, source: &Arc<Source>) {
+        self.change_locked(|locked| {
+            locked.life.advance(Trigger::Accepted(source.key));
+            locked.source.replace(source.clone())
+        });
+    }
+
+    /// Gives up the consumer that was accepted last, and returns it.
+    pub(super) fn take_source(&self) -> Option<Arc<Source>> {
+        self.change_locked(|locked| {
+            locked.life.advance(Trigger::Interrupted);
+            locked.source.take()
+        })
+    }
+
+    pub(super) fn tell_reader(&self, interruption: Interruption) {
+        self.change_locked(|locked| locked.interruption.replace(interruption));
     }
 
     /// Hands out no more deliveries, and makes the owner end the consumer.
     pub(in crate::client) fn stop(&self) {
-        let source = self.change(|slot| {
-            slot.ended = true;
-            slot.source.clone()
+        self.advance(Trigger::Stop(Cause::Asked));
+    }
+
+    /// Like [`stop`](Self::stop), with an error for the application.
+    pub(super) fn fail(&self, error: Error) {
+        self.change_locked(|locked| {
+            locked.life.advance(Trigger::Stop(Cause::Failed));
+            locked.error.replace(Arc::new(error))
         });
-        if let Some(source) = source {
-            source.advance(Phase::Draining);
-        }
-        self.update(|status| (status.stopped, status.tried_session) = (true, None));
     }
 
     pub(super) fn error(&self) -> Option<Arc<Error>> {
-        self.slot.lock().error.clone()
+        self.locked.lock().error.clone()
     }
 
-    pub(super) fn replace_error(&self, error: Option<Arc<Error>>) -> Option<Arc<Error>> {
-        std::mem::replace(&mut self.slot.lock().error, error)
+    pub(super) fn take_error(&self) -> Option<Arc<Error>> {
+        self.locked.lock().error.take()
+    }
+
+    // ----- the client's questions -----
+
+    /// Waits until the subscription has tried to consume on this session, or will not try soon.
+    pub(in crate::client) async fn tried(&self, session: u64) {
+        let has_tried = |life: &Life| life.tried_session.is_none_or(|tried| tried >= session);
+        self.wait_for(|life| life.phase().cause().is_some() || has_tried(life))
+            .await;
     }
 
     /// Whether the application expects deliveries, but has no consumer that can get them.
     pub(in crate::client) fn lacks_consumer(&self) -> bool {
-        let status = self.status();
-        let is_wanted =
-            status.started && !status.dropped && (!status.stopped || self.error().is_some());
-        let source = self.slot.lock().source.clone();
-        let is_waiting = source.is_some_and(|it| it.life(|life| life.phase()) == Phase::Waiting);
-        is_wanted && !status.changing && (is_waiting || !self.has_consumer())
+        match self.phase() {
+            Phase::Starting | Phase::Changing | Phase::HandingOver => false,
+            Phase::Checking | Phase::Active => !self.has_consumer(),
+            Phase::Waiting | Phase::Emptying | Phase::Resuming => true,
+            Phase::Stopping(cause) | Phase::Released(cause) | Phase::Ended(cause) => {
+                cause == Cause::Failed
+            }
+        }
     }
 
     pub(in crate::client) fn has_consumer(&self) -> bool {
-        let source = self.slot.lock().source.clone();
-        let consumer = source.as_ref().and_then(|source| source.consumer.as_ref());
-        consumer.is_some_and(Consumer::is_active)
+        self.ask_consumer(Consumer::is_active)
     }
 
-    /// Whether abandoned deliveries fill the prefetch limit, so that the broker sends no more.
+    /// Whether the unread deliveries keep the connection from being read.
+    pub(in crate::client) fn has_full_buffer(&self) -> bool {
+        self.ask_consumer(Consumer::stalls)
+    }
+
+    fn ask_consumer(&self, ask: fn(&Consumer) -> bool) -> bool {
+        let source: Option<Arc<Source>> = self.locked.lock().source.clone();
+        source.is_some_and(|source| source.consumer.as_ref().is_some_and(ask))
+    }
+
+    /// Whether deliveries that nobody will settle fill the prefetch limit, so that the broker sends
+    /// no more.
     pub(in crate::client) fn is_stalled(&self) -> bool {
-        let source = self.slot.lock().source.clone();
-        source
-            .is_some_and(|source| source.life(|life| life.room(source.consume.prefetch)) == Some(0))
-    }
-}
-
-/// The subscriptions of a client, including the dropped ones whose consumers are still ending.
-#[derive(Default)]
-pub(in crate::client) struct Feeds(Mutex<Vec<Weak<Feed>>>);
-
-impl Feeds {
-    pub(super) fn add(&self, consume: Consume) -> Arc<Feed> {
-        let status = Status {
-            prefetch: consume.prefetch,
-            ..Status::default()
-        };
-        let feed = Arc::new(Feed {
-            consume,
-            slot: Mutex::default(),
-            status: Watched::new(status),
-        });
-        let mut feeds = self.0.lock();
-        feeds.retain(|feed| feed.strong_count() > 0);
-        feeds.push(Arc::downgrade(&feed));
-        feed
-    }
-
-    pub(in crate::client) fn all(&self) -> Vec<Arc<Feed>> {
-        self.0.lock().iter().filter_map(Weak::upgrade).collect()
-    }
-
-    pub(super) fn of(&self, queue: &ShortStr<'_>) -> Vec<Arc<Feed>> {
-        let mut feeds = self.all();
-        feeds.retain(|feed| feed.queue() == queue);
-        feeds
+        self.read(|life| {
+            let staying = life.current().filter(|key| !life.window.is_clogged(*key));
+            staying.is_some_and(|key| life.window.room(key) == Some(0))
+        })
     }
 }

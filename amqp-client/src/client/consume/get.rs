@@ -1,17 +1,24 @@
 //! Takes one message from a queue.
+//!
+//! The gets from a queue share a channel while any of their messages is unsettled. Each queue has
+//! its own, because a get that fails closes the channel.
 
 use std::sync::Arc;
 
-use amqp_codec::MethodId;
+use amqp_codec::{MethodId, ShortStr};
 
-use super::delivery::Delivery;
+use super::delivery::{Delivery, Taken};
 use super::ending;
-use super::life::{Life, Phase};
-use super::source::Source;
+use super::feed::{Feed, Inlet, Source};
 use super::state::ConsumeState;
-use crate::api::Consume;
+use super::stream::position::Track;
+use crate::api::{Channel, Consume};
+use crate::client::session::lazy::Slot;
 use crate::client::session::pool::Pool;
-use crate::error::{Error, UsageError};
+use crate::error::{Error, ErrorKind, UsageError};
+
+/// One use of the shared channel.
+type Share = Arc<Slot<Channel>>;
 
 pub(in crate::client) async fn get(
     shared: &Arc<ConsumeState>,
@@ -20,8 +27,7 @@ pub(in crate::client) async fn get(
     let consume = Consume::new(queue);
     let queue = &consume.method()?.queue;
     let _use = shared.topology.use_queue(queue);
-    let facts = shared.topology.facts(queue);
-    if facts.is_stream == Some(true) {
+    if shared.topology.facts(queue).is_stream == Some(true) {
         return Err(UsageError::NotForStreams(MethodId::BASIC_GET).into());
     }
     ending::wait_for_dropped(shared, queue).await;
@@ -30,21 +36,64 @@ pub(in crate::client) async fn get(
         if !*shared.connections.consuming.borrow() {
             return Err(shared.connections.why_closed());
         }
-        let (name, channel) = (shared.topology.name(queue)?, pool.channel().await?);
+        let name: ShortStr<'static> = shared.topology.name(queue)?;
+        let (share, channel): (Share, Channel) = pool.channel_for_gets(&name).await?;
         let get = channel.get(name.clone());
-        let got = shared
-            .connections
-            .quarantine
+        let quarantine = &shared.connections.quarantine;
+        match quarantine
             .watch(reading.clone(), name, &pool.connection, get)
-            .await?;
-        Ok((channel, got))
+            .await
+        {
+            Err(error) if error.kind() == ErrorKind::MessageTooLarge => {
+                keep_open(shared, share, channel);
+                Err(error)
+            }
+            got => Ok((share, channel, pool.connection.broker(), got?)),
+        }
     };
-    let (channel, got) = shared.read_queue(reading, attempt).await?;
+    let (share, channel, broker, got) = shared.read_queue(reading, attempt).await?;
     Ok(got.map(|got| {
-        let source = Source::new(consume, channel, None, None);
-        source.advance(Phase::Active);
-        source.life(Life::hold);
-        ending::end_in_background(shared, source.clone(), facts);
-        Delivery::new(shared.clone(), source, (got.delivery, None))
+        let feed: Arc<Feed> = Feed::new(consume.clone());
+        let inlet = Inlet {
+            consume,
+            broker,
+            channel,
+            consumer: None,
+            committer: None,
+        };
+        let source: Arc<Source> = Source::new(&feed, inlet, Track::default());
+        feed.change(|life| life.window.hold(source.key));
+        close_when_settled(shared, share, source.clone());
+        let taken = Taken {
+            message: got.delivery,
+            offset: None,
+            is_stream: Some(false),
+        };
+        Delivery::new(shared.clone(), source, taken)
     }))
+}
+
+/// Keeps a message that is too large out of the way of later gets.
+fn keep_open(shared: &ConsumeState, share: Share, channel: Channel) {
+    let connections = shared.connections.clone();
+    shared.connections.runtime.spawn(async move {
+        tokio::select! {
+            biased;
+            _ = channel.closed() => {}
+            () = connections.closed() => {}
+        }
+        drop(share);
+    });
+}
+
+fn close_when_settled(shared: &ConsumeState, share: Share, source: Arc<Source>) {
+    let open = shared.open_consumers.subscribe();
+    shared.connections.runtime.spawn(async move {
+        source.drained().await;
+        if Arc::into_inner(share).is_some() {
+            // If the close fails, the channel ends with its connection.
+            drop(source.channel.close().await);
+        }
+        drop(open);
+    });
 }

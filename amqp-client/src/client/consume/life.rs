@@ -1,92 +1,255 @@
-//! The life of one consumer, as a pure state machine.
+//! The life of a subscription, as a pure state machine.
+//!
+//! ```text
+//!            Accepted            Checked           ChangeBegun             ReadOut
+//!  Starting ---------> Checking ---------> Active ------------> Changing ----------> HandingOver
+//!                       ^ ^  |              ^  |                 |    |                   |
+//!                       | |  +-> Waiting ---+  |  ConsumerEnded  |    |                   |
+//!              Accepted | |  OffsetMissing     +---> Emptying <--+    |                   |
+//!                       | |                             |             |     Accepted      |
+//!                       | +-----------------------------|-------------+-------------------+
+//!       Interrupted     |             ReadOut           |
+//!  any ------------> Resuming <-------------------------+
+//!
+//!       Stop              Released              Closed
+//!  any ------> Stopping -----------> Released ---------> Ended
+//! ```
+//!
+//! A subscription reads from one consumer at a time, its *current* one. The application may still
+//! hold deliveries of earlier ones, and the [`Window`] counts them all.
 
-/// The phases, in order. A consumer can skip phases, but never goes back.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+use super::window::{ConsumerKey, Window};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// The owner has not checked the first delivery yet.
-    #[default]
+    /// The broker has not accepted the first consumer yet.
     Starting,
+    /// The owner has not checked the first delivery of the consumer yet.
+    Checking,
     /// The stream does not have the message at which the consumer is to resume, or not yet.
     Waiting,
-    /// The application can take deliveries.
     Active,
+    /// The consumer is cancelled in favour of a successor. Its unread deliveries come first.
+    Changing,
+    /// Those deliveries are read, and the successor is about to take over.
+    HandingOver,
+    /// The consumer has ended without a successor. The application reads what it has left.
+    Emptying,
+    /// The owner tries to start a new consumer.
+    Resuming,
     /// The application only settles the deliveries that it holds.
-    Draining,
-    /// basic.cancel was sent.
-    Cancelled,
-    /// The channel has closed, and the broker has all unsettled messages again.
-    Ended,
+    Stopping(Cause),
+    /// The last consumer is cancelled, and its unread deliveries have gone back.
+    Released(Cause),
+    /// The channel of the last consumer has closed.
+    Ended(Cause),
 }
 
-#[derive(Debug, Default)]
+/// Why a subscription ends. If there are several causes, the last one in this list counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Cause {
+    /// Its worker stops, or its client closes.
+    Asked,
+    Failed,
+    Dropped,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Trigger {
+    /// The broker has accepted this consumer, and it is its turn.
+    Accepted(ConsumerKey),
+    OffsetMissing,
+    Checked,
+    ChangeBegun,
+    ConsumerEnded,
+    /// The application has found the end of the current consumer's deliveries.
+    ReadOut,
+    /// The owner has given up the current consumer.
+    Interrupted,
+    Stop(Cause),
+    Released,
+    Closed,
+}
+
+impl Phase {
+    fn next(self, trigger: Trigger) -> Phase {
+        use Phase::*;
+        match (self, trigger) {
+            (Stopping(cause), Trigger::Stop(new)) => Stopping(cause.max(new)),
+            (Released(cause), Trigger::Stop(new)) => Released(cause.max(new)),
+            (Ended(cause), Trigger::Stop(new)) => Ended(cause.max(new)),
+            (Stopping(cause), Trigger::Released) => Released(cause),
+            (Stopping(cause) | Released(cause), Trigger::Closed) => Ended(cause),
+            (Stopping(_) | Released(_) | Ended(_), _) => self,
+            // The call that starts the consumer was dropped too, so there will be no owner.
+            (Starting, Trigger::Stop(Cause::Dropped)) => Ended(Cause::Dropped),
+            (_, Trigger::Stop(cause)) => Stopping(cause),
+            (_, Trigger::Accepted(_)) => Checking,
+            (Checking, Trigger::OffsetMissing) => Waiting,
+            (Checking | Waiting, Trigger::Checked) => Active,
+            (Active, Trigger::ChangeBegun) => Changing,
+            (Changing, Trigger::ReadOut) => HandingOver,
+            (Active | Changing, Trigger::ConsumerEnded) => Emptying,
+            // The application can find the end of a consumer before the owner does.
+            (Active | Emptying, Trigger::ReadOut)
+            | (HandingOver, Trigger::ConsumerEnded)
+            | (_, Trigger::Interrupted) => Resuming,
+            (
+                _,
+                Trigger::OffsetMissing
+                | Trigger::Checked
+                | Trigger::ChangeBegun
+                | Trigger::ConsumerEnded
+                | Trigger::ReadOut
+                | Trigger::Released
+                | Trigger::Closed,
+            ) => self,
+        }
+    }
+
+    pub(super) fn hands_out(self) -> bool {
+        matches!(self, Phase::Active | Phase::Changing | Phase::Emptying)
+    }
+
+    /// `None` until the subscription has stopped.
+    pub(super) fn cause(self) -> Option<Cause> {
+        match self {
+            Phase::Stopping(cause) | Phase::Released(cause) | Phase::Ended(cause) => Some(cause),
+            _ => None,
+        }
+    }
+}
+
+/// Who has to look at the subscription again after a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wake {
+    Nobody,
+    Reader,
+    Everybody,
+}
+
+#[derive(Debug)]
 pub(super) struct Life {
     phase: Phase,
-    held: u64,
-    abandoned: u64,
-    /// Whether the application has acked a delivery in time.
-    pub(super) has_acked: bool,
+    current: Option<ConsumerKey>,
+    pub(super) window: Window,
+    /// `None` while the type of the queue is unknown. Until then, the position is kept as for a
+    /// stream, but no message is skipped.
+    pub(super) is_stream: Option<bool>,
+    /// The last session on which the subscription has tried to consume. `None` if recovery need not
+    /// wait for it.
+    pub(super) tried_session: Option<u64>,
 }
 
 impl Life {
+    pub(super) fn new(prefetch: u16) -> Self {
+        Life {
+            phase: Phase::Starting,
+            current: None,
+            window: Window::new(prefetch),
+            is_stream: None,
+            tried_session: None,
+        }
+    }
+
     pub(super) fn phase(&self) -> Phase {
         self.phase
     }
 
-    /// Moves on to `phase`. Returns `false` if the consumer has come that far already.
-    pub(super) fn advance(&mut self, phase: Phase) -> bool {
-        let before = self.phase;
-        self.phase = before.max(phase);
-        before < phase
+    pub(super) fn current(&self) -> Option<ConsumerKey> {
+        self.current
     }
 
-    /// Counts one more delivery as held, if the application may take one.
+    pub(super) fn advance(&mut self, trigger: Trigger) {
+        self.phase = self.phase.next(trigger);
+        self.current = match (self.phase, trigger) {
+            (Phase::Checking, Trigger::Accepted(consumer)) => Some(consumer),
+            (Phase::Checking | Phase::Waiting, _) => self.current,
+            (phase, _) => self.current.filter(|_| phase.hands_out()),
+        };
+    }
+
+    /// Counts one more delivery of the current consumer as held, if the application may take one.
+    #[inline]
     pub(super) fn hold(&mut self) -> bool {
-        let is_active = self.phase == Phase::Active;
-        self.held += u64::from(is_active);
-        is_active
+        self.phase.hands_out() && self.current.is_some_and(|key| self.window.hold(key))
     }
 
     /// Undoes [`hold`](Self::hold).
-    pub(super) fn release(&mut self) {
-        self.held -= 1;
+    #[inline]
+    pub(super) fn release(&mut self, consumer: ConsumerKey) -> Wake {
+        let is_awaited: bool = self.window.release(consumer);
+        match (self.is_drained(consumer), is_awaited) {
+            (true, _) => Wake::Everybody,
+            (false, true) => Wake::Reader,
+            (false, false) => Wake::Nobody,
+        }
     }
 
-    /// Counts a delivery that was dropped unsettled. Returns whether the broker still waits for its ack.
-    pub(super) fn abandon(&mut self) -> bool {
-        let is_unacked = self.phase < Phase::Ended;
-        self.abandoned += u64::from(is_unacked);
-        is_unacked
+    /// Undoes [`hold`](Self::hold), because the consumer has no delivery now.
+    pub(super) fn found_nothing(&mut self, consumer: ConsumerKey) -> Wake {
+        let wake: Wake = self.release(consumer);
+        match self.phase == Phase::Active && self.window.ask_for_more(consumer) {
+            true => Wake::Everybody,
+            false => wake,
+        }
     }
 
-    /// Returns the number of abandoned deliveries that the broker has taken back.
-    pub(super) fn end(&mut self) -> u64 {
-        self.phase = Phase::Ended;
-        std::mem::take(&mut self.abandoned)
+    /// Undoes [`hold`](Self::hold), because the consumer will never have another delivery.
+    pub(super) fn found_the_end(&mut self, consumer: ConsumerKey) {
+        self.window.release(consumer);
+        if self.current == Some(consumer) {
+            self.advance(Trigger::ReadOut);
+        }
     }
 
-    /// Whether the application holds no delivery, and will get none.
-    pub(super) fn is_drained(&self) -> bool {
-        self.phase > Phase::Active && self.held == 0
-    }
-
-    /// The part of a prefetch limit that abandoned deliveries leave. `None` without a limit.
-    pub(super) fn room(&self, prefetch: u16) -> Option<usize> {
-        (prefetch > 0).then(|| u64::from(prefetch).saturating_sub(self.abandoned) as usize)
+    /// Whether the application holds no delivery of this consumer, and will get none.
+    #[inline]
+    pub(super) fn is_drained(&self, consumer: ConsumerKey) -> bool {
+        self.current != Some(consumer) && self.window.held_of(consumer) == 0
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::Trigger::*;
     use super::*;
 
     #[test]
-    fn a_consumer_that_is_stopped_while_it_starts_hands_out_nothing() {
-        let mut life = Life::default();
-        assert!(!life.hold());
-        assert!(life.advance(Phase::Draining));
-        assert!(!life.advance(Phase::Draining));
-        assert!(!life.advance(Phase::Active));
-        assert!(!life.hold());
-        assert!(life.is_drained());
+    fn triggers_that_cross_lead_to_the_same_phase() {
+        let rows = [
+            (Phase::Active, [ConsumerEnded, ReadOut], Phase::Resuming),
+            (Phase::Changing, [ConsumerEnded, ReadOut], Phase::Resuming),
+            (
+                Phase::Checking,
+                [Checked, Stop(Cause::Asked)],
+                Phase::Stopping(Cause::Asked),
+            ),
+            (
+                Phase::Active,
+                [Stop(Cause::Failed), Stop(Cause::Asked)],
+                Phase::Stopping(Cause::Failed),
+            ),
+            (
+                Phase::Stopping(Cause::Failed),
+                [Closed, Stop(Cause::Dropped)],
+                Phase::Ended(Cause::Dropped),
+            ),
+        ];
+        for (from, [one, other], to) in rows {
+            assert_eq!(from.next(one).next(other), to, "{from:?}");
+            assert_eq!(from.next(other).next(one), to, "{from:?}");
+        }
+    }
+
+    #[test]
+    fn a_subscription_that_is_stopped_while_it_starts_hands_out_nothing() {
+        let mut life = Life::new(1);
+        let consumer = life.window.add(1);
+        for trigger in [Stop(Cause::Asked), Accepted(consumer), Checked] {
+            life.advance(trigger);
+            assert!(!life.hold());
+        }
+        assert!(life.is_drained(consumer));
     }
 }

@@ -1,17 +1,21 @@
 //! Subscriptions and their deliveries.
 //!
-//! Each subscription has one task, its [`owner`], which starts, replaces and ends its consumers. The application only
-//! takes deliveries from the [`feed`] and settles them. A delivery is *unread* until the application takes it, then
-//! *held* until it is settled. If it is dropped instead, it is *abandoned*.
+//! The state of a subscription is its [`life`], which the [`feed`] keeps under one lock. One task,
+//! the [`owner`], starts, replaces and ends its consumers. The application only takes deliveries
+//! through the [`reader`] and settles them. A delivery is *unread* until the application takes it,
+//! then *held* until it is settled. If it is dropped instead, it is *abandoned*.
 
 pub(super) mod delivery;
+mod delivery_limit;
 mod ending;
 pub(super) mod feed;
+pub(super) mod feeds;
 pub(super) mod get;
 mod life;
 mod owner;
-mod source;
+pub(super) mod reader;
 pub(super) mod state;
 pub(super) mod stream;
 pub(super) mod subscription;
 pub(super) mod tx;
+mod window;

@@ -10,11 +10,11 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-pub(super) use self::prefetch::may_be_auto_delete;
+pub(super) use self::prefetch::can_replace_consumer;
 use self::prefetch::{Changes, Step};
 use super::ending;
-use super::feed::{Feed, Interruption};
-use super::source::Source;
+use super::feed::{Feed, Interruption, Source};
+use super::life::Trigger;
 use super::state::ConsumeState;
 use super::stream::Bookmark;
 use crate::client::backoff::{Backoff, pause};
@@ -28,7 +28,7 @@ use crate::client::topology::description::QueueFacts;
 use crate::client::topology::key::Key;
 use crate::client::topology::writer::QueueUse;
 use crate::config::NEVER;
-use crate::driver::ConsumerEnd;
+use crate::driver::{ConsumerEnd, Unread};
 use crate::error::{CloseCause, Closed, Error, ErrorKind};
 
 struct Owner {
@@ -51,25 +51,27 @@ struct Owner {
 /// Starts the first consumer, and its owner.
 pub(super) async fn start(shared: &Arc<ConsumeState>, feed: &Arc<Feed>) -> Result<(), Error> {
     ending::wait_for_dropped(shared, feed.queue()).await;
+    if can_replace_consumer(shared, feed) && shared.subscriptions.take_care(feed.queue()) {
+        feed.change(|life| life.window.begin_care());
+    }
+    let prefetch: u16 = feed.read(|life| life.window.prefetch());
     let attempt = |pool: Arc<Pool>| async move {
-        let (bookmark, source) = Bookmark::begin(shared, &pool, &feed.consume).await?;
+        let (bookmark, source) = Bookmark::begin(shared, &pool, feed, prefetch).await?;
         Ok((pool, bookmark, source))
     };
     let queue_use = shared.topology.use_queue(feed.queue());
     let reading = (MethodId::BASIC_CONSUME, feed.queue().clone());
     let (pool, bookmark, source) = shared.read_queue(&reading, attempt).await?;
-    feed.replace(Some(source.clone()));
-    feed.update(|status| {
-        (status.started, status.queue_was_used) = (true, true);
-        status.tried_session = Some(0);
-    });
+    shared.subscriptions.note_consumer(feed.queue());
+    feed.change(|life| life.tried_session = Some(0));
+    feed.accept(&source);
     let facts = shared.topology.facts(feed.queue());
     let owner = Owner {
         shared: shared.clone(),
         feed: feed.clone(),
         facts,
         bookmark,
-        changes: Changes::new(feed.consume.prefetch),
+        changes: Changes::new(prefetch),
         reading,
         pool,
         retired: JoinSet::new(),
@@ -77,6 +79,7 @@ pub(super) async fn start(shared: &Arc<ConsumeState>, feed: &Arc<Feed>) -> Resul
         _use: queue_use,
         _open: shared.open_consumers.subscribe(),
     };
+    owner.spare_channels();
     owner.warn_unless_exclusive();
     shared.connections.runtime.spawn(owner.run(source));
     Ok(())
@@ -87,13 +90,13 @@ impl Owner {
         let (shared, feed) = (self.shared.clone(), self.feed.clone());
         tokio::select! {
             biased;
-            () = feed.wait_for(|status| status.stopped) => {}
+            () = feed.wait_for(|life| life.phase().cause().is_some()) => {}
             () = shared.connections.stopped_consuming() => {}
-            error = self.keep_consuming(first) => drop(feed.replace_error(Some(Arc::new(error)))),
+            error = self.keep_consuming(first) => feed.fail(error),
         }
         feed.stop();
         self.abort_change();
-        if let Some(source) = feed.replace(None) {
+        if let Some(source) = feed.take_source() {
             ending::end(&shared, &feed, &source, self.facts).await;
         }
     }
@@ -104,10 +107,14 @@ impl Owner {
         loop {
             let started = Instant::now();
             let interruption = self.serve(&mut source).await;
-            self.feed.replace(None);
+            self.feed.take_source();
             self.abort_change();
             self.bookmark.rewind();
-            let has_acked = source.life(|life| life.has_acked);
+            let has_acked: bool = self.feed.read(|life| life.window.has_acked(source.key));
+            if interruption.is_some() {
+                self.feed.change(|life| life.window.interrupt(source.key));
+            }
+            self.lower_prefetch_after(&source);
             ending::end_in_background(&self.shared, source, self.facts);
             if matches!(interruption, Some(Interruption::Cancelled)) {
                 self.bookmark.note_cancel(&self.shared);
@@ -117,7 +124,7 @@ impl Owner {
                 Some(Interruption::Cancelled | Interruption::Channel(_))
             );
             if let Some(interruption) = interruption {
-                self.feed.interrupt(interruption);
+                self.feed.tell_reader(interruption);
             }
             // Each restart redelivers messages, so fast restarts without progress would soon reach the delivery limit
             // of a quorum queue.
@@ -160,18 +167,34 @@ impl Owner {
                 _ => Interruption::Channel(closed),
             },
         };
-        if !source.needs_acks() && !source.is_stream() {
-            // The client discards the deliveries that follow its own channel.close.
-            if matches!(&interruption, Interruption::Channel(closed) if closed.cause.is_some()) {
-                self.shared.report_loss(self.feed.queue(), None);
-            }
-            // The buffer has the only copy of its messages. Until they are read, later ones are safer in the queue.
-            if (source.consumer.as_ref()).is_some_and(|it| it.unread().count > 0) {
-                self.feed.update(|status| status.tried_session = None);
-                source.drained().await;
-            }
+        if let Some(consumer) = &source.consumer
+            && !source.needs_acks()
+            && !self.feed.is_stream()
+        {
+            self.empty_buffer(source, consumer.unread(), &interruption)
+                .await;
         }
         Some(interruption)
+    }
+
+    /// Lets the application read what a consumer without acks has left.
+    async fn empty_buffer(&self, source: &Source, unread: Unread, interruption: &Interruption) {
+        let has_lost_messages: bool = match interruption {
+            // The client discards the deliveries that follow its own channel.close.
+            Interruption::Channel(closed) => closed.cause.is_some(),
+            // Messages have waited in the socket, and the stall may be why the connection has ended.
+            Interruption::Connection(_) => unread.stalled_at.is_some(),
+            Interruption::Cancelled => false,
+        };
+        if has_lost_messages {
+            self.shared.report_loss(self.feed.queue(), None);
+        }
+        // The buffer has the only copy of its messages. Until they are read, later ones are safer in the queue.
+        if unread.count > 0 {
+            self.feed.advance(Trigger::ConsumerEnded);
+            self.feed.change(|life| life.tried_session = None);
+            source.drained().await;
+        }
     }
 
     /// Checks where a consumer has started, and activates it. Returns `None` if that is the wrong place.
@@ -188,9 +211,9 @@ impl Owner {
                 self.postpone_change(&error);
             }
         }
-        let checked = (self.bookmark).check(&self.shared, &self.pool, source, consumer);
+        let checked = (self.bookmark).check(&self.shared, &self.pool, consumer);
         checked.await.ok()?;
-        self.feed.activate(source);
+        self.feed.advance(Trigger::Checked);
         Some(())
     }
 
@@ -205,7 +228,7 @@ impl Owner {
                 end = consumer.ended() => return Step::Ended(end),
                 closed = prefetch::lost(&mut self.retired) => return Step::Ended(ConsumerEnd::ChannelClosed(closed)),
                 () = self.changes.due(&self.feed) => {}
-                never = self.bookmark.watch(&self.shared, &self.pool, source) => match never {},
+                never = self.bookmark.watch(&self.shared, &self.pool) => match never {},
             }
             if let Some(step) = self.change_prefetch(source, consumer).await {
                 return step;
@@ -231,9 +254,11 @@ impl Owner {
             };
             let session = self.choose_connection(until).await;
             let started = self.resume().await;
-            self.feed.replace(started.as_ref().ok().cloned());
+            if let Ok(source) = &started {
+                self.feed.accept(source);
+            }
             self.feed
-                .update(|status| status.tried_session = Some(session.number));
+                .change(|life| life.tried_session = Some(session.number));
             let error = match started {
                 Ok(source) => return Ok(source),
                 Err(error) => error,
@@ -269,7 +294,7 @@ impl Owner {
             );
             if quarantine.contains(&suspect) {
                 // The client gets ready without this subscription.
-                self.feed.update(|status| status.tried_session = None);
+                self.feed.change(|life| life.tried_session = None);
                 drop(session);
                 pause(quarantine.delay(&suspect), until).await;
                 session = wait_for_session(&self.shared).await;
@@ -301,13 +326,12 @@ impl Owner {
 /// Ends the subscription even if the runtime drops the task before `run` returns.
 impl Drop for Owner {
     fn drop(&mut self) {
-        if !self.feed.status().stopped && !std::thread::panicking() {
+        if self.feed.phase().cause().is_none() && !std::thread::panicking() {
             self.shared.connections.abandon();
         }
         self.feed.stop();
-        self.feed.replace(None);
-        self.feed
-            .update(|status| (status.released, status.finished) = (true, true));
+        self.feed.take_source();
+        self.feed.advance(Trigger::Closed);
     }
 }
 

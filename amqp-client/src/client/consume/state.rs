@@ -7,7 +7,7 @@ use amqp_codec::ShortStr;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::feed::Feeds;
+use super::feeds::Feeds;
 use crate::client::broker_errors::{Verdict, accuses};
 use crate::client::event::ClientEvent;
 use crate::client::ids::Ids;

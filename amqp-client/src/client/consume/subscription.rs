@@ -10,8 +10,9 @@ use futures_core::Stream;
 use tokio::time::timeout;
 
 use super::delivery::Delivery;
-use super::feed::{Feed, Interruption, Next};
+use super::life::{Cause, Phase, Trigger};
 use super::owner;
+use super::reader::{Item, Reader};
 use super::state::ConsumeState;
 use crate::api::Consume;
 use crate::client::session::connections::Handle;
@@ -19,7 +20,7 @@ use crate::error::Error;
 
 /// A stream of deliveries that continues after a reconnect, a cancel by the server, or an error on its channel. It
 /// always consumes with the same tag and arguments, and keeps its prefetch limit until you
-/// [change](Self::set_prefetch) it.
+/// [change](Self::set_prefetch) it. It prefetches less only to [protect messages](crate::guide::losses).
 ///
 /// A delivery that the broker has taken back is not handed out. On a stream, the subscription resumes with the messages
 /// that the application has not acked. The [guide](crate::guide::consuming) describes each type of queue.
@@ -33,27 +34,11 @@ use crate::error::Error;
 ///
 /// After the subscription is dropped, the client waits a second for the deliveries that the application holds. Then it
 /// cancels the consumer, and requeues the unread deliveries. The held ones can still be settled after that.
+/// Before RabbitMQ 4.3 the requeue counts against their delivery limit, so do not drop a subscription to
+/// [pause](crate::guide::consuming#pausing).
 pub struct Subscription {
     _handle: Arc<Handle>,
     reader: Reader,
-}
-
-/// The part of a subscription that hands out its deliveries. Only one task may read at a time.
-#[derive(Clone)]
-pub(in crate::client) struct Reader {
-    client: Arc<ConsumeState>,
-    feed: Arc<Feed>,
-}
-
-/// An item of [`Subscription::next_item`].
-#[derive(Debug)]
-#[non_exhaustive]
-pub enum Item {
-    /// A message.
-    Delivery(Delivery),
-    /// The subscription was interrupted, and resumes after this item. The broker redelivers all unsettled messages,
-    /// possibly to other consumers and in a different order.
-    Interrupted(Interruption),
 }
 
 impl Subscription {
@@ -91,8 +76,8 @@ impl Subscription {
     /// limit, or 65,535 on a stream. The call does nothing for a consumer without acks.
     ///
     /// RabbitMQ cannot change the limit of a consumer, so the client replaces the consumer. No message is lost or
-    /// repeated: those that have arrived come first, and can be settled as before. They do not count against the new
-    /// limit. A further change waits until you have read them. The
+    /// repeated: those that have arrived come first, and can be settled as before. The new limit applies to them at
+    /// once: you get no delivery while you hold that many. A further change waits until you have read them. The
     /// [guide](crate::guide::symptoms#messages-change-places-after-a-change-of-the-prefetch) says what
     /// a change does to the order.
     ///
@@ -101,17 +86,16 @@ impl Subscription {
     /// auto-delete. The broker would delete such a queue between the two consumers.
     pub fn set_prefetch(&self, deliveries: u16) -> Result<(), Error> {
         let Reader { client, feed } = &self.reader;
-        let method = &feed.consume.method;
-        if method.no_ack {
+        if feed.consume.method.no_ack {
             return Ok(());
         }
-        if method.exclusive && owner::may_be_auto_delete(client.topology.facts(&method.queue)) {
+        if !owner::can_replace_consumer(client, feed) {
             return Err(Error::other(
                 "the prefetch of an exclusive consumer can change only if its queue is in the client's topology, \
                  and is not auto-delete",
             ));
         }
-        feed.update(|status| status.prefetch = deliveries);
+        feed.change(|life| life.window.set_wanted(deliveries));
         Ok(())
     }
 
@@ -155,10 +139,10 @@ impl Subscription {
         let Reader { client, feed } = &self.reader;
         feed.stop();
         settling.await;
-        let finished = feed.wait_for(|status| status.finished);
+        let finished = feed.wait_for(|life| matches!(life.phase(), Phase::Ended(_)));
         // After a timeout, the consumer ends in the background.
         let _ = timeout(client.options.close_deadline(), finished).await;
-        match feed.replace_error(None) {
+        match feed.take_error() {
             // The application never saw this `Arc`, so `try_unwrap` is expected to succeed.
             Some(error) => Err(Arc::try_unwrap(error).unwrap_or_else(Error::other)),
             None => client.connections.check_runtime(),
@@ -167,8 +151,7 @@ impl Subscription {
 
     /// Ends the subscription with an error.
     pub(super) fn fail(&self, error: Error) {
-        self.reader.feed.replace_error(Some(Arc::new(error)));
-        self.reader.feed.stop();
+        self.reader.feed.fail(error);
     }
 
     /// The deliveries for another task. They end when the subscription is dropped.
@@ -177,45 +160,11 @@ impl Subscription {
     }
 }
 
-impl Reader {
-    #[inline]
-    pub(in crate::client) fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Option<Delivery>> {
-        loop {
-            match std::task::ready!(self.poll_item(cx)) {
-                Some(Item::Delivery(delivery)) => return Poll::Ready(Some(delivery)),
-                Some(Item::Interrupted(_)) => {}
-                None => return Poll::Ready(None),
-            }
-        }
-    }
-
-    fn poll_item(&self, cx: &mut Context<'_>) -> Poll<Option<Item>> {
-        match self.feed.next(cx.waker()) {
-            Next::End => Poll::Ready(None),
-            Next::Interrupted(interruption) => Poll::Ready(Some(Item::Interrupted(interruption))),
-            Next::Source(None) => Poll::Pending,
-            Next::Source(Some(source)) => {
-                let taken = std::task::ready!(source.poll_take(cx));
-                let delivery = Delivery::new(self.client.clone(), source, taken);
-                Poll::Ready(Some(Item::Delivery(delivery)))
-            }
-        }
-    }
-}
-
 impl Drop for Subscription {
     fn drop(&mut self) {
         let Reader { client, feed } = &self.reader;
-        feed.update(|status| status.dropped = true);
-        feed.stop();
-        if !feed.status().queue_was_used {
-            return;
-        }
-        let feeds = client.subscriptions.of(feed.queue());
-        for feed in feeds.iter().filter(|feed| !feed.status().queue_was_used) {
-            feed.update(|status| status.queue_was_used = true);
-        }
-        if feeds.iter().all(|feed| feed.status().dropped) {
+        feed.advance(Trigger::Stop(Cause::Dropped));
+        if client.subscriptions.note_drop(feed.queue()) {
             client.topology.forget_if_auto_delete(feed.queue());
         }
     }

@@ -31,20 +31,20 @@ impl Held {
         Ok(())
     }
 
-    pub(super) fn first(&self) -> Option<&Publication> {
-        self.messages.first().map(|(publication, _)| publication)
+    pub(in crate::client) fn publications(&self) -> impl Iterator<Item = &Publication> {
+        self.messages.iter().map(|(publication, _)| publication)
     }
 
     /// Sends the messages in their order, up to the first that fails.
     pub(in crate::client) async fn send(
-        self,
+        &self,
         client: &PublishState,
         opened: &(TxChannel, Seat),
     ) -> Result<(), PublishFailure> {
-        for (publication, span) in self.messages {
-            let sent = client.send_unconfirmed(opened, &publication);
-            let sent: Result<(), FailureReason> = sent.instrument(span).await;
-            sent.map_err(|reason| PublishFailure::new(reason, publication))?;
+        for (publication, span) in &self.messages {
+            let sent = client.send_unconfirmed(opened, publication);
+            let sent: Result<(), FailureReason> = sent.instrument(span.clone()).await;
+            sent.map_err(|reason| PublishFailure::new(reason, publication.clone()))?;
         }
         Ok(())
     }

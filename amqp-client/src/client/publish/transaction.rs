@@ -154,7 +154,7 @@ impl Transaction {
             return Ok(Committed::default());
         };
         let held: Held = std::mem::take(&mut self.held);
-        if let Some(first) = held.first() {
+        if let Some(first) = held.publications().next() {
             (opened.0.check(&first.message)).map_err(CommitError::NotCommitted)?;
         }
         let sent = held.send(&self.client, &opened).await;

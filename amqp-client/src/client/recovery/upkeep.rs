@@ -36,6 +36,9 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
         while let Some(event) = events.next().await {
             // A lagging subscriber can miss `Blocked` or `Unblocked`.
             note_blocked();
+            if let Event::Stalled { .. } = event {
+                session.note_stall();
+            }
             let Event::ChannelClosed { channel, closed } = event else {
                 continue;
             };

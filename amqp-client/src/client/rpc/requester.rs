@@ -187,12 +187,13 @@ impl Requester {
             return open(Route::Apart, Arc::default()).await.map(Opened::new);
         }
         let open = |accepted| open(Route::Publishing, accepted);
-        let is_open = |it: &RequestChannel| it.channel.close_reason().is_none();
+        let is_usable =
+            |it: &RequestChannel| it.channel.close_reason().is_none() && !it.channel.is_stalled();
         // What the broker accepts may have changed since the last channel ended.
         let runtime = &self.client.connections.runtime;
         let shared = (self
             .request_channel
-            .get(runtime, is_open, || open(Arc::default())))
+            .get(runtime, is_usable, || open(Arc::default())))
         .await?;
         match shared.accepted.covers(request) {
             true => Ok(shared),

@@ -211,7 +211,10 @@ impl Connections {
     ) -> Option<T> {
         let session = self.session.borrow();
         let session = session.as_ref()?;
-        match matches!(route, Route::Aside) || self.options.publishes_separately() {
+        match matches!(route, Route::Aside)
+            || self.options.publishes_separately()
+            || session.has_stalled()
+        {
             true => read(&session.second.pool()?),
             false => read(&session.main),
         }
@@ -219,9 +222,10 @@ impl Connections {
 
     /// Returns the pool for the application's publishes, if the client is ready for them.
     pub(in crate::client) fn pool_now(&self) -> Option<Arc<Pool>> {
-        self.ready_session()?;
+        let session: Arc<Session> = self.ready_session()?;
         let pool = self.with_publishing_pool(Route::Publishing, |pool| Some(pool.clone()));
-        pool.filter(|pool| pool.connection.is_open())
+        let main = || (!self.options.publishes_separately()).then(|| session.main.clone());
+        pool.filter(|pool| pool.connection.is_open()).or_else(main)
     }
 
     /// Waits until the client is ready, and returns the pool for this route. Returns `None` if the client is closed.
@@ -250,7 +254,8 @@ impl Connections {
             Route::Publishing | Route::Aside if self.options.publishes_separately() => {
                 return session.second.insist().await;
             }
-            Route::Aside => timeout(SECOND_WAIT, session.second.get())
+            Route::Publishing if !session.has_stalled() => None,
+            Route::Publishing | Route::Aside => timeout(SECOND_WAIT, session.second.get())
                 .await
                 .ok()
                 .flatten(),
@@ -258,7 +263,7 @@ impl Connections {
                 session.spare.get().await
             }
             Route::Apart => session.spare.get().await,
-            Route::Publishing | Route::Reading(_) => None,
+            Route::Reading(_) => None,
         };
         side.or_else(|| (session.main.connection.is_open()).then(|| session.main.clone()))
     }

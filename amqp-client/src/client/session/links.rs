@@ -1,6 +1,7 @@
 //! The connections of a client at one time.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::pool::Pool;
 use super::watched::Watched;
@@ -17,6 +18,7 @@ pub(in crate::client) struct Session {
     pub(in crate::client) second: Side,
     /// For the calls that have cost a connection before.
     pub(in crate::client) spare: Side,
+    has_stalled: AtomicBool,
 }
 
 /// A connection that is opened when somebody wants it.
@@ -41,7 +43,19 @@ impl Session {
             main,
             second: Side::default(),
             spare: Side::default(),
+            has_stalled: AtomicBool::new(false),
         })
+    }
+
+    /// Whether a consumer has stalled the main connection. Publishes then prefer the second one,
+    /// because the handler that would end the stall may be waiting for a confirm.
+    #[inline]
+    pub(super) fn has_stalled(&self) -> bool {
+        self.has_stalled.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::client) fn note_stall(&self) {
+        self.has_stalled.store(true, Ordering::Relaxed);
     }
 
     /// The pools on which messages may be published.

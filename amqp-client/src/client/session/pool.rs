@@ -16,7 +16,7 @@ use tokio::runtime;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::lazy::{Opened, Opening};
+use super::lazy::{Opened, Opening, Slot};
 use super::low_disk::{LowDisk, Refusal};
 use crate::api::{Channel, ConfirmChannel, Connection};
 use crate::client::broker_errors::{Verdict, is_low_on_disk};
@@ -73,6 +73,8 @@ struct State {
     /// The search for a channel to retire continues after this exchange.
     last_retired: ShortStr<'static>,
     idle: VecDeque<(ConfirmOptions, ConfirmChannel, Seat)>,
+    /// The channel for basic.get of each queue.
+    getting: BTreeMap<ShortStr<'static>, Weak<Slot<Channel>>>,
     error: Option<(Instant, Error)>,
     /// The last channel for publishing that had each number.
     publishing: BTreeMap<u16, Publishing>,
@@ -163,6 +165,19 @@ impl Pool {
         let until = Instant::now() + self.patience;
         let start = || self.connection.start_channel();
         self.in_turn(&self.urgent_turn, until, start).await?.await
+    }
+
+    /// Returns the channel for the gets from a queue. It is shared for as long as its slot is held.
+    pub(in crate::client) async fn channel_for_gets(
+        self: &Arc<Self>,
+        queue: &ShortStr<'static>,
+    ) -> Result<(Arc<Slot<Channel>>, Channel), Error> {
+        let slot: Arc<Slot<Channel>> = self.state.lock().slot_for_gets(queue);
+        let pool: Arc<Pool> = self.clone();
+        let is_open = |channel: &Channel| channel.close_reason().is_none();
+        let open = || async move { pool.channel().await };
+        let channel: Channel = slot.get(&self.runtime, is_open, open).await?.share();
+        Ok((slot, channel))
     }
 
     /// Opens a channel for publishing that the caller keeps.
@@ -315,7 +330,10 @@ impl Pool {
 
     /// The error for a caller whose deadline has passed while it waited for a channel.
     pub(in crate::client) fn late(&self, after: Duration) -> Error {
-        let timeout = || Error::timeout(Operation::Reply(MethodId::CHANNEL_OPEN), after);
+        let timeout = || {
+            self.connection
+                .timed_out(Operation::Reply(MethodId::CHANNEL_OPEN), after)
+        };
         self.recent_error().unwrap_or_else(timeout)
     }
 
@@ -431,6 +449,18 @@ impl Pool {
 }
 
 impl State {
+    fn slot_for_gets(&mut self, queue: &ShortStr<'static>) -> Arc<Slot<Channel>> {
+        self.getting
+            .get(queue)
+            .and_then(Weak::upgrade)
+            .unwrap_or_else(|| {
+                let slot: Arc<Slot<Channel>> = Arc::default();
+                self.getting.retain(|_, slot| slot.strong_count() > 0);
+                self.getting.insert(queue.clone(), Arc::downgrade(&slot));
+                slot
+            })
+    }
+
     /// Returns `None` unless the channel is one for publishing.
     fn publishing(&mut self, id: ChannelId) -> Option<&mut Publishing> {
         (self.publishing.get_mut(&id.number)).filter(|it| it.id == id)

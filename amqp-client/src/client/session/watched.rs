@@ -56,11 +56,6 @@ impl<T> Watched<T> {
         has_changed
     }
 
-    pub(in crate::client) fn modify(&self, change: impl FnOnce(&mut T)) {
-        self.value.send_modify(change);
-        self.changed.notify_waiters();
-    }
-
     /// Completes at the first change after this call.
     pub(in crate::client) fn changed(&self) -> Notified<'_> {
         self.changed.notified()

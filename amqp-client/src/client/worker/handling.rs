@@ -17,7 +17,8 @@ use super::stop::Stop;
 use super::waiting_room::Door;
 use crate::api::Consume;
 use crate::client::consume::delivery::Delivery;
-use crate::client::consume::subscription::{Reader, Subscription};
+use crate::client::consume::reader::Reader;
+use crate::client::consume::subscription::Subscription;
 use crate::client::user_code;
 use crate::error::Error;
 

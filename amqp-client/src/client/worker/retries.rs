@@ -16,11 +16,10 @@ use super::state::WorkerState;
 use super::waiting_room::WaitingRoom;
 use crate::client::backoff::Backoff;
 use crate::client::consume::delivery::Delivery;
-use crate::client::publish::failure::{FailureReason, NotSentReason, PublishFailure, Published};
+use crate::client::publish::failure::{FailureReason, PublishFailure, Published};
 use crate::client::publish::publisher::Publisher;
 use crate::error::{Chain, OneLine, UsageError};
 use crate::message::Message;
-use crate::outcome::UnknownReason;
 use crate::proto::{self, STREAM_OFFSET};
 
 /// The header that counts the retries of a message.
@@ -174,20 +173,8 @@ impl Failures {
                 Chain(&failure.reason)
             );
             _obstacle = Some(self.client.obstacles.report(why));
-            // If the publish was refused or held up, waits and publishes again, because a requeue would cause an immediate
-            // redelivery. Requeues the delivery after any other failure, or if the worker stops during the wait.
-            let is_refused = matches!(
-                failure.reason,
-                FailureReason::Unroutable { .. }
-                    | FailureReason::Rejected
-                    | FailureReason::Invalid(_)
-                    // An alarm can last for long, and each requeue may count against the delivery limit.
-                    | FailureReason::NotSent(NotSentReason::Blocked | NotSentReason::NotRestored)
-                    | FailureReason::Unknown(UnknownReason::TimedOut)
-            );
-            // A stream cannot requeue.
-            let tries_again = is_refused || delivery.is_from_stream();
-            if !tries_again || !self.pause(backoff.next()).await {
+            // The cause can last for long, and each requeue may count against the delivery limit.
+            if !self.pause(backoff.next()).await {
                 delivery.give_up();
                 return;
             }

@@ -1,24 +1,25 @@
 //! Buffers the deliveries of each consumer until the program reads them.
-//!
-//! A consumer's *budget* is the limit of its buffer in bytes. A consumer *stalls* the connection if it keeps the
-//! connection's task from reading the socket, because its buffer exceeds the budget.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::task::{Poll, Waker};
 
-use amqp_codec::ReplyCode;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::State;
+use super::overflow::{Overflow, WhenFull};
 use crate::driver::later::Wakeup;
-use crate::error::{CloseCause, Closed};
+use crate::error::Closed;
 use crate::proto::{ChannelId, ConsumerId, Delivery};
 
 /// The memory that a buffered delivery needs for its queue entry and for allocator overhead. If this memory were not
 /// counted, small messages could occupy several times the budget.
 const DELIVERY_OVERHEAD: usize = size_of::<Delivery>() + 16;
+
+/// The size of a batch that is taken from a long buffer. Only a batch makes room, and a broker gives
+/// up on a connection that is not read for long.
+const BATCH_BYTES: usize = 256 << 10;
 
 fn buffered_size(delivery: &Delivery) -> usize {
     delivery.size() + DELIVERY_OVERHEAD
@@ -60,7 +61,7 @@ pub(super) struct ConsumerSlot {
     /// Whether deliveries need an ack.
     pub(super) acks: bool,
     /// The highest delivery count of the messages that went back unread.
-    pub(super) highest_count: u64,
+    pub(super) highest_count: Option<u64>,
     /// The memory that the deliveries in `queue` occupy, in bytes.
     pub(super) buffered: usize,
     /// The prefetch limit, or 0 if there is none. `queue` may hold this many deliveries even if they exceed `budget`.
@@ -69,9 +70,12 @@ pub(super) struct ConsumerSlot {
     pub(super) budget: usize,
     /// Whether the budget was raised because the consumer is about to end.
     pub(super) budget_raised: bool,
-    pub(super) overflow: Overflow,
-    /// Whether the consumer is counted in [`State::stalled`].
-    pub(super) stalls: bool,
+    pub(super) when_full: WhenFull,
+    /// The length of `queue` when the consumer last began to stall the connection.
+    pub(super) stalled_at: Option<usize>,
+    /// How many deliveries without acks were dropped because nobody would read them.
+    #[cfg(feature = "client")]
+    pub(super) discarded: usize,
     pub(super) waker: Option<Waker>,
     /// The task that waits for the end of the consumer, or for `queue` to reach `watched_len`.
     pub(super) watcher: Option<Waker>,
@@ -79,18 +83,30 @@ pub(super) struct ConsumerSlot {
     pub(super) end: Option<ConsumerEnd>,
 }
 
-/// What happens when a consumer's unread deliveries exceed its memory limit (its budget).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
-pub enum Overflow {
-    /// Closes the channel of the consumer, with
-    /// [`CloseCause::ConsumerOverflow`](crate::error::CloseCause::ConsumerOverflow). The connection and its other
-    /// channels stay open.
-    #[default]
-    CloseChannel,
-    /// Stops reading from the socket until the program takes the buffered deliveries. All channels have to wait. The
-    /// client does not see heartbeats meanwhile, so the connection ends if the stall lasts two heartbeat intervals.
-    StallConnection,
+impl ConsumerSlot {
+    fn is_within_limits(&self) -> bool {
+        self.buffered <= self.budget || self.queue.len() <= self.prefetch
+    }
+
+    /// Returns the next delivery, and moves a batch of those behind it to `taken`.
+    fn take_batch(&mut self) -> Option<Delivery> {
+        let next: Delivery = self.queue.pop_front()?;
+        let mut taken = self.taken.lock();
+        if self.buffered <= BATCH_BYTES || self.queue.len() < self.prefetch {
+            std::mem::swap(&mut self.queue, &mut *taken);
+            self.buffered = 0;
+            return Some(next);
+        }
+        let mut bytes: usize = buffered_size(&next);
+        while bytes < BATCH_BYTES
+            && let Some(delivery) = self.queue.pop_front()
+        {
+            bytes += buffered_size(&delivery);
+            taken.push_back(delivery);
+        }
+        self.buffered -= bytes;
+        Some(next)
+    }
 }
 
 /// The limits of a consumer's delivery buffer.
@@ -127,16 +143,11 @@ impl State {
             acks: bounds.prefetch.is_some(),
             prefetch: bounds.prefetch.unwrap_or(0).into(),
             budget: bounds.budget.unwrap_or(default_budget),
-            overflow: bounds.overflow,
+            when_full: bounds.overflow.into(),
             ..ConsumerSlot::default()
         };
         self.consumers.insert(consumer, new);
         self.channels[slot].consumers.push(consumer);
-    }
-
-    /// Whether a consumer keeps the task from reading.
-    pub(in crate::driver) fn is_stalled(&self) -> bool {
-        self.stalled > 0
     }
 
     pub(super) fn hand_out_delivered(&mut self) {
@@ -178,25 +189,8 @@ impl State {
         if slot.watcher.is_some() && slot.queue.len() >= slot.watched_len {
             self.later.wake(slot.watcher.take());
         }
-        if slot.buffered <= slot.budget || slot.queue.len() <= slot.prefetch {
-            return;
-        }
-        match slot.overflow {
-            Overflow::StallConnection if !slot.stalls => {
-                slot.stalls = true;
-                self.stalled += 1;
-            }
-            Overflow::StallConnection => {}
-            Overflow::CloseChannel => {
-                let cause = CloseCause::ConsumerOverflow {
-                    budget: slot.budget,
-                };
-                if let Some(channel) = self.channels.get(slot.channel)
-                    && let Ok(mut view) = self.conn.channel(channel.id)
-                {
-                    view.close_because(ReplyCode::RESOURCE_ERROR, cause);
-                }
-            }
+        if !slot.is_within_limits() {
+            self.overflow(consumer);
         }
     }
 
@@ -215,49 +209,9 @@ impl State {
                 unread.retain(|delivery| find_tag(delivery).is_err());
             }
             slot.buffered = slot.queue.iter().map(buffered_size).sum();
-            if slot.buffered <= slot.budget {
+            if slot.is_within_limits() {
                 self.unstall(consumer);
             }
-        }
-    }
-
-    /// Records that the consumer no longer stalls the connection. The task reads from the socket again when no consumer
-    /// stalls the connection.
-    pub(super) fn unstall(&mut self, consumer: ConsumerId) {
-        if let Some(slot) = self.consumers.get_mut(&consumer)
-            && std::mem::take(&mut slot.stalls)
-        {
-            self.stalled -= 1;
-            self.wake_to_read = true;
-        }
-    }
-
-    /// Adds `Limits::undelivered_bytes` to the budget of a consumer that is about to end, because deliveries may still
-    /// arrive before cancel-ok or close-ok. After this call an overflow always closes the channel, because a stalled
-    /// connection would never read the cancel-ok or close-ok.
-    pub(super) fn raise_consumer_budget(&mut self, consumer: ConsumerId) {
-        let extra_bytes = self.conn.limits().undelivered_bytes;
-        if let Some(slot) = self.consumers.get_mut(&consumer)
-            && !std::mem::replace(&mut slot.budget_raised, true)
-        {
-            slot.budget = slot.budget.saturating_add(extra_bytes);
-            slot.overflow = Overflow::CloseChannel;
-        }
-        self.unstall(consumer);
-    }
-
-    /// Raises the budgets of all consumers of a channel that is about to close.
-    pub(in crate::driver) fn raise_consumer_budgets(&mut self, slot: usize) {
-        for consumer in self.channels[slot].consumers.clone() {
-            self.raise_consumer_budget(consumer);
-        }
-    }
-
-    /// Raises the budgets of all consumers of a connection that is about to close.
-    pub(in crate::driver) fn raise_all_consumer_budgets(&mut self) {
-        let slots: Vec<_> = self.channels.iter().map(|(slot, _)| slot).collect();
-        for slot in slots {
-            self.raise_consumer_budgets(slot);
         }
     }
 
@@ -277,7 +231,7 @@ impl State {
         }
     }
 
-    /// Returns the next delivery, and moves all other buffered deliveries to the consumer's [`DeliveryBatch`] buffer,
+    /// Returns the next delivery, and moves further deliveries to the consumer's [`DeliveryBatch`] buffer,
     /// which must be empty. Fails if no delivery is buffered and the consumer has ended.
     pub(in crate::driver) fn poll_deliveries(
         &mut self,
@@ -287,10 +241,12 @@ impl State {
         let Some(slot) = self.consumers.get_mut(&consumer) else {
             return Poll::Ready(Err(ConsumerEnd::Cancelled));
         };
-        if let Some(next) = slot.queue.pop_front() {
-            std::mem::swap(&mut slot.queue, &mut *slot.taken.lock());
-            slot.buffered = 0;
-            self.unstall(consumer);
+        if let Some(next) = slot.take_batch() {
+            // Even above the budget, there may be room to read on for an answer.
+            self.wake_to_read |= !self.stalling.is_empty();
+            if slot.is_within_limits() {
+                self.unstall(consumer);
+            }
             return Poll::Ready(Ok(next));
         }
         if let Some(end) = &slot.end {

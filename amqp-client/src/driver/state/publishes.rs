@@ -72,7 +72,16 @@ impl State {
         wakeup: &mut Wakeup<'_>,
     ) -> Poll<Outcome> {
         match self.conn.publish_state(channel, seq) {
-            PublishState::Settled(outcome) => Poll::Ready(outcome),
+            PublishState::Settled(mut outcome) => {
+                if let Outcome::Unknown {
+                    reason: reason @ UnknownReason::TimedOut,
+                    ..
+                } = &mut outcome
+                {
+                    *reason = self.why_unconfirmed();
+                }
+                Poll::Ready(outcome)
+            }
             PublishState::Open(waker) => {
                 wakeup.store(&mut waker.0, &mut self.later);
                 Poll::Pending

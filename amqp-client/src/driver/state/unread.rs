@@ -19,7 +19,7 @@ impl State {
         unread.append(&mut slot.queue);
         slot.buffered = 0;
         let counts = unread.iter().map(Delivery::delivery_count);
-        slot.highest_count = counts.fold(slot.highest_count, u64::max);
+        slot.highest_count = counts.max().max(slot.highest_count);
         if let Some(first) = unread.front()
             && let Ok(mut view) = self.conn.channel(first.tag().channel())
         {
@@ -59,6 +59,9 @@ impl State {
             if self.consumers.get(&consumer).is_some_and(|it| it.acks) {
                 self.cancel_and_give_back(slot, consumer);
             }
+        }
+        if let Ok(mut view) = self.conn.channel(self.channels[slot].id) {
+            view.requeue_too_large();
         }
     }
 

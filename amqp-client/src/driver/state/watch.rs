@@ -2,6 +2,7 @@
 
 use std::task::Poll;
 
+use super::overflow::WhenFull;
 use super::{ConsumerEnd, State};
 use crate::driver::later::Wakeup;
 use crate::proto::{ConsumerId, Delivery};
@@ -11,13 +12,40 @@ use crate::proto::{ConsumerId, Delivery};
 pub(crate) struct Unread {
     pub(crate) count: usize,
     /// The highest delivery count among them, and among those that have gone back to the broker.
-    pub(crate) highest_count: u64,
+    pub(crate) highest_count: Option<u64>,
+    /// How many there were when they last began to stall the connection.
+    pub(crate) stalled_at: Option<usize>,
 }
 
 impl State {
     pub(in crate::driver) fn is_consumer_active(&self, consumer: ConsumerId) -> bool {
         let slot = self.consumers.get(&consumer);
         slot.is_some_and(|slot| slot.end.is_none())
+    }
+
+    pub(in crate::driver) fn stalls(&self, consumer: ConsumerId) -> bool {
+        self.stalling.contains(&consumer)
+    }
+
+    /// Records that nobody reads the consumer any more. Returns `false` if that was known.
+    pub(in crate::driver) fn stop_reading(&mut self, consumer: ConsumerId) -> bool {
+        let slot = self.consumers.get(&consumer);
+        let is_news: bool = slot.is_some_and(|slot| slot.when_full != WhenFull::Empty);
+        self.stall_no_more(consumer, WhenFull::Empty);
+        is_news
+    }
+
+    /// Puts a delivery back into the buffer. Returns `false` if the consumer has ended.
+    pub(in crate::driver) fn deliver_again(
+        &mut self,
+        consumer: ConsumerId,
+        copy: Delivery,
+    ) -> bool {
+        let is_active: bool = self.is_consumer_active(consumer);
+        if is_active {
+            self.delivered(consumer, [copy]);
+        }
+        is_active
     }
 
     pub(in crate::driver) fn poll_unread(
@@ -50,8 +78,9 @@ impl State {
             .chain(&slot.queue)
             .map(Delivery::delivery_count);
         Unread {
-            count: taken.len() + slot.queue.len(),
-            highest_count: counts.fold(slot.highest_count, u64::max),
+            count: taken.len() + slot.queue.len() + slot.discarded,
+            stalled_at: slot.stalled_at,
+            highest_count: counts.max().max(slot.highest_count),
         }
     }
 

@@ -6,7 +6,9 @@ use amqp_codec::TooLong;
 
 use super::{CommitError, Error, NotAcked, Operation, Repr};
 use crate::config::ConfigError;
-use crate::error::{Closed, HandshakeError, PublishError, RequestError, UsageError};
+use crate::error::{
+    Closed, HandshakeError, MessageTooLarge, PublishError, RequestError, UsageError,
+};
 use crate::outcome::Outcome;
 use crate::uri::UriError;
 
@@ -71,6 +73,12 @@ impl From<CommitError> for Error {
     }
 }
 
+impl From<MessageTooLarge> for Error {
+    fn from(message: MessageTooLarge) -> Self {
+        Repr::MessageTooLarge(message).into()
+    }
+}
+
 impl From<NotAcked> for Error {
     fn from(error: NotAcked) -> Self {
         Repr::NotAcked(error).into()
@@ -131,6 +139,10 @@ impl From<RequestError> for Error {
             RequestError::ConnectionClosed { closed, .. } => Repr::ConnectionClosed(closed).into(),
             RequestError::ChannelClosed { closed, .. } => Repr::ChannelClosed(closed).into(),
             RequestError::Usage(error) => error.into(),
+            RequestError::MessageTooLarge(message) => (*message).into(),
+            RequestError::ConnectionStalled { method, after } => {
+                Error::stalled(Operation::Reply(method), after)
+            }
             RequestError::TimedOut { method, after } => {
                 Error::timeout(Operation::Reply(method), after)
             }

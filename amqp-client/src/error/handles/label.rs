@@ -14,7 +14,7 @@ use crate::error::{
     Attempt, AttemptError, CloseCause, Closed, HandshakeError, Initiator, NotSent, Phase, Step,
     TlsReason, UsageError,
 };
-use crate::outcome::Outcome;
+use crate::outcome::{Outcome, UnknownReason};
 use crate::uri::UriError;
 
 type Label = Cow<'static, str>;
@@ -204,6 +204,10 @@ pub(super) fn outcome(outcome: &Outcome) -> &'static str {
     match outcome {
         Outcome::Returned(_) => "unroutable",
         Outcome::Nacked(_) => "nacked",
+        Outcome::Unknown {
+            reason: UnknownReason::ConnectionStalled,
+            ..
+        } => "consumer too slow",
         Outcome::Acked | Outcome::Unknown { .. } => "no answer",
     }
 }

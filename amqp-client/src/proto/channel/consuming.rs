@@ -174,6 +174,15 @@ impl<P: PublishData> Channel<P> {
         how: Settle,
         shared: &mut Shared<P>,
     ) {
+        if multiple
+            && self
+                .unsettled
+                .too_large()
+                .next()
+                .is_some_and(|tag| tag <= delivery_tag)
+        {
+            return self.settle_around_too_large(delivery_tag, how, shared);
+        }
         let mode = &mut self.mode;
         self.unsettled.settle(delivery_tag, multiple, |delivery| {
             if let Mode::Tx(transaction) = mode {

@@ -3,11 +3,11 @@
 //! The bytes of a partly received message are charged to (counted against) the connection's `assembly_bytes` limit.
 
 use amqp_codec::content::{Announced, Content, Property, SmallContent};
-use amqp_codec::{Limits, MethodId, ReplyCode, ShortStr, basic};
+use amqp_codec::{ContentError, Limits, MethodId, ReplyCode, ShortStr, basic};
 use bytes::Bytes;
 
 use super::{Channel, Mode, Shared};
-use crate::error::Violation;
+use crate::error::{RequestError, Violation};
 use crate::message::{Message, Publication, RETURN_NUMBER};
 use crate::outcome::{FollowedBy, Returned};
 use crate::proto::delivery::{Delivery, DeliveryHead, DeliveryTag, Origin, short};
@@ -108,6 +108,12 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
         let announced = Announced::decode(payload).map_err(|fault| fault.shifted(offset))?;
+        if self.skipped_body.is_some() {
+            return Err(ContentError::UnexpectedHeader.into());
+        }
+        if self.must_skip(announced.body_size, shared) {
+            return self.skip_from_header(announced, payload, shared);
+        }
         let content = self
             .incoming
             .header(announced, payload, &shared.bounds.decoding)?;
@@ -131,6 +137,9 @@ impl<P: PublishData> Channel<P> {
     ) -> Result<(), Violation> {
         if payload.is_empty() && shared.bounds.has_lenient_body_frames && self.incoming.is_idle() {
             return Ok(());
+        }
+        if let Some(announced) = self.skipped_body {
+            return self.skip_body_frame(payload.len() as u64, announced);
         }
         // The last body frame is not charged to `assembly_bytes`, because it completes the message.
         let missing_body_bytes = self.missing_body_bytes.saturating_sub(payload.len() as u64);
@@ -179,7 +188,10 @@ impl<P: PublishData> Channel<P> {
                 let delivery = Delivery::from_content(self.id, content);
                 self.deliver(recipient, delivery, shared)
             }
-            Origin::Get { message_count } => self.recv_get_content(content, message_count, shared),
+            Origin::Get { message_count } => {
+                let delivery = Delivery::from_content(self.id, content);
+                self.recv_get_content(delivery, message_count, shared)
+            }
             Origin::Return { code, next_seq } => {
                 self.recv_return(code, next_seq, content, shared);
                 Ok(())
@@ -230,9 +242,9 @@ impl<P: PublishData> Channel<P> {
         self.send_behind(None, &nack, shared);
     }
 
-    fn recv_get_content(
+    pub(super) fn recv_get_content(
         &mut self,
-        content: Content<DeliveryHead>,
+        delivery: Delivery,
         message_count: u32,
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
@@ -240,13 +252,16 @@ impl<P: PublishData> Channel<P> {
             return Err(self.unexpected(MethodId::BASIC_GET_OK));
         };
         match rpc.request {
+            Some(request) if delivery.is_too_large() => {
+                let error = RequestError::MessageTooLarge(Box::new(delivery.to_too_large()));
+                shared.events.push_back(Event::Reply(request, Err(error)));
+            }
             Some(request) => {
-                let delivery = Delivery::from_content(self.id, content);
                 let got = Reply::Got(Some((delivery, message_count)));
                 shared.events.push_back(Event::Reply(request, Ok(got)));
             }
             None => {
-                self.requeue_dropped(&Delivery::from_content(self.id, content), shared);
+                self.requeue_dropped(&delivery, shared);
             }
         }
         self.send_next_rpc(shared);

@@ -43,6 +43,11 @@ impl<P: PublishData> Channel<P> {
         earlier(earlier(own, close), self.rpcs.next_deadline())
     }
 
+    #[cfg(feature = "tokio")]
+    pub(in crate::proto) fn awaits_an_answer(&self) -> bool {
+        self.has_unsettled() || self.rpcs.awaited().is_some() || !self.close_requests.is_empty()
+    }
+
     /// Handles the deadlines up to `now`.
     pub(in crate::proto) fn expire(&mut self, now: Instant, shared: &mut Shared<P>) {
         // An undo can close the channel, so all overdue requests get their own error first.

@@ -217,6 +217,7 @@ impl<P: PublishData> Channel<P> {
             if needs_ack {
                 delivery.require_ack();
                 self.unsettled.insert_overtaken(delivery.tag().number())?;
+                self.unsettled.note_if_too_large(&delivery);
             } else if !is_own {
                 // Another broker may have meant the new consumer, so no later ack may cover it.
                 self.unsettled.lose_track();

@@ -121,7 +121,26 @@ impl<P: PublishData> Connection<P> {
     /// Moves the pending deliveries to the end of `taken`. This method is faster than getting each delivery
     /// from [`poll_event`](Self::poll_event) as an [`Event::Delivered`].
     pub fn take_delivered(&mut self, taken: &mut VecDeque<(ConsumerId, Delivery)>) {
+        self.shared.events.set_too_large_apart();
+        self.take_all_delivered(taken);
+    }
+
+    /// Like [`take_delivered`](Self::take_delivered), including the deliveries that are too large.
+    pub(crate) fn take_all_delivered(&mut self, taken: &mut VecDeque<(ConsumerId, Delivery)>) {
         self.shared.events.take_delivered(taken);
+    }
+
+    /// Whether a request or a publish waits for the server.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn awaits_an_answer(&self) -> bool {
+        let mut channels = self.channels.iter().flatten();
+        self.rpcs.awaited().is_some() || channels.any(|channel| channel.awaits_an_answer())
+    }
+
+    /// Restarts the heartbeat timeout, because the owner has not been reading.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn excuse_silence(&mut self, now: Instant) {
+        self.heartbeat.received(now);
     }
 
     /// Starts the deadlines of the publishes and requests that were made since the last call.

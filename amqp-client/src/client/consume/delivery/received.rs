@@ -10,12 +10,20 @@ use tracing::Span;
 use super::progress::{Fate, Progress, Settled, Verdict};
 use super::spans::{fail_process_span, fail_span};
 use crate::api;
-use crate::client::consume::life::{Life, Phase};
-use crate::client::consume::source::{Source, Taken};
+use crate::client::consume::feed::Source;
 use crate::client::consume::state::ConsumeState;
 use crate::client::metrics::snapshot::Failure;
 use crate::driver::settle_span;
 use crate::error::OneLine;
+
+/// A delivery that counts as held.
+pub(in crate::client::consume) struct Taken {
+    pub(in crate::client::consume) message: api::Delivery,
+    /// The offset, if the message may be from a stream.
+    pub(in crate::client::consume) offset: Option<u64>,
+    /// What is known about the type of the queue.
+    pub(in crate::client::consume) is_stream: Option<bool>,
+}
 
 /// A message from the broker. If it needs an ack, it counts as held until [`settle`](Self::settle) or
 /// [`abandon`](Self::abandon) is called on it or on a copy, once.
@@ -25,6 +33,7 @@ pub(super) struct Received {
     pub(super) offset: Option<u64>,
     pub(super) source: Arc<Source>,
     pub(super) client: Arc<ConsumeState>,
+    is_stream: Option<bool>,
     since: Instant,
 }
 
@@ -32,19 +41,24 @@ impl Received {
     pub(super) fn new(
         client: Arc<ConsumeState>,
         source: Arc<Source>,
-        (message, offset): Taken,
+        taken: Taken,
     ) -> (Self, Fate) {
+        let Taken {
+            message,
+            offset,
+            is_stream,
+        } = taken;
         client
             .recorder
             .deliver(message.redelivered(), source.needs_acks());
         let fate = if source.needs_acks() {
-            let requeues = source.consume.requeue_dropped && !source.is_stream();
+            let requeues = source.consume.requeue_dropped && is_stream != Some(true);
             Fate::Held {
                 on_drop: requeues.then_some(Verdict::Requeue),
             }
         } else {
-            source.move_past(offset);
-            source.life(Life::release);
+            source.track.move_past(offset);
+            source.release();
             Fate::Settled(Verdict::Ack)
         };
         let received = Received {
@@ -52,6 +66,7 @@ impl Received {
             offset,
             source,
             client,
+            is_stream,
             since: Instant::now(),
         };
         (received, fate)
@@ -68,11 +83,18 @@ impl Received {
     }
 
     pub(super) fn queue(&self) -> &ShortStr<'static> {
-        &self.source.consume.method.queue
+        self.source.queue()
+    }
+
+    /// Whether the message is from a stream. The subscription may learn that after the delivery.
+    #[inline]
+    pub(super) fn is_stream(&self) -> Option<bool> {
+        self.is_stream
+            .or_else(|| self.source.feed.read(|life| life.is_stream))
     }
 
     pub(super) fn move_past(&self) {
-        self.source.move_past(self.offset);
+        self.source.track.move_past(self.offset);
     }
 
     pub(super) fn settle(
@@ -97,9 +119,11 @@ impl Received {
         };
         (self.client.recorder).settle(self.since.elapsed(), progress.failure);
         // This comes last, because the owner may cancel the consumer and close the channel at once.
-        self.source.life(|life| {
-            life.has_acked |= (verdict, settled) == (Verdict::Ack, Settled::Sent);
-            life.release();
+        self.source.feed.step(|life| {
+            if (verdict, settled) == (Verdict::Ack, Settled::Sent) {
+                life.window.count_ack(self.source.key);
+            }
+            life.release(self.source.key)
         });
         settled
     }
@@ -116,10 +140,16 @@ impl Received {
     pub(super) fn abandon(&self, failure: Failure) {
         fail_process_span(failure);
         self.client.recorder.abandon(self.since.elapsed(), failure);
-        if !self.source.life(Life::abandon) {
+        let source: &Source = &self.source;
+        let is_from_get: bool = source.consumer.is_none();
+        if is_from_get {
+            // Other gets may keep the channel open. If it has closed, the message is back already.
+            let _ = self.message.requeue_as_failed();
+        }
+        if is_from_get || !source.feed.change(|life| life.window.abandon(source.key)) {
             self.client.recorder.taken_back(1);
         }
-        self.source.life(Life::release);
+        self.source.release();
     }
 
     fn span(&self, verdict: Verdict) -> Span {
@@ -143,8 +173,11 @@ impl Received {
             // message that has not failed yet, the order matters more.
             Verdict::Requeue | Verdict::RequeueAsFailed => message.delivery_count() > 0,
         };
-        if cancels_first && source.life(|life| life.phase() == Phase::Draining) {
-            source.cancel();
+        if cancels_first
+            && !source.is_current()
+            && let Some(consumer) = &source.consumer
+        {
+            consumer.stop();
         }
         let sent = match verdict {
             Verdict::Ack => message.ack(),

@@ -12,7 +12,7 @@ impl Owner {
             return;
         }
         let queue = self.feed.queue().clone();
-        if self.bookmark.is_stream() == Some(true) {
+        if self.feed.is_stream() {
             return warn(&queue);
         }
         // No method tells the type of a queue, but a second consumer proves that the flag is ignored. The check has a

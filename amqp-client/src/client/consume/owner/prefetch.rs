@@ -12,11 +12,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Owner;
-use crate::api::Consumer;
+use crate::api::{Consumer, DEFAULT_PREFETCH};
 use crate::client::backoff::Backoff;
-use crate::client::consume::ending;
-use crate::client::consume::feed::Feed;
-use crate::client::consume::source::Source;
+use crate::client::consume::feed::{Feed, Source};
+use crate::client::consume::life::{Life, Trigger};
+use crate::client::consume::state::ConsumeState;
+use crate::client::consume::{delivery_limit, ending};
 use crate::client::topology::description::QueueFacts;
 use crate::driver::ConsumerEnd;
 use crate::error::{Chain, Closed, Error, Initiator, OneLine};
@@ -24,8 +25,11 @@ use crate::error::{Chain, Closed, Error, Initiator, OneLine};
 /// The least time between two changes. Each one leaves a channel behind that takes a moment to close.
 const INTERVAL: Duration = Duration::from_millis(100);
 
+/// The most channels that a subscription keeps open for messages that are too large.
+const MAX_SPARE_CHANNELS: usize = 64;
+
 pub(super) struct Changes {
-    /// The prefetch that the application wanted when the last consumer started.
+    /// The prefetch that the window asked for when the last consumer started.
     applied: u16,
     not_before: Option<Instant>,
     backoff: Backoff,
@@ -56,12 +60,22 @@ impl Changes {
         if let Some(not_before) = self.not_before {
             sleep_until(not_before).await;
         }
-        feed.wait_for(|it| it.prefetch != self.applied).await;
+        let is_clogged = |life: &Life| {
+            life.current()
+                .is_some_and(|key| life.window.is_clogged(key))
+        };
+        feed.wait_for(|life| life.window.prefetch() != self.applied || is_clogged(life))
+            .await;
     }
 }
 
+/// An exclusive consumer has to end before its successor begins, and the queue must outlive that.
+pub(in crate::client::consume) fn can_replace_consumer(shared: &ConsumeState, feed: &Feed) -> bool {
+    !(feed.consume.method.exclusive && may_be_auto_delete(shared.topology.facts(feed.queue())))
+}
+
 /// Whether the broker may delete the queue when it has no consumer. No method tells, so only the topology can say no.
-pub(in crate::client::consume) fn may_be_auto_delete(facts: QueueFacts) -> bool {
+fn may_be_auto_delete(facts: QueueFacts) -> bool {
     facts.auto_delete || !facts.is_described
 }
 
@@ -77,9 +91,35 @@ pub(super) async fn lost(retired: &mut JoinSet<Arc<Closed>>) -> Arc<Closed> {
 }
 
 impl Owner {
-    /// Starts a consumer with the prefetch that the application wants now.
+    /// Lets the window replace consumers that messages above the limits have clogged. A single
+    /// active consumer would lose the queue to another program while its handlers are running.
+    pub(super) fn spare_channels(&self) {
+        if can_replace_consumer(&self.shared, &self.feed) && !self.facts.single_active {
+            let channels: usize = MAX_SPARE_CHANNELS.min(self.pool.channel_max() / 4);
+            self.feed
+                .change(|life| life.window.spare_channels = channels);
+        }
+    }
+
+    /// Keeps the next consumer from repeating what has put the messages of this one at risk.
+    pub(super) fn lower_prefetch_after(&self, ended: &Source) {
+        if !ended.needs_acks() || !can_replace_consumer(&self.shared, &self.feed) {
+            return;
+        }
+        if let Some(consumer) = &ended.consumer
+            && let Some(buffered) = consumer.unread().stalled_at
+        {
+            let fitting: u16 = DEFAULT_PREFETCH.min(buffered.try_into().unwrap_or(u16::MAX));
+            self.feed.change(|life| life.window.set_fitting(fitting));
+        }
+        if delivery_limit::endangers(ended, self.facts) {
+            self.feed.change(|life| life.window.begin_care());
+        }
+    }
+
+    /// Starts a consumer with the prefetch that the window asks for now.
     pub(super) async fn resume(&mut self) -> Result<Arc<Source>, Error> {
-        let wanted = self.feed.status().prefetch;
+        let wanted: u16 = self.feed.read(|life| life.window.prefetch());
         let source = (self.bookmark.resume(&self.shared, &self.pool, wanted)).await?;
         self.changes.applied = wanted;
         Ok(source)
@@ -94,11 +134,11 @@ impl Owner {
         // Two consumers at a time share the messages, which mixes up their order. But an auto-delete queue needs a
         // consumer at all times, and each consumer of a stream gets all messages.
         let facts = self.shared.topology.facts(self.feed.queue());
-        let overlaps = old.is_stream() || may_be_auto_delete(facts);
+        let overlaps = self.feed.is_stream() || may_be_auto_delete(facts);
         if overlaps && !self.start_successor().await {
             return None;
         }
-        self.feed.update(|status| status.changing = true);
+        self.feed.advance(Trigger::ChangeBegun);
         // This fails only if the channel has ended, and the consumer with it.
         let _ = consumer.start_cancel();
         match timeout(self.shared.options.call_deadline(), consumer.ended()).await {
@@ -107,10 +147,10 @@ impl Owner {
             Err(_) => return Some(Step::Restart),
         }
         if !overlaps && !self.start_successor().await {
-            self.feed.update(|status| status.changing = false);
+            self.feed.advance(Trigger::ConsumerEnded);
         }
         // The successor reads the unread messages of a stream again.
-        if !old.is_stream()
+        if !self.feed.is_stream()
             && consumer.unread().count > 0
             && let Err(end) = self.until_read(old).await
         {
@@ -157,13 +197,11 @@ impl Owner {
 
     /// Makes `next` the source of the subscription.
     pub(super) fn hand_over(&mut self, source: &mut Arc<Source>, next: Arc<Source>) {
-        self.feed.replace(Some(next.clone()));
-        self.feed.update(|status| status.changing = false);
+        self.feed.accept(&next);
         self.changes.not_before = Some(Instant::now() + INTERVAL);
         self.changes.backoff.reset();
         let old = std::mem::replace(source, next);
-        self.bookmark.label(&old);
-        if old.is_stream() {
+        if self.feed.is_stream() {
             let old = old.clone();
             self.retired
                 .spawn(async move { old.channel.closed().await });
@@ -174,7 +212,6 @@ impl Owner {
     /// Ends what is left of changes, after an interruption or a stop.
     pub(super) fn abort_change(&mut self) {
         self.retired = JoinSet::new();
-        self.feed.update(|status| status.changing = false);
         if let Some(successor) = self.changes.successor.take() {
             ending::end_in_background(&self.shared, successor, self.facts);
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use amqp_codec::{MethodId, ShortStr};
 
 use crate::api::Consume;
-use crate::client::consume::source::Source;
+use crate::client::consume::feed::Inlet;
 use crate::client::consume::state::ConsumeState;
 use crate::client::consume::tx::committer::Committer;
 use crate::client::session::pool::Pool;
@@ -14,9 +14,9 @@ use crate::error::{Error, ErrorKind};
 /// Starts a consumer on a new channel.
 pub(in crate::client::consume) async fn open(
     shared: &ConsumeState,
-    pool: &Pool,
+    pool: &Arc<Pool>,
     consume: &Consume,
-) -> Result<Arc<Source>, Error> {
+) -> Result<Inlet, Error> {
     let mut sent = consume.clone();
     let name = shared.topology.name(&consume.method.queue)?;
     sent.method.queue = name.clone();
@@ -43,12 +43,13 @@ pub(in crate::client::consume) async fn open(
         unanswered.0 = None;
     }
     drop(unanswered);
-    Ok(Source::new(
-        consume.clone(),
+    Ok(Inlet {
+        consume: consume.clone(),
+        broker: pool.connection.broker(),
         channel,
-        Some(consumer?),
+        consumer: Some(consumer?),
         committer,
-    ))
+    })
 }
 
 /// Reports a loss if the client gives up on basic.consume with `no_ack`. The broker may have begun to deliver.

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use amqp_codec::Value;
+use parking_lot::Mutex;
 
 use crate::declare::StreamOffset;
 use crate::proto::{Delivery, STREAM_OFFSET};
@@ -81,16 +83,27 @@ pub(in crate::client::consume) struct Position {
     pub(super) gaps: Option<Gaps>,
 }
 
-/// The next offset to hand out. Consumers that follow each other without an interruption share it, because the
-/// deliveries of the earlier ones are still valid.
-#[derive(Debug, Default)]
-pub(in crate::client::consume) struct Cursor(AtomicU64);
+/// The position of a subscription, as one of its consumers sees it.
+#[derive(Debug, Clone, Default)]
+pub(in crate::client::consume) struct Track {
+    pub(in crate::client::consume) position: Arc<Mutex<Position>>,
+    /// The next offset to hand out. Consumers that follow each other without an interruption share
+    /// it, because the deliveries of the earlier ones are still valid.
+    pub(super) cursor: Arc<AtomicU64>,
+}
 
-impl Cursor {
-    /// Returns `false` if the message was passed before.
-    pub(in crate::client::consume) fn pass(&self, mark: Mark) -> bool {
-        let next = mark.offset.saturating_add(1);
-        self.0.fetch_max(next, Ordering::Relaxed) < next
+impl Track {
+    /// Returns whether the application needs this message.
+    pub(in crate::client::consume) fn deliver(&self, mark: Mark) -> bool {
+        let next: u64 = mark.offset.saturating_add(1);
+        self.cursor.fetch_max(next, Ordering::Relaxed) < next && self.position.lock().deliver(mark)
+    }
+
+    /// Records that the application is done with a message.
+    pub(in crate::client::consume) fn move_past(&self, offset: Option<u64>) {
+        if let Some(offset) = offset {
+            self.position.lock().settle(offset);
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::open::open;
 use super::position::Mark;
 use crate::api::Consume;
-use crate::client::consume::source::Source;
+use crate::client::consume::feed::Inlet;
 use crate::client::consume::state::ConsumeState;
 use crate::client::session::pool::Pool;
 use crate::declare::{QueueDeclare, StreamOffset};
@@ -21,7 +21,7 @@ use crate::error::Error;
 /// Asks whether a queue is a stream. RabbitMQ logs a channel error if it is none.
 pub(in crate::client) async fn takes_offset(
     shared: &ConsumeState,
-    pool: &Pool,
+    pool: &Arc<Pool>,
     queue: &ShortStr<'static>,
 ) -> Result<bool, Error> {
     Ok((probe(shared, pool, queue, StreamOffset::Next).await?).is_some())
@@ -30,10 +30,10 @@ pub(in crate::client) async fn takes_offset(
 /// Starts a consumer for one message. Returns `None` if the queue is no stream.
 pub(super) async fn probe(
     shared: &ConsumeState,
-    pool: &Pool,
+    pool: &Arc<Pool>,
     queue: &ShortStr<'static>,
     offset: StreamOffset,
-) -> Result<Option<Arc<Source>>, Error> {
+) -> Result<Option<Inlet>, Error> {
     let consume = Consume::new(queue).prefetch(1);
     match open(shared, pool, &at(pool, consume, offset)).await {
         Err(error) if is_no_stream(&error) => Ok(None),
@@ -42,7 +42,7 @@ pub(super) async fn probe(
 }
 
 /// Waits for the message of a probe. An empty stream says nothing.
-pub(super) async fn message_of(shared: &ConsumeState, probe: &Source) -> Option<Mark> {
+pub(super) async fn message_of(shared: &ConsumeState, probe: &Inlet) -> Option<Mark> {
     let consumer = probe.consumer.as_ref()?;
     let _ = timeout(shared.options.call_deadline(), consumer.wait_for_unread(1)).await;
     consumer.peek(Mark::of)?
@@ -59,7 +59,7 @@ pub(super) fn at(pool: &Pool, consume: Consume, offset: StreamOffset) -> Consume
 /// Turns a named offset into one that still holds after an outage, on a broker that counts the messages of a stream.
 pub(super) async fn pin(
     shared: &ConsumeState,
-    pool: &Pool,
+    pool: &Arc<Pool>,
     queue: &ShortStr<'static>,
     named: StreamOffset,
 ) -> Result<StreamOffset, Error> {

@@ -9,16 +9,15 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use amqp_codec::ReplyCode;
-use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::open::open;
-use super::position::{Cursor, Mark, Position, Start};
+use super::position::{Mark, Start, Track};
 use super::probe::{self, is_no_stream, takes_offset};
 use crate::api::{Consume, Consumer};
 use crate::client::broker_errors::Verdict;
-use crate::client::consume::life::Phase;
-use crate::client::consume::source::Source;
+use crate::client::consume::feed::{Feed, Inlet, Source};
+use crate::client::consume::life::Trigger;
 use crate::client::consume::state::ConsumeState;
 use crate::client::event::ClientEvent;
 use crate::client::session::pool::Pool;
@@ -34,10 +33,8 @@ pub(in crate::client::consume) struct Bookmark {
     consume: Consume,
     /// The broker of the current consumer.
     broker: Behaviour,
-    /// `None` while the type of the queue is unknown.
-    is_stream: Option<bool>,
-    position: Arc<Mutex<Position>>,
-    cursor: Arc<Cursor>,
+    feed: Arc<Feed>,
+    track: Track,
     /// The message at which the current consumer was asked to start.
     anchor: Option<Mark>,
     /// The oldest message of the stream when the subscription first looked.
@@ -56,9 +53,11 @@ impl Bookmark {
     /// Starts the first consumer of a subscription.
     pub(in crate::client::consume) async fn begin(
         shared: &ConsumeState,
-        pool: &Pool,
-        consume: &Consume,
+        pool: &Arc<Pool>,
+        feed: &Arc<Feed>,
+        prefetch: u16,
     ) -> Result<(Self, Arc<Source>), Error> {
+        let consume: &Consume = &feed.consume;
         let (queue, broker) = (&consume.method.queue, pool.connection.broker());
         let offset = consume.method.arguments.get(STREAM_OFFSET);
         let is_stream = match offset {
@@ -73,22 +72,24 @@ impl Bookmark {
             Some(Some("last")) => Some(StreamOffset::Last),
             Some(_) => None,
         };
-        let (mut first, since) = (consume.clone(), (Instant::now(), SystemTime::now()));
+        let mut first: Consume = consume.clone().prefetch(prefetch);
+        let since = (Instant::now(), SystemTime::now());
         let mut start: Option<Start> = Start::of(offset);
         if let Some(named) = named {
             let pinned: StreamOffset = probe::pin(shared, pool, queue, named).await?;
             start = (pinned != StreamOffset::Last).then_some(Start::At(pinned));
             first = probe::at(pool, first, pinned);
         }
-        let source = open(shared, pool, &first).await?;
+        let track = Track::default();
+        let source = Source::new(feed, open(shared, pool, &first).await?, track.clone());
+        feed.change(|life| life.is_stream = is_stream);
         let bookmark = Bookmark {
             start: start.unwrap_or(Start::At(StreamOffset::First)),
             since,
             consume: consume.clone(),
             broker,
-            is_stream,
-            position: Arc::default(),
-            cursor: Arc::default(),
+            feed: feed.clone(),
+            track,
             anchor: None,
             origin: None,
             has_resumed: false,
@@ -98,43 +99,40 @@ impl Bookmark {
 
     /// Whether the type of the queue is unknown, and the broker can tell it.
     pub(in crate::client::consume) fn can_find_type(&self) -> bool {
-        self.is_stream.is_none() && self.broker.refuses_offset_without_stream
+        self.is_stream().is_none() && self.broker.refuses_offset_without_stream
     }
 
     fn may_probe(&self) -> bool {
-        self.is_stream == Some(true) || self.can_find_type()
+        self.is_stream() == Some(true) || self.can_find_type()
     }
 
-    pub(in crate::client::consume) fn is_stream(&self) -> Option<bool> {
-        self.is_stream
+    fn is_stream(&self) -> Option<bool> {
+        self.feed.read(|life| life.is_stream)
     }
 
-    /// Tells a consumer the type of its queue, if that is known by now.
-    pub(in crate::client::consume) fn label(&self, source: &Source) {
-        if let Some(is_stream) = self.is_stream {
-            source.is_stream.get_or_init(|| is_stream);
-        }
+    fn set_type(&self, is_stream: bool) {
+        self.feed.change(|life| life.is_stream = Some(is_stream));
     }
 
     /// Asks the broker whether the queue is a stream, without waiting for a delivery.
     pub(in crate::client::consume) async fn find_type(
         &mut self,
         shared: &ConsumeState,
-        pool: &Pool,
+        pool: &Arc<Pool>,
     ) -> Result<(), Error> {
-        self.is_stream = Some(takes_offset(shared, pool, &self.consume.method.queue).await?);
+        self.set_type(takes_offset(shared, pool, &self.consume.method.queue).await?);
         Ok(())
     }
 
     /// Makes the next consumer hand out the unsettled messages again.
     pub(in crate::client::consume) fn rewind(&mut self) {
-        self.cursor = Arc::default();
+        self.track.cursor = Arc::default();
     }
 
     /// The broker has cancelled the consumer, so the stream may be a new one. A consumer at an offset that it lacks
     /// would be silent, and without a probe only the start of the stream is sure to skip nothing.
     pub(in crate::client::consume) fn note_cancel(&mut self, shared: &ConsumeState) {
-        if self.is_stream.is_none() && !self.may_probe() {
+        if self.is_stream().is_none() && !self.may_probe() {
             self.start_over(shared);
         }
     }
@@ -143,14 +141,24 @@ impl Bookmark {
     pub(in crate::client::consume) async fn resume(
         &mut self,
         shared: &ConsumeState,
-        pool: &Pool,
+        pool: &Arc<Pool>,
         prefetch: u16,
     ) -> Result<Arc<Source>, Error> {
+        let inlet: Inlet = self.open_next(shared, pool, prefetch).await?;
+        Ok(Source::new(&self.feed, inlet, self.track.clone()))
+    }
+
+    async fn open_next(
+        &mut self,
+        shared: &ConsumeState,
+        pool: &Arc<Pool>,
+        prefetch: u16,
+    ) -> Result<Inlet, Error> {
         (self.consume.prefetch, self.broker) = (prefetch, pool.connection.broker());
-        if self.is_stream == Some(false) {
+        if self.is_stream() == Some(false) {
             return open(shared, pool, &self.consume).await;
         }
-        self.anchor = self.position.lock().anchor();
+        self.anchor = self.track.position.lock().anchor();
         self.has_resumed = true;
         // A stream refuses a consumer without a limit.
         let limit = if prefetch == 0 { u16::MAX } else { prefetch };
@@ -160,7 +168,7 @@ impl Bookmark {
         };
         let opened = match self.offset() {
             Start::At(offset) => open_at(offset).await,
-            Start::Before(_) if self.broker.starts_at_oldest && self.is_stream.is_none() => {
+            Start::Before(_) if self.broker.starts_at_oldest && self.is_stream().is_none() => {
                 open(shared, pool, &self.consume).await
             }
             Start::Before(age) => match self.open_before(shared, pool, &consume, age).await {
@@ -177,11 +185,11 @@ impl Bookmark {
             },
         };
         match &opened {
-            Ok(_) if self.broker.refuses_offset_without_stream => self.is_stream = Some(true),
+            Ok(_) if self.broker.refuses_offset_without_stream => self.set_type(true),
             Err(error) if is_no_stream(error) => {
-                let source = open(shared, pool, &self.consume).await?;
-                self.is_stream = Some(false);
-                return Ok(source);
+                let inlet: Inlet = open(shared, pool, &self.consume).await?;
+                self.set_type(false);
+                return Ok(inlet);
             }
             Err(error) if Verdict::of(error) == Verdict::Gone => _ = self.start_over(shared),
             Ok(_) | Err(_) => {}
@@ -198,10 +206,10 @@ impl Bookmark {
     async fn open_before(
         &self,
         shared: &ConsumeState,
-        pool: &Pool,
+        pool: &Arc<Pool>,
         consume: &Consume,
         age: Duration,
-    ) -> Result<Arc<Source>, Error> {
+    ) -> Result<Inlet, Error> {
         // The broker counts back from when the request arrives. If that may have taken longer, the client asks again.
         let mut transit = Duration::from_secs(1);
         loop {
@@ -212,9 +220,9 @@ impl Bookmark {
                 .saturating_add((elapsed + transit).as_secs() + 1);
             let interval = format!("{seconds}s");
             let consume = consume.clone().argument(STREAM_OFFSET, interval.as_str());
-            let source = open(shared, pool, &consume).await?;
+            let inlet: Inlet = open(shared, pool, &consume).await?;
             if asked.elapsed() <= transit {
-                return Ok(source);
+                return Ok(inlet);
             }
             transit = 2 * asked.elapsed();
         }
@@ -224,23 +232,22 @@ impl Bookmark {
     pub(in crate::client::consume) async fn check(
         &mut self,
         shared: &ConsumeState,
-        pool: &Pool,
-        source: &Source,
+        pool: &Arc<Pool>,
         consumer: &Consumer,
     ) -> Result<(), Replaced> {
-        if self.is_stream == Some(false) {
+        if self.is_stream() == Some(false) {
             return Ok(());
         }
         tokio::select! {
             biased;
             _ = consumer.wait_for_unread(1) => {}
-            replaced = self.explain_silence(shared, pool, source) => return Err(replaced),
+            replaced = self.explain_silence(shared, pool) => return Err(replaced),
         }
         let first = match consumer.peek(Mark::of) {
             Some(Some(first)) => first,
             // A stream puts an offset on each message.
             Some(None) => {
-                self.is_stream = Some(false);
+                self.set_type(false);
                 return Ok(());
             }
             None => return Ok(()),
@@ -249,30 +256,23 @@ impl Bookmark {
             Some(anchor) if first == anchor => None,
             // LavinMQ reads an offset beyond the end as `next`.
             Some(anchor) if first.offset <= anchor.offset => return Err(self.start_over(shared)),
-            _ if self.is_origin(first) && self.is_stream == Some(true) => Some(first),
+            _ if self.is_origin(first) && self.is_stream() == Some(true) => Some(first),
             _ => self.oldest(shared, pool).await,
         };
         if oldest.is_some_and(|oldest| self.contradicts_origin(oldest)) {
             return Err(self.start_over(shared));
         }
-        if self.is_stream.is_none() && !self.may_probe() && self.anchor.is_none() {
+        if self.is_stream().is_none() && !self.may_probe() && self.anchor.is_none() {
             let queue = OneLine(&self.consume.method.queue);
             tracing::warn!(%queue, "the queue may be a stream, and this broker cannot tell: name its type in the topology");
         }
-        self.label(source);
         self.start_at(shared, first, oldest);
-        (source.position).get_or_init(|| (self.position.clone(), self.cursor.clone()));
         Ok(())
     }
 
     /// Returns only if the stream is another one. A consumer at an offset beyond the end gets no error, and the stream
     /// may be a new one, or a replica that lags.
-    async fn explain_silence(
-        &mut self,
-        shared: &ConsumeState,
-        pool: &Pool,
-        source: &Source,
-    ) -> Replaced {
+    async fn explain_silence(&mut self, shared: &ConsumeState, pool: &Arc<Pool>) -> Replaced {
         while let Start::At(StreamOffset::Offset(offset)) = self.offset()
             && self.may_probe()
         {
@@ -286,7 +286,7 @@ impl Bookmark {
             if self.anchor.is_some() && oldest.offset <= offset {
                 let queue = OneLine(&self.consume.method.queue);
                 tracing::warn!(%queue, offset, "waiting for an offset that the stream does not have");
-                source.advance(Phase::Waiting);
+                self.feed.advance(Trigger::OffsetMissing);
             }
             break;
         }
@@ -304,9 +304,9 @@ impl Bookmark {
 
     /// Records the first message of a consumer, and reports what retention has removed before it.
     fn start_at(&self, shared: &ConsumeState, first: Mark, oldest: Option<Mark>) {
-        let lost = self.position.lock().start_at(first);
+        let lost = self.track.position.lock().start_at(first);
         let lost = match self.start {
-            _ if self.is_stream != Some(true) => Some(0),
+            _ if self.is_stream() != Some(true) => Some(0),
             _ if self.anchor.is_some() => Some(lost),
             _ if self.is_origin(first) || oldest.is_some_and(|it| it.offset < first.offset) => {
                 Some(0)
@@ -330,18 +330,17 @@ impl Bookmark {
     pub(in crate::client::consume) async fn watch(
         &mut self,
         shared: &ConsumeState,
-        pool: &Pool,
-        source: &Source,
+        pool: &Arc<Pool>,
     ) -> Infallible {
         while self.may_probe() {
             sleep(PROBES).await;
-            if self.origin.is_some() && self.position.lock().gaps.is_none() {
+            if self.origin.is_some() && self.track.position.lock().gaps.is_none() {
                 continue;
             }
             let oldest = self.oldest(shared, pool).await;
             self.origin = self.origin.or(oldest);
-            self.label(source);
-            let gaps = (self.position.lock().gaps).take_if(|_| source.is_stream());
+            let is_stream: bool = self.feed.is_stream();
+            let gaps = (self.track.position.lock().gaps).take_if(|_| is_stream);
             if let Some(gaps) = gaps.filter(|it| oldest.is_none_or(|o| o.offset >= it.first_end)) {
                 shared.report_loss(&self.consume.method.queue, Some(gaps.offsets));
             }
@@ -350,23 +349,22 @@ impl Bookmark {
     }
 
     /// Asks for the oldest message. The reply also tells the type of the queue.
-    async fn oldest(&mut self, shared: &ConsumeState, pool: &Pool) -> Option<Mark> {
+    async fn oldest(&mut self, shared: &ConsumeState, pool: &Arc<Pool>) -> Option<Mark> {
         if !self.may_probe() {
             return None;
         }
         let queue = &self.consume.method.queue;
         let probe = (probe::probe(shared, pool, queue, StreamOffset::First).await).ok()?;
-        self.is_stream = Some(probe.is_some());
-        probe::message_of(shared, &*probe?).await
+        self.set_type(probe.is_some());
+        probe::message_of(shared, &probe?).await
     }
 
     fn start_over(&mut self, shared: &ConsumeState) -> Replaced {
         // Deliveries from the old stream keep the old position.
-        self.position = Arc::default();
-        self.rewind();
+        self.track = Track::default();
         self.start = Start::At(StreamOffset::First);
         let known = self.anchor.take().or(self.origin.take());
-        if known.is_some() && self.is_stream == Some(true) {
+        if known.is_some() && self.is_stream() == Some(true) {
             let queue = self.consume.method.queue.clone();
             shared.options.report(ClientEvent::StreamReplaced { queue });
         }

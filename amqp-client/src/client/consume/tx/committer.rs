@@ -5,22 +5,20 @@ use std::time::Duration;
 
 use amqp_codec::MethodId;
 use parking_lot::Mutex;
-use tokio::runtime;
 use tokio::time::timeout;
 
+use super::precheck::{Failed, Precheck};
 use crate::api::{Acker, Channel, Committed, TxChannel};
 use crate::client::publish::held::Held;
 use crate::client::publish::state::PublishState;
 use crate::client::session::pool::{Pool, Seat};
 use crate::error::{CommitError, Error, Operation, UsageError};
-use crate::proto::Behaviour;
 
 pub(in crate::client::consume) struct Committer {
-    pub(super) broker: Behaviour,
     turn: tokio::sync::Mutex<Turn>,
     /// The deliveries that wait for their requeue. Sent at once, it could be rolled back with another transaction.
     dropped: Mutex<Vec<Acker>>,
-    runtime: runtime::Handle,
+    pool: Arc<Pool>,
 }
 
 /// The right to send on the channel.
@@ -33,7 +31,7 @@ struct Turn {
 impl Committer {
     /// Opens a channel in transaction mode. Returns the handle for its consumer too.
     pub(in crate::client::consume) async fn open(
-        pool: &Pool,
+        pool: &Arc<Pool>,
     ) -> Result<(Channel, Arc<Self>), Error> {
         let (channel, seat) = pool.publishing_channel().await?;
         pool.note_consumer(channel.id());
@@ -42,10 +40,9 @@ impl Committer {
             needs_rollback: false,
         };
         let committer = Committer {
-            broker: pool.connection.broker(),
             turn: tokio::sync::Mutex::new(turn),
             dropped: Mutex::default(),
-            runtime: pool.runtime.clone(),
+            pool: pool.clone(),
         };
         Ok((channel, Arc::new(committer)))
     }
@@ -54,10 +51,11 @@ impl Committer {
     pub(super) async fn commit(
         &self,
         client: &PublishState,
-        messages: Vec<Held>,
+        precheck: &Precheck,
+        messages: &[Held],
         check: impl Fn() -> Result<(), UsageError>,
         settle: impl FnOnce() -> Result<(), UsageError>,
-    ) -> Result<Committed, CommitError> {
+    ) -> Result<Committed, Failed> {
         let within: Duration = client.connections.options.call_deadline();
         let late = |_| Error::timeout(Operation::Reply(MethodId::TX_COMMIT), within);
         let turn = timeout(within, self.turn.lock()).await.map_err(late);
@@ -65,6 +63,8 @@ impl Committer {
         let cleared: Result<(), Error> = turn.clear().await;
         check().map_err(CommitError::NotCommitted)?;
         cleared.map_err(CommitError::not_sent)?;
+        precheck.run(&self.pool, &client.topology, messages).await?;
+        check().map_err(CommitError::NotCommitted)?;
 
         turn.needs_rollback = true;
         // The publishes go first. If the broker applies each method at once, a cut then repeats a message but loses none.
@@ -72,7 +72,7 @@ impl Committer {
             if let Err(failure) = held.send(client, &turn.opened).await {
                 let unsent = || CommitError::not_sent(Error::other(failure));
                 let error = (check().err()).map_or_else(unsent, CommitError::NotCommitted);
-                return Err(turn.opened.0.doubt(error));
+                return Err(turn.opened.0.doubt(error).into());
             }
         }
         let (channel, seat) = &mut turn.opened;
@@ -93,7 +93,7 @@ impl Committer {
         };
         if is_first {
             let this: Arc<Self> = self.clone();
-            self.runtime.spawn(async move { this.flush().await });
+            self.pool.runtime.spawn(async move { this.flush().await });
         }
     }
 

@@ -3,13 +3,16 @@
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use amqp_codec::{ShortStr, TooLong};
+use tokio::time::timeout;
 
 use super::committer::Committer;
+use super::precheck::{Failed, Precheck};
 use crate::api::Committed;
 use crate::client::consume::delivery::{Delivery, Verdict};
-use crate::client::consume::source::Source;
+use crate::client::consume::feed::Source;
 use crate::client::publish::failure::{PublishFailure, publication};
 use crate::client::publish::held::Held;
 use crate::client::publish::state::PublishState;
@@ -31,18 +34,27 @@ pub struct TxDelivery {
     source: Arc<Source>,
     committer: Arc<Committer>,
     client: Arc<PublishState>,
+    precheck: Arc<Precheck>,
     messages: Held,
 }
 
 impl TxDelivery {
     /// Returns `None` for a message from a stream, which could not be requeued.
-    pub(super) fn new(delivery: Delivery, client: &Arc<PublishState>) -> Option<Self> {
-        let source: Arc<Source> = delivery.source().filter(|it| !it.is_stream())?.clone();
+    pub(super) fn new(
+        delivery: Delivery,
+        client: &Arc<PublishState>,
+        precheck: &Arc<Precheck>,
+    ) -> Option<Self> {
+        let source: Arc<Source> = delivery
+            .source()
+            .filter(|_| !delivery.is_from_stream())?
+            .clone();
         Some(TxDelivery {
             delivery,
             committer: source.committer.clone()?,
             source,
             client: client.clone(),
+            precheck: precheck.clone(),
             messages: Held::default(),
         })
     }
@@ -68,7 +80,7 @@ impl TxDelivery {
     {
         hold_for_ack(
             &self.client,
-            (&self.source.channel, self.committer.broker),
+            (&self.source.channel, self.source.broker),
             &mut self.messages,
             publication(exchange, routing_key, message),
         )
@@ -90,7 +102,7 @@ impl TxDelivery {
     ///
     /// | [`CommitError`] | cause | effect |
     /// |---|---|---|
-    /// | `NotCommitted` | the broker has taken the delivery back, as after a reconnect or a consumer timeout, or has closed the channel for a publish | none; the message is delivered again |
+    /// | `NotCommitted` | the broker has taken the delivery back, as after a reconnect or a consumer timeout, or [refuses a publish](crate::guide::losses#results-that-the-broker-refuses) | none; the message comes again |
     /// | `NotSent` | the client could not send a publish in time | the same |
     /// | `Unknown` | the commit got no answer, or a broker that the client does not [know](crate::ConnectOptions::broker) has got a part of the transaction | the publishes may have taken effect, and the message may be delivered again |
     /// | `Refused` | a queue has rejected a publish | **RabbitMQ settles the delivery all the same**, and the rejected message is lost unless you have a copy |
@@ -133,13 +145,32 @@ impl TxDelivery {
         }
     }
 
+    /// Has the subscription hand the delivery out again. A requeue could count against its delivery
+    /// limit, so that is left for a consumer that has ended.
+    fn come_again(self) {
+        let consumer = self
+            .source
+            .consumer
+            .as_ref()
+            .filter(|_| self.source.is_current());
+        if consumer.is_some_and(|consumer| consumer.deliver_again(&self)) {
+            self.delivery.settle_by(Verdict::Requeue, |_| true);
+        }
+    }
+
+    fn come_again_after(self, delay: Duration) {
+        self.client.connections.runtime.clone().spawn(async move {
+            let _ = timeout(delay, self.source.read_out()).await;
+            self.come_again();
+        });
+    }
+
     fn taken_back(&self) -> UsageError {
         let cancelled = UsageError::UnknownDeliveryTag(self.tag().number());
         (self.source.channel.close_reason()).map_or(cancelled, UsageError::ChannelClosed)
     }
 }
 
-/// After an error, the drop of each delivery requeues it.
 async fn commit(mut all: Vec<(TxDelivery, Verdict)>) -> Result<Committed, CommitError> {
     let take = |(it, _): &mut (TxDelivery, Verdict)| std::mem::take(&mut it.messages);
     let messages: Vec<Held> = all.iter_mut().map(take).collect();
@@ -158,8 +189,19 @@ async fn commit(mut all: Vec<(TxDelivery, Verdict)>) -> Result<Committed, Commit
             is_sent.then_some(()).ok_or_else(|| it.taken_back())
         })
     };
-    let committed = (first.committer).commit(&first.client, messages, || first.check(), settle);
-    let committed: Committed = committed.await?;
+    let (client, precheck) = (&first.client, &first.precheck);
+    let committed = first
+        .committer
+        .commit(client, precheck, &messages, || first.check(), settle);
+    let committed: Committed = match committed.await {
+        Ok(committed) => committed,
+        Err(failed) => {
+            if let Some(closed) = first.source.channel.close_reason() {
+                precheck.learn(&closed, &messages);
+            }
+            return Err(put_back(all, failed));
+        }
+    };
     for returned in &committed.returned {
         report_return(&first.client, &returned.publication);
     }
@@ -167,6 +209,22 @@ async fn commit(mut all: Vec<(TxDelivery, Verdict)>) -> Result<Committed, Commit
         it.delivery.settle_by(*verdict, |_| true);
     }
     Ok(committed)
+}
+
+/// Puts back the deliveries of a failed commit. The others get ahead of those that have caused it.
+fn put_back(all: Vec<(TxDelivery, Verdict)>, Failed { error, culprits }: Failed) -> CommitError {
+    if let CommitError::NotCommitted(_) | CommitError::NotSent(_) = error {
+        let mut delay: Option<Duration> = None;
+        for (index, (delivery, _)) in all.into_iter().enumerate() {
+            if culprits.binary_search(&index).is_ok() {
+                let delay: Duration = *delay.get_or_insert_with(|| delivery.precheck.delay());
+                delivery.come_again_after(delay);
+            } else {
+                delivery.come_again();
+            }
+        }
+    }
+    error
 }
 
 impl Drop for TxDelivery {

@@ -6,4 +6,5 @@
 
 pub(super) mod committer;
 pub(in crate::client) mod delivery;
+mod precheck;
 pub(in crate::client) mod subscription;

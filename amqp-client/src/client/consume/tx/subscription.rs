@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use futures_core::Stream;
 
 use super::delivery::TxDelivery;
+use super::precheck::Precheck;
 use crate::api::Consume;
 use crate::client::consume::state::ConsumeState;
 use crate::client::consume::subscription::Subscription;
@@ -29,6 +30,7 @@ const NEEDS_ACKS: &str =
 pub struct TxSubscription {
     subscription: Subscription,
     client: Arc<PublishState>,
+    precheck: Arc<Precheck>,
 }
 
 impl TxSubscription {
@@ -51,6 +53,7 @@ impl TxSubscription {
         Ok(TxSubscription {
             subscription: Subscription::start(handle, consuming, consume).await?,
             client,
+            precheck: Arc::new(Precheck::new()),
         })
     }
 
@@ -82,7 +85,7 @@ impl Stream for TxSubscription {
         let Some(delivery) = ready!(Pin::new(&mut self.subscription).poll_next(cx)) else {
             return Poll::Ready(None);
         };
-        let delivery: Option<TxDelivery> = TxDelivery::new(delivery, &self.client);
+        let delivery: Option<TxDelivery> = TxDelivery::new(delivery, &self.client, &self.precheck);
         if delivery.is_none() {
             self.subscription.fail(Error::other(NO_STREAM));
         }

@@ -110,7 +110,11 @@ impl Batch {
                 {
                     Ok(Outcome::Acked) => Ok(()),
                     Ok(outcome) => Err(FailureReason::of(&outcome)),
-                    Err(_) => Err(FailureReason::Unknown(UnknownReason::TimedOut)),
+                    Err(_) => Err(FailureReason::Unknown(
+                        channel
+                            .as_ref()
+                            .map_or(UnknownReason::TimedOut, |channel| channel.why_unconfirmed()),
+                    )),
                 },
                 Err(reason) => Err(reason),
             };

@@ -233,7 +233,7 @@ impl Call {
     ) -> Result<(), FailureReason> {
         let Some(outcome) = outcome else {
             self.attempts += 1;
-            return Err(self.record_unknown(UnknownReason::TimedOut));
+            return Err(self.record_unknown(way.channel.why_unconfirmed()));
         };
         let suspects = &way.pool.suspects;
         if self.accuse(publication, &outcome) {

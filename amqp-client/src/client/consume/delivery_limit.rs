@@ -1,0 +1,52 @@
+//! What it costs the messages of a quorum queue to go back unread.
+//!
+//! Whatever ends consumers again and again would take all prefetched messages to their delivery
+//! limit. Once they have used up half of it, the subscription therefore becomes *careful*: it
+//! prefetches only what the application asks for, until a message arrives for the first time.
+
+use super::feed::Source;
+use super::state::ConsumeState;
+use crate::client::topology::description::QueueFacts;
+use crate::error::OneLine;
+
+/// The delivery limit of RabbitMQ 4, unless the queue or a policy sets another one.
+const DEFAULT_DELIVERY_LIMIT: u64 = 20;
+
+/// Whether the unread deliveries of a consumer that has ended call for care.
+pub(super) fn endangers(source: &Source, facts: QueueFacts) -> bool {
+    let consumer = source.consumer.as_ref().filter(|_| source.needs_acks());
+    let count: Option<u64> = consumer.and_then(|consumer| consumer.unread().highest_count);
+    count.is_some_and(|count| is_near(count, facts))
+}
+
+/// Whether a message with so many failed deliveries has used up half of its limit.
+fn is_near(delivery_count: u64, facts: QueueFacts) -> bool {
+    let limit: u64 = facts.delivery_limit.unwrap_or(DEFAULT_DELIVERY_LIMIT);
+    delivery_count >= (limit / 2).max(1)
+}
+
+/// Reports that messages have gone back unread. `delivery_count` is the highest among them.
+pub(super) fn report(
+    shared: &ConsumeState,
+    source: &Source,
+    delivery_count: u64,
+    facts: QueueFacts,
+) {
+    if is_near(delivery_count, facts) {
+        tracing::warn!(
+            queue = %OneLine(source.queue()),
+            delivery_count,
+            "unread messages went back to a quorum queue, which removes them at its delivery limit: \
+             use a lower prefetch, or Client::get"
+        );
+    }
+    let default: Option<u64> = source
+        .broker
+        .limits_deliveries
+        .then_some(DEFAULT_DELIVERY_LIMIT);
+    let has_failed: bool = source.broker.counts_requeues || source.channel.close_reason().is_some();
+    // A higher count proves that the queue has another limit.
+    if has_failed && facts.delivery_limit.or(default) == Some(delivery_count) {
+        shared.report_loss(source.queue(), None);
+    }
+}

@@ -1,0 +1,111 @@
+//! Where deliveries come from: a channel with one consumer, or with the message of one basic.get.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use amqp_codec::ShortStr;
+
+use super::Feed;
+use crate::api::{Channel, Consume, Consumer};
+use crate::client::consume::life::Life;
+use crate::client::consume::stream::position::Track;
+use crate::client::consume::tx::committer::Committer;
+use crate::client::consume::window::ConsumerKey;
+use crate::proto::Behaviour;
+
+/// What the client has opened at the broker to get deliveries.
+pub(in crate::client::consume) struct Inlet {
+    /// The options as the application gave them, with the prefetch limit of this consumer.
+    pub(in crate::client::consume) consume: Consume,
+    pub(in crate::client::consume) broker: Behaviour,
+    pub(in crate::client::consume) channel: Channel,
+    /// `None` for basic.get.
+    pub(in crate::client::consume) consumer: Option<Consumer>,
+    /// Set if the channel is in transaction mode.
+    pub(in crate::client::consume) committer: Option<Arc<Committer>>,
+}
+
+/// An [`Inlet`] that belongs to a subscription. The owner, the reader and the deliveries share it.
+pub(in crate::client::consume) struct Source {
+    inlet: Inlet,
+    pub(in crate::client::consume) key: ConsumerKey,
+    pub(in crate::client::consume) feed: Arc<Feed>,
+    /// Is used only if the queue may be a stream.
+    pub(in crate::client::consume) track: Track,
+    /// Keeps the changes of the running consumer's prefetch limit in order.
+    changing_prefetch: tokio::sync::Mutex<()>,
+}
+
+impl Source {
+    pub(in crate::client::consume) fn new(
+        feed: &Arc<Feed>,
+        inlet: Inlet,
+        track: Track,
+    ) -> Arc<Self> {
+        Arc::new(Source {
+            key: feed.change(|life| life.window.add(inlet.consume.prefetch)),
+            inlet,
+            feed: feed.clone(),
+            track,
+            changing_prefetch: tokio::sync::Mutex::default(),
+        })
+    }
+
+    pub(in crate::client::consume) fn queue(&self) -> &ShortStr<'static> {
+        &self.consume.method.queue
+    }
+
+    /// Whether the application may yet take deliveries from here.
+    pub(in crate::client::consume) fn is_current(&self) -> bool {
+        self.feed.read(Life::current) == Some(self.key)
+    }
+
+    /// Waits until the application has found the end of the deliveries, or may take no more.
+    pub(in crate::client::consume) async fn read_out(&self) {
+        self.feed
+            .wait_for(|life| life.current() != Some(self.key))
+            .await;
+    }
+
+    /// Waits until the application holds no delivery, and will get none.
+    pub(in crate::client::consume) async fn drained(&self) {
+        self.feed.wait_for(|life| life.is_drained(self.key)).await;
+    }
+
+    /// Counts a delivery as held no longer.
+    pub(in crate::client::consume) fn release(&self) {
+        self.feed.step(|life| life.release(self.key));
+    }
+
+    pub(in crate::client::consume) fn needs_acks(&self) -> bool {
+        !self.consume.method.no_ack
+    }
+
+    pub(in crate::client::consume) fn is_revoked(&self) -> bool {
+        self.consumer.as_ref().is_some_and(Consumer::is_revoked)
+    }
+
+    /// Changes the prefetch limit of the running consumer.
+    pub(in crate::client::consume) async fn add_prefetch(&self, deliveries: i16) {
+        let _turn = self.changing_prefetch.lock().await;
+        let limit: u16 = self
+            .feed
+            .change(|life| life.window.add_extra(self.key, deliveries));
+        // If the channel has ended, so has its limit.
+        let _ = self.channel.change_prefetch(limit).await;
+    }
+}
+
+impl Deref for Source {
+    type Target = Inlet;
+
+    fn deref(&self) -> &Inlet {
+        &self.inlet
+    }
+}
+
+impl Drop for Source {
+    fn drop(&mut self) {
+        self.feed.change(|life| life.window.remove(self.key));
+    }
+}

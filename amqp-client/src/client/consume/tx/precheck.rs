@@ -1,0 +1,240 @@
+//! Finds the results that the broker would refuse, before they are sent on the consumer's channel.
+//!
+//! A refusal closes its channel. On that of the consumer it would count against the delivery limit
+//! of each prefetched message, and the same result would come again. So the client asks on another
+//! channel: whether a new exchange exists, and whatever the broker has refused before.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use amqp_codec::{ReplyCode, ShortStr};
+use parking_lot::Mutex;
+
+use crate::api::TxChannel;
+use crate::client::backoff::Backoff;
+use crate::client::broker_errors::Verdict;
+use crate::client::publish::held::Held;
+use crate::client::session::pool::Pool;
+use crate::client::topology::key::Key;
+use crate::client::topology::writer::Writer;
+use crate::declare::ExchangeDeclare;
+use crate::error::{Closed, CommitError, Error, ErrorKind, Initiator, UsageError};
+use crate::message::{Message, Publication};
+
+/// The number of exchanges that a subscription remembers.
+const MAX_EXCHANGES: usize = 1024;
+
+/// The least time for which the other deliveries go ahead without a refused one.
+const HEAD_START: Duration = Duration::from_millis(100);
+
+/// What a subscription has learned about its results, on all its channels.
+pub(super) struct Precheck(Mutex<Learned>);
+
+struct Learned {
+    exchanges: BTreeMap<ShortStr<'static>, Exchange>,
+    /// Whether the broker has refused a message for its size or its properties.
+    doubts_messages: bool,
+    backoff: Backoff,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Exchange {
+    NotMissing,
+    /// The broker has denied a publish to it. That can depend on the routing key.
+    Denied,
+}
+
+/// A commit that has failed, and the indices of the deliveries whose results were refused.
+pub(super) struct Failed {
+    pub(super) error: CommitError,
+    pub(super) culprits: Vec<usize>,
+}
+
+impl From<CommitError> for Failed {
+    fn from(error: CommitError) -> Self {
+        Failed {
+            error,
+            culprits: Vec::new(),
+        }
+    }
+}
+
+impl Precheck {
+    pub(super) fn new() -> Self {
+        Precheck(Mutex::new(Learned {
+            exchanges: BTreeMap::new(),
+            doubts_messages: false,
+            backoff: Backoff::steady(),
+        }))
+    }
+
+    /// How long a delivery waits whose result was refused.
+    pub(super) fn delay(&self) -> Duration {
+        HEAD_START + self.0.lock().backoff.next()
+    }
+
+    /// Checks the results of each delivery of a commit.
+    pub(super) async fn run(
+        &self,
+        pool: &Pool,
+        topology: &Writer,
+        results: &[Held],
+    ) -> Result<(), Failed> {
+        let mut trial = Trial {
+            learned: &self.0,
+            pool,
+            topology,
+            channel: None,
+            missing: BTreeMap::new(),
+        };
+        let mut failed: Option<Failed> = None;
+        for (index, held) in results.iter().enumerate() {
+            for result in held.publications() {
+                let refusal = trial
+                    .refusal_of(result)
+                    .await
+                    .map_err(CommitError::not_sent)?;
+                if let Some(closed) = refusal {
+                    let error = CommitError::NotCommitted(UsageError::ChannelClosed(closed));
+                    failed.get_or_insert(error.into()).culprits.push(index);
+                    break;
+                }
+            }
+        }
+        failed.map_or(Ok(()), Err)
+    }
+
+    /// Notes that the consumer's channel has closed during the commit of these results.
+    pub(super) fn learn(&self, closed: &Closed, results: &[Held]) {
+        if !closed.is_about_a_publish() {
+            return;
+        }
+        let mut learned = self.0.lock();
+        match Verdict::of_close(closed) {
+            Verdict::Gone => learned
+                .exchanges
+                .retain(|_, known| *known == Exchange::Denied),
+            Verdict::Refused if closed.code == ReplyCode::ACCESS_REFUSED => {
+                let results = results.iter().flat_map(Held::publications);
+                for denied in results.filter(|result| closed.may_name(result)) {
+                    learned.note(&denied.exchange, Exchange::Denied);
+                }
+            }
+            Verdict::Refused => learned.doubts_messages = true,
+            Verdict::Unavailable | Verdict::Locked | Verdict::Expired => {}
+        }
+    }
+}
+
+impl Learned {
+    fn note(&mut self, exchange: &ShortStr<'static>, known: Exchange) {
+        if self.exchanges.len() >= MAX_EXCHANGES {
+            self.exchanges.clear();
+        }
+        self.exchanges.insert(exchange.clone(), known);
+    }
+}
+
+/// The broker's refusal, if there is one. An error means that it has not answered in time.
+type Answer = Result<Option<Arc<Closed>>, Error>;
+
+/// The questions before one commit.
+struct Trial<'a> {
+    learned: &'a Mutex<Learned>,
+    pool: &'a Pool,
+    topology: &'a Writer,
+    channel: Option<TxChannel>,
+    missing: BTreeMap<ShortStr<'static>, Arc<Closed>>,
+}
+
+impl Trial<'_> {
+    /// An exchange of a plugin may act on a message despite a rollback. So the destination is tried
+    /// without the message, and the message without its destination.
+    async fn refusal_of(&mut self, result: &Publication) -> Answer {
+        let (exchange, key) = (&result.exchange, &result.routing_key);
+        let known: Option<Exchange> = self.learned.lock().exchanges.get(exchange).copied();
+        let refusal: Option<Arc<Closed>> = match known {
+            // The commit waits for the repair.
+            _ if self.topology.is_repairing(exchange, key) => None,
+            None if !exchange.is_empty() => self.look_up(exchange).await?,
+            Some(Exchange::Denied) => self.rehearse(exchange, key, Message::new("")).await?,
+            Some(Exchange::NotMissing) | None => None,
+        };
+        if refusal.is_some() || !self.learned.lock().doubts_messages {
+            return Ok(refusal);
+        }
+        match self
+            .rehearse(&ShortStr::EMPTY, key, result.message.clone())
+            .await?
+        {
+            // The user may not write to the default exchange, so there is no way to ask.
+            Some(closed) if closed.code == ReplyCode::ACCESS_REFUSED => {
+                self.learned.lock().doubts_messages = false;
+                Ok(None)
+            }
+            refusal => Ok(refusal),
+        }
+    }
+
+    async fn look_up(&mut self, exchange: &ShortStr<'static>) -> Answer {
+        if let Some(closed) = self.missing.get(exchange) {
+            return Ok(Some(closed.clone()));
+        }
+        let declare = ExchangeDeclare::new(exchange, "direct").passive();
+        let declared = async { self.pool.channel().await?.exchange_declare(declare).await };
+        // Any other refusal is about the question, for which the user may lack the right.
+        let missing = answer(declared.await)?.filter(|closed| closed.code == ReplyCode::NOT_FOUND);
+        match &missing {
+            Some(closed) => {
+                self.topology.check(&Key::Exchange(exchange.clone()));
+                self.missing.insert(exchange.clone(), closed.clone());
+            }
+            None => self.learned.lock().note(exchange, Exchange::NotMissing),
+        }
+        Ok(missing)
+    }
+
+    /// Publishes a message and rolls it back. The broker checks a message as soon as it arrives.
+    async fn rehearse(
+        &mut self,
+        exchange: &ShortStr<'static>,
+        key: &ShortStr<'static>,
+        message: Message,
+    ) -> Answer {
+        if !self.pool.connection.broker().rolls_back {
+            return Ok(None);
+        }
+        // The default exchange would send a direct reply at once.
+        let key: ShortStr<'static> = if exchange.is_empty() {
+            ShortStr::EMPTY
+        } else {
+            key.clone()
+        };
+        let rehearsed = async {
+            let mut channel: TxChannel = match self.channel.take() {
+                Some(channel) => channel,
+                None => self.pool.channel().await?.tx_select().await?,
+            };
+            channel.publish(exchange, key, message).await?;
+            channel.rollback().await?;
+            self.channel = Some(channel);
+            Ok(())
+        };
+        answer(rehearsed.await)
+    }
+}
+
+/// The commit goes ahead if there is no channel for the question, and reports a lost connection.
+fn answer(asked: Result<(), Error>) -> Answer {
+    let Err(error) = asked else {
+        return Ok(None);
+    };
+    match (error.closed(), error.kind()) {
+        (Some(closed), _) if closed.initiator == Initiator::Server && !closed.code.is_hard() => {
+            Ok(Some(Arc::new(closed.clone())))
+        }
+        (None, ErrorKind::Timeout | ErrorKind::NotSent) => Err(error),
+        _ => Ok(None),
+    }
+}

@@ -1,0 +1,242 @@
+//! Counts the unsettled deliveries of a subscription, and decides its prefetch limit. Pure.
+//!
+//! The broker limits each consumer by itself. The window applies the application's limit to all
+//! consumers of the subscription together.
+//!
+//! A consumer may get a lower limit than the application has asked for, to protect messages. That
+//! limit doubles whenever the application holds all it allows and asks for more, so a program that
+//! collects a batch is never starved.
+
+use slab::Slab;
+
+/// Names a consumer of the subscription, from [`Window::add`] until [`Window::remove`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct ConsumerKey(usize);
+
+#[derive(Debug, Default)]
+pub(super) struct Window {
+    /// The limit that the application has asked for, or 0 for none.
+    wanted: u16,
+    /// Stands in for a missing limit, after a consumer has stalled the connection.
+    fitting: Option<u16>,
+    /// Applies while the messages at the head of the queue are near their delivery limit.
+    careful: Option<u16>,
+    /// How many consumers may be replaced because of messages that are too large. The channel of
+    /// each stays open, or its messages would come again.
+    pub(super) spare_channels: usize,
+    consumers: Slab<Tally>,
+    /// The deliveries that the application holds, and that the broker has not taken back.
+    held: u64,
+    /// Whether the reader waits for `held` to fall.
+    is_awaited: bool,
+}
+
+#[derive(Debug, Default)]
+struct Tally {
+    standing: Standing,
+    prefetch: u16,
+    /// What a worker has added to `prefetch` for the retries that wait.
+    extra: u16,
+    held: u64,
+    abandoned: u64,
+    too_large: u64,
+    /// The highest delivery count among those that are too large.
+    highest_too_large: Option<u64>,
+    acked: u64,
+}
+
+/// What the deliveries of a consumer are worth, in the order in which that can change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+enum Standing {
+    #[default]
+    Valid,
+    /// Those that are too large keep out others that the application waits for.
+    Clogged,
+    /// The broker may deliver them again.
+    Interrupted,
+    /// The channel has closed, and the broker has them all again.
+    Closed,
+}
+
+impl Window {
+    pub(super) fn new(wanted: u16) -> Self {
+        Window {
+            wanted,
+            ..Window::default()
+        }
+    }
+
+    // ----- the limit -----
+
+    /// The limit for the next consumer, or 0 for none.
+    pub(super) fn prefetch(&self) -> u16 {
+        let wanted: Option<u16> = (self.wanted > 0).then_some(self.wanted);
+        let limits: [Option<u16>; 2] = [wanted.or(self.fitting), self.careful];
+        limits.into_iter().flatten().min().unwrap_or(0)
+    }
+
+    pub(super) fn set_wanted(&mut self, wanted: u16) {
+        self.wanted = wanted;
+    }
+
+    pub(super) fn set_fitting(&mut self, deliveries: u16) {
+        self.fitting = Some(deliveries);
+    }
+
+    pub(super) fn begin_care(&mut self) {
+        self.careful = Some(1);
+    }
+
+    pub(super) fn end_care(&mut self) {
+        self.careful = None;
+    }
+
+    pub(super) fn is_careful(&self) -> bool {
+        self.careful.is_some()
+    }
+
+    /// Changes the limit of a running consumer, and returns it.
+    pub(super) fn add_extra(&mut self, key: ConsumerKey, deliveries: i16) -> u16 {
+        let tally: &mut Tally = &mut self.consumers[key.0];
+        tally.extra = tally.extra.saturating_add_signed(deliveries);
+        tally.prefetch.saturating_add(tally.extra)
+    }
+
+    /// Notes that the application waits for a delivery. Returns whether that now calls for another
+    /// consumer.
+    pub(super) fn ask_for_more(&mut self, key: ConsumerKey) -> bool {
+        let tally: &Tally = &self.consumers[key.0];
+        if self.room(key).is_none_or(|room| tally.held < room) || self.is_full(tally) {
+            return false;
+        }
+        let prefetch: u16 = tally.prefetch;
+        if tally.too_large > 0 {
+            return self.may_keep_channel(key) && self.degrade(key, Standing::Clogged);
+        }
+        let before: u16 = self.prefetch();
+        for limit in [&mut self.fitting, &mut self.careful] {
+            if *limit == Some(prefetch) {
+                *limit = Some(prefetch.saturating_mul(2));
+            }
+        }
+        self.prefetch() != before
+    }
+
+    // ----- consumers -----
+
+    pub(super) fn add(&mut self, prefetch: u16) -> ConsumerKey {
+        ConsumerKey(self.consumers.insert(Tally {
+            prefetch,
+            ..Tally::default()
+        }))
+    }
+
+    pub(super) fn interrupt(&mut self, key: ConsumerKey) {
+        self.degrade(key, Standing::Interrupted);
+    }
+
+    /// Returns the number of abandoned deliveries that the broker has taken back.
+    pub(super) fn close(&mut self, key: ConsumerKey) -> u64 {
+        self.degrade(key, Standing::Closed);
+        std::mem::take(&mut self.consumers[key.0].abandoned)
+    }
+
+    pub(super) fn remove(&mut self, key: ConsumerKey) {
+        self.consumers.remove(key.0);
+    }
+
+    /// Returns `false` if the consumer has come that far already.
+    fn degrade(&mut self, key: ConsumerKey, standing: Standing) -> bool {
+        let tally: &mut Tally = &mut self.consumers[key.0];
+        let before: Standing = tally.standing;
+        tally.standing = before.max(standing);
+        if before < Standing::Interrupted && standing >= Standing::Interrupted {
+            self.held -= tally.held;
+            tally.too_large = 0;
+        }
+        before < standing
+    }
+
+    pub(super) fn is_clogged(&self, key: ConsumerKey) -> bool {
+        self.consumers[key.0].standing == Standing::Clogged
+    }
+
+    /// Whether the consumer has messages that are too large, and a channel can be spared for them.
+    pub(super) fn may_keep_channel(&self, key: ConsumerKey) -> bool {
+        let keeping = self
+            .consumers
+            .iter()
+            .filter(|(_, tally)| tally.too_large > 0);
+        self.is_clogged(key)
+            || (self.consumers[key.0].too_large > 0 && keeping.count() <= self.spare_channels)
+    }
+
+    /// The part of a consumer's limit that the application can use. `None` without a limit.
+    pub(super) fn room(&self, key: ConsumerKey) -> Option<u64> {
+        let tally: &Tally = &self.consumers[key.0];
+        let limit: u64 = tally.prefetch.saturating_add(tally.extra).into();
+        (tally.prefetch > 0).then(|| limit.saturating_sub(tally.abandoned + tally.too_large))
+    }
+
+    pub(super) fn held_of(&self, key: ConsumerKey) -> u64 {
+        self.consumers[key.0].held
+    }
+
+    pub(super) fn has_acked(&self, key: ConsumerKey) -> bool {
+        self.consumers[key.0].acked > 0
+    }
+
+    // ----- deliveries -----
+
+    fn is_full(&self, current: &Tally) -> bool {
+        self.wanted > 0 && self.held >= self.wanted.saturating_add(current.extra).into()
+    }
+
+    /// Counts one more delivery as held, unless the application holds as many as it has asked for.
+    #[inline]
+    pub(super) fn hold(&mut self, key: ConsumerKey) -> bool {
+        let tally: &Tally = &self.consumers[key.0];
+        // Then the next delivery wakes the reader, and an ack need not.
+        let is_limited_by_broker: bool = tally.prefetch == self.wanted && tally.held == self.held;
+        if !is_limited_by_broker && self.is_full(tally) {
+            self.is_awaited = true;
+            return false;
+        }
+        self.held += u64::from(tally.standing < Standing::Interrupted);
+        self.consumers[key.0].held += 1;
+        true
+    }
+
+    /// Undoes [`hold`](Self::hold). Returns whether the reader has waited for that.
+    #[inline]
+    pub(super) fn release(&mut self, key: ConsumerKey) -> bool {
+        let tally: &mut Tally = &mut self.consumers[key.0];
+        tally.held -= 1;
+        self.held -= u64::from(tally.standing < Standing::Interrupted);
+        std::mem::take(&mut self.is_awaited)
+    }
+
+    /// Counts an ack that has come in time.
+    #[inline]
+    pub(super) fn count_ack(&mut self, key: ConsumerKey) {
+        self.consumers[key.0].acked += 1;
+    }
+
+    /// Counts a delivery that was dropped unsettled. Returns whether the broker still waits for it.
+    pub(super) fn abandon(&mut self, key: ConsumerKey) -> bool {
+        let tally: &mut Tally = &mut self.consumers[key.0];
+        let is_unacked: bool = tally.standing < Standing::Closed;
+        tally.abandoned += u64::from(is_unacked);
+        is_unacked
+    }
+
+    pub(super) fn highest_too_large(&self, key: ConsumerKey) -> Option<u64> {
+        self.consumers[key.0].highest_too_large
+    }
+
+    pub(super) fn count_too_large(&mut self, key: ConsumerKey, delivery_count: u64) {
+        let tally: &mut Tally = &mut self.consumers[key.0];
+        tally.highest_too_large = tally.highest_too_large.max(Some(delivery_count));
+        tally.too_large += u64::from(tally.standing < Standing::Interrupted);
+    }
+}
