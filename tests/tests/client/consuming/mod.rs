@@ -3,6 +3,7 @@
 mod contract;
 mod ending;
 mod failures;
+mod no_loss;
 mod positions;
 pub(crate) mod queue;
 mod reports;
