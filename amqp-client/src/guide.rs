@@ -6,6 +6,7 @@
 //! | publish without losing messages | [`publishing`] |
 //! | write to a database and publish, so that both happen or neither does | [`outbox`] |
 //! | consume, and handle each message once | [`consuming`] |
+//! | see what slow handlers, large messages and closed channels cost | [`losses`] |
 //! | run handlers, and retry the messages that fail | [`retries`] |
 //! | send a request to another service, and wait for the reply | [`requests`] |
 //! | survive lost connections, and stop without losing work | [`running`] |
@@ -41,7 +42,7 @@ macro_rules! pages {
 }
 
 pages! {
-    publishing outbox consuming retries requests running security observing testing tuning queues brokers symptoms
+    publishing outbox consuming losses retries requests running security observing testing tuning queues brokers symptoms
     channels without_tokio protocol from_lapin from_amqprs
 }
 

@@ -326,10 +326,10 @@ impl Delivery {
             .collect()
     }
 
-    /// Whether the message has the `x-stream-offset` header, which normally means that it comes from a stream. A
-    /// message that was copied from a stream to a queue may also have the header.
-    pub(super) fn has_stream_offset(&self) -> bool {
-        self.header(STREAM_OFFSET).is_some()
+    /// Whether the message looks like one from a stream. Any publisher can set the header
+    /// `x-stream-offset`, but a stream never redelivers.
+    pub(super) fn may_be_from_stream(&self) -> bool {
+        !self.redelivered && self.header(STREAM_OFFSET).is_some()
     }
 
     /// How often a quorum queue has counted the message against its delivery limit.

@@ -71,6 +71,14 @@ impl Rpc {
         self.method == MethodId::TX_COMMIT || (self.method == MethodId::BASIC_GET && self.no_ack)
     }
 
+    /// Whether messages may arrive for this method that the client will requeue. A close in place
+    /// of that would count against their delivery limit.
+    pub(super) fn leads_to_requeues(&self) -> bool {
+        let reads: bool = matches!(self.method, MethodId::BASIC_CONSUME | MethodId::BASIC_GET);
+        let is_dropped: bool = !self.is_wanted() && self.deadline != Deadline::Missed;
+        self.is_cancel() || (reads && is_dropped && !self.no_ack)
+    }
+
     pub(super) fn is_cancel(&self) -> bool {
         self.method == MethodId::BASIC_CANCEL
     }

@@ -108,7 +108,7 @@ impl Unsettled {
             self.too_large.retain(|tag| self.tags.contains(*tag));
         }
         self.too_large.insert(delivery.tag().number());
-        if delivery.has_stream_offset() {
+        if delivery.may_be_from_stream() {
             self.note_stream();
         }
     }

@@ -64,7 +64,7 @@ async fn callers_wait_for_the_only_channel_and_health_tells_of_publishers_alone(
                 let publisher = client.publisher();
                 publisher.publish("", "work", message("tea")).await.unwrap();
             } else {
-                client.get("work").await.unwrap();
+                client.get("other").await.unwrap();
             }
         };
         let server = async {

@@ -12,7 +12,7 @@ use amqp_client::codec::{MethodId, ReplyCode, basic, channel, connection, conten
 use amqp_client::error::CloseCause;
 use amqp_client::{
     ConfirmOptions, ConnectOptions, Connection, Consume, Consumer, Event, Limits, Message, Missed,
-    Outcome, Overflow, QueueDeclare,
+    Outcome, Overflow, QueueDeclare, UnknownReason,
 };
 use amqp_tests::peer::{Greeting, Peer};
 use amqp_tests::wire::Event as Seen;
@@ -379,6 +379,58 @@ async fn flood_of_deliveries_stalls_the_connection_where_that_was_asked_for() {
     let expected: Vec<u64> = (1..=tags.len() as u64).collect();
     assert_eq!(tags, expected);
     assert!(tags.len() as u64 >= last - 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_connection_is_read_for_an_answer_and_in_small_steps() {
+    let options = ConnectOptions::new().limits(Limits::default().undelivered_bytes(4 << 20));
+    let (mut peer, connection) = connected_with(NARROW, Greeting::default(), options).await;
+    let (_channel, on, mut consumer) =
+        consuming(&mut peer, &connection, Consume::new("q").no_ack()).await;
+    let (other, other_on) =
+        confirm_channel(&mut peer, &connection, ConfirmOptions::default()).await;
+    let deliver = async |peer: &mut MemoryPeer, count| {
+        for _ in 0..count {
+            peer.send_bytes(delivery(on, "c", 1, &vec![0; 100_000]))
+                .await;
+        }
+    };
+    let confirm = other.publish("", "q", Message::new("x")).await.unwrap();
+    deliver(&mut peer, 80).await;
+    peer.send_ack(other_on, 1, false).await;
+    assert_eq!(confirm.await, Outcome::Acked);
+
+    // The 84th exceeds twice the budget.
+    let confirm = other.publish("", "q", Message::new("x")).await.unwrap();
+    deliver(&mut peer, 4).await;
+    settle().await;
+    peer.send_ack(other_on, 2, false).await;
+    let outcome = confirm.await;
+    assert!(
+        matches!(
+            outcome,
+            Outcome::Unknown {
+                reason: UnknownReason::ConnectionStalled,
+                ..
+            }
+        ),
+        "{outcome:?}"
+    );
+    let error = other
+        .queue_declare(QueueDeclare::new("q"))
+        .await
+        .unwrap_err();
+    assert!(
+        error.to_string().contains("unread deliveries stall"),
+        "{error}"
+    );
+
+    // Three deliveries make room for about three more.
+    for _ in 0..3 {
+        drop(consumer.next().await);
+    }
+    let sent = flood(&mut peer, 1 << 30, |tag| delivery(on, "c", tag, &[0; 1000])).await;
+    assert!((100_000..600_000).contains(&sent), "{sent}");
 }
 
 /// If a consumer has stopped the reading, dropping it continues the reading. So does dropping the call that starts it.

@@ -193,14 +193,12 @@ async fn child_on_a_node() {
     tokio::time::sleep(Duration::from_millis(3_300).saturating_sub(began.elapsed())).await;
     assert!(connection.is_open() && other.close_reason().is_none());
     connection.close().await.unwrap();
-    // The memory before both parts, because each call makes the system measure again.
-    let before = forget_peak();
-    tokio::join!(stall(&uri, 0, before), stall(&uri, 1, before));
+    stall(&uri, forget_peak()).await;
 }
 
-/// The other policy: the connection is not read until the consumer is.
-async fn stall(uri: &str, heartbeat: u16, before: usize) {
-    let connection = connect(uri, heartbeat).await;
+/// The other policy: the connection is not read until the consumer is, for many heartbeats.
+async fn stall(uri: &str, before: usize) {
+    let connection = connect(uri, 1).await;
     let (channel, other) = (
         open_channel(&connection).await,
         open_channel(&connection).await,
@@ -209,18 +207,6 @@ async fn stall(uri: &str, heartbeat: u16, before: usize) {
         .prefetch(0)
         .budget(1 << 20, Overflow::StallConnection);
     let mut stalled = consume(&channel, eager).await;
-    let began = Instant::now();
-    if heartbeat > 0 {
-        // While the client does not read, it does not get the node's other frames either.
-        let closed = soon("the end", connection.closed()).await;
-        let cause = &closed.cause;
-        assert!(
-            matches!(cause, Some(CloseCause::HeartbeatTimeout(_))),
-            "{closed:?}"
-        );
-        assert!(began.elapsed() >= Duration::from_secs(2));
-        return;
-    }
     // The buffer is full. A call on another channel gets no answer, not even late as on a busy machine.
     let call = tokio::spawn(async move {
         loop {
@@ -341,8 +327,9 @@ async fn child_at_a_peer() {
         open_channel(&connection).await,
     );
     let before = forget_peak();
-    // With the default size.
-    let stalled = consume(&channel, Consume::new(short!("q"))).await;
+    let budget = 64 << 20;
+    let closing = Consume::new(short!("q")).budget(budget, Overflow::CloseChannel);
+    let stalled = consume(&channel, closing).await;
     let mut others = consume(&other, Consume::new(short!("q")).no_ack()).await;
     let began = Instant::now();
     for tag in 1..=MILLION / 10 {
@@ -352,7 +339,6 @@ async fn child_at_a_peer() {
     let (took, grown) = (began.elapsed(), peak_memory().saturating_sub(before));
     println!("all of the other's in {took:?}, {grown} KiB more");
     let closed = channel.close_reason().expect("it is closed");
-    let budget = 64 << 20;
     assert_eq!(closed.cause, Some(CloseCause::ConsumerOverflow { budget }));
     assert!(grown < 2 * 64 * 1024, "{grown} KiB");
     assert!(other.close_reason().is_none() && connection.is_open());

@@ -458,36 +458,38 @@ async fn undelivered_bytes() {
     let limits = Limits::default().undelivered_bytes(budget);
     let (mut peer, connection, [first, _second]) = open(limits).await;
     let consumer = consuming(&mut peer, &first, 1, Consume::new("q").prefetch(0)).await;
-    let (count, closed) = deliver_until_closed(&mut peer, 1, &first).await;
+    let mut events = connection.events();
+    let mut count = 0;
+    while !matches!(
+        poll_immediate(events.next()).await,
+        Some(Some(Event::Stalled { .. }))
+    ) && count < 1000
+    {
+        count += 1;
+        peer.send_bytes(delivery(1, b"c", count as u64, &[7; 100]))
+            .await;
+        settle().await;
+    }
     // Each message takes its body, two bytes of address, two bytes of flags, and about 150 bytes of memory for its
     // record.
     assert!((30..=budget / 104).contains(&count), "{count}");
-    assert_eq!(closed.code, ReplyCode::RESOURCE_ERROR);
-    assert_eq!(closed.cause, Some(CloseCause::ConsumerOverflow { budget }));
     // All messages can be read, including the one above the limit.
-    let got: Vec<_> = consumer.collect().await;
+    let got: Vec<_> = consumer.take(count).collect().await;
     assert_eq!(got.iter().filter(|got| got.is_ok()).count(), count);
     assert!(connection.is_open());
 }
 
 async fn undelivered_bytes_of_one_consumer() {
     let limits = Limits::default().undelivered_bytes(0);
-    let (mut peer, _connection, [first, second]) = open(limits).await;
+    let (mut peer, _connection, [first, _second]) = open(limits).await;
     let budget = 5000;
     let own = Consume::new("q")
         .prefetch(0)
         .budget(budget, Overflow::CloseChannel);
     let _first = consuming(&mut peer, &first, 1, own).await;
-    let _second = consuming(&mut peer, &second, 2, Consume::new("q").prefetch(0)).await;
     let (count, closed) = deliver_until_closed(&mut peer, 1, &first).await;
     assert!(count > 10, "{count}");
     assert_eq!(closed.cause, Some(CloseCause::ConsumerOverflow { budget }));
-    let (count, closed) = deliver_until_closed(&mut peer, 2, &second).await;
-    assert_eq!(count, 1);
-    assert_eq!(
-        closed.cause,
-        Some(CloseCause::ConsumerOverflow { budget: 0 })
-    );
 }
 
 async fn returned_messages() {

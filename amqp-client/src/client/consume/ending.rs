@@ -173,7 +173,11 @@ async fn close(shared: &ConsumeState, source: &Source, facts: QueueFacts) {
         source.channel.requeue_too_large();
         delivery_limit::report(shared, source, count, facts);
     }
-    if source.channel.close_reason().is_none() {
+    let is_last: bool = source
+        .committer
+        .as_ref()
+        .is_none_or(|committer| committer.remove_consumer());
+    if is_last && source.channel.close_reason().is_none() {
         commit_requeues(shared, source).await;
         // If the close fails, the channel ends with its connection.
         drop(source.channel.close().await);

@@ -180,6 +180,11 @@ impl Feed {
         });
     }
 
+    /// The consumer that was accepted last.
+    pub(super) fn source(&self) -> Option<Arc<Source>> {
+        self.locked.lock().source.clone()
+    }
+
     /// Gives up the consumer that was accepted last, and returns it.
     pub(super) fn take_source(&self) -> Option<Arc<Source>> {
         self.change_locked(|locked| {
@@ -244,8 +249,8 @@ impl Feed {
     }
 
     fn ask_consumer(&self, ask: fn(&Consumer) -> bool) -> bool {
-        let source: Option<Arc<Source>> = self.locked.lock().source.clone();
-        source.is_some_and(|source| source.consumer.as_ref().is_some_and(ask))
+        self.source()
+            .is_some_and(|source| source.consumer.as_ref().is_some_and(ask))
     }
 
     /// Whether deliveries that nobody will settle fill the prefetch limit, so that the broker sends

@@ -51,10 +51,7 @@ struct Owner {
 /// Starts the first consumer, and its owner.
 pub(super) async fn start(shared: &Arc<ConsumeState>, feed: &Arc<Feed>) -> Result<(), Error> {
     ending::wait_for_dropped(shared, feed.queue()).await;
-    if can_replace_consumer(shared, feed) && shared.subscriptions.take_care(feed.queue()) {
-        feed.change(|life| life.window.begin_care());
-    }
-    let prefetch: u16 = feed.read(|life| life.window.prefetch());
+    let prefetch: u16 = prefetch::first(shared, feed);
     let attempt = |pool: Arc<Pool>| async move {
         let (bookmark, source) = Bookmark::begin(shared, &pool, feed, prefetch).await?;
         Ok((pool, bookmark, source))
@@ -253,7 +250,7 @@ impl Owner {
                 _ = self.pool.connection.closed() => false,
             };
             let session = self.choose_connection(until).await;
-            let started = self.resume().await;
+            let started = self.resume(None).await;
             if let Ok(source) = &started {
                 self.feed.accept(source);
             }

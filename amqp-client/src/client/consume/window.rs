@@ -17,7 +17,7 @@ pub(super) struct ConsumerKey(usize);
 pub(super) struct Window {
     /// The limit that the application has asked for, or 0 for none.
     wanted: u16,
-    /// Stands in for a missing limit, after a consumer has stalled the connection.
+    /// Stands in for a missing limit, where a stall of the connection would do harm.
     fitting: Option<u16>,
     /// Applies while the messages at the head of the queue are near their delivery limit.
     careful: Option<u16>,
@@ -196,9 +196,7 @@ impl Window {
     #[inline]
     pub(super) fn hold(&mut self, key: ConsumerKey) -> bool {
         let tally: &Tally = &self.consumers[key.0];
-        // Then the next delivery wakes the reader, and an ack need not.
-        let is_limited_by_broker: bool = tally.prefetch == self.wanted && tally.held == self.held;
-        if !is_limited_by_broker && self.is_full(tally) {
+        if self.is_full(tally) {
             self.is_awaited = true;
             return false;
         }

@@ -21,6 +21,10 @@ use crate::error::reply_text::SHORT_QUEUE;
 /// The time between two looks for what nobody uses any more. What is used now and then is not opened each time.
 const TIDY: Duration = Duration::from_secs(10);
 
+/// How long the publishes on a stalled connection wait for their confirms before they are sent
+/// again. If the time is too short, that costs duplicates.
+const LAST_CONFIRMS: Duration = Duration::from_secs(1);
+
 /// Looks after a connection until it ends. `expires` is when its secret does.
 pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires: Option<Instant>) {
     let (connection, options) = (&pool.connection, &parts.connections.options);
@@ -29,7 +33,7 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
         let is_blocked = |pool: Arc<Pool>| pool.connection.is_open() && pool.blocked().is_some();
         parts.recorder.blocked(pools.any(is_blocked));
     };
-    let doubt = Notify::new();
+    let (doubt, stall) = (Notify::new(), Notify::new());
     let watch = async {
         let mut events = connection.events();
         note_blocked();
@@ -38,6 +42,7 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
             note_blocked();
             if let Event::Stalled { .. } = event {
                 session.note_stall();
+                stall.notify_one();
             }
             let Event::ChannelClosed { channel, closed } = event else {
                 continue;
@@ -67,6 +72,15 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
             }
         }
     };
+    let leave = async {
+        loop {
+            stall.notified().await;
+            sleep(LAST_CONFIRMS).await;
+            if std::ptr::eq(pool, &*session.main) {
+                pool.leave_after_stall();
+            }
+        }
+    };
     let renew = async {
         let Some((provider, expires)) = options.provider().zip(expires) else {
             return std::future::pending().await;
@@ -90,6 +104,7 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
         never = renew => match never {},
         never = watch_disk(pool, note_blocked) => match never {},
         () = ask => {}
+        () = leave => {}
         () = tidy => {}
     }
     note_blocked();

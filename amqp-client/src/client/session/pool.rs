@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use amqp_codec::{MethodId, ShortStr};
+use amqp_codec::{MethodId, ReplyCode, ShortStr};
 use parking_lot::Mutex;
 use tokio::runtime;
 use tokio::sync::{Notify, Semaphore};
@@ -21,7 +21,7 @@ use super::low_disk::{LowDisk, Refusal};
 use crate::api::{Channel, ConfirmChannel, Connection};
 use crate::client::broker_errors::{Verdict, is_low_on_disk};
 use crate::config::ConfirmOptions;
-use crate::error::{Closed, Error, Initiator, Operation, UsageError, short_text};
+use crate::error::{Closed, Error, Initiator, Operation, STALLED, UsageError, short_text};
 use crate::proto::ChannelId;
 
 /// With this many channels for publishing, the pool prefers an unused one to a new one.
@@ -277,6 +277,23 @@ impl Pool {
             });
         }
         opening.wait().await
+    }
+
+    /// Closes the shared channels, so that the publishes whose confirms wait behind a stall are sent
+    /// again. These channels have no deliveries.
+    pub(in crate::client) fn leave_after_stall(&self) {
+        let shared = std::mem::take(&mut self.state.lock().shared);
+        for channel in shared
+            .values()
+            .flatten()
+            .filter_map(|(_, opening)| opening.opened())
+        {
+            if channel.is_stalled() {
+                let close =
+                    async move { channel.close_with(ReplyCode::RESOURCE_ERROR, STALLED).await };
+                self.runtime.spawn(close);
+            }
+        }
     }
 
     /// Closes the unused channels that a burst has left behind.

@@ -91,7 +91,7 @@ impl<P: PublishData> Channel<P> {
                 rpc.request.is_some() && (self.life == Life::Draining || rpc.moves_messages())
             })
             || !self.deferred.is_empty()
-            || (needs_care && self.rpcs.has(Rpc::is_cancel))
+            || (needs_care && self.rpcs.has(Rpc::leads_to_requeues))
         {
             return Some(Wait::Reply);
         }

@@ -259,7 +259,7 @@ impl<P: PublishData> Channel<P> {
         let can_join = !matches!(self.mode, Mode::Tx(_))
             && self.joinable_below() > 0
             && self.unsettled.iter().take(unread.len()).eq(tags)
-            && !unread.iter().any(Delivery::has_stream_offset);
+            && !unread.iter().any(Delivery::may_be_from_stream);
         match unread {
             [_, .., last] if can_join => {
                 self.settle(

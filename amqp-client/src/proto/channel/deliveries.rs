@@ -123,9 +123,7 @@ impl<P: PublishData> Channel<P> {
     ) {
         let needs_ack: bool = delivery.tag().needs_ack;
         if is_first {
-            // Any publisher can set the header, but a stream never redelivers.
-            let is_stream: bool =
-                needs_ack && !delivery.redelivered() && delivery.has_stream_offset();
+            let is_stream: bool = needs_ack && delivery.may_be_from_stream();
             let source: Source = match is_stream {
                 true => Source::Stream,
                 false => Source::Queue,
@@ -209,7 +207,7 @@ impl<P: PublishData> Channel<P> {
         let is_reused: bool = self.consumers.ended(started.as_bytes()).is_some();
         for (tag, mut delivery) in early.tags.into_iter().zip(early.deliveries) {
             // On RabbitMQ, only a stream delivers early, and only other queues deliver late.
-            let is_own: bool = tag == *started && (!is_reused || delivery.has_stream_offset());
+            let is_own: bool = tag == *started && (!is_reused || delivery.may_be_from_stream());
             let (recipient, needs_ack) = match self.consumers.running(tag.as_bytes()) {
                 Some(consumer) if is_own => (consumer.recipient(), consumer.needs_acks),
                 Some(_) | None => self.route_late(&tag),

@@ -336,7 +336,7 @@ fn returned_method() -> basic::Return<'static> {
     basic::Return::default()
 }
 
-fn header(body_size: u64, class_id: u16) -> Vec<u8> {
+pub(super) fn header(body_size: u64, class_id: u16) -> Vec<u8> {
     let mut payload = Vec::new();
     let header = amqp_codec::ContentHeader {
         class_id,
@@ -533,7 +533,7 @@ fn a_large_header_counts_against_assembly_bytes() {
 }
 
 #[test]
-fn a_body_above_the_limit_closes_only_the_channel() {
+fn a_returned_body_above_the_limit_closes_only_the_channel() {
     let limits = crate::Limits {
         message_bytes: 10,
         ..crate::Limits::default()

@@ -273,3 +273,22 @@ fn a_stream_consumer_that_starts_behind_a_recover_does_no_harm() {
         &["delivery 2", "ok"],
     );
 }
+
+#[test]
+fn a_graceful_close_waits_to_requeue_what_a_dropped_consume_brings() {
+    let (mut session, id) = Session::on(RABBITMQ);
+    session
+        .view(id)
+        .consume(RequestId(9), &Default::default(), None)
+        .unwrap();
+    session.view(id).abandon(RequestId(9));
+    session.view(id).close_when_settled(None);
+    session.expect(&["1 basic.consume"], &[]);
+    let consumer_tag = text("c");
+    session.feed(
+        wire()
+            .method(1, basic::ConsumeOk { consumer_tag })
+            .deliver(1, "c", 1),
+    );
+    session.expect(&["1 basic.cancel c", "1 basic.nack 1 requeue"], &[]);
+}

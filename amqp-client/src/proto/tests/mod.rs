@@ -38,6 +38,7 @@ mod properties;
 mod publishes;
 mod returns;
 mod rpcs;
+mod too_large;
 mod transactions;
 
 const RABBITMQ: BrokerKind = BrokerKind::RabbitMq { major: 4, minor: 0 };

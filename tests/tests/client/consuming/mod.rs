@@ -5,6 +5,7 @@ mod ending;
 mod failures;
 mod no_loss;
 mod positions;
+mod precautions;
 pub(crate) mod queue;
 mod reports;
 mod streams;

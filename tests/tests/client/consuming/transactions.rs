@@ -205,6 +205,8 @@ async fn a_commit_without_an_answer_is_unknown_and_the_subscription_goes_on() {
         broker.queue("in").put("milk");
         let next = forward(&mut subscription, "x", "").await;
         assert_eq!(next.body(), b"milk", "{fault}");
+        let is_on_same_channel = next.tag().number() == 2;
+        assert_eq!(is_on_same_channel, fault == "dropped");
         drop(next.commit(Ack).await.unwrap());
         client.close().await.unwrap();
         assert_eq!(["in", "out"].map(|it| broker.queue(it).ready()), [0, 2]);

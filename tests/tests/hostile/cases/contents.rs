@@ -7,7 +7,7 @@ use amqp_client::codec::{
 use amqp_client::error::Operation;
 
 use super::unexpected;
-use crate::case::Act::Repeat;
+use crate::case::Act::{Flood, Repeat};
 use crate::case::{Case, End, ON, Scene, WITNESS, case};
 use crate::wire::{
     ack, body, deliver_to, delivery, header, header_of, lying, method, nested_arrays, raw,
@@ -172,26 +172,18 @@ fn sizes() -> Vec<Case> {
                 announced: 9,
             },
         ),
-        // The message is above the client's limit. That closes only the channel, before any byte of the body has
-        // arrived.
-        case("content/body_of_16_eib", &[header(ON, u64::MAX)]).channel(
-            ReplyCode::CONTENT_TOO_LARGE,
-            ContentError::TooLarge {
-                size: u64::MAX,
-                max: 128 << 20,
-            },
-        ),
-        case(
-            "content/body_one_above_the_limit",
-            &[header(ON, (128 << 20) + 1), body(ON, b"x")],
+        // The client skips a body above its limit, however long that is.
+        crate::case::case(
+            "content/body_of_16_eib",
+            Scene::Declaring,
+            [
+                send([deliver_to(ON, b"d", 1), header(ON, u64::MAX)].concat()),
+                Flood(5000, |_| body(ON, &[1; 4000])),
+            ],
         )
-        .channel(
-            ReplyCode::CONTENT_TOO_LARGE,
-            ContentError::TooLarge {
-                size: (128 << 20) + 1,
-                max: 128 << 20,
-            },
-        ),
+        .told(ON, MethodId::BASIC_NACK, 1)
+        .end(End::Call(Operation::Reply(MethodId::QUEUE_DECLARE)))
+        .within(31),
         crate::case::case(
             "content/returned_body_above_the_limit",
             Scene::Confirming,

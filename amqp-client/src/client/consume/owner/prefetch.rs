@@ -2,7 +2,8 @@
 //!
 //! RabbitMQ applies basic.qos only to consumers that start later, so a successor replaces the consumer. It has a
 //! channel of its own, where it can use the same tag. The client requeues nothing: the application reads the deliveries
-//! of the old consumer first, and the old channel stays open until they are settled.
+//! of the old consumer first, and the old channel stays open until they are settled. In
+//! transaction mode both share a channel instead, so that one commit can settle deliveries of both.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::Owner;
 use crate::api::{Consumer, DEFAULT_PREFETCH};
 use crate::client::backoff::Backoff;
-use crate::client::consume::feed::{Feed, Source};
+use crate::client::consume::feed::{Feed, Interruption, Source};
 use crate::client::consume::life::{Life, Trigger};
 use crate::client::consume::state::ConsumeState;
 use crate::client::consume::{delivery_limit, ending};
@@ -69,6 +70,20 @@ impl Changes {
     }
 }
 
+/// Decides the limit of a subscription's first consumer.
+pub(super) fn first(shared: &ConsumeState, feed: &Feed) -> u16 {
+    if can_replace_consumer(shared, feed) {
+        if shared.subscriptions.take_care(feed.queue()) {
+            feed.change(|life| life.window.begin_care());
+        }
+        // The answer to a commit would wait behind the whole backlog.
+        if feed.consume.is_transactional {
+            feed.change(|life| life.window.set_fitting(DEFAULT_PREFETCH));
+        }
+    }
+    feed.read(|life| life.window.prefetch())
+}
+
 /// An exclusive consumer has to end before its successor begins, and the queue must outlive that.
 pub(in crate::client::consume) fn can_replace_consumer(shared: &ConsumeState, feed: &Feed) -> bool {
     !(feed.consume.method.exclusive && may_be_auto_delete(shared.topology.facts(feed.queue())))
@@ -118,9 +133,15 @@ impl Owner {
     }
 
     /// Starts a consumer with the prefetch that the window asks for now.
-    pub(super) async fn resume(&mut self) -> Result<Arc<Source>, Error> {
+    pub(super) async fn resume(
+        &mut self,
+        predecessor: Option<&Source>,
+    ) -> Result<Arc<Source>, Error> {
         let wanted: u16 = self.feed.read(|life| life.window.prefetch());
-        let source = (self.bookmark.resume(&self.shared, &self.pool, wanted)).await?;
+        let source = (self
+            .bookmark
+            .resume(&self.shared, &self.pool, wanted, predecessor))
+        .await?;
         self.changes.applied = wanted;
         Ok(source)
     }
@@ -135,7 +156,13 @@ impl Owner {
         // consumer at all times, and each consumer of a stream gets all messages.
         let facts = self.shared.topology.facts(self.feed.queue());
         let overlaps = self.feed.is_stream() || may_be_auto_delete(facts);
-        if overlaps && !self.start_successor().await {
+        // A successor that nobody may read yet must not stall the connection before the cancel-ok.
+        if overlaps && !self.feed.is_stream() && self.feed.read(|life| life.window.prefetch()) == 0
+        {
+            let fitting: u16 = DEFAULT_PREFETCH.max(self.changes.applied);
+            self.feed.change(|life| life.window.set_fitting(fitting));
+        }
+        if overlaps && !self.start_successor(old).await {
             return None;
         }
         self.feed.advance(Trigger::ChangeBegun);
@@ -146,7 +173,7 @@ impl Owner {
             Ok(end) => return Some(Step::Ended(end)),
             Err(_) => return Some(Step::Restart),
         }
-        if !overlaps && !self.start_successor().await {
+        if !overlaps && !self.start_successor(old).await {
             self.feed.advance(Trigger::ConsumerEnded);
         }
         // The successor reads the unread messages of a stream again.
@@ -163,8 +190,8 @@ impl Owner {
         })
     }
 
-    async fn start_successor(&mut self) -> bool {
-        match self.resume().await {
+    async fn start_successor(&mut self, old: &Source) -> bool {
+        match self.resume(Some(old)).await {
             Ok(successor) => self.changes.successor = Some(successor),
             Err(error) => self.postpone_change(&error),
         }
@@ -189,8 +216,15 @@ impl Owner {
         };
         tokio::select! {
             biased;
-            closed = old.channel.closed() => Err(ConsumerEnd::ChannelClosed(closed)),
             end = successor_ended => Err(end),
+            closed = old.channel.closed() => {
+                if successor.is_none() || !self.pool.connection.is_open() {
+                    return Err(ConsumerEnd::ChannelClosed(closed));
+                }
+                // The successor gets those messages. To end it too would cost them another attempt.
+                self.feed.tell_reader(Interruption::Channel(closed));
+                Ok(())
+            }
             () = old.read_out() => Ok(()),
         }
     }

@@ -1,10 +1,10 @@
-//! Starts a consumer on a channel of its own.
+//! Starts a consumer.
 
 use std::sync::Arc;
 
 use amqp_codec::{MethodId, ShortStr};
 
-use crate::api::Consume;
+use crate::api::{Channel, Consume};
 use crate::client::consume::feed::Inlet;
 use crate::client::consume::state::ConsumeState;
 use crate::client::consume::tx::committer::Committer;
@@ -17,13 +17,45 @@ pub(in crate::client::consume) async fn open(
     pool: &Arc<Pool>,
     consume: &Consume,
 ) -> Result<Inlet, Error> {
-    let mut sent = consume.clone();
-    let name = shared.topology.name(&consume.method.queue)?;
-    sent.method.queue = name.clone();
     let (channel, committer) = match consume.is_transactional {
         true => Committer::open(pool).await.map(|it| (it.0, Some(it.1)))?,
         false => (pool.channel().await?, None),
     };
+    consume_on(shared, pool, consume, channel, committer).await
+}
+
+/// Starts the successor of a consumer. In transaction mode it gets the same channel.
+pub(super) async fn open_after(
+    shared: &ConsumeState,
+    pool: &Arc<Pool>,
+    consume: &Consume,
+    predecessor: Option<&Inlet>,
+) -> Result<Inlet, Error> {
+    let Some(old) = predecessor.filter(|old| old.committer.is_some()) else {
+        return open(shared, pool, consume).await;
+    };
+    // The consumers of a channel need different tags.
+    let consume: Consume = consume.clone().tag(shared.ids.next());
+    consume_on(
+        shared,
+        pool,
+        &consume,
+        old.channel.share(),
+        old.committer.clone(),
+    )
+    .await
+}
+
+async fn consume_on(
+    shared: &ConsumeState,
+    pool: &Pool,
+    consume: &Consume,
+    channel: Channel,
+    committer: Option<Arc<Committer>>,
+) -> Result<Inlet, Error> {
+    let mut sent = consume.clone();
+    let name = shared.topology.name(&consume.method.queue)?;
+    sent.method.queue = name.clone();
     let reading = (MethodId::BASIC_CONSUME, consume.method.queue.clone());
     let mut unanswered = Unanswered(
         consume
@@ -48,7 +80,7 @@ pub(in crate::client::consume) async fn open(
         broker: pool.connection.broker(),
         channel,
         consumer: Some(consumer?),
-        committer,
+        committer: committer.inspect(|committer| committer.add_consumer()),
     })
 }
 

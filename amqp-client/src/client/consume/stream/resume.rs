@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use amqp_codec::ReplyCode;
 use tokio::time::{Instant, sleep};
 
-use super::open::open;
+use super::open::{open, open_after};
 use super::position::{Mark, Start, Track};
 use super::probe::{self, is_no_stream, takes_offset};
 use crate::api::{Consume, Consumer};
@@ -143,21 +143,24 @@ impl Bookmark {
         shared: &ConsumeState,
         pool: &Arc<Pool>,
         prefetch: u16,
+        predecessor: Option<&Source>,
     ) -> Result<Arc<Source>, Error> {
-        let inlet: Inlet = self.open_next(shared, pool, prefetch).await?;
+        (self.consume.prefetch, self.broker) = (prefetch, pool.connection.broker());
+        let inlet: Inlet = match self.is_stream() {
+            Some(false) => {
+                open_after(shared, pool, &self.consume, predecessor.map(|old| &**old)).await?
+            }
+            Some(true) | None => self.open_at_position(shared, pool, prefetch).await?,
+        };
         Ok(Source::new(&self.feed, inlet, self.track.clone()))
     }
 
-    async fn open_next(
+    async fn open_at_position(
         &mut self,
         shared: &ConsumeState,
         pool: &Arc<Pool>,
         prefetch: u16,
     ) -> Result<Inlet, Error> {
-        (self.consume.prefetch, self.broker) = (prefetch, pool.connection.broker());
-        if self.is_stream() == Some(false) {
-            return open(shared, pool, &self.consume).await;
-        }
         self.anchor = self.track.position.lock().anchor();
         self.has_resumed = true;
         // A stream refuses a consumer without a limit.

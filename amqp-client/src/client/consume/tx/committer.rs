@@ -1,6 +1,7 @@
 //! Runs the transactions of a consumer's channel, one at a time.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use amqp_codec::MethodId;
@@ -18,6 +19,8 @@ pub(in crate::client::consume) struct Committer {
     turn: tokio::sync::Mutex<Turn>,
     /// The deliveries that wait for their requeue. Sent at once, it could be rolled back with another transaction.
     dropped: Mutex<Vec<Acker>>,
+    /// The consumers that need the channel.
+    consumers: AtomicUsize,
     pool: Arc<Pool>,
 }
 
@@ -42,9 +45,19 @@ impl Committer {
         let committer = Committer {
             turn: tokio::sync::Mutex::new(turn),
             dropped: Mutex::default(),
+            consumers: AtomicUsize::new(0),
             pool: pool.clone(),
         };
         Ok((channel, Arc::new(committer)))
+    }
+
+    pub(in crate::client::consume) fn add_consumer(&self) {
+        self.consumers.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns whether that was the last one.
+    pub(in crate::client::consume) fn remove_consumer(&self) -> bool {
+        self.consumers.fetch_sub(1, Ordering::Relaxed) == 1
     }
 
     /// Commits `messages` and the settlements that `settle` sends. `check` fails if they can no longer be sent.

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use amqp_codec::{ShortStr, TooLong};
@@ -10,6 +11,7 @@ use tokio::time::timeout;
 
 use super::committer::Committer;
 use super::precheck::{Failed, Precheck};
+use super::sent::finish_if_sent;
 use crate::api::Committed;
 use crate::client::consume::delivery::{Delivery, Verdict};
 use crate::client::consume::feed::Source;
@@ -109,7 +111,7 @@ impl TxDelivery {
     ///
     /// # Cancel safety
     /// If the future is dropped before the commit is sent, the effect is that of dropping the delivery. After that, the
-    /// outcome is unknown, and the subscription goes on with a new channel.
+    /// commit goes on in the background, and you do not learn its outcome.
     pub async fn commit(self, verdict: Verdict) -> Result<Committed, CommitError> {
         TxDelivery::commit_all([(self, verdict)]).await
     }
@@ -129,7 +131,15 @@ impl TxDelivery {
     where
         I: IntoIterator<Item = (TxDelivery, Verdict)>,
     {
-        commit(deliveries.into_iter().collect())
+        let all: Vec<(TxDelivery, Verdict)> = deliveries.into_iter().collect();
+        async move {
+            let Some((first, _)) = all.first() else {
+                return Ok(Committed::default());
+            };
+            let runtime = first.client.connections.runtime.clone();
+            let is_sent: Arc<AtomicBool> = Arc::default();
+            finish_if_sent(runtime, is_sent.clone(), commit(all, is_sent)).await
+        }
     }
 
     /// See [`Delivery::process_span`].
@@ -148,19 +158,25 @@ impl TxDelivery {
     /// Has the subscription hand the delivery out again. A requeue could count against its delivery
     /// limit, so that is left for a consumer that has ended.
     fn come_again(self) {
-        let consumer = self
-            .source
-            .consumer
-            .as_ref()
-            .filter(|_| self.source.is_current());
-        if consumer.is_some_and(|consumer| consumer.deliver_again(&self)) {
+        if let Some(source) = self.source.feed.source()
+            && source.channel.id() == self.tag().channel()
+            && self.check().is_ok()
+            && source
+                .consumer
+                .as_ref()
+                .is_some_and(|consumer| consumer.deliver_again(&self))
+        {
             self.delivery.settle_by(Verdict::Requeue, |_| true);
         }
     }
 
     fn come_again_after(self, delay: Duration) {
         self.client.connections.runtime.clone().spawn(async move {
-            let _ = timeout(delay, self.source.read_out()).await;
+            let stopped = self
+                .source
+                .feed
+                .wait_for(|life| life.phase().cause().is_some());
+            let _ = timeout(delay, stopped).await;
             self.come_again();
         });
     }
@@ -171,28 +187,36 @@ impl TxDelivery {
     }
 }
 
-async fn commit(mut all: Vec<(TxDelivery, Verdict)>) -> Result<Committed, CommitError> {
+async fn commit(
+    mut all: Vec<(TxDelivery, Verdict)>,
+    is_sent: Arc<AtomicBool>,
+) -> Result<Committed, CommitError> {
     let take = |(it, _): &mut (TxDelivery, Verdict)| std::mem::take(&mut it.messages);
     let messages: Vec<Held> = all.iter_mut().map(take).collect();
     let Some((first, _)) = all.first() else {
         return Ok(Committed::default());
     };
-    for (it, _) in &all {
-        it.check().map_err(CommitError::NotCommitted)?;
-        if !Arc::ptr_eq(&it.source, &first.source) {
-            return Err(CommitError::NotCommitted(UsageError::ForeignDeliveryTag));
-        }
+    let check = || all.iter().try_for_each(|(delivery, _)| delivery.check());
+    if let Err(error) = check() {
+        return Err(put_back(all, CommitError::NotCommitted(error).into()));
+    }
+    if !all
+        .iter()
+        .all(|(delivery, _)| Arc::ptr_eq(&delivery.committer, &first.committer))
+    {
+        return Err(CommitError::NotCommitted(UsageError::ForeignDeliveryTag));
     }
     let settle = || {
+        is_sent.store(true, Ordering::Relaxed);
         all.iter().try_for_each(|(it, verdict)| {
-            let is_sent: bool = it.delivery.send(*verdict);
-            is_sent.then_some(()).ok_or_else(|| it.taken_back())
+            let is_in_time: bool = it.delivery.send(*verdict);
+            is_in_time.then_some(()).ok_or_else(|| it.taken_back())
         })
     };
     let (client, precheck) = (&first.client, &first.precheck);
     let committed = first
         .committer
-        .commit(client, precheck, &messages, || first.check(), settle);
+        .commit(client, precheck, &messages, check, settle);
     let committed: Committed = match committed.await {
         Ok(committed) => committed,
         Err(failed) => {

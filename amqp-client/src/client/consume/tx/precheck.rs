@@ -35,6 +35,8 @@ struct Learned {
     exchanges: BTreeMap<ShortStr<'static>, Exchange>,
     /// Whether the broker has refused a message for its size or its properties.
     doubts_messages: bool,
+    /// Whether an exchange has vanished. Until then, those of the topology are taken to exist.
+    doubts_topology: bool,
     backoff: Backoff,
 }
 
@@ -65,6 +67,7 @@ impl Precheck {
         Precheck(Mutex::new(Learned {
             exchanges: BTreeMap::new(),
             doubts_messages: false,
+            doubts_topology: false,
             backoff: Backoff::steady(),
         }))
     }
@@ -112,9 +115,12 @@ impl Precheck {
         }
         let mut learned = self.0.lock();
         match Verdict::of_close(closed) {
-            Verdict::Gone => learned
-                .exchanges
-                .retain(|_, known| *known == Exchange::Denied),
+            Verdict::Gone => {
+                learned.doubts_topology = true;
+                learned
+                    .exchanges
+                    .retain(|_, known| *known == Exchange::Denied);
+            }
             Verdict::Refused if closed.code == ReplyCode::ACCESS_REFUSED => {
                 let results = results.iter().flat_map(Held::publications);
                 for denied in results.filter(|result| closed.may_name(result)) {
@@ -180,6 +186,10 @@ impl Trial<'_> {
     async fn look_up(&mut self, exchange: &ShortStr<'static>) -> Answer {
         if let Some(closed) = self.missing.get(exchange) {
             return Ok(Some(closed.clone()));
+        }
+        if !self.learned.lock().doubts_topology && self.topology.exchanges().contains(exchange) {
+            self.learned.lock().note(exchange, Exchange::NotMissing);
+            return Ok(None);
         }
         let declare = ExchangeDeclare::new(exchange, "direct").passive();
         let declared = async { self.pool.channel().await?.exchange_declare(declare).await };

@@ -1,0 +1,102 @@
+//! Deliveries whose bodies exceed the limits.
+
+use super::channels::header;
+use super::*;
+
+/// The consumer `c`, which takes bodies of up to 10 bytes.
+fn consuming() -> (Session, ChannelId) {
+    let limits = crate::Limits::default().message_bytes(10);
+    let mut session = Session::open_with(options().limits(limits), tune());
+    let id = session.channel();
+    session.consumer(id, "c", false);
+    (session, id)
+}
+
+impl Wire {
+    fn announce(self, delivery_tag: u64, size: u64) -> Self {
+        let deliver = basic::Deliver {
+            consumer_tag: text("c"),
+            delivery_tag,
+            ..Default::default()
+        };
+        self.method(1, deliver)
+            .raw(frame::HEADER, 1, &header(size, 60))
+    }
+
+    fn body(self, len: usize) -> Self {
+        self.raw(frame::BODY, 1, &vec![0; len])
+    }
+}
+
+#[test]
+fn the_body_is_skipped_and_no_ack_covers_the_message() {
+    for multiple in [false, true] {
+        let (mut session, _) = consuming();
+        let server = wire()
+            .announce(1, 10)
+            .body(10)
+            .announce(2, 11)
+            .body(6)
+            .body(5);
+        session.feed(server.announce(3, 0));
+        let events = session.events();
+        let [
+            Event::Delivered(_, first),
+            Event::MessageTooLarge(_, tag, large),
+            Event::Delivered(_, last),
+        ] = &events[..]
+        else {
+            panic!("{events:?}");
+        };
+        assert_eq!(large.size, 11);
+        if !multiple {
+            session.settle(first.tag(), false, Settle::Ack).unwrap();
+        }
+        session.settle(last.tag(), multiple, Settle::Ack).unwrap();
+        session.expect(&["1 basic.ack 1", "1 basic.ack 3"], &[]);
+        session
+            .settle(*tag, false, Settle::Reject { requeue: false })
+            .unwrap();
+        session.expect(&["1 basic.reject 2"], &[]);
+    }
+}
+
+#[test]
+fn a_tuned_driver_never_takes_it_for_an_empty_message() {
+    let (mut session, _) = consuming();
+    session.feed(wire().announce(1, 11).body(11).announce(2, 0));
+    let mut taken = std::collections::VecDeque::new();
+    session.conn.take_delivered(&mut taken);
+    assert_eq!(
+        Vec::from_iter(taken.iter().map(|(_, it)| it.tag().number())),
+        [2]
+    );
+    assert!(matches!(session.events()[..], [Event::MessageTooLarge(..)]));
+}
+
+#[test]
+fn a_body_that_could_never_be_assembled_is_skipped_too() {
+    let limits = crate::Limits::default().assembly_bytes(10);
+    let mut session = Session::open_with(options().limits(limits), tune());
+    let id = session.channel();
+    session.consumer(id, "c", false);
+    session.feed(wire().announce(1, 1 << 20).body(11));
+    assert!(matches!(session.events()[..], [Event::MessageTooLarge(..)]));
+}
+
+#[test]
+fn the_frames_of_a_skipped_body_are_still_checked() {
+    for (next, code) in [
+        (wire().body(6), ReplyCode::FRAME_ERROR),
+        (wire().announce(2, 0), ReplyCode::UNEXPECTED_FRAME),
+        (
+            wire().raw(frame::HEADER, 1, &header(0, 60)),
+            ReplyCode::UNEXPECTED_FRAME,
+        ),
+    ] {
+        let (mut session, _) = consuming();
+        session.feed(wire().announce(1, 11).body(6));
+        session.feed(next);
+        assert_closes_with(&mut session, code);
+    }
+}

@@ -1,0 +1,370 @@
+//! What the client does in place of closing a channel, and when channels close again and again.
+
+use amqp_client::QueueType::{Classic, Quorum, Stream};
+use amqp_client::client::Verdict::Ack;
+use amqp_client::client::{ClientEvent, NotReady, TxDelivery};
+use amqp_client::codec::{basic, short};
+use amqp_client::error::{CommitError, ErrorKind};
+use amqp_client::{
+    Client, ConnectOptions, Connection, Consume, Event, ExchangeDeclare, Limits, Message, Overflow,
+    Topology,
+};
+use amqp_tests::Version;
+use futures_util::StreamExt;
+
+use super::queue::*;
+use crate::support::*;
+
+on_each_stage!(
+    large_messages_clog_no_subscription,
+    too_many_large_messages_show_in_health,
+    a_get_passes_a_large_message,
+    a_consumer_fails_only_when_large_messages_fill_its_prefetch,
+    a_refused_result_does_not_hold_up_its_batch,
+    handlers_can_publish_during_a_stall,
+    a_stalled_subscription_resumes_with_a_limit,
+    a_lifted_limit_stalls_nothing,
+    a_transaction_without_a_limit_stalls_nothing,
+    repeated_endings_spare_the_unread_messages,
+    unread_messages_at_their_limit_are_reported,
+);
+
+const LARGE: usize = 200_000;
+
+fn for_small_messages(queue: &Queue) -> ConnectOptions {
+    let options = ConnectOptions::try_from(queue.uri()).unwrap();
+    options.limits(Limits::default().message_bytes(1000))
+}
+
+/// Publishes a large message before each number.
+async fn fill_mixed(queue: &Queue, count: u32) {
+    for number in 0..count {
+        queue
+            .publish("", &queue.name, Message::new(vec![0; LARGE]))
+            .await;
+        queue
+            .publish("", &queue.name, Message::new(number.to_string()))
+            .await;
+    }
+}
+
+async fn client_that_knows(queue: &Queue) -> Client {
+    let client = queue.client().await;
+    client
+        .declare(Topology::new().queue(queue.declare.clone()))
+        .await
+        .unwrap();
+    client
+}
+
+async fn large_messages_clog_no_subscription(stage: Stage) {
+    for (kind, has_acks) in [
+        (Classic, true),
+        (Quorum, true),
+        (Stream, true),
+        (Classic, false),
+    ] {
+        let queue = Queue::new(stage, kind).await;
+        let options = quick(for_small_messages(&queue));
+        let mut events = options.events();
+        let client = connect(options).await;
+        let consume = queue.consume().prefetch(1);
+        let consume = if has_acks { consume } else { consume.no_ack() };
+        let mut subscription = client.consume(consume).await.unwrap();
+        fill_mixed(&queue, 3).await;
+        assert_eq!(ack(&mut subscription, 3).await, [0, 1, 2], "{kind:?}");
+        client.close().await.unwrap();
+        let sizes = std::iter::from_fn(|| events.try_recv().ok()).filter_map(|event| match event {
+            ClientEvent::MessageTooLarge { message, .. } => Some(message.size),
+            _ => None,
+        });
+        assert_eq!(Vec::from_iter(sizes), [LARGE as u64; 3], "{kind:?}");
+        assert_eq!(client.metrics().losses, if has_acks { 0 } else { 3 });
+        if has_acks && kind != Stream {
+            queue.until_ready(3).await;
+            for message in queue.drain("").await {
+                let headers = message.properties.headers(&Default::default()).unwrap();
+                let failures = headers.and_then(|it| it.get_i64("x-delivery-count"));
+                let counts = kind == Quorum && stage.version != Version::V4_3;
+                assert_eq!(failures.unwrap_or(0), i64::from(counts));
+            }
+        }
+    }
+}
+
+async fn too_many_large_messages_show_in_health(stage: Stage) {
+    let queue = Queue::new(stage, Classic).await;
+    fill_mixed(&queue, 3).await;
+    let client = connect(quick(for_small_messages(&queue).channel_max(8))).await;
+    let mut subscription = client.consume(queue.consume().prefetch(1)).await.unwrap();
+    assert_eq!(ack(&mut subscription, 2).await, [0, 1]);
+    let is_stalled = || matches!(client.health().not_ready(), [NotReady::Stalled(_)]);
+    tokio::select! {
+        () = until("the report", is_stalled) => {}
+        delivery = subscription.next() => panic!("a third channel was kept: {delivery:?}"),
+    }
+}
+
+async fn a_get_passes_a_large_message(stage: Stage) {
+    let queue = Queue::new(stage, Quorum).await;
+    fill_mixed(&queue, 1).await;
+    let client = connect(quick(for_small_messages(&queue))).await;
+    let error = client.get(&queue.name).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::MessageTooLarge);
+    // A dropped delivery goes back although its channel stays open.
+    drop(client.get(&queue.name).await.unwrap().unwrap());
+    queue.until_ready(1).await;
+    client.get(&queue.name).await.unwrap().unwrap().ack();
+    assert!(client.get(&queue.name).await.unwrap().is_none());
+    assert_eq!(client.metrics().unacked, 0);
+    client.close().await.unwrap();
+    queue.until_ready(1).await;
+}
+
+async fn a_consumer_fails_only_when_large_messages_fill_its_prefetch(stage: Stage) {
+    let queue = Queue::new(stage, Classic).await;
+    fill_mixed(&queue, 2).await;
+    let connection = Connection::open(for_small_messages(&queue)).await.unwrap();
+    let mut events = connection.events();
+    let channel = connection.open_channel().await.unwrap();
+    let mut consumer = channel.consume(queue.consume().prefetch(2)).await.unwrap();
+    let mut next = async || soon("an item", consumer.next()).await.unwrap();
+    next().await.unwrap().ack_multiple().unwrap();
+    let event = soon("the event", events.next()).await;
+    assert!(
+        matches!(event, Some(Event::MessageTooLarge { .. })),
+        "{event:?}"
+    );
+    assert_eq!(next().await.unwrap_err().kind(), ErrorKind::MessageTooLarge);
+    channel.close().await.unwrap();
+    queue.until_ready(3).await;
+}
+
+async fn a_refused_result_does_not_hold_up_its_batch(stage: Stage) {
+    // The last column is the number of closes that the other messages have to bear.
+    for (exchange, refused, closes) in [
+        ("missing", message(""), 0),
+        ("precautions.internal", message(""), 1),
+        ("", message("").user_id("somebody else"), 1),
+    ] {
+        let queue = Queue::with(stage, Quorum, |it| it.delivery_limit(closes)).await;
+        let out = Queue::new(stage, Classic).await;
+        let internal = ExchangeDeclare::new("precautions.internal", "fanout").internal();
+        queue.operator.exchange_declare(internal).await.unwrap();
+        queue.fill(0..30).await;
+        let client = queue.client().await;
+        let mut batches = client
+            .consume_tx(queue.consume())
+            .await
+            .unwrap()
+            .ready_chunks(100);
+        let (mut committed, mut failures) = (0, 0);
+        while committed < 29 || failures < 3 {
+            let mut batch = soon("a batch", batches.next()).await.unwrap();
+            for delivery in &mut batch {
+                let (exchange, result) = match number(delivery.body()) {
+                    7 => (exchange, refused.clone()),
+                    _ => ("", Message::from(&*delivery)),
+                };
+                delivery.publish(exchange, &out.name, result).unwrap();
+            }
+            let len = batch.len();
+            match TxDelivery::commit_all(batch.into_iter().map(|it| (it, Ack))).await {
+                Ok(_) => committed += len,
+                Err(CommitError::NotCommitted(_)) => failures += 1,
+                Err(error) => panic!("{exchange:?}: {error:#}"),
+            }
+        }
+        client.close().await.unwrap();
+        assert_eq!(out.rest().await, Vec::from_iter((0..7).chain(8..30)));
+    }
+}
+
+/// A queue whose backlog is many times the budget that these tests give their consumers.
+async fn backlog(stage: Stage) -> Queue {
+    let queue = Queue::new(stage, Classic).await;
+    for _ in 0..30 {
+        queue
+            .publish("", &queue.name, Message::new(vec![0; LARGE]))
+            .await;
+    }
+    queue
+}
+
+async fn until_stalled(client: &Client) {
+    until("the stall", || {
+        matches!(client.health().not_ready(), [NotReady::BufferFull(_)])
+    })
+    .await;
+}
+
+async fn handlers_can_publish_during_a_stall(stage: Stage) {
+    let (queue, out) = (backlog(stage).await, Queue::new(stage, Classic).await);
+    let options = ConnectOptions::try_from(queue.uri()).unwrap();
+    let client = connect(quick(
+        options.limits(Limits::default().undelivered_bytes(LARGE)),
+    ))
+    .await;
+    let publisher = client.publisher();
+    publisher.publish("", &out.name, message("")).await.unwrap();
+    let mut subscription = client.consume(queue.consume().prefetch(0)).await.unwrap();
+    until_stalled(&client).await;
+    queue.until_ready(0).await;
+    for _ in 0..5 {
+        let delivery = next(&mut subscription).await;
+        publisher.publish("", &out.name, message("")).await.unwrap();
+        delivery.ack();
+    }
+    // The reply to the cancel comes after all the rest.
+    client.close().await.unwrap();
+    queue.until_ready(25).await;
+}
+
+async fn a_stalled_subscription_resumes_with_a_limit(stage: Stage) {
+    let queue = backlog(stage).await;
+    let client = queue.client().await;
+    let consume = queue
+        .consume()
+        .prefetch(0)
+        .budget(LARGE * 5 / 2, Overflow::StallConnection);
+    let mut subscription = client.consume(consume).await.unwrap();
+    until_stalled(&client).await;
+    let notice_the_cut = async {
+        while !matches!(
+            subscription.next_item().await,
+            Some(amqp_client::client::Item::Interrupted(_))
+        ) {}
+    };
+    queue
+        .while_disconnected(soon("the cut", notice_the_cut))
+        .await;
+    let first = next(&mut subscription).await;
+    let info = queue
+        .operator
+        .queue_declare(queue.declare.clone())
+        .await
+        .unwrap();
+    assert!(info.message_count >= 25, "{info:?}");
+    // The program has asked for no limit, so it may still collect all before it acks.
+    let rest: Vec<_> = soon("the rest", subscription.by_ref().take(29).collect()).await;
+    for delivery in rest.iter().chain([&first]) {
+        delivery.ack();
+    }
+    client.close().await.unwrap();
+    assert!(queue.drain("").await.is_empty());
+}
+
+async fn a_lifted_limit_stalls_nothing(stage: Stage) {
+    let queue = backlog(stage).await;
+    let options = ConnectOptions::try_from(queue.uri()).unwrap();
+    let client = connect(quick(
+        options.limits(Limits::default().undelivered_bytes(1)),
+    ))
+    .await;
+    let mut subscription = client.consume(queue.consume().prefetch(2)).await.unwrap();
+    subscription.set_prefetch(0).unwrap();
+    let all: Vec<_> = soon("all", subscription.by_ref().take(30).collect()).await;
+    assert!(!all.iter().any(|delivery| delivery.redelivered()));
+}
+
+async fn a_transaction_without_a_limit_stalls_nothing(stage: Stage) {
+    let queue = Queue::new(stage, Classic).await;
+    queue.fill(0..3000).await;
+    let client = queue.client().await;
+    let consume = queue
+        .consume()
+        .prefetch(0)
+        .budget(1, Overflow::StallConnection);
+    let mut subscription = client.consume_tx(consume).await.unwrap();
+    // This batch spans two consumers.
+    let batch: Vec<_> = soon("a batch", subscription.by_ref().take(150).collect()).await;
+    drop(
+        TxDelivery::commit_all(batch.into_iter().map(|it| (it, Ack)))
+            .await
+            .unwrap(),
+    );
+    let next = subscription.next().await.unwrap();
+    drop(next.commit(Ack).await.unwrap());
+    client.close().await.unwrap();
+    queue.until_ready(2849).await;
+}
+
+async fn repeated_endings_spare_the_unread_messages(stage: Stage) {
+    for is_cut in [true, false] {
+        let queue = Queue::with(stage, Quorum, |it| it.delivery_limit(6)).await;
+        queue.fill(0..30).await;
+        let client = client_that_knows(&queue).await;
+        let mut subscription = client.consume(queue.consume().prefetch(20)).await.unwrap();
+        let mut handled = std::collections::BTreeSet::new();
+        for _ in 0..9 {
+            handled.extend(ack(&mut subscription, 1).await);
+            // Lets the ack and the unread deliveries arrive.
+            client
+                .declare(Topology::new().queue(queue.declare.clone()))
+                .await
+                .unwrap();
+            if is_cut {
+                queue
+                    .while_disconnected(until("the cut", || !client.health().is_ready()))
+                    .await;
+            } else {
+                drop(subscription);
+                subscription = client.consume(queue.consume().prefetch(20)).await.unwrap();
+            }
+        }
+        while handled.len() < 30 {
+            handled.extend(ack(&mut subscription, 1).await);
+        }
+        // The prefetch is 20 again.
+        queue.fill(0..25).await;
+        queue.until_ready(5).await;
+    }
+}
+
+async fn unread_messages_at_their_limit_are_reported(stage: Stage) {
+    let queue = Queue::with(stage, Quorum, |it| it.delivery_limit(2)).await;
+    queue.fill(0..1).await;
+    for run in 0..3 {
+        let client = client_that_knows(&queue).await;
+        let _unread = client.consume(queue.consume()).await.unwrap();
+        queue.until_ready(0).await;
+        client
+            .declare(Topology::new().queue(queue.declare.clone()))
+            .await
+            .unwrap();
+        client.close().await.unwrap();
+        let is_dropped = run == 2 && stage.version != Version::V4_3;
+        assert_eq!(client.metrics().losses, u64::from(is_dropped));
+        queue.until_ready(u32::from(!is_dropped)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_publish_whose_confirm_is_behind_a_stall_goes_to_the_second_connection() {
+    let (client, mut main, mut servers) = crate::scripted::connected().await;
+    let consume = Consume::new("work")
+        .tag("c")
+        .no_ack()
+        .budget(10, Overflow::StallConnection);
+    let (_unread, on) = tokio::join!(client.consume(consume), async {
+        let on = main.open_channel().await;
+        let consumer_tag = short!("c");
+        main.accept_consumer(on, basic::ConsumeOk { consumer_tag })
+            .await;
+        on
+    });
+    let server = async {
+        main.open_confirm_channel().await;
+        main.expect_publish().await;
+        main.send_deliver(on, "c", 1, &basic::Properties::EMPTY, b"tea")
+            .await;
+        let mut second = servers.accept().await;
+        let channel = second.open_confirm_channel().await;
+        second.expect_publish().await;
+        second.send_ack(channel, 1, false).await;
+        second
+    };
+    let publisher = client.publisher();
+    let both = async { tokio::join!(publisher.publish("", "out", message("")), server) };
+    soon("the confirm", both).await.0.unwrap();
+}
