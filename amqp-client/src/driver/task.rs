@@ -136,15 +136,15 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         }
     }
 
-    /// Handles a failed write. From now on the task only reads. Reading no longer pauses when a consumer's buffer is
-    /// full or when too many replies to the server are unsent.
+    /// Handles a failed write. From now on the task only reads, and unsent replies to the server no
+    /// longer pause that.
     #[cold]
     fn writing_failed(&mut self, error: io::Error, now: Instant) {
         let until = now + LINGER;
         self.write_failure = Some(WriteFailure { error, until });
         self.shared.with_task(&mut self.later, |state| {
             state.conn.stop_sending();
-            state.raise_all_consumer_budgets();
+            state.make_room_for_last_frames();
         });
     }
 

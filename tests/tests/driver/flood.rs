@@ -433,6 +433,25 @@ async fn a_stalled_connection_is_read_for_an_answer_and_in_small_steps() {
     assert!((100_000..600_000).contains(&sent), "{sent}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_connection_that_breaks_during_a_stall_is_not_reported_as_an_overflow() {
+    let options = ConnectOptions::new().limits(Limits::default().undelivered_bytes(1));
+    let (mut peer, connection, pipe) = switchable(PIPE, options).await;
+    let (channel, on, _unread) =
+        consuming(&mut peer, &connection, Consume::new("q").no_ack()).await;
+    for tag in [1, 2] {
+        peer.send_bytes(delivery(on, "c", tag, b"tea")).await;
+        settle().await;
+    }
+    pipe.fail_writes();
+    connection.open_channel().await.unwrap_err();
+    let closed = channel.closed().await;
+    assert!(
+        matches!(closed.cause, Some(CloseCause::Connection(_))),
+        "{closed}"
+    );
+}
+
 /// If a consumer has stopped the reading, dropping it continues the reading. So does dropping the call that starts it.
 #[tokio::test(start_paused = true)]
 async fn stalled_connection_goes_on_when_its_consumer_is_gone() {

@@ -1,4 +1,4 @@
-//! What it costs the messages of a quorum queue to go back unread.
+//! What it costs the messages of a quorum queue to go back unsettled.
 //!
 //! Whatever ends consumers again and again would take all prefetched messages to their delivery
 //! limit. Once they have used up half of it, the subscription therefore becomes *careful*: it
@@ -40,6 +40,16 @@ pub(super) fn report(
              use a lower prefetch, or Client::get"
         );
     }
+    report_if_dropped(shared, source, delivery_count, facts);
+}
+
+/// Reports a loss if a message with this count has gone back, and that was one failure too many.
+pub(super) fn report_if_dropped(
+    shared: &ConsumeState,
+    source: &Source,
+    delivery_count: u64,
+    facts: QueueFacts,
+) {
     let default: Option<u64> = source
         .broker
         .limits_deliveries

@@ -16,7 +16,8 @@
 //! ```
 //!
 //! A subscription reads from one consumer at a time, its *current* one. The application may still
-//! hold deliveries of earlier ones, and the [`Window`] counts them all.
+//! hold deliveries of earlier ones, and the [`Window`] counts them all. On a stream, a successor
+//! is `Accepted` straight from `Active`.
 
 use super::window::{ConsumerKey, Window};
 

@@ -93,7 +93,7 @@ impl Owner {
         }
         feed.stop();
         self.abort_change();
-        if let Some(source) = feed.take_source() {
+        if let Some(source) = feed.source() {
             ending::end(&shared, &feed, &source, self.facts).await;
         }
     }

@@ -164,6 +164,15 @@ impl State {
         }
     }
 
+    /// Makes room for what a broken connection has left in the socket. Its last frames may say why
+    /// it broke.
+    pub(in crate::driver) fn make_room_for_last_frames(&mut self) {
+        let consumers: Vec<ConsumerId> = self.consumers.keys().copied().collect();
+        for consumer in consumers {
+            self.raise_consumer_budget(consumer);
+        }
+    }
+
     /// Keeps a consumer from stalling the connection any more.
     pub(super) fn stall_no_more(&mut self, consumer: ConsumerId, instead: WhenFull) {
         if let Some(slot) = self.consumers.get_mut(&consumer) {

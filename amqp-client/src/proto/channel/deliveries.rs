@@ -168,9 +168,9 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
         let tag: ShortStr<'static> = ok.consumer_tag.clone().into_owned();
+        let is_running: bool = self.consumers.running(tag.as_bytes()).is_some();
         // A tag may be reused if a cancel is already queued for the consumer that had the tag.
-        let is_taken: bool =
-            self.consumers.running(tag.as_bytes()).is_some() && !self.rpcs.cancels(&tag);
+        let is_taken: bool = is_running && !self.rpcs.cancels(&tag);
         let rpc: Option<&Rpc> = self.rpcs.awaited_for(&tag).filter(|_| !is_taken);
         let Some(&Rpc {
             consumer: Some(consumer),
@@ -179,7 +179,11 @@ impl<P: PublishData> Channel<P> {
             ..
         }) = rpc
         else {
-            return Err(self.unexpected(method.id()));
+            // RabbitMQ 3.10 answers twice if a quorum queue is replaced during the consume.
+            return match is_running {
+                true => Ok(()),
+                false => Err(self.unexpected(method.id())),
+            };
         };
         let id: Option<ConsumerId> = request.map(ConsumerId).or(no_wait_id);
         self.consumers.start(tag.clone(), consumer, id);

@@ -141,6 +141,20 @@ fn a_cancel_before_consume_ok_ends_the_consumer() {
 }
 
 #[test]
+fn a_second_consume_ok_is_ignored() {
+    let (mut session, id) = Session::on(RABBITMQ);
+    session.consumer(id, "c", false);
+    session.feed(consume_ok("c").deliver(1, "c", 1));
+    session.expect(&[], &["delivery 1"]);
+    // It does not answer the next consume either.
+    session.consume(id, "").unwrap();
+    session.feed(consume_ok("c"));
+    session.expect(&["1 basic.consume"], &[]);
+    session.feed(consume_ok("d"));
+    session.expect(&[], &["ok"]);
+}
+
+#[test]
 fn a_second_cancel_ok_is_ignored() {
     let (mut session, id) = Session::on(RABBITMQ);
     session.consumer(id, "c", false);

@@ -181,28 +181,21 @@ fn a_cancel_ok_for_another_consumer_is_refused() {
 }
 
 #[test]
-fn a_consume_ok_for_an_existing_consumer_is_refused() {
-    for (asked, answered) in [("", "a"), ("b", "a"), ("b", "c")] {
-        let mut session = Session::open();
-        let id = session.channel();
-        consume(&mut session, id, "a");
-        session.feed(consume_ok("a"));
-        let request = consume(&mut session, id, asked);
-        session.sent();
-        session.events();
-        session.feed(consume_ok(answered));
-        assert!(
-            matches!(
-                session.events()[..],
-                [
-                    Event::Reply(failed, Err(RequestError::ConnectionClosed { .. })),
-                    Event::ChannelClosed(..)
-                ] if failed == request
-            ),
-            "{asked} {answered}"
-        );
-        assert_closes_with(&mut session, ReplyCode::COMMAND_INVALID);
-    }
+fn a_consume_ok_with_another_tag_is_refused() {
+    let mut session = Session::open();
+    let id = session.channel();
+    let request = consume(&mut session, id, "a");
+    session.sent();
+    session.events();
+    session.feed(consume_ok("b"));
+    assert!(matches!(
+        session.events()[..],
+        [
+            Event::Reply(failed, Err(RequestError::ConnectionClosed { .. })),
+            Event::ChannelClosed(..)
+        ] if failed == request
+    ));
+    assert_closes_with(&mut session, ReplyCode::COMMAND_INVALID);
 }
 
 #[test]

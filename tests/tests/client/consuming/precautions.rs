@@ -1,13 +1,16 @@
 //! What the client does in place of closing a channel, and when channels close again and again.
 
+use std::task::Poll;
+use std::time::Duration;
+
 use amqp_client::QueueType::{Classic, Quorum, Stream};
 use amqp_client::client::Verdict::Ack;
-use amqp_client::client::{ClientEvent, NotReady, TxDelivery};
+use amqp_client::client::{ClientEvent, NotReady, Settled, TxDelivery};
 use amqp_client::codec::{basic, short};
 use amqp_client::error::{CommitError, ErrorKind};
 use amqp_client::{
     Client, ConnectOptions, Connection, Consume, Event, ExchangeDeclare, Limits, Message, Overflow,
-    Topology,
+    StreamOffset, Topology,
 };
 use amqp_tests::Version;
 use futures_util::StreamExt;
@@ -27,6 +30,9 @@ on_each_stage!(
     a_transaction_without_a_limit_stalls_nothing,
     repeated_endings_spare_the_unread_messages,
     unread_messages_at_their_limit_are_reported,
+    a_held_message_at_its_limit_is_reported,
+    a_refused_delivery_goes_back_once,
+    the_chunks_of_a_stream_do_not_hold_up_a_change_of_the_prefetch,
 );
 
 const LARGE: usize = 200_000;
@@ -336,6 +342,79 @@ async fn unread_messages_at_their_limit_are_reported(stage: Stage) {
         let is_dropped = run == 2 && stage.version != Version::V4_3;
         assert_eq!(client.metrics().losses, u64::from(is_dropped));
         queue.until_ready(u32::from(!is_dropped)).await;
+    }
+}
+
+async fn a_held_message_at_its_limit_is_reported(stage: Stage) {
+    let queue = Queue::with(stage, Quorum, |it| it.delivery_limit(1)).await;
+    queue.fill(0..1).await;
+    let client = client_that_knows(&queue).await;
+    let mut subscription = client.consume(queue.consume()).await.unwrap();
+    for losses in [0, 1] {
+        let held = next(&mut subscription).await;
+        let cut = until("the cut", || !client.health().is_ready());
+        queue.while_disconnected(cut).await;
+        assert_eq!(held.ack(), Settled::ComesAgain);
+        assert_eq!(client.metrics().losses, losses);
+    }
+}
+
+async fn a_refused_delivery_goes_back_once(stage: Stage) {
+    let limit = u32::from(stage.version != Version::V4_3);
+    let queue = Queue::with(stage, Quorum, |it| it.delivery_limit(limit)).await;
+    queue.fill(0..2).await;
+    let client = queue.client().await;
+    let mut subscription = client.consume_tx(queue.consume()).await.unwrap();
+    // This one keeps the consumer running for a while after the drop.
+    let held = soon("a delivery", subscription.next()).await.unwrap();
+    // The delay grows with each refusal.
+    for _ in 0..4 {
+        let mut refused = soon("a delivery", subscription.next()).await.unwrap();
+        refused.publish("missing", "", message("")).unwrap();
+        refused.commit(Ack).await.unwrap_err();
+    }
+    queue.until_ready(0).await;
+    drop(subscription);
+    queue.until_ready(1).await;
+    drop(held.commit(Ack).await.unwrap());
+    client.close().await.unwrap();
+    assert_eq!(queue.rest().await, [1]);
+}
+
+/// RabbitMQ 3.10 sends a whole chunk, whatever the prefetch limit is.
+async fn the_chunks_of_a_stream_do_not_hold_up_a_change_of_the_prefetch(stage: Stage) {
+    let queue = Queue::new(stage, Stream).await;
+    queue.fill(0..2000).await;
+    let options = ConnectOptions::try_from(queue.uri()).unwrap();
+    let options = options.rpc_deadline(Duration::from_secs(600));
+    let limits = Limits::default().undelivered_bytes(1);
+    let client = connect(quick(options.limits(limits))).await;
+    let consume = queue.consume().stream_offset(StreamOffset::First);
+    let mut subscription = client.consume(consume.prefetch(1)).await.unwrap();
+    for round in 0..10 {
+        subscription.set_prefetch(2 + round % 2).unwrap();
+        for number in (u32::from(round) * 50..).take(50) {
+            assert_eq!(ack(&mut subscription, 1).await, [number]);
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_dropped_consume_tx_fails_no_delivery_on_v4_3() {
+    let queue = Queue::with(Version::V4_3, Quorum, |it| it.delivery_limit(0)).await;
+    queue.fill(0..20).await;
+    for polls in 1..=5 {
+        let client = queue.client().await;
+        let mut call = Box::pin(client.consume_tx(queue.consume()));
+        let mut left = 1..polls;
+        std::future::poll_fn(move |cx| match call.as_mut().poll(cx) {
+            Poll::Pending if left.next().is_some() => Poll::Pending,
+            _ => Poll::Ready(()),
+        })
+        .await;
+        client.close().await.unwrap();
+        queue.until_ready(20).await;
     }
 }
 

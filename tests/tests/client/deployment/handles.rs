@@ -312,13 +312,19 @@ async fn a_new_prefetch_takes_effect_and_repeats_nothing_on_v4_3() {
         live.until_ready(30 - 2 - 5).await;
         expect(&mut subscription, 1..10).await;
         live.until_ready(20 - 5).await;
-        subscription.set_prefetch(1).unwrap();
-        live.until_prefetch(1).await;
+        // The held delivery takes one of the two places.
+        subscription.set_prefetch(2).unwrap();
+        live.until_prefetch(2).await;
         expect(&mut subscription, 10..20).await;
-        live.until_ready(10 - 1).await;
+        live.until_ready(10 - 2).await;
         subscription.set_prefetch(0).unwrap();
-        live.until_prefetch(if kind == Stream { u16::MAX } else { 0 })
-            .await;
+        let lifted = match (kind, origin) {
+            (Stream, _) => u16::MAX,
+            (_, "declared") => 0,
+            // The queue may be auto-delete, so the limit grows on demand.
+            _ => 100,
+        };
+        live.until_prefetch(lifted).await;
         expect(&mut subscription, 20..30).await;
 
         // Changes while deliveries and acks are on their way.

@@ -237,8 +237,13 @@ fn twice() -> Vec<Case> {
             Scene::Getting,
             basic::GetEmpty::default(),
         ),
-        again("twice/consume_ok", Scene::StartingConsumer, consume_ok("c")),
-        // RabbitMQ does this.
+        // RabbitMQ does these two.
+        case(
+            "twice/consume_ok",
+            Scene::StartingConsumer,
+            [send(method(ON, consume_ok("c")).repeat(2))],
+        )
+        .answered(),
         case(
             "twice/cancel_ok",
             Scene::Cancelling,

@@ -3,7 +3,6 @@
 use amqp_client::codec::{MethodId, ReplyCode, basic, short};
 use amqp_client::error::Violation;
 
-use super::unexpected;
 use crate::case::{Case, ON, Scene, case};
 use crate::wire::{delivery, method, send};
 
@@ -116,10 +115,6 @@ pub(crate) fn cases() -> Vec<Case> {
                     consumer_tag: short!("c"),
                 },
             ))],
-        )
-        .connection(
-            ReplyCode::COMMAND_INVALID,
-            unexpected(MethodId::BASIC_CONSUME_OK, ON),
         ),
         case(
             "delivery/redelivered_while_it_recovers",

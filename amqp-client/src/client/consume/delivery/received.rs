@@ -10,9 +10,11 @@ use tracing::Span;
 use super::progress::{Fate, Progress, Settled, Verdict};
 use super::spans::{fail_process_span, fail_span};
 use crate::api;
+use crate::client::consume::delivery_limit;
 use crate::client::consume::feed::Source;
 use crate::client::consume::state::ConsumeState;
 use crate::client::metrics::snapshot::Failure;
+use crate::client::topology::description::QueueFacts;
 use crate::driver::settle_span;
 use crate::error::OneLine;
 
@@ -114,7 +116,7 @@ impl Received {
             Settled::NotOutstanding
         } else {
             fail_span(&span, "comes_again");
-            self.client.late_settlements.fetch_add(1, Ordering::Relaxed);
+            self.note_taken_back();
             Settled::ComesAgain
         };
         (self.client.recorder).settle(self.since.elapsed(), progress.failure);
@@ -126,6 +128,14 @@ impl Received {
             life.release(self.source.key)
         });
         settled
+    }
+
+    #[cold]
+    fn note_taken_back(&self) {
+        self.client.late_settlements.fetch_add(1, Ordering::Relaxed);
+        let facts: QueueFacts = self.client.topology.facts(self.queue());
+        let count: u64 = self.message.delivery_count();
+        delivery_limit::report_if_dropped(&self.client, &self.source, count, facts);
     }
 
     /// Reports a verdict that a stream does not support.
@@ -173,11 +183,8 @@ impl Received {
             // message that has not failed yet, the order matters more.
             Verdict::Requeue | Verdict::RequeueAsFailed => message.delivery_count() > 0,
         };
-        if cancels_first
-            && !source.is_current()
-            && let Some(consumer) = &source.consumer
-        {
-            consumer.stop();
+        if cancels_first {
+            source.stop_unless_current();
         }
         let sent = match verdict {
             Verdict::Ack => message.ack(),

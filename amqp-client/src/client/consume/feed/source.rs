@@ -55,9 +55,13 @@ impl Source {
         &self.consume.method.queue
     }
 
-    /// Whether the application may yet take deliveries from here.
-    pub(in crate::client::consume) fn is_current(&self) -> bool {
-        self.feed.read(Life::current) == Some(self.key)
+    /// Cancels the consumer now if the application will take no more deliveries from it.
+    pub(in crate::client::consume) fn stop_unless_current(&self) {
+        if self.feed.read(Life::current) != Some(self.key)
+            && let Some(consumer) = &self.consumer
+        {
+            consumer.stop();
+        }
     }
 
     /// Waits until the application has found the end of the deliveries, or may take no more.

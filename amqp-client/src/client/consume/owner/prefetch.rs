@@ -72,7 +72,7 @@ impl Changes {
 
 /// Decides the limit of a subscription's first consumer.
 pub(super) fn first(shared: &ConsumeState, feed: &Feed) -> u16 {
-    if can_replace_consumer(shared, feed) {
+    if !feed.consume.method.no_ack && can_replace_consumer(shared, feed) {
         if shared.subscriptions.take_care(feed.queue()) {
             feed.change(|life| life.window.begin_care());
         }
@@ -152,13 +152,17 @@ impl Owner {
         old: &Source,
         consumer: &Consumer,
     ) -> Option<Step> {
-        // Two consumers at a time share the messages, which mixes up their order. But an auto-delete queue needs a
-        // consumer at all times, and each consumer of a stream gets all messages.
-        let facts = self.shared.topology.facts(self.feed.queue());
-        let overlaps = self.feed.is_stream() || may_be_auto_delete(facts);
+        // Each consumer of a stream gets all messages, so the successor takes over at once. Its
+        // unread deliveries could keep the old consumer's cancel-ok from being read.
+        if self.feed.is_stream() {
+            self.start_successor(old).await;
+            return self.changes.successor.take().map(Step::Successor);
+        }
+        // Two consumers at a time share the messages, which mixes up their order. But an
+        // auto-delete queue needs a consumer at all times.
+        let overlaps: bool = may_be_auto_delete(self.shared.topology.facts(self.feed.queue()));
         // A successor that nobody may read yet must not stall the connection before the cancel-ok.
-        if overlaps && !self.feed.is_stream() && self.feed.read(|life| life.window.prefetch()) == 0
-        {
+        if overlaps && self.feed.read(|life| life.window.prefetch()) == 0 {
             let fitting: u16 = DEFAULT_PREFETCH.max(self.changes.applied);
             self.feed.change(|life| life.window.set_fitting(fitting));
         }
@@ -176,9 +180,7 @@ impl Owner {
         if !overlaps && !self.start_successor(old).await {
             self.feed.advance(Trigger::ConsumerEnded);
         }
-        // The successor reads the unread messages of a stream again.
-        if !self.feed.is_stream()
-            && consumer.unread().count > 0
+        if consumer.unread().count > 0
             && let Err(end) = self.until_read(old).await
         {
             return Some(Step::Ended(end));

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use amqp_codec::{MethodId, ShortStr};
+use amqp_codec::MethodId;
+use tokio::sync::watch;
 
 use crate::api::{Channel, Consume};
 use crate::client::consume::feed::Inlet;
@@ -57,24 +58,18 @@ async fn consume_on(
     let name = shared.topology.name(&consume.method.queue)?;
     sent.method.queue = name.clone();
     let reading = (MethodId::BASIC_CONSUME, consume.method.queue.clone());
-    let mut unanswered = Unanswered(
-        consume
-            .method
-            .no_ack
-            .then_some((shared, &consume.method.queue)),
-    );
+    let mut attempt = Attempt {
+        shared,
+        consume,
+        committer: committer.clone(),
+        is_answered: false,
+    };
     let consumer = shared
         .connections
         .quarantine
         .watch(reading, name, &pool.connection, channel.consume(sent))
         .await;
-    if !consumer
-        .as_ref()
-        .is_err_and(|error| error.kind() == ErrorKind::Timeout)
-    {
-        unanswered.0 = None;
-    }
-    drop(unanswered);
+    attempt.is_answered = !matches!(&consumer, Err(error) if error.kind() == ErrorKind::Timeout);
     Ok(Inlet {
         consume: consume.clone(),
         broker: pool.connection.broker(),
@@ -84,13 +79,31 @@ async fn consume_on(
     })
 }
 
-/// Reports a loss if the client gives up on basic.consume with `no_ack`. The broker may have begun to deliver.
-struct Unanswered<'a>(Option<(&'a ConsumeState, &'a ShortStr<'static>)>);
+/// Cleans up if the client gives up on a basic.consume. The broker may have begun to deliver.
+struct Attempt<'a> {
+    shared: &'a ConsumeState,
+    consume: &'a Consume,
+    committer: Option<Arc<Committer>>,
+    is_answered: bool,
+}
 
-impl Drop for Unanswered<'_> {
+impl Drop for Attempt<'_> {
     fn drop(&mut self) {
-        if let Some((shared, queue)) = self.0 {
-            shared.report_loss(queue, None);
+        if self.is_answered {
+            return;
+        }
+        if self.consume.method.no_ack {
+            self.shared.report_loss(&self.consume.method.queue, None);
+        }
+        if let Some(committer) = self.committer.take() {
+            let open: watch::Receiver<()> = self.shared.open_consumers.subscribe();
+            self.shared.connections.runtime.spawn(async move {
+                // The first commit waits behind the consume and its cancel. The requeues of what
+                // arrives meanwhile belong to the second.
+                committer.flush().await;
+                committer.flush().await;
+                drop(open);
+            });
         }
     }
 }

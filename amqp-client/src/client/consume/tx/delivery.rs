@@ -254,6 +254,10 @@ fn put_back(all: Vec<(TxDelivery, Verdict)>, Failed { error, culprits }: Failed)
 impl Drop for TxDelivery {
     fn drop(&mut self) {
         self.delivery.settle_by(Verdict::Requeue, |message| {
+            // As for any requeue: the message must not come back unread, and count once more.
+            if message.delivery_count() > 0 {
+                self.source.stop_unless_current();
+            }
             self.committer.requeue(message.acker());
             self.check().is_ok()
         });
