@@ -26,8 +26,23 @@ pub(crate) async fn run(address: SocketAddr, vhost: &str, ledger: &Ledger, verdi
 /// Reads until nothing is owed. An empty queue would prove nothing, because the messages of a
 /// closed channel return to it a moment later.
 async fn search(address: SocketAddr, vhost: &str, queue: &Queue, owed: &mut BTreeSet<Id>) {
+    let mut raw = consume(address, vhost, &queue.name, queue.kind).await;
+    while !owed.is_empty() {
+        let message = raw.expect_content::<basic::Deliver>(1).await;
+        let id = message.properties.message_id.unwrap();
+        owed.remove(&id.to_string_lossy().parse().unwrap());
+    }
+}
+
+/// Starts a consumer on channel 1, which gets all messages of the queue.
+pub(crate) async fn consume(
+    address: SocketAddr,
+    vhost: &str,
+    queue: &str,
+    kind: Kind,
+) -> RawClient {
     let mut raw = RawClient::open(address, vhost).await;
-    raw.set_deadline(2 * PATIENCE);
+    raw.set_deadline(10 * PATIENCE);
     raw.open_channel(1).await;
     let qos = basic::Qos {
         prefetch_count: u16::MAX,
@@ -35,18 +50,14 @@ async fn search(address: SocketAddr, vhost: &str, queue: &Queue, owed: &mut BTre
     };
     raw.call::<basic::QosOk>(1, qos).await;
     let consume = basic::Consume {
-        queue: queue.name.as_str().try_into().unwrap(),
+        queue: queue.try_into().unwrap(),
         no_wait: true,
-        arguments: match queue.kind {
+        arguments: match kind {
             Kind::Stream => table! { "x-stream-offset" => "first" },
             Kind::Classic | Kind::Quorum => Table::default(),
         },
         ..Default::default()
     };
     raw.send(1, consume).await;
-    while !owed.is_empty() {
-        let message = raw.expect_content::<basic::Deliver>(1).await;
-        let id = message.properties.message_id.unwrap();
-        owed.remove(&id.to_string_lossy().parse().unwrap());
-    }
+    raw
 }

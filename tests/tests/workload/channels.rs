@@ -10,6 +10,7 @@ mod session;
 mod settling;
 mod steps;
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +27,26 @@ use bystander::Bystander;
 use steps::Mix;
 
 pub(crate) async fn run(seed: Arc<Seed>, mut rng: Rng) -> Option<()> {
+    let Seed {
+        operator, verdict, ..
+    } = &*seed;
+    let echo = verdict
+        .require(0, "the operator", operator.prepare())
+        .await?;
+    let is_over = Cell::new(false);
+    let operator = operator.run(rng.fork(), verdict, || is_over.get());
+    let actors = async {
+        act(seed.clone(), rng).await;
+        is_over.set(true);
+    };
+    tokio::select! {
+        _ = async { tokio::join!(operator, actors) } => {}
+        Err(error) = echo => verdict.call_failed(0, "the operator", &error),
+    }
+    Some(())
+}
+
+async fn act(seed: Arc<Seed>, mut rng: Rng) -> Option<()> {
     let verdict = &seed.verdict;
     let channel_max = rng.choice([2, 4, 8, 2047, 2047]).unwrap();
     let options = seed.options.clone().channel_max(channel_max);

@@ -1,8 +1,9 @@
 //! The methods that pass the proxy. Closes are judged here, because the program may have dropped
 //! every handle that could report them.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use amqp_codec::{Method, OwnedFrame, ReplyCode};
 use amqp_tests::proxy::{Hook, Passing};
@@ -13,10 +14,14 @@ use crate::verdict::Verdict;
 const SHOWN: usize = 80;
 
 #[derive(Clone, Default)]
-pub(crate) struct Frames(Arc<Mutex<Vec<Entry>>>);
+pub(crate) struct Frames {
+    entries: Arc<Mutex<Vec<Entry>>>,
+    connections: Arc<AtomicUsize>,
+}
 
 struct Entry {
-    at: Duration,
+    at: Instant,
+    connection: usize,
     sender: Sender,
     frame: OwnedFrame,
 }
@@ -30,7 +35,8 @@ enum Sender {
 impl Frames {
     /// A hook that changes nothing, and records until the first finding.
     pub(crate) fn hook(&self, verdict: &Verdict) -> Hook {
-        let (frames, verdict, began) = (self.clone(), verdict.clone(), Instant::now());
+        let (frames, verdict) = (self.clone(), verdict.clone());
+        let connection = self.connections.fetch_add(1, Ordering::Relaxed);
         Box::new(move |passing, out| {
             let sent = match &passing {
                 Passing::Client(frame) => Some((Sender::Client, frame)),
@@ -41,9 +47,10 @@ impl Frames {
                 && let Some(method) = frame.method()
                 && verdict.finding().is_none()
             {
-                let mut entries = frames.0.lock().unwrap();
+                let mut entries = frames.entries.lock().unwrap();
                 entries.push(Entry {
-                    at: began.elapsed(),
+                    at: Instant::now(),
+                    connection,
                     sender,
                     frame: frame.clone(),
                 });
@@ -53,16 +60,19 @@ impl Frames {
         })
     }
 
-    /// The last methods of this channel, or of all channels for 0.
+    /// The last methods of this channel, or of all channels for 0. Each line names its
+    /// connection and its channel.
     pub(crate) fn tail(&self, channel: u16) -> String {
-        let entries = self.0.lock().unwrap();
+        let entries = self.entries.lock().unwrap();
         let entries: Vec<_> = entries
             .iter()
             .filter(|entry| channel == 0 || [0, channel].contains(&entry.frame.channel))
             .collect();
-        let line = |Entry { at, sender, frame }: &&Entry| {
-            let (at, method) = (at.as_secs_f64(), frame.method().unwrap());
-            format!("{at:8.4} {sender:?} {:3} {method}\n", frame.channel)
+        let line = |entry: &&Entry| {
+            let at = (entry.at - entries[0].at).as_secs_f64();
+            let (connection, channel) = (entry.connection, entry.frame.channel);
+            let (sender, method) = (entry.sender, entry.frame.method().unwrap());
+            format!("{at:8.4} {sender:?} {connection}/{channel:<3} {method}\n")
         };
         let last = &entries[entries.len().saturating_sub(SHOWN)..];
         last.iter().map(line).collect()
@@ -78,6 +88,8 @@ fn judge(verdict: &Verdict, sender: Sender, channel: u16, method: &Method<'_>) {
     match sender {
         Sender::Broker => verdict.broker_closed(channel, code, &text),
         Sender::Client if code == ReplyCode::REPLY_SUCCESS => {}
+        // `Client` moves its publishers to another connection.
+        Sender::Client if channel != 0 && text.contains("deliveries stall the connection") => {}
         Sender::Client => verdict.fault(channel, format!("the client blames the broker: {text}")),
     }
 }

@@ -101,7 +101,7 @@ impl Ledger {
         self.state().excused.insert(queue.clone(), Id::MAX);
     }
 
-    /// The queue has just been purged.
+    /// The queue has just been purged, or deleted to be declared again.
     pub(crate) fn excuse_so_far(&self, queue: &Queue) {
         let mut state = self.state();
         let next = state.messages.len();
@@ -114,11 +114,28 @@ impl Ledger {
         let state = self.state();
         let mut owed = BTreeMap::<_, BTreeSet<_>>::new();
         for (id, entry) in state.messages.iter().enumerate() {
-            if entry.is_confirmed && !entry.is_removed && !state.is_excused(id) {
+            if state.is_owed(id) {
                 owed.entry(entry.queue.clone()).or_default().insert(id);
             }
         }
         owed
+    }
+
+    /// The messages that this queue must still have.
+    pub(crate) fn owed_by(&self, queue: &Queue) -> Vec<Id> {
+        let state = self.state();
+        let ids = 0..state.messages.len();
+        ids.filter(|id| state.messages[*id].queue == *queue && state.is_owed(*id))
+            .collect()
+    }
+
+    /// The id that the next message will get.
+    pub(crate) fn next_id(&self) -> Id {
+        self.state().messages.len()
+    }
+
+    pub(crate) fn queue_of(&self, id: Id) -> Queue {
+        self.state().messages[id].queue.clone()
     }
 
     pub(crate) fn confirmed(&self) -> usize {
@@ -136,6 +153,11 @@ impl Ledger {
 }
 
 impl State {
+    fn is_owed(&self, id: Id) -> bool {
+        let entry = &self.messages[id];
+        entry.is_confirmed && !entry.is_removed && !self.is_excused(id)
+    }
+
     fn is_excused(&self, id: Id) -> bool {
         let queue = &self.messages[id].queue;
         queue.is_unreliable() || self.excused.get(queue).is_some_and(|below| id < *below)

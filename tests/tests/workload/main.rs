@@ -1,12 +1,14 @@
 //! Random lawful calls on a real RabbitMQ, to meet the orders of frames that our imitations of it
 //! lack. docs/testing.md lists the checks.
 //!
-//! [`channels`] has the actors, which use `Connection` and `Channel`. The other modules serve any
-//! kind of actor.
+//! The actors in [`channels`] use `Connection` and `Channel`, and those in [`client`] use `Client`.
+//! The other modules serve both kinds.
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests")]
 
+mod actors;
 mod audit;
 mod channels;
+mod client;
 mod frames;
 mod ledger;
 mod node;
@@ -20,6 +22,7 @@ use std::time::{Duration, Instant};
 
 use amqp_tests::Version;
 
+use actors::Actors;
 use summary::Summary;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -41,15 +44,22 @@ async fn run(version: Version) {
     let duration = Duration::from_secs(variable("AMQP_WORKLOAD_SECONDS").unwrap_or(15));
     let chosen = variable("AMQP_WORKLOAD_SEED");
     let broker = node::start(version).await;
-    let mut summary = Summary::default();
-    let began = Instant::now();
-    while began.elapsed() < duration || summary.needs_more_seeds() {
-        let number = chosen.unwrap_or_else(|| fastrand::u64(..1_000_000_000));
-        let seed = seed::run(&broker, number, channels::run).await;
-        summary.add(&seed);
+    let kinds = Actors::chosen();
+    let mut summaries = Vec::new();
+    let mut end = Instant::now();
+    for &actors in &kinds {
+        // The kinds share the time, so what one overruns is taken from the next.
+        end += duration.div_f64(kinds.len() as f64);
+        let mut summary = Summary::default();
+        while Instant::now() < end || summary.needs_more_seeds() {
+            let number = chosen.unwrap_or_else(|| fastrand::u64(..1_000_000_000));
+            let seed = seed::run(&broker, number, |seed, rng| actors.run(seed, rng)).await;
+            summary.add(actors, &seed);
+        }
+        println!("{version:?}, {}: {summary}", actors.name());
+        summaries.push(summary);
     }
-    println!("{version:?}: {summary}");
-    summary.check();
+    summaries.iter().for_each(Summary::check);
     // A 541 does not tell its cause, and the client can avoid this one.
     assert!(
         !broker.log().contains("not supported by stream queues"),

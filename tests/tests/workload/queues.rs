@@ -7,6 +7,8 @@ use amqp_client::{QueueDeclare, QueueOverflow, QueueType};
 use amqp_tests::Version;
 use fastrand::Rng;
 
+pub(crate) const DEAD_LETTERS: &str = "dead-letters";
+
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Queue {
     pub(crate) name: String,
@@ -29,6 +31,8 @@ pub(crate) enum Feature {
     Full,
     AutoDelete,
     SingleActive,
+    /// Moves a message to [`DEAD_LETTERS`] when it has failed more often than this.
+    DeliveryLimit(u32),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -89,6 +93,10 @@ impl Queue {
             Feature::Full => declare.max_length(5).overflow(QueueOverflow::RejectPublish),
             Feature::AutoDelete => declare.auto_delete(),
             Feature::SingleActive => declare.single_active_consumer(),
+            Feature::DeliveryLimit(limit) => declare
+                .delivery_limit(limit)
+                .dead_letter_exchange("")
+                .dead_letter_routing_key(DEAD_LETTERS),
         }
     }
 

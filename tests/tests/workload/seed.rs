@@ -1,13 +1,13 @@
 //! One short run in a virtual host of its own: the queues, the actors, and then the audit.
 
-use std::cell::Cell;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use amqp_client::{ConnectOptions, Connection};
 use amqp_tests::proxy::{Faults, Plan};
-use amqp_tests::{Broker, Proxy};
+use amqp_tests::{Broker, Proxy, Version};
 use fastrand::Rng;
 
 use crate::audit;
@@ -20,6 +20,11 @@ use crate::verdict::{PATIENCE, Verdict};
 /// What the actors share.
 pub(crate) struct Seed {
     pub(crate) number: u64,
+    pub(crate) version: Version,
+    /// The address of the broker itself.
+    pub(crate) address: SocketAddr,
+    pub(crate) vhost: String,
+    pub(crate) proxy: Proxy,
     /// These lead through the proxy.
     pub(crate) options: ConnectOptions,
     pub(crate) queues: Arc<Queues>,
@@ -48,6 +53,10 @@ pub(crate) async fn run(
     let seed = Arc::new(Seed {
         number,
         options: options(&proxy.uri(&vhost.name)),
+        version: broker.version(),
+        address: broker.address(),
+        vhost: vhost.name.clone(),
+        proxy,
         queues: operator.queues.clone(),
         ledger: operator.ledger.clone(),
         operator,
@@ -56,7 +65,7 @@ pub(crate) async fn run(
         steps: AtomicUsize::new(0),
     });
     let play = async {
-        act(&seed, rng, actors).await;
+        actors(seed.clone(), rng).await;
         audit::run(broker.address(), &vhost.name, &seed.ledger, &seed.verdict).await;
     };
     tokio::select! {
@@ -70,29 +79,6 @@ pub(crate) async fn run(
         .eval(&format!("spawn(fun() -> {delete} end), ok"))
         .await;
     seed
-}
-
-async fn act(
-    seed: &Arc<Seed>,
-    mut rng: Rng,
-    actors: impl AsyncFnOnce(Arc<Seed>, Rng) -> Option<()>,
-) {
-    let prepare = seed.operator.prepare();
-    let Some(echo) = seed.verdict.require(0, "the operator", prepare).await else {
-        return;
-    };
-    let is_over = Cell::new(false);
-    let operator = seed
-        .operator
-        .run(rng.fork(), &seed.verdict, || is_over.get());
-    let actors = async {
-        actors(seed.clone(), rng).await;
-        is_over.set(true);
-    };
-    tokio::select! {
-        _ = async { tokio::join!(operator, actors) } => {}
-        Err(error) = echo => seed.verdict.call_failed(0, "the operator", &error),
-    }
 }
 
 async fn proxy(broker: &Broker, rng: &mut Rng, frames: Frames, verdict: Verdict) -> Proxy {

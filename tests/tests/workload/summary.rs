@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::Ordering;
 
+use crate::actors::Actors;
 use crate::seed::Seed;
 use crate::verdict::Finding;
 
@@ -25,7 +26,7 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
-    pub(crate) fn add(&mut self, seed: &Seed) {
+    pub(crate) fn add(&mut self, actors: Actors, seed: &Seed) {
         self.seeds += 1;
         match seed.verdict.finding() {
             None => {
@@ -36,7 +37,11 @@ impl Summary {
             }
             Some(Finding::Apart(reason)) => *self.apart.entry(reason).or_default() += 1,
             Some(Finding::Fault { channel, text }) => {
-                let fault = format!("AMQP_WORKLOAD_SEED={}: {text}", seed.number);
+                let fault = format!(
+                    "AMQP_WORKLOAD_ACTORS={} AMQP_WORKLOAD_SEED={}: {text}",
+                    actors.name(),
+                    seed.number
+                );
                 if self.faults.len() < FAULTS_WITH_FRAMES {
                     println!("{fault}\n{}", seed.frames.tail(channel));
                 }

@@ -1,0 +1,66 @@
+//! Several services on one `Client`, while an operator cuts connections and deletes queues.
+//!
+//! Each [`service`] fills and reads a queue of its own, so what it does excuses nothing on another
+//! queue. The services and the proxy write a [`history`], against which [`failures`] judges the
+//! broker's count of failed deliveries.
+
+mod events;
+mod failures;
+mod faults;
+mod getting;
+mod history;
+mod leftovers;
+mod program;
+mod publishing;
+mod service;
+mod subscribing;
+mod transactions;
+mod wire;
+mod working;
+
+use std::sync::Arc;
+
+use fastrand::Rng;
+use futures_util::FutureExt as _;
+use tokio::task::JoinSet;
+
+use crate::seed::Seed;
+use program::Program;
+use service::Service;
+
+pub(crate) async fn run(seed: Arc<Seed>, mut rng: Rng) -> Option<()> {
+    let start = Program::start(&seed, &mut rng);
+    let (program, events) = seed
+        .verdict
+        .require(0, "starting the client", start)
+        .await?;
+    let error = tokio::select! {
+        done = act(&program, rng) => return done,
+        Err(error) = events::judge(&program, events) => error,
+        Err(error) = leftovers::read_dead_letters(&program) => error,
+    };
+    seed.verdict.call_failed(0, "the client", &error);
+    None
+}
+
+async fn act(program: &Arc<Program>, mut rng: Rng) -> Option<()> {
+    let verdict = &program.seed.verdict;
+    let mut services = JoinSet::new();
+    for queue in &program.queues {
+        services.spawn(Service::new(program, queue, &mut rng).run(rng.fork()));
+    }
+    let services = services.join_all().shared();
+    let operator = faults::cause(program, rng, || services.peek().is_some());
+    tokio::join!(services.clone(), operator);
+
+    verdict
+        .require(0, "closing the client", program.close())
+        .await?;
+    for queue in &program.queues {
+        let call = format!("the search for confirmed messages in {}", queue.name);
+        verdict
+            .require(0, &call, leftovers::read_queue(program, queue))
+            .await?;
+    }
+    Some(())
+}

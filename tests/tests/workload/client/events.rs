@@ -1,0 +1,36 @@
+//! Checks that each trouble that the client reports has a cause.
+
+use amqp_client::prelude::*;
+use tokio::sync::broadcast::Receiver;
+
+use super::program::Program;
+use crate::queues::Kind;
+use crate::verdict::ensure;
+
+/// Runs until an event has no cause.
+pub(super) async fn judge(
+    program: &Program,
+    mut events: Receiver<ClientEvent>,
+) -> Result<(), Error> {
+    let mut disconnects = 0;
+    loop {
+        let event = events.recv().await.map_err(Error::other)?;
+        let mut history = program.history();
+        let has_cause = match &event {
+            ClientEvent::Disconnected(_) => {
+                disconnects += 1;
+                disconnects <= history.cuts()
+            }
+            ClientEvent::MessageTooLarge { message, .. } => history.report(message),
+            ClientEvent::StreamReplaced { queue, .. } => history.was_deleted(&queue.to_string()),
+            ClientEvent::MessagesLost { queue: name, .. } => {
+                let mut queues = program.queues.iter();
+                let queue = queues.find(|queue| queue.name == name.to_string()).unwrap();
+                // The dead letters show whether a quorum queue had a cause.
+                queue.kind == Kind::Quorum || history.readers_without_acks(queue).count() > 0
+            }
+            _ => true,
+        };
+        ensure(has_cause, || format!("nothing explains {event:?}"))?;
+    }
+}

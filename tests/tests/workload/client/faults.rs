@@ -1,0 +1,74 @@
+//! What the operator does to the client: cut a connection, or delete a queue.
+
+use amqp_client::{Error, QueueDelete};
+use amqp_tests::proxy::Ending;
+use fastrand::Rng;
+
+use super::program::Program;
+use super::service::until;
+use crate::ledger::Id;
+use crate::queues::{Queue, Usage};
+
+/// Many seeds have no fault, so that nothing is excused in them.
+pub(super) async fn cause(program: &Program, mut rng: Rng, is_over: impl Fn() -> bool) {
+    let seed = &program.seed;
+    let queues = program.queues.iter();
+    let disposable: Vec<_> = queues
+        .filter(|queue| queue.usage == Usage::Disposable)
+        .collect();
+    for _ in 0..rng.choice([0, 0, 1, 2, 4]).unwrap() {
+        // The pace is that of the services, so that a slow machine gets no more faults.
+        let due = seed.ledger.delivered() + rng.usize(..120).saturating_sub(20);
+        until(|| seed.ledger.delivered() >= due || is_over()).await;
+        if is_over() {
+            return;
+        }
+        match rng.choice(&disposable).filter(|_| rng.u8(..3) > 0) {
+            Some(queue) => {
+                let delete = delete(program, queue, rng.fork());
+                seed.verdict.attempt(0, "the operator", delete).await;
+            }
+            None => cut(program, rng.fork()).await,
+        }
+    }
+}
+
+async fn cut(program: &Program, mut rng: Rng) {
+    let links = program.seed.proxy.links().into_iter().enumerate();
+    let open: Vec<_> = links.filter(|(_, link)| !link.has_ended()).collect();
+    let Some((connection, link)) = rng.choice(open) else {
+        return;
+    };
+    program.history().cut(connection);
+    link.cut(rng.choice([Ending::Close, Ending::Reset]).unwrap());
+    until(|| link.has_ended()).await;
+
+    // A queue goes on sending to a consumer without acks until it learns of the cut.
+    let history = program.history();
+    for queue in &program.queues {
+        if history
+            .readers_without_acks(queue)
+            .any(|reader| history.is_cut(reader))
+        {
+            program.seed.ledger.excuse(queue);
+        }
+    }
+}
+
+/// Deletes the queue. The client has to declare it again, unless the operator is faster.
+async fn delete(program: &Program, queue: &Queue, mut rng: Rng) -> Result<(), Error> {
+    let seed = &program.seed;
+    let channel = seed.operator.connection.open_channel().await?;
+    program
+        .history()
+        .deleted
+        .insert(queue.name.clone(), Id::MAX);
+    channel.queue_delete(QueueDelete::new(&queue.name)).await?;
+    seed.ledger.excuse_so_far(queue);
+    let next = seed.ledger.next_id();
+    program.history().deleted.insert(queue.name.clone(), next);
+    if rng.bool() {
+        channel.queue_declare(queue.declaration()).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,189 @@
+//! What the program and the operator have done, and what the proxy has seen.
+//!
+//! An act is written down before it is carried out, so that its effect never comes first.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Instant;
+
+use amqp_client::Error;
+use amqp_client::client::Verdict;
+use amqp_client::error::MessageTooLarge;
+use amqp_tests::Version;
+
+use crate::ledger::{Id, Ledger};
+use crate::queues::{Kind, Queue};
+use crate::seed::Seed;
+use crate::verdict::ensure;
+
+/// An index into [`History::readers`].
+pub(super) type ReaderId = usize;
+/// An index into [`History::subscriptions`].
+pub(super) type SubscriptionId = usize;
+
+/// A consumer argument that tells the proxy the [`SubscriptionId`]. The broker ignores it.
+pub(super) const SUBSCRIPTION: &str = "subscription";
+
+#[derive(Default)]
+pub(super) struct History {
+    pub(super) ledger: Arc<Ledger>,
+    /// Whether a quorum queue takes each requeue for a failed delivery.
+    pub(super) counts_requeues: bool,
+    pub(super) messages: BTreeMap<Id, Journey>,
+    pub(super) readers: Vec<Reader>,
+    pub(super) subscriptions: Vec<Stage>,
+    /// For each queue, the dropped calls of `get` that have not explained a failure yet.
+    pub(super) dropped_gets: BTreeMap<Queue, u64>,
+    /// For each queue that was deleted, the first message that was made after the deletion.
+    pub(super) deleted: BTreeMap<String, Id>,
+    pub(super) is_closing: bool,
+    cut_connections: BTreeSet<usize>,
+}
+
+/// What the program has done with a subscription or a worker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    Running,
+    Ended,
+    /// The call of `consume_tx` was dropped, for which the client closes the channel.
+    Aborted,
+}
+
+/// A consumer, or the gets of a channel.
+#[derive(Debug, Default)]
+pub(super) struct Reader {
+    pub(super) connection: usize,
+    pub(super) channel: u16,
+    pub(super) queue: String,
+    pub(super) subscription: Option<SubscriptionId>,
+    pub(super) no_ack: bool,
+    pub(super) cancel: Cancel,
+    /// Whether its channel has carried a settlement after the cancel.
+    pub(super) has_settled_late: bool,
+    /// Whether the broker has closed the channel, or answered its close.
+    pub(super) is_closed: bool,
+}
+
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cancel {
+    #[default]
+    NotSent,
+    Sent,
+    Answered(Instant),
+}
+
+/// What has happened to one message.
+#[derive(Debug, Default)]
+pub(super) struct Journey {
+    /// How often it was published, to its own queue or to a retry queue.
+    pub(super) copies: usize,
+    /// The reader of each delivery.
+    pub(super) holders: Vec<ReaderId>,
+    /// When it last passed the proxy.
+    pub(super) seen: Option<Instant>,
+    /// The broker's count of failed deliveries at that time.
+    pub(super) failures: u64,
+    /// How often the program has settled it in a way that counts as a failure.
+    pub(super) failed_by_program: u64,
+    /// The readers whose end has explained a failure. Each can do that once.
+    pub(super) charged: BTreeSet<ReaderId>,
+    /// The failures that dropped calls of `get` have explained.
+    pub(super) dropped_gets: u64,
+    /// How often the program has acked or rejected it.
+    pub(super) removals: usize,
+    pub(super) is_rejected: bool,
+    pub(super) is_too_large: bool,
+    /// Whether the client has told the program that it is too large.
+    pub(super) is_reported: bool,
+}
+
+impl History {
+    pub(super) fn new(seed: &Seed) -> Self {
+        History {
+            ledger: seed.ledger.clone(),
+            counts_requeues: seed.version != Version::V4_3,
+            ..History::default()
+        }
+    }
+
+    pub(super) fn message(&mut self, id: Id) -> &mut Journey {
+        self.messages.entry(id).or_default()
+    }
+
+    /// The program is about to settle a delivery.
+    pub(super) fn intend(&mut self, id: Id, verdict: Verdict) {
+        match verdict {
+            Verdict::Reject => self.message(id).is_rejected = true,
+            Verdict::RequeueAsFailed => self.message(id).failed_by_program += 1,
+            Verdict::Requeue if self.counts_requeues => self.message(id).failed_by_program += 1,
+            _ => {}
+        }
+    }
+
+    /// The program has acked or rejected a delivery. Checks that it is no needless duplicate.
+    pub(super) fn remove(&mut self, queue: &Queue, id: Id) -> Result<(), Error> {
+        self.ledger.remove(id);
+        self.message(id).removals += 1;
+        let message = &self.messages[&id];
+        let holders = message.holders.iter().map(|holder| &self.readers[*holder]);
+        let lost_acks = holders.filter(|holder| {
+            self.is_cut(holder) || (queue.kind == Kind::Quorum && holder.has_settled_late)
+        });
+        let allowed = message.copies + lost_acks.count();
+        ensure(
+            queue.kind == Kind::Stream || message.removals <= allowed,
+            || format!("message {id} came again after its ack: {message:?}"),
+        )
+    }
+
+    /// The client calls a message too large. Returns whether that is true.
+    pub(super) fn report(&mut self, report: &MessageTooLarge) -> bool {
+        let id = report.message_id.as_ref().unwrap().to_string();
+        let message = self.message(id.parse().unwrap());
+        message.is_reported = true;
+        message.is_too_large
+    }
+
+    /// Whether a reader of the queue has yet to get a confirmed message, or to hear of it.
+    pub(super) fn has_work(&self, queue: &Queue) -> bool {
+        self.ledger.owed_by(queue).iter().any(|id| {
+            let message = &self.messages[id];
+            match message.is_too_large {
+                // The report may have been the result of a dropped call.
+                true => !message.is_reported && !self.dropped_gets.contains_key(queue),
+                false => message.removals == 0,
+            }
+        })
+    }
+
+    pub(super) fn stage(&self, reader: &Reader) -> Option<Stage> {
+        reader.subscription.map(|id| self.subscriptions[id])
+    }
+
+    pub(super) fn cut(&mut self, connection: usize) {
+        self.cut_connections.insert(connection);
+    }
+
+    pub(super) fn cuts(&self) -> usize {
+        self.cut_connections.len()
+    }
+
+    pub(super) fn is_cut(&self, reader: &Reader) -> bool {
+        !reader.is_closed && self.cut_connections.contains(&reader.connection)
+    }
+
+    pub(super) fn readers_without_acks(&self, queue: &Queue) -> impl Iterator<Item = &Reader> {
+        self.readers
+            .iter()
+            .filter(|reader| reader.no_ack && reader.queue == queue.name)
+    }
+
+    pub(super) fn was_deleted(&self, queue: &str) -> bool {
+        self.deleted.contains_key(queue)
+    }
+
+    /// Whether the message was made before a deletion of its queue was over.
+    pub(super) fn met_deletion(&self, queue: &Queue, id: Id) -> bool {
+        self.deleted.get(&queue.name).is_some_and(|next| id < *next)
+    }
+}

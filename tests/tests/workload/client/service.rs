@@ -1,0 +1,195 @@
+//! A service publishes to its queue, and reads it in one way after another until it has handled
+//! every confirmed message. A reader that gets stuck or loses a message therefore hangs.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use amqp_client::prelude::*;
+use amqp_client::{Overflow, proto};
+use fastrand::Rng;
+use futures_util::FutureExt as _;
+use tokio::time::{sleep, timeout};
+
+use super::history::{SUBSCRIPTION, Stage, SubscriptionId};
+use super::program::Program;
+use super::{getting, publishing, subscribing, transactions, working};
+use crate::ledger::Id;
+use crate::queues::{Kind, Queue};
+
+/// After this time without a delivery, a reader settles what it holds.
+pub(super) const IDLE: Duration = Duration::from_millis(10);
+/// The quota of a reader that stays to the end.
+pub(super) const ALL: usize = usize::MAX;
+
+pub(super) struct Service {
+    pub(super) program: Arc<Program>,
+    pub(super) queue: Queue,
+    /// The percentage of calls that are dropped.
+    dropped: u8,
+    /// The percentage of deliveries that are not acked.
+    failed: u8,
+    has_published: AtomicBool,
+}
+
+impl Service {
+    pub(super) fn new(program: &Arc<Program>, queue: &Queue, rng: &mut Rng) -> Arc<Self> {
+        Arc::new(Service {
+            program: program.clone(),
+            queue: queue.clone(),
+            dropped: rng.choice([0, 0, 20]).unwrap(),
+            failed: rng.choice([0, 5, 25]).unwrap(),
+            has_published: AtomicBool::new(false),
+        })
+    }
+
+    pub(super) async fn run(self: Arc<Self>, mut rng: Rng) {
+        let publish = publishing::run(&self, rng.fork());
+        let publish = async {
+            self.require("the publisher", publish).await;
+            self.has_published.store(true, Ordering::SeqCst);
+        };
+        let read = async {
+            if rng.u8(..3) == 0 {
+                until(|| self.has_published.load(Ordering::SeqCst)).await;
+            }
+            for _ in 0..rng.u8(..6) {
+                self.read(rng.usize(..40), rng.fork()).await?;
+            }
+            while !self.is_done() {
+                self.read(ALL, rng.fork()).await?;
+            }
+            Some(())
+        };
+        tokio::join!(publish, read);
+    }
+
+    /// Takes about `quota` deliveries.
+    async fn read(self: &Arc<Self>, quota: usize, mut rng: Rng) -> Option<()> {
+        let is_stream = self.queue.kind == Kind::Stream;
+        let (name, reader) = match rng.u8(..8) {
+            0 => ("a worker", working::run(self, quota, rng).boxed()),
+            1 if !is_stream => ("a get", getting::run(self, quota, rng).boxed()),
+            2 | 3 if !is_stream => ("consume_tx", transactions::run(self, quota, rng).boxed()),
+            _ => ("a subscription", subscribing::run(self, quota, rng).boxed()),
+        };
+        let reader = reader.map(|read| match read {
+            // The verdict has judged the broker's reason.
+            Err(error) if error.kind() == ErrorKind::ChannelClosed && self.was_deleted() => Ok(()),
+            read => read,
+        });
+        self.require(name, reader).await
+    }
+
+    async fn require(
+        &self,
+        name: &str,
+        task: impl Future<Output = Result<(), Error>>,
+    ) -> Option<()> {
+        let call = format!("{name} on {}", self.queue.name);
+        self.program.seed.verdict.require(0, &call, task).await
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.has_published.load(Ordering::SeqCst) && !self.program.history().has_work(&self.queue)
+    }
+
+    pub(super) fn was_deleted(&self) -> bool {
+        self.program.history().was_deleted(&self.queue.name)
+    }
+
+    pub(super) fn step(&self) {
+        self.program.seed.steps.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Enters a new subscription into the history, and completes its options.
+    pub(super) fn begin(&self, consume: Consume, rng: &mut Rng) -> (SubscriptionId, Consume) {
+        let subscriptions = &mut self.program.history().subscriptions;
+        let id = subscriptions.len();
+        subscriptions.push(Stage::Running);
+        let mut consume = consume.argument(SUBSCRIPTION, id.to_string());
+        if rng.bool() {
+            consume = consume.budget(16 << 10, Overflow::StallConnection);
+        }
+        if self.queue.kind == Kind::Stream {
+            consume = consume.stream_offset(StreamOffset::First);
+        }
+        (id, consume)
+    }
+
+    pub(super) fn end(&self, id: SubscriptionId, stage: Stage) {
+        self.program.history().subscriptions[id] = stage;
+    }
+
+    pub(super) fn random_prefetch(&self, rng: &mut Rng) -> u16 {
+        match rng.choice([0, 0, 1, 3, 9, 10, 50]).unwrap() {
+            0 if self.queue.kind == Kind::Stream => 2,
+            prefetch => prefetch,
+        }
+    }
+
+    pub(super) fn random_verdict(&self, rng: &mut Rng) -> Verdict {
+        let failures = [Verdict::Requeue, Verdict::RequeueAsFailed, Verdict::Reject];
+        match self.queue.kind != Kind::Stream && rng.u8(..100) < self.failed {
+            true => rng.choice(failures).unwrap(),
+            false => Verdict::Ack,
+        }
+    }
+
+    pub(super) fn receive(&self, delivery: &proto::Delivery) -> Result<Id, Error> {
+        self.step();
+        self.program.seed.ledger.deliver(&self.queue, delivery)
+    }
+
+    pub(super) fn settle(
+        &self,
+        id: Id,
+        delivery: &Delivery,
+        verdict: Verdict,
+    ) -> Result<(), Error> {
+        self.program.history().intend(id, verdict);
+        let settled = match verdict {
+            Verdict::Requeue => delivery.requeue(),
+            Verdict::RequeueAsFailed => delivery.requeue_as_failed(),
+            Verdict::Reject => delivery.reject(),
+            _ => delivery.ack(),
+        };
+        match removes(verdict) && settled != Settled::ComesAgain {
+            true => self.program.history().remove(&self.queue, id),
+            false => Ok(()),
+        }
+    }
+
+    /// Awaits a call, or drops it after one poll or a moment. `before_drop` writes that down.
+    pub(super) async fn may_drop<T>(
+        &self,
+        rng: &mut Rng,
+        call: impl Future<Output = T>,
+        before_drop: impl FnOnce(),
+    ) -> Option<T> {
+        if rng.u8(..100) >= self.dropped {
+            return Some(call.await);
+        }
+        let mut call = std::pin::pin!(call);
+        let output = match rng.u64(..8) {
+            0 => call.as_mut().now_or_never(),
+            millis => timeout(Duration::from_millis(millis - 1), &mut call)
+                .await
+                .ok(),
+        };
+        if output.is_none() {
+            before_drop();
+        }
+        output
+    }
+}
+
+pub(super) fn removes(verdict: Verdict) -> bool {
+    matches!(verdict, Verdict::Ack | Verdict::Reject)
+}
+
+pub(super) async fn until(holds: impl Fn() -> bool) {
+    while !holds() {
+        sleep(Duration::from_millis(3)).await;
+    }
+}
