@@ -53,6 +53,8 @@ impl Verdict {
             ReplyCode::PRECONDITION_FAILED if has("does not have a running replica") => {}
             // The same from 3.10's `check_queue_exists_in_local_node`, after a deletion.
             ReplyCode::PRECONDITION_FAILED if has("not have a replica") && has("'disposable-") => {}
+            // `Client` asks whether a queue that was declared without a type is a stream.
+            ReplyCode::PRECONDITION_FAILED if has("arg 'x-stream-offset'") && has("-classic-") => {}
             ReplyCode::INTERNAL_ERROR => self.apart("RabbitMQ has crashed (541)"),
             ReplyCode::RESOURCE_ERROR => self.apart("RabbitMQ has crashed (506)"),
             _ => self.fault(channel, format!("the broker blames the client: {text}")),

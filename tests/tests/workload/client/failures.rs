@@ -21,7 +21,9 @@ impl History {
         receiver: Option<ReaderId>,
     ) -> Result<(), Error> {
         let queue = self.ledger.queue_of(id);
-        let is_judged = queue.kind == Kind::Quorum && !self.met_deletion(&queue, id);
+        let is_judged = queue.kind == Kind::Quorum
+            && !self.met_deletion(&queue, id)
+            && !self.audited.contains(&queue);
         while is_judged && explained(self.message(id)) < failures {
             if let Some(reader) = self.find_reader(&queue, &self.messages[&id], receiver) {
                 self.message(id).charged.insert(reader);

@@ -36,6 +36,8 @@ pub(super) struct History {
     pub(super) dropped_gets: BTreeMap<Queue, u64>,
     /// For each queue that was deleted, the first message that was made after the deletion.
     pub(super) deleted: BTreeMap<String, Id>,
+    /// The queues whose last messages have been judged.
+    pub(super) audited: BTreeSet<Queue>,
     pub(super) is_closing: bool,
     cut_connections: BTreeSet<usize>,
 }

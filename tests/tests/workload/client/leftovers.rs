@@ -53,9 +53,6 @@ pub(super) async fn read_queue(program: &Program, queue: &Queue) -> Result<(), E
         seed.ledger.remove(id);
     }
     // The end of this consumer fails its messages, which is not the client's doing.
-    program
-        .history()
-        .deleted
-        .insert(queue.name.clone(), seed.ledger.next_id());
+    program.history().audited.insert(queue.clone());
     Ok(())
 }

@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use super::program::MESSAGE_BYTES;
 use super::service::Service;
 use crate::ledger::Id;
+use crate::queues::{Queue, Usage};
 use crate::verdict::ensure;
 
 /// A service does a fixed amount of work, so that it checks as much on a slow machine.
@@ -33,7 +34,7 @@ const WAYS: [Way; 5] = [
 ];
 
 pub(super) async fn run(service: &Service, mut rng: Rng) -> Result<(), Error> {
-    let mut sizes = sizes(&mut rng);
+    let mut sizes = sizes(&service.queue, &mut rng);
     let longest_pause = rng.choice([0, 20, 100]).unwrap();
     let mut failed_calls = 0;
     while !sizes.is_empty() {
@@ -56,9 +57,13 @@ pub(super) async fn run(service: &Service, mut rng: Rng) -> Result<(), Error> {
     Ok(())
 }
 
-fn sizes(rng: &mut Rng) -> Vec<usize> {
+fn sizes(queue: &Queue, rng: &mut Rng) -> Vec<usize> {
     let mut sizes = vec![rng.choice([16, 1024, 4096]).unwrap(); MESSAGES];
     sizes[rng.usize(..MESSAGES)] = MESSAGE_BYTES;
+    // A message for a deleted queue is returned, which closes the channel if it is too large.
+    if queue.usage == Usage::Disposable {
+        return sizes;
+    }
     for _ in 0..rng.choice([0, 0, 1, 3]).unwrap() {
         sizes[rng.usize(..MESSAGES)] = MESSAGE_BYTES + rng.choice([1, 200_000]).unwrap();
     }
