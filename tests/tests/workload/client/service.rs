@@ -109,7 +109,7 @@ impl Service {
         subscriptions.push(Stage::Running);
         let mut consume = consume.argument(SUBSCRIPTION, id.to_string());
         if rng.bool() {
-            consume = consume.budget(16 << 10, Overflow::StallConnection);
+            consume = consume.budget(16 << 10, Overflow::default());
         }
         if self.queue.kind == Kind::Stream {
             consume = consume.stream_offset(StreamOffset::First);
