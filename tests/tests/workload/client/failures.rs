@@ -76,7 +76,6 @@ impl History {
         let is_ended_by_program = match self.stage(reader) {
             Some(Stage::Running) => false,
             Some(Stage::Ended) => self.counts_requeues,
-            Some(Stage::Aborted) => true,
             None => message.is_too_large && self.is_closing,
         };
         // No reply confirms an ack that follows the cancel, so the channel's close can overtake it.
@@ -92,9 +91,8 @@ impl History {
             Cancel::Sent => true,
             Cancel::Answered(at) => Some(at) >= since,
         };
-        // Nothing shows when a queue learns of a close or a cut, so these have no end in time.
-        let is_gone = self.is_cut(reader) || self.stage(reader) == Some(Stage::Aborted);
-        is_gone || (is_cancelled && self.counts_requeues)
+        // Nothing shows when a queue learns of a cut, so a cut has no end in time.
+        self.is_cut(reader) || (is_cancelled && self.counts_requeues)
     }
 
     fn unexplained(&self, queue: &Queue, id: Id, failures: u64) -> Error {

@@ -47,8 +47,6 @@ pub(super) struct History {
 pub(super) enum Stage {
     Running,
     Ended,
-    /// The call of `consume_tx` was dropped, for which the client closes the channel.
-    Aborted,
 }
 
 /// A consumer, or the gets of a channel.

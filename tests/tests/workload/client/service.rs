@@ -117,8 +117,8 @@ impl Service {
         (id, consume)
     }
 
-    pub(super) fn end(&self, id: SubscriptionId, stage: Stage) {
-        self.program.history().subscriptions[id] = stage;
+    pub(super) fn end(&self, id: SubscriptionId) {
+        self.program.history().subscriptions[id] = Stage::Ended;
     }
 
     pub(super) fn random_prefetch(&self, rng: &mut Rng) -> u16 {

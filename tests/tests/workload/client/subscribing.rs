@@ -7,7 +7,6 @@ use amqp_client::prelude::*;
 use fastrand::Rng;
 use tokio::time::{sleep, timeout};
 
-use super::history::Stage;
 use super::service::{ALL, IDLE, Service};
 use crate::ledger::Id;
 use crate::queues::Kind;
@@ -19,7 +18,7 @@ pub(super) async fn run(service: &Service, quota: usize, mut rng: Rng) -> Result
     let prefetch = service.random_prefetch(&mut rng);
     let (id, consume) = service.begin(Consume::new(&service.queue.name), &mut rng);
     let client = &service.program.client;
-    let end = || service.end(id, Stage::Ended);
+    let end = || service.end(id);
     let started = match no_ack {
         true => Some(client.consume(consume.no_ack()).await),
         false => {

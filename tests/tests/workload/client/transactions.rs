@@ -5,7 +5,6 @@ use amqp_client::prelude::*;
 use fastrand::Rng;
 use tokio::time::timeout;
 
-use super::history::Stage;
 use super::service::{IDLE, Service, removes};
 use crate::ledger::Id;
 use crate::verdict::ensure;
@@ -17,7 +16,7 @@ pub(super) async fn run(service: &Service, quota: usize, mut rng: Rng) -> Result
     let consume = Consume::new(&service.queue.name).prefetch(prefetch);
     let (id, consume) = service.begin(consume, &mut rng);
     let start = service.program.client.consume_tx(consume);
-    let started = service.may_drop(&mut rng, start, || service.end(id, Stage::Aborted));
+    let started = service.may_drop(&mut rng, start, || service.end(id));
     let Some(mut subscription) = started.await.transpose()? else {
         return Ok(());
     };
@@ -44,7 +43,7 @@ pub(super) async fn run(service: &Service, quota: usize, mut rng: Rng) -> Result
             })?;
         }
     }
-    service.end(id, Stage::Ended);
+    service.end(id);
     Ok(())
 }
 

@@ -8,7 +8,6 @@ use amqp_client::prelude::*;
 use fastrand::Rng;
 use tokio::time::sleep;
 
-use super::history::Stage;
 use super::service::{Service, until};
 use crate::queues::Kind;
 
@@ -30,7 +29,7 @@ pub(super) async fn run(service: &Arc<Service>, quota: usize, mut rng: Rng) -> R
     });
     let stop = async {
         until(|| handler.calls.load(Ordering::Relaxed) >= quota || service.is_done()).await;
-        service.end(id, Stage::Ended);
+        service.end(id);
     };
     let handler = handler.clone();
     worker
