@@ -31,7 +31,7 @@ impl History {
                 *gets -= 1;
                 self.message(id).dropped_gets += 1;
             } else {
-                return Err(self.unexplained(&queue, id, failures));
+                return Err(self.too_many_failures(&queue, id, failures));
             }
         }
         let message = self.message(id);
@@ -48,14 +48,8 @@ impl History {
         message: &Journey,
         receiver: Option<ReaderId>,
     ) -> Option<ReaderId> {
-        // Copies have the same id, so the last delivery tells nothing about the one that has come.
-        let (holders, since) = match message.copies {
-            1 => (
-                message.holders.rchunks(1).next().unwrap_or_default(),
-                message.seen,
-            ),
-            _ => (&message.holders[..], None),
-        };
+        let holders = message.last_holders();
+        let since = message.seen.filter(|_| message.copies == 1);
         let holders_that_ended = holders
             .iter()
             .copied()
@@ -78,9 +72,7 @@ impl History {
             Some(Stage::Ended) => self.counts_requeues,
             None => message.is_too_large && self.is_closing,
         };
-        // No reply confirms an ack that follows the cancel, so the channel's close can overtake it.
-        let may_have_lost_ack = message.removals > 0 && reader.has_settled_late;
-        is_ended_by_program || may_have_lost_ack || self.is_cut(reader)
+        is_ended_by_program || self.is_cut(reader)
     }
 
     /// Whether the reader has a reason to fail a message that was sent to it after `since`, and
@@ -95,18 +87,15 @@ impl History {
         self.is_cut(reader) || (is_cancelled && self.counts_requeues)
     }
 
-    fn unexplained(&self, queue: &Queue, id: Id, failures: u64) -> Error {
+    fn too_many_failures(&self, queue: &Queue, id: Id, failures: u64) -> Error {
         let message = &self.messages[&id];
-        let mut text = format!(
-            "message {id} of {} has {failures} failed deliveries, and {} have a cause\n  {message:?}",
-            queue.name,
-            explained(message)
-        );
-        for holder in &message.holders {
-            let reader = &self.readers[*holder];
-            text += &format!("\n  {holder}: {:?}, {reader:?}", self.stage(reader));
+        // Before 4.3, a requeue that is missed costs no more than one that is not.
+        if !self.counts_requeues || message.removals > 0 {
+            self.allow_for_slow_queue(message.last_holders());
         }
-        Error::other(text)
+        let (queue, causes) = (&queue.name, explained(message));
+        let fault = format!("message {id} of {queue} has {failures} failures for {causes} causes");
+        self.unexplained(id, fault)
     }
 }
 

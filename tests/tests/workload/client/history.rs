@@ -14,7 +14,7 @@ use amqp_tests::Version;
 use crate::ledger::{Id, Ledger};
 use crate::queues::{Kind, Queue};
 use crate::seed::Seed;
-use crate::verdict::ensure;
+use crate::verdict;
 
 /// An index into [`History::readers`].
 pub(super) type ReaderId = usize;
@@ -27,6 +27,7 @@ pub(super) const SUBSCRIPTION: &str = "subscription";
 #[derive(Default)]
 pub(super) struct History {
     pub(super) ledger: Arc<Ledger>,
+    pub(super) verdict: verdict::Verdict,
     /// Whether a quorum queue takes each requeue for a failed delivery.
     pub(super) counts_requeues: bool,
     pub(super) messages: BTreeMap<Id, Journey>,
@@ -58,8 +59,7 @@ pub(super) struct Reader {
     pub(super) subscription: Option<SubscriptionId>,
     pub(super) no_ack: bool,
     pub(super) cancel: Cancel,
-    /// Whether its channel has carried a settlement after the cancel.
-    pub(super) has_settled_late: bool,
+    pub(super) settlements: Settlements,
     /// Whether the broker has closed the channel, or answered its close.
     pub(super) is_closed: bool,
 }
@@ -70,6 +70,19 @@ pub(super) enum Cancel {
     NotSent,
     Sent,
     Answered(Instant),
+}
+
+/// Whether the settlements of a reader are sure to take effect. The broker's channel holds them
+/// back while a quorum queue is busy, and discards them when it closes.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Settlements {
+    /// They come before the cancel, whose answer proves it.
+    #[default]
+    Early,
+    /// One has followed the cancel, or belongs to a get.
+    Late,
+    /// The same, and the client has then given the queue time before it closed the channel.
+    LateWithPause,
 }
 
 /// What has happened to one message.
@@ -97,10 +110,21 @@ pub(super) struct Journey {
     pub(super) is_reported: bool,
 }
 
+impl Journey {
+    /// The reader that had it last. Copies have the same id, so with copies it can be any holder.
+    pub(super) fn last_holders(&self) -> &[ReaderId] {
+        match self.copies {
+            1 => &self.holders[self.holders.len().saturating_sub(1)..],
+            _ => &self.holders,
+        }
+    }
+}
+
 impl History {
     pub(super) fn new(seed: &Seed) -> Self {
         History {
             ledger: seed.ledger.clone(),
+            verdict: seed.verdict.clone(),
             counts_requeues: seed.version != Version::V4_3,
             ..History::default()
         }
@@ -126,14 +150,37 @@ impl History {
         self.message(id).removals += 1;
         let message = &self.messages[&id];
         let holders = message.holders.iter().map(|holder| &self.readers[*holder]);
-        let lost_acks = holders.filter(|holder| {
-            self.is_cut(holder) || (queue.kind == Kind::Quorum && holder.has_settled_late)
-        });
-        let allowed = message.copies + lost_acks.count();
-        ensure(
-            queue.kind == Kind::Stream || message.removals <= allowed,
-            || format!("message {id} came again after its ack: {message:?}"),
-        )
+        let lost_acks = holders.filter(|holder| self.is_cut(holder)).count();
+        if queue.kind == Kind::Stream || message.removals <= message.copies + lost_acks {
+            return Ok(());
+        }
+        if queue.kind == Kind::Quorum {
+            self.allow_for_slow_queue(&message.holders);
+        }
+        let fault = format!("message {id} of {} came again after its ack", queue.name);
+        Err(self.unexplained(id, fault))
+    }
+
+    /// Counts the seed apart if the close of one of these readers may have overtaken a settlement,
+    /// although the client has paused. No method lets a client wait for such a settlement.
+    pub(super) fn allow_for_slow_queue(&self, holders: &[ReaderId]) {
+        let has_paused =
+            |id: &ReaderId| self.readers[*id].settlements == Settlements::LateWithPause;
+        if holders.iter().any(has_paused) {
+            self.verdict
+                .apart("a quorum queue has missed a settlement before a close");
+        }
+    }
+
+    /// Adds the journey of a message to a fault.
+    pub(super) fn unexplained(&self, id: Id, mut fault: String) -> Error {
+        let message = &self.messages[&id];
+        fault += &format!("\n  {message:?}");
+        for holder in &message.holders {
+            let reader = &self.readers[*holder];
+            fault += &format!("\n  {holder}: {:?}, {reader:?}", self.stage(reader));
+        }
+        Error::other(fault)
     }
 
     /// The client calls a message too large. Returns whether that is true.

@@ -4,18 +4,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use amqp_client::Error;
 use amqp_codec::basic::Properties;
 use amqp_codec::{ContentHeader, Limits, Method, MethodId, OwnedFrame, Table, basic, frame};
 use amqp_tests::proxy::{Passing, Unit};
 
-use super::history::{Cancel, History, Reader, ReaderId, SUBSCRIPTION, Stage};
+use super::history::{Cancel, History, Reader, ReaderId, SUBSCRIPTION, Settlements, Stage};
 use crate::ledger::Id;
 use crate::seed::Seed;
 use crate::verdict::ensure;
 
+/// Takes the place of a consumer tag.
+const GETS: &str = "";
+/// The time that the client gives a quorum queue before it closes a channel.
+const PAUSE: Duration = Duration::from_millis(200);
 const CONSUME: MethodId = MethodId::BASIC_CONSUME;
 
 pub(super) fn watch(seed: &Seed, history: Arc<Mutex<History>>) {
@@ -58,6 +62,8 @@ struct Channel {
     readers: BTreeMap<String, ReaderId>,
     /// That of the last publish.
     routing_key: String,
+    /// When the broker last answered a cancel, or a get with a message.
+    answered: Option<Instant>,
 }
 
 impl Wire {
@@ -86,11 +92,16 @@ impl Wire {
             Some(Method::BasicAck(_) | Method::BasicNack(_) | Method::BasicReject(_)) => {
                 for id in channel.readers.values() {
                     let reader = &mut history.readers[*id];
-                    reader.has_settled_late = reader.cancel != Cancel::NotSent;
+                    if reader.cancel != Cancel::NotSent || channel.readers.contains_key(GETS) {
+                        reader.settlements = Settlements::Late;
+                    }
                 }
             }
             Some(Method::ChannelOpen(_)) => *channel = Channel::default(),
-            Some(Method::ChannelClose(_)) => return channel.judge_close(history, "client"),
+            Some(Method::ChannelClose(_)) => {
+                channel.note_pause(history);
+                return channel.judge_close(history, "client");
+            }
             _ => {}
         }
         Ok(())
@@ -104,9 +115,11 @@ impl Wire {
                 return channel.deliver(history, &tag, deliver.redelivered, unit);
             }
             Some(Method::BasicGetOk(got)) => {
-                return channel.deliver(history, "", got.redelivered, unit);
+                channel.answered = Some(Instant::now());
+                return channel.deliver(history, GETS, got.redelivered, unit);
             }
             Some(Method::BasicCancelOk(cancelled)) => {
+                channel.answered = Some(Instant::now());
                 if let Some(id) = channel.readers.get(&cancelled.consumer_tag.to_string()) {
                     history.readers[*id].cancel = Cancel::Answered(Instant::now());
                 }
@@ -177,6 +190,17 @@ impl Channel {
             0
         };
         history.judge_failures(id, failures, Some(reader))
+    }
+
+    /// The time counts from a frame of the broker, so that a slow proxy cannot shorten it.
+    fn note_pause(&self, history: &mut History) {
+        let has_paused = self.answered.is_some_and(|at| at.elapsed() >= PAUSE);
+        for id in self.readers.values() {
+            let settlements = &mut history.readers[*id].settlements;
+            if has_paused && *settlements == Settlements::Late {
+                *settlements = Settlements::LateWithPause;
+            }
+        }
     }
 
     /// Nobody may close a channel under a consumer that the program still wants.
