@@ -1,13 +1,19 @@
 //! What the operator does to the client: cut a connection, or delete a queue.
 
+use std::time::Duration;
+
 use amqp_client::{Error, QueueDelete};
 use amqp_tests::proxy::Ending;
 use fastrand::Rng;
+use tokio::time::timeout;
 
 use super::program::Program;
 use super::service::until;
 use crate::ledger::Id;
 use crate::queues::{Queue, Usage};
+
+/// The time that the broker gets to cancel. If it is too short, a good seed is counted apart.
+const CANCEL: Duration = Duration::from_secs(5);
 
 /// Many seeds have no fault, so that nothing is excused in them.
 pub(super) async fn cause(program: &Program, mut rng: Rng, is_over: impl Fn() -> bool) {
@@ -67,8 +73,26 @@ async fn delete(program: &Program, queue: &Queue, mut rng: Rng) -> Result<(), Er
     seed.ledger.excuse_so_far(queue);
     let next = seed.ledger.next_id();
     program.history().deleted.insert(queue.name.clone(), next);
+    let readers = program.history().readers.len();
     if rng.bool() {
         channel.queue_declare(queue.declaration()).await?;
     }
+    expect_cancels(program, queue, readers).await;
     Ok(())
+}
+
+/// Waits for the end of the queue's consumers among the first `readers`. A quorum queue of 3.10 can
+/// vanish without a word to them, and then looks empty to any client.
+async fn expect_cancels(program: &Program, queue: &Queue, readers: usize) {
+    let have_ended = || {
+        let history = program.history();
+        let mut readers = history.readers[..readers].iter();
+        !readers.any(|reader| reader.queue == queue.name && history.is_consuming(reader))
+    };
+    if timeout(CANCEL, until(have_ended)).await.is_err() {
+        program
+            .seed
+            .verdict
+            .apart("RabbitMQ has not cancelled a consumer of a deleted queue");
+    }
 }

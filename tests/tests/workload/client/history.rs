@@ -59,6 +59,7 @@ pub(super) struct Reader {
     pub(super) subscription: Option<SubscriptionId>,
     pub(super) no_ack: bool,
     pub(super) cancel: Cancel,
+    pub(super) is_cancelled_by_broker: bool,
     pub(super) settlements: Settlements,
     /// Whether the broker has closed the channel, or answered its close.
     pub(super) is_closed: bool,
@@ -217,6 +218,12 @@ impl History {
 
     pub(super) fn is_cut(&self, reader: &Reader) -> bool {
         !reader.is_closed && self.cut_connections.contains(&reader.connection)
+    }
+
+    /// Whether it is a consumer that has not ended, as far as the client can know.
+    pub(super) fn is_consuming(&self, reader: &Reader) -> bool {
+        let is_cancelled = reader.cancel != Cancel::NotSent || reader.is_cancelled_by_broker;
+        reader.subscription.is_some() && !is_cancelled && !reader.is_closed && !self.is_cut(reader)
     }
 
     pub(super) fn readers_without_acks(&self, queue: &Queue) -> impl Iterator<Item = &Reader> {

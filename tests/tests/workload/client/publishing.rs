@@ -122,9 +122,10 @@ fn judge(
         return Ok(());
     };
     let is_excused = match failure.reason {
-        FailureReason::Unroutable { .. } | FailureReason::NotSent(NotSentReason::EarlierFailed) => {
-            service.was_deleted()
-        }
+        // A quorum queue that is declared again nacks while it starts.
+        FailureReason::Rejected
+        | FailureReason::Unroutable { .. }
+        | FailureReason::NotSent(NotSentReason::EarlierFailed) => service.was_deleted(),
         _ => service.program.history().met_deletion(&service.queue, id),
     };
     ensure(is_excused, || format!("message {id}: {failure:#}"))

@@ -124,6 +124,11 @@ impl Wire {
                     history.readers[*id].cancel = Cancel::Answered(Instant::now());
                 }
             }
+            Some(Method::BasicCancel(cancel)) => {
+                if let Some(id) = channel.readers.get(&cancel.consumer_tag.to_string()) {
+                    history.readers[*id].is_cancelled_by_broker = true;
+                }
+            }
             Some(Method::ChannelCloseOk(_)) => channel.end(history),
             Some(Method::ChannelClose(close)) => {
                 channel.end(history);
