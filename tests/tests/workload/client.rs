@@ -18,15 +18,21 @@ mod transactions;
 mod wire;
 mod working;
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use fastrand::Rng;
 use futures_util::FutureExt as _;
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 
 use crate::seed::Seed;
 use program::Program;
 use service::Service;
+
+/// The dead letters of a channel that has crashed can come before the close that explains them.
+const NEWS_OF_CRASH: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(seed: Arc<Seed>, mut rng: Rng) -> Option<()> {
     let start = Program::start(&seed, &mut rng);
@@ -34,10 +40,11 @@ pub(crate) async fn run(seed: Arc<Seed>, mut rng: Rng) -> Option<()> {
         .verdict
         .require(0, "starting the client", start)
         .await?;
+    let mut services = pin!(act(&program, rng));
     let error = tokio::select! {
-        done = act(&program, rng) => return done,
+        done = &mut services => return done,
         Err(error) = events::judge(&program, events) => error,
-        Err(error) = leftovers::read_dead_letters(&program) => error,
+        Err(error) = leftovers::read_dead_letters(&program) => { sleep(NEWS_OF_CRASH).await; error }
     };
     seed.verdict.call_failed(0, "the client", &error);
     None

@@ -73,10 +73,13 @@ pub(crate) async fn run(
         () = seed.verdict.found() => {}
         () = play => {}
     }
-    // In the background, because the deletion of a crashed queue can take long.
+    // In the background, because the deletion of a crashed queue can take long. And not at once,
+    // because deleting a retry queue while it starts can stop all retry queues of the node.
     let delete = format!(r#"rabbit_vhost:delete(<<"{}">>, <<"guest">>)"#, vhost.name);
     broker
-        .eval(&format!("spawn(fun() -> {delete} end), ok"))
+        .eval(&format!(
+            "spawn(fun() -> timer:sleep(3000), {delete} end), ok"
+        ))
         .await;
     seed
 }

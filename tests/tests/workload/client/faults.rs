@@ -19,7 +19,7 @@ const CANCEL: Duration = Duration::from_secs(5);
 pub(super) async fn cause(program: &Program, mut rng: Rng, is_over: impl Fn() -> bool) {
     let seed = &program.seed;
     let queues = program.queues.iter();
-    let disposable: Vec<_> = queues
+    let mut disposable: Vec<_> = queues
         .filter(|queue| queue.usage == Usage::Disposable)
         .collect();
     for _ in 0..rng.choice([0, 0, 1, 2, 4]).unwrap() {
@@ -29,7 +29,8 @@ pub(super) async fn cause(program: &Program, mut rng: Rng, is_over: impl Fn() ->
         if is_over() {
             return;
         }
-        match rng.choice(&disposable).filter(|_| rng.u8(..3) > 0) {
+        // Once for each queue: 3.10 never answers a declaration whose stream is deleted meanwhile.
+        match disposable.pop_if(|_| rng.u8(..3) > 0) {
             Some(queue) => {
                 let delete = delete(program, queue, rng.fork());
                 seed.verdict.attempt(0, "the operator", delete).await;
