@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_broker::Version;
+use amqp_client::client::FailureReason;
 use amqp_client::{Message, Topology};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
@@ -11,7 +12,7 @@ use tokio::time::sleep;
 use super::declaring::scratch;
 use super::expiring;
 use super::ledger::Told;
-use super::plan::{Kind, REQUESTS, Role, Route, Stay};
+use super::plan::{Kind, REQUESTS, Role, Stay};
 use super::publishing::request;
 use super::user::User;
 
@@ -30,48 +31,13 @@ async fn eventually(user: &User, complaint: impl Fn() -> Option<String>) {
     }
 }
 
-fn lasting_readers(user: &User, queue: usize) -> usize {
-    let roles = user.stage.plan.services[0].iter();
-    roles
-        .filter(|it| {
-            [
-                Role::Subscriber(queue, Stay::Lasting),
-                Role::Worker(queue, Stay::Lasting),
-                Role::Relay(queue, Stay::Lasting),
-            ]
-            .contains(it)
-        })
-        .count()
-}
-
 /// The client becomes ready by itself. Then the topology is as declared, and each subscription receives.
 pub(super) async fn recovers(user: &mut User) {
     let (stage, client) = (user.stage.clone(), user.client.clone());
-    for (number, queue) in stage.plan.queues.iter().enumerate() {
-        // The client learns of a deleted queue only when something names it.
-        if lasting_readers(user, number) == 0
-            && !user.at_broker(number).exists()
-            && queue.kind != Kind::ServerNamed
-        {
-            let (id, message) = stage.message(Some(number), "", 0);
-            let _ = client.publisher().publish("", &queue.name, message).await;
-            stage.tell(id, Told::Unknown);
-        }
-    }
-    for (number, queue) in stage.plan.queues.iter().enumerate() {
-        // Nor does it learn that another service has brought a queue or exchange back, and has ended before the bindings.
-        let was_deleted = stage.ledger().queue(number).deleted_at.is_some();
-        let is_unseen = was_deleted && lasting_readers(user, number) == 0
-            || stage.ledger().queue(number).has_lost_exchange;
-        // RobustMQ brings it back itself, for the publish above.
-        if is_unseen && (stage.plan.services.len() > 1 || stage.plan.version == Version::RobustMq) {
-            let _ = client.declare(queue.add_to(Topology::new())).await;
-        }
-    }
     eventually(user, || {
         let health = client.health();
         let lacks = |number: &usize| {
-            let (queue, readers) = (user.at_broker(*number), lasting_readers(user, *number));
+            let (queue, readers) = (user.at_broker(*number), stage.plan.lasting_readers(*number));
             // A second consumer waits for the first message of a stream, which tells whether it is a new one.
             let is_empty_stream =
                 stage.plan.queues[*number].kind == Kind::Stream && queue.ready() == 0;
@@ -112,7 +78,9 @@ pub(super) async fn recovers(user: &mut User) {
             .publish("amq.direct", &name, Message::new(""))
             .await
             .is_ok();
-        if (stage.broker.queue(&name).exists(), is_bound) != (exists, exists) {
+        if (stage.broker.queue(&name).exists(), is_bound) != (exists, exists)
+            && !stage.excuses(|excuses| excuses.undone_change(&name))
+        {
             stage.fault(format_args!(
                 "{name} is not as declared: the last call says {exists}, bound: {is_bound}"
             ));
@@ -132,8 +100,11 @@ pub(super) async fn recovers(user: &mut User) {
 
 /// Publishes through the queue's exchanges, and waits until its readers have taken all that it has.
 async fn probe(user: &mut User, number: usize) {
-    let (stage, publisher) = (user.stage.clone(), user.client.publisher());
-    let (queue, readers) = (&stage.plan.queues[number], lasting_readers(user, number));
+    let stage = user.stage.clone();
+    let (queue, readers) = (
+        &stage.plan.queues[number],
+        stage.plan.lasting_readers(number),
+    );
     let exchanges = queue.exchanges();
     let exchange = &exchanges[user.random.index(exchanges.len())];
     let is_drained = |user: &User| {
@@ -143,24 +114,27 @@ async fn probe(user: &mut User, number: usize) {
         (!is_drained(user)).then(|| format!("{} is not drained", queue.name))
     })
     .await;
-    let (id, message) = stage.message(Some(number), exchange, 0);
-    let published = publisher.publish(exchange, &queue.key, message).await;
-    stage.tell(
-        id,
-        if published.is_ok() {
-            Told::Confirmed
-        } else {
-            Told::Unknown
-        },
-    );
-    let is_full = queue.max_length.is_some() && readers == 0;
-    if let (Err(failure), false) = (&published, is_full) {
-        let route: Route = queue.route;
-        return stage.fault(format_args!(
-            "{} with {route:?} is not as declared: {failure:#}",
-            queue.name
-        ));
+    let is_missing: bool = !user.at_broker(number).exists();
+    if is_missing && !stage.excuses(|excuses| excuses.missing_queue(number)) {
+        return stage.fault(format_args!("q{number} is not restored"));
     }
+    let mut published = publish(user, number, exchange, &queue.key).await;
+    if published
+        .as_ref()
+        .is_err_and(|reason| matches!(reason, FailureReason::Unroutable { .. }))
+        && (is_missing && exchange.is_empty()
+            || stage.excuses(|excuses| excuses.missing_binding(number, exchange)))
+    {
+        repair(user, number, exchange).await;
+        published = publish(user, number, exchange, &queue.key).await;
+    }
+    let id: usize = match published {
+        Ok(id) => id,
+        Err(FailureReason::Rejected) if queue.max_length.is_some() && readers == 0 => return,
+        Err(reason) => {
+            return stage.fault(format_args!("q{number} is not as declared: {reason:?}"));
+        }
+    };
     let wanted = if queue.kind == Kind::Stream {
         readers
     } else {
@@ -176,6 +150,38 @@ async fn probe(user: &mut User, number: usize) {
     })
     .await;
     sleep(Duration::from_secs(5)).await;
+}
+
+/// Returns the number of the message, if it is confirmed.
+async fn publish(
+    user: &User,
+    queue: usize,
+    exchange: &str,
+    key: &str,
+) -> Result<usize, FailureReason> {
+    let (id, message) = user.stage.message(Some(queue), exchange, 0);
+    let published = user
+        .client
+        .publisher()
+        .publish(exchange, key, message)
+        .await;
+    published.map_err(|failure| failure.reason)?;
+    user.stage.tell(id, Told::Confirmed);
+    Ok(id)
+}
+
+/// Does the least that must bring back a route whose loss has been excused.
+async fn repair(user: &User, number: usize, exchange: &str) {
+    let queue = &user.stage.plan.queues[number];
+    if exchange.is_empty() {
+        // The publish that has failed has named the queue.
+    } else if user.at_broker(number).exists() || user.stage.plan.version == Version::RobustMq {
+        // RobustMQ would answer a publish by making the queue itself, without bindings.
+        let _ = user.client.declare(queue.add_to(Topology::new())).await;
+    } else {
+        let _ = publish(user, number, "", &queue.name).await;
+    }
+    sleep(Duration::from_secs(10)).await;
 }
 
 /// The metrics agree with the broker, and with what the tasks have counted.
@@ -202,10 +208,9 @@ pub(super) async fn counts_truly(user: &User) {
         ))
     };
     let wires = stage.wires();
+    let explained: u64 = wires.reconnects;
     let wires = wires.all.iter().filter(|it| it.service == 0);
-    if metrics.reconnects > stage.ledger().reconnects
-        || metrics.reconnects >= wires.clone().count() as u64
-    {
+    if metrics.reconnects > explained || metrics.reconnects >= wires.clone().count() as u64 {
         complain("number of reconnects, or no fault explains them");
     }
     // Workers, servers and these checks publish and take more than the tasks count.
@@ -247,20 +252,36 @@ pub(super) async fn goes_idle(user: &User) {
         .iter()
         .map(|it| it.exchanges().len())
         .sum();
+    let overdue: u64 = stage.now() + RECOVERY.as_millis() as u64;
     eventually(user, || {
         let wires = stage.wires();
         let open = wires.all.iter().filter(|it| it.is_open);
-        let (connections, channels) = (open.clone().count(), open.map(|it| it.channels.len()).sum::<usize>());
+        let (connections, channels) = (
+            open.clone().count(),
+            open.map(|it| it.channels.len()).sum::<usize>(),
+        );
         // Of the broker, of the simulation and of the client: 2 each. Then 2 for each connection, and 1 for its races.
         let each: usize = 2 + usize::from(stage.plan.races.is_some());
-        let tasks = Handle::current().metrics().num_alive_tasks().saturating_sub(6 + each * connections);
+        let tasks = Handle::current()
+            .metrics()
+            .num_alive_tasks()
+            .saturating_sub(6 + each * connections);
         let bodies = Arc::strong_count(&stage.bodies) - 1;
-        let consumers: usize = (0..stage.plan.queues.len()).map(|it| user.at_broker(it).consumers()).sum();
-        let is_idle = connections <= 2 && channels <= 2 * exchanges + 24 && (tasks, bodies, consumers) == (0, 0, 0);
+        let consumers: usize = (0..stage.plan.queues.len())
+            .map(|it| user.at_broker(it).consumers())
+            .sum();
+        let has_late_spare = || {
+            let mut open = (0..wires.all.len()).filter(|number| wires.all[*number].is_open);
+            stage.now() >= overdue
+                && open.any(|number| stage.excuses(|excuses| excuses.idle_connection(number)))
+        };
+        let is_idle = (connections <= 2 || connections == 3 && has_late_spare())
+            && channels <= 2 * exchanges + 24
+            && (tasks, bodies, consumers) == (0, 0, 0);
         (!is_idle).then(|| {
             format!(
-                "an idle client has {connections} connections, {channels} channels, {consumers} consumers, \
-                 {bodies} bodies and {tasks} tasks too many"
+                "an idle client has {connections} connections, {channels} channels, \
+                 {consumers} consumers, {bodies} bodies and {tasks} tasks too many"
             )
         })
     })

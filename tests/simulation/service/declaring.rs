@@ -36,7 +36,7 @@ async fn bind_to_deleted(user: &mut User) {
     }
     // Nobody learns whether a fault has made the call fail.
     sleep(Duration::from_secs(2)).await;
-    let is_certain = !stage.ledger().has_fault_in(&(began..=stage.now()));
+    let is_certain = user.is_undisturbed(began);
     user.service.tally().scratch[2] = is_certain.then_some(true);
 }
 
@@ -45,6 +45,7 @@ pub(super) async fn declarer(mut user: User) {
         bind_to_deleted(&mut user).await;
     }
     for _ in 0..4 {
+        user.begin("changes of the topology");
         let (mut calls, mut last) = (Vec::new(), [None; 2]);
         for place in 0..user.random.index(4) + 1 {
             let (number, exists, mut user) =

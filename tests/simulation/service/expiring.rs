@@ -39,7 +39,7 @@ pub(super) async fn abandons(mut user: User) {
     let began = stage.now();
     sleep(EXPIRES + Duration::from_millis(100)).await;
     // A reconnect in that time declares the queue again, and so prolongs its life.
-    if !stage.ledger().has_fault_in(&(began..=stage.now())) {
+    if user.is_undisturbed(began) {
         assert!(!stage.broker.queue(&name).exists());
         stage.saw("queue expired");
         stage.wires().expired.push(name);

@@ -1,4 +1,4 @@
-//! What goes wrong on purpose. The ledger learns of each fault, and of how long it lasts.
+//! What goes wrong on purpose. The ledger learns of each fault, with its target and its span.
 
 use std::sync::Arc;
 
@@ -6,8 +6,9 @@ use amqp_broker::Client;
 use amqp_client::codec::{MethodId, ReplyCode};
 use tokio::time::sleep;
 
+use super::incident::{Cause, Target};
 use super::plan::{Kind, Role, Route};
-use super::stage::{Stage, Trap};
+use super::stage::{BY_OPERATOR, Stage, Trap};
 use crate::network::Ending;
 use crate::random::Random;
 
@@ -36,61 +37,64 @@ pub(super) async fn one(stage: Arc<Stage>, mut random: Random) {
     let broker = &stage.broker;
     let longest = random.pick(&[100, 3000, 20_000, 45_000]);
     let duration = random.millis(longest);
-    let lasts = async |what: &'static str, reconnects: u64| {
-        let fault = stage.begin_fault(what, reconnects);
+    let lasts = async |cause: Cause, target: Target, reconnects: u64| {
+        stage.wires().reconnects += reconnects;
+        let incident = stage.begin(cause, target);
         sleep(duration).await;
-        stage.end_fault(fault);
+        stage.end(incident);
+        stage.note(format_args!("the incident ends: {}", cause.name()));
     };
     let clients = broker.clients();
     let client = (!clients.is_empty()).then(|| clients[random.index(clients.len())].clone());
     let number = random.index(stage.plan.queues.len());
     let name = stage.plan.queues[number].name.as_str();
     let is_named = stage.plan.queues[number].kind != Kind::ServerNamed;
-    let target = client.as_ref().map(Client::name);
-    stage.note(format_args!(
-        "the next fault may strike {name}, or connection {target:?}"
-    ));
+    // A connection has its number as its name from the login on.
+    let client = client.and_then(|client| {
+        let target = Target::Connection(client.name().parse().ok()?);
+        Some((client, target))
+    });
     match (random.index(17), client) {
-        (0, Some(client)) => {
-            stage.strike("cut", 1);
+        (0, Some((client, target))) => {
+            stage.wires().reconnects += 1;
+            stage.strike(Cause::Cut, target);
             client.cut();
         }
-        (1, Some(client)) => {
+        (1, Some((client, target))) => {
             client.silence();
-            lasts("silence", 1).await;
+            lasts(Cause::Silence, target, 1).await;
             client.resume();
         }
-        (2, Some(client)) => {
-            stage.strike("channel error", 0);
+        (2, Some((client, _))) => {
+            // The broker's end of the connection sees which channels these are.
             for _ in 0..3 {
                 client.close_channel(
                     random.between(1, 8) as u16,
                     ReplyCode::PRECONDITION_FAILED,
-                    "by an operator",
+                    BY_OPERATOR,
                 );
             }
         }
         (3, _) => {
             restart(&stage);
             let down = broker.on_connect().cut_after(0).always();
-            lasts("restart", 1).await;
+            lasts(Cause::Restart, Target::Broker, 0).await;
             down.release();
         }
         (4, _) => {
             broker.block("low on memory");
-            lasts("alarm", 1).await;
+            lasts(Cause::Alarm, Target::Broker, 1).await;
             broker.unblock();
         }
         (5 | 6, _) if is_named => {
-            stage.ledger().queue(number).unavailable_at = Some(stage.now());
             broker.queue(name).make_unavailable();
             // basic.consume and basic.get may each cost the main connection once.
-            lasts("unavailable queue", 2).await;
+            lasts(Cause::UnavailableQueue, Target::Queue(number), 2).await;
             broker.queue(name).make_available();
         }
         (7 | 8, _) if is_named && !stage.plan.queues[number].is_foreign => {
-            stage.strike("deleted queue", 0);
-            stage.ledger().queue(number).deleted_at = Some(stage.now());
+            stage.begin(Cause::DeletedQueue, Target::Queue(number));
+            stage.unbind(Cause::DeletedBinding, number);
             broker.queue(name).delete();
         }
         (9, _) => {
@@ -114,24 +118,16 @@ pub(super) async fn one(stage: Arc<Stage>, mut random: Random) {
                 _ => publishes.nack(),
             };
             let fault = fault.fraction(random.pick(&[0.2, 1.0]));
-            lasts("bad confirms", 0).await;
+            lasts(Cause::BadConfirms, Target::Broker, 0).await;
             fault.release();
-            if how == 1 {
-                // A worker or server waits for a lost confirm until the default deadline.
-                stage
-                    .ledger()
-                    .faults
-                    .push(stage.now()..=stage.now() + 30_000);
-            }
         }
         (10, _) => expire_token(&stage),
         (11, _) => {
-            stage.strike("restart", 1);
             restart(&stage);
         }
         (15 | 16, _) if stage.plan.queues[number].route != Route::Default => {
-            stage.strike("deleted exchange", 0);
-            stage.ledger().queue(number).has_lost_exchange = true;
+            stage.saw("deleted exchange");
+            stage.unbind(Cause::DeletedBinding, number);
             for exchange in stage.plan.queues[number].exchanges() {
                 broker.delete_exchange(&exchange).unwrap();
                 stage.wires().deleted.insert(exchange);
@@ -152,7 +148,6 @@ pub(super) async fn one(stage: Arc<Stage>, mut random: Random) {
             }
             // The traps then spring while the clients recover.
             if random.chance(600) {
-                stage.strike("restart", 1);
                 restart(&stage);
             }
         }
@@ -160,7 +155,13 @@ pub(super) async fn one(stage: Arc<Stage>, mut random: Random) {
 }
 
 fn restart(stage: &Stage) {
-    stage.ledger().restarted_at = Some(stage.now());
+    stage.wires().reconnects += 1;
+    stage.strike(Cause::Restart, Target::Broker);
+    for (number, queue) in stage.plan.queues.iter().enumerate() {
+        if queue.route == Route::Transient {
+            stage.unbind(Cause::LapsedBinding, number);
+        }
+    }
     stage.broker.restart();
 }
 
@@ -169,8 +170,11 @@ fn expire_token(stage: &Stage) {
     let mut wires = stage.wires();
     wires.token += 1;
     let token = wires.token;
-    for wire in wires.all.iter_mut().filter(|it| it.is_open) {
-        wire.faults.push(stage.begin_fault("expired token", 1));
+    for number in 0..wires.all.len() {
+        if wires.all[number].is_open {
+            wires.reconnects += 1;
+            stage.begin(Cause::ExpiredToken, Target::Connection(number));
+        }
     }
     drop(wires);
     stage.broker.add_password("guest", &token.to_string());
@@ -187,7 +191,11 @@ pub(crate) enum Secret {
 }
 
 /// Each with what the checks must say.
-pub(crate) const SECRETS: [(Secret, &str); 5] = [
+pub(crate) const SECRETS: [(Secret, &str); 6] = [
+    (
+        Secret::Early(|broker| drop(broker.on_publish(None).cut().nth(20))),
+        "has lost a delivery attempt",
+    ),
     (
         Secret::Early(|it| drop(it.on_deliver(None).lose().nth(2))),
         "is lost",

@@ -8,6 +8,7 @@ use amqp_client::client::{Delivery, HandlerError, Settled};
 use amqp_client::{Consume, Error, Message};
 use tokio::time::sleep;
 
+use super::incident::{Cause, Target};
 use super::plan::{Kind, REQUESTS, Stay};
 use super::reading::{begins_again, end_of, enrol, has_started};
 use super::stage::{Stage, id_of};
@@ -31,13 +32,11 @@ struct Desk {
 struct Running {
     desk: Arc<Desk>,
     key: (u64, usize),
-    began: u64,
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
         self.desk.running.lock().unwrap().remove(&self.key);
-        self.desk.stage.expose(self.key.1, self.began);
     }
 }
 
@@ -72,13 +71,15 @@ pub(super) async fn worker(mut user: User, queue: usize, stay: Stay) {
         if desk.is_ordered {
             worker = worker.ordered_by(|delivery| key_of(id_of(delivery.body())));
         }
-        let stop = end_of(&mut user, stay);
+        let end = end_of(&mut user, stay);
+        let stop = async {
+            end.await;
+            stage.begin(Cause::Stop, Target::Reader(reader));
+        };
         let run = worker.run(move |delivery| handle(desk.clone(), delivery), stop);
         let has_run: bool = run_to_its_end(&mut user, "a worker", run).await;
         if !has_run {
-            stage
-                .ledger()
-                .queue(queue)
+            stage.ledger().queues[queue]
                 .lasting_readers
                 .retain(|it, _| *it != reader);
         }
@@ -107,40 +108,23 @@ async fn run_to_its_end(
     let _waiting = user
         .stage
         .waits(format!("service {}: {what}", user.service.number));
+    user.begin(what);
     let result = run.await;
     user.stage.note(format_args!(
         "service {}: {what} has ended",
         user.service.number
     ));
-    result
-        .inspect_err(|error| user.suffers(what, error))
-        .is_ok()
+    result.inspect_err(|error| user.failed(what, error)).is_ok()
 }
 
 async fn replay(user: &mut User, queue: usize) {
-    let (stage, client, began) = (user.stage.clone(), user.client.clone(), user.stage.now());
+    let (stage, client) = (user.stage.clone(), user.client.clone());
     let planned = &stage.plan.queues[queue];
-    let place = stage.ledger().queue(queue).replays.len();
-    stage.ledger().queue(queue).replays.push(began..=u64::MAX);
     let moved = user
         .call("replay", 12, client.replay_parked(&planned.name))
         .await;
-    stage.ledger().queue(queue).replays[place] = began..=stage.now();
-    if user.service.closing.is_set() && matches!(moved, Some(Err(_))) {
-        let wires = stage.wires();
-        let own = wires
-            .all
-            .iter()
-            .filter(|it| it.service == user.service.number);
-        let round = own.flat_map(|it| &it.taken).filter(|it| it.at >= began);
-        for id in round.filter_map(|it| it.id) {
-            let entry = &mut stage.ledger().messages[id];
-            entry.closed_replays += usize::from(entry.queue == Some(queue));
-        }
-    }
     // A client that cannot ask for the type of a queue does not replay what may be from a stream.
-    let may_refuse =
-        planned.max_length.is_some() || planned.is_shovelled && stage.plan.hides_type_of(planned);
+    let may_refuse = planned.is_shovelled && stage.plan.hides_type_of(planned);
     if !may_refuse && user.value("replay", moved) > Some(0) {
         stage.saw("replayed");
     }
@@ -184,13 +168,16 @@ async fn handle(desk: Arc<Desk>, delivery: Arc<Delivery>) -> Result<(), HandlerE
         }
         7 => {
             if delivery.ack() != Settled::ComesAgain {
-                stage.handled(id, desk.reader, running.began);
+                stage.handled(id, desk.reader);
             }
         }
         8 if stage.plan.dead_letters(desk.queue) => drop(delivery.reject()),
-        9 if can_refuse && !delivery.redelivered() => drop(delivery.requeue()),
+        9 if can_refuse && !delivery.redelivered() => {
+            stage.requeues(id);
+            let _ = delivery.requeue();
+        }
         _ => {
-            stage.handled(id, desk.reader, running.began);
+            stage.handled(id, desk.reader);
             return Ok(());
         }
     }
@@ -227,7 +214,6 @@ impl Desk {
         Running {
             desk: self.clone(),
             key,
-            began: stage.now(),
         }
     }
 }
@@ -238,10 +224,10 @@ pub(super) async fn server(mut user: User, stay: Stay) {
         let answer = move |request: Arc<Delivery>| {
             let stage = stage.clone();
             async move {
-                let (id, began) = (id_of(request.body()), stage.now());
+                let id: usize = id_of(request.body());
                 let mut random = Random::of(stage.seed, "request", id as u64);
                 sleep(random.millis(200)).await;
-                stage.handled(id, reader, began);
+                stage.handled(id, reader);
                 match random.chance(100) {
                     true => Err(format!("{id:06}")),
                     false => Ok(Message::new(format!("{id:06}"))),

@@ -1,66 +1,68 @@
-//! What happened to each message, and which faults can explain it. Times are in virtual milliseconds.
+//! What happened to each message: what its users were told, and what the broker read and wrote.
 
-use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::collections::{BTreeMap, BTreeSet};
 
-use amqp_broker::Version;
+use super::incident::{Cause, Incident, OPEN, Span, Target};
 
-use super::order::Sequence;
-use super::plan::{Kind, Plan, Route};
-use crate::journal::Journal;
-
-/// How long an ack, or the news of a fault, may be on its way.
-const LAG: u64 = 600;
-
-pub(super) type Span = RangeInclusive<u64>;
+/// How long a frame may be on its way, in milliseconds.
+pub(super) const FLIGHT: u64 = 100;
+/// How long a client may take to learn of an incident, and to act on it.
+pub(super) const REACTION: u64 = 600;
 
 #[derive(Default)]
 pub(super) struct Ledger {
     /// By the number in the body.
     pub(super) messages: Vec<Entry>,
-    /// When something was wrong. A fault that goes on ends at `u64::MAX`.
-    pub(super) faults: Vec<Span>,
-    /// How many connections of one client the faults may cost.
-    pub(super) reconnects: u64,
-    pub(super) restarted_at: Option<u64>,
-    /// The numbers of the faults that strike publishes, and of the consumer timeouts.
-    pub(super) bad_confirms: Vec<usize>,
-    pub(super) timeouts: Vec<usize>,
-    /// The numbers of the faults that can make the broker turn a message down.
-    pub(super) refusals: Vec<usize>,
+    pub(super) incidents: Vec<Incident>,
+    /// The service of each connection.
+    pub(super) connections: Vec<usize>,
+    /// One for each channel.open.
+    pub(super) channels: Vec<Channel>,
     /// The transactions of the relays.
     pub(super) commits: Vec<Commit>,
     /// By the number of the queue.
-    pub(super) queues: BTreeMap<usize, QueueHistory>,
+    pub(super) queues: Vec<QueueHistory>,
+    /// The queues that were declared or deleted on a connection which its client had given up.
+    pub(super) changed_late: BTreeSet<String>,
 }
 
 #[derive(Default)]
 pub(super) struct QueueHistory {
-    pub(super) deleted_at: Option<u64>,
-    pub(super) unavailable_at: Option<u64>,
-    pub(super) has_lost_exchange: bool,
-    pub(super) had_no_ack: bool,
-    pub(super) has_reported_loss: bool,
-    /// The readers of a stream that must get its messages, each with the number of the first that is certain.
+    /// Which service has reported a loss, and when.
+    pub(super) reported_losses: Vec<(usize, u64)>,
+    /// How often a client has reported a message that is too large.
+    pub(super) reported_too_large: usize,
+    /// When a 404 last told the first service that the queue or one of its exchanges is gone.
+    pub(super) named_missing_at: Option<u64>,
+    /// The reader that makes the gets of each service.
+    pub(super) getters: BTreeMap<usize, u64>,
+    /// The readers of a stream that must get its messages, each with the first that is certain.
     pub(super) lasting_readers: BTreeMap<u64, usize>,
-    /// When parked messages were being moved.
-    pub(super) replays: Vec<Span>,
 }
 
+#[derive(Debug, Default)]
 pub(super) struct Entry {
     /// `None` for a request.
     pub(super) queue: Option<usize>,
     pub(super) exchange: String,
+    pub(super) size: usize,
     pub(super) is_mandatory: bool,
-    pub(super) began: u64,
     pub(super) is_transient: bool,
+    pub(super) began: u64,
     pub(super) told: Told,
+    /// How often a client has written it to a socket.
+    pub(super) writes: usize,
+    /// When a client last read it for a running consumer, if it fits into one frame.
+    pub(super) read_at: Option<u64>,
+    /// The connection and the tag of each delivery that has reached a client after cancel-ok.
+    pub(super) after_cancel: Vec<(usize, u64)>,
+    pub(super) publishes: Vec<Transfer>,
+    pub(super) deliveries: Vec<Transfer>,
     /// The reader of each delivery that was handled for good.
     pub(super) handled: Vec<u64>,
-    /// When a fault would make another copy: from a publish to its outcome, and around an ack.
-    pub(super) exposed: Vec<Span>,
-    /// How often a replay held it when its client was closed. Such a client cannot ack it, though its copy is confirmed.
-    pub(super) closed_replays: usize,
+    /// How often the program has given it back in a way that the broker counts as a failure.
+    pub(super) failed_by_program: usize,
+    pub(super) has_reached_limit: bool,
     /// The queues that have it at the end, once for each copy.
     pub(super) found_in: Vec<String>,
     /// Grows with the position of its first copy in the queue.
@@ -70,163 +72,183 @@ pub(super) struct Entry {
     pub(super) was_stopped: bool,
 }
 
+/// The messages that must keep the order of their numbers.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Sequence {
+    /// Those of an ordered publisher, by the number of its first message.
+    Ordered(usize),
+    /// Those that another publisher has sent at once to this exchange.
+    Plain(usize, String),
+}
+
+/// A publish that the broker has read, or a delivery that it has written.
+#[derive(Debug)]
+pub(super) struct Transfer {
+    pub(super) channel: usize,
+    pub(super) reader: Option<u64>,
+    /// Of a delivery.
+    pub(super) tag: u64,
+    /// Until the answer, or the end of the channel.
+    pub(super) span: Span,
+    pub(super) answer: Option<Answer>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Answer {
+    Ack,
+    /// The consumer has `no_ack`.
+    NotNeeded,
+    /// basic.nack with requeue.
+    Requeue,
+    /// basic.reject with requeue.
+    RequeueAsFailed,
+    Reject,
+}
+
+pub(super) struct Channel {
+    pub(super) connection: usize,
+    /// The queues of the plan from which it takes messages.
+    pub(super) reads: BTreeSet<usize>,
+    pub(super) no_ack: bool,
+    /// When the client last sent basic.consume or basic.get on it.
+    pub(super) asked_at: u64,
+    /// When the client last cancelled a consumer on it.
+    pub(super) cancelled_at: Option<u64>,
+    pub(super) ended_at: u64,
+    pub(super) ends_with_connection: bool,
+}
+
 pub(super) struct Commit {
     pub(super) reader: u64,
     /// The messages that it acks. It publishes one result for each.
     pub(super) acked: Vec<usize>,
     pub(super) told: Told,
-    /// When the broker may have got it.
-    pub(super) during: Span,
+    /// When the broker has read its results, and until it has answered.
+    pub(super) at_broker: Option<Span>,
 }
 
 /// What the publisher was told.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Told {
     Confirmed,
     Committed,
     InNoQueue,
+    #[default]
     Unknown,
 }
 
-impl QueueHistory {
-    /// Whether an operator has deleted the queue or one of its exchanges.
-    pub(super) fn was_damaged(&self) -> bool {
-        self.deleted_at.is_some() || self.has_lost_exchange
+impl Ledger {
+    pub(super) fn service_of(&self, channel: usize) -> usize {
+        self.connections[self.channels[channel].connection]
+    }
+
+    /// What has touched the work of a service, on this queue if any, during the span.
+    pub(super) fn touching_service(
+        &self,
+        service: usize,
+        queue: Option<usize>,
+        span: Span,
+    ) -> impl Iterator<Item = Cause> {
+        let is_target = move |target: &Target| match *target {
+            Target::Broker => true,
+            Target::Service(target) => target == service,
+            Target::Connection(connection) => self.connections[connection] == service,
+            Target::Channel(channel) => {
+                let reads = &self.channels[channel].reads;
+                self.service_of(channel) == service
+                    && (reads.is_empty() || queue.is_some_and(|queue| reads.contains(&queue)))
+            }
+            Target::Queue(target) | Target::Binding(target, _) => Some(target) == queue,
+            Target::Reader(_) => false,
+        };
+        self.incidents
+            .iter()
+            .filter(move |incident| incident.meets(&span, REACTION) && is_target(&incident.target))
+            .map(|incident| incident.cause)
+    }
+
+    /// What has touched a publish or a delivery while it or its answer was on the way.
+    pub(super) fn touching(
+        &self,
+        entry: &Entry,
+        transfer: &Transfer,
+    ) -> impl Iterator<Item = Cause> {
+        let span: Span = *transfer.span.start()..=transfer.span.end().saturating_add(FLIGHT);
+        let is_target = |target: &Target| match target {
+            Target::Broker => true,
+            Target::Service(service) => *service == self.service_of(transfer.channel),
+            Target::Connection(number) => *number == self.channels[transfer.channel].connection,
+            Target::Channel(channel) => *channel == transfer.channel,
+            Target::Queue(queue) => Some(*queue) == entry.queue,
+            Target::Binding(_, exchange) => *exchange == entry.exchange,
+            Target::Reader(reader) => Some(*reader) == transfer.reader,
+        };
+        self.incidents
+            .iter()
+            .filter(move |incident| incident.meets(&span, FLIGHT) && is_target(&incident.target))
+            .map(|incident| incident.cause)
+    }
+
+    pub(super) fn with_cause(&self, cause: Cause) -> impl Iterator<Item = &Incident> {
+        let all = self.incidents.iter();
+        all.filter(move |incident| incident.cause == cause)
+    }
+
+    /// The earliest time at which the broker may have made a frame that it writes now.
+    pub(super) fn made_at(&self, channel: usize, now: u64) -> u64 {
+        let target = Target::Connection(self.channels[channel].connection);
+        self.with_cause(Cause::Silence)
+            .filter(|silence| silence.target == target && silence.meets(&(now..=now), 0))
+            .map(|silence| *silence.span.start())
+            .fold(now, u64::min)
+    }
+
+    /// Whether a service has cancelled a consumer of the queue since then, perhaps to replace it.
+    pub(super) fn has_cancelled(&self, service: usize, queue: usize, since: u64) -> bool {
+        self.channels.iter().any(|channel| {
+            self.connections[channel.connection] == service
+                && channel.reads.contains(&queue)
+                && channel.cancelled_at >= Some(since)
+        })
+    }
+
+    /// Ends the incidents with this target that go on and have such a cause.
+    pub(super) fn end(&mut self, target: &Target, is_over: fn(Cause) -> bool, now: u64) {
+        for incident in &mut self.incidents {
+            if incident.goes_on() && incident.target == *target && is_over(incident.cause) {
+                incident.span = *incident.span.start()..=now;
+            }
+        }
     }
 }
 
-impl Ledger {
-    pub(super) fn queue(&mut self, number: usize) -> &mut QueueHistory {
-        self.queues.entry(number).or_default()
+impl Entry {
+    /// Whether the broker had a copy at some time of the span that no client had settled for good.
+    pub(super) fn was_at_broker(&self, span: &Span) -> bool {
+        let has_arrived = |publish: &&Transfer| publish.span.start() <= span.end();
+        let has_left = |delivery: &&Transfer| {
+            matches!(delivery.answer, Some(Answer::Ack | Answer::NotNeeded))
+                && delivery.span.end() < span.start()
+        };
+        let was_fed: bool = self.writes == 0 && self.began <= *span.end();
+        self.publishes.iter().filter(has_arrived).count() + usize::from(was_fed)
+            > self.deliveries.iter().filter(has_left).count()
     }
+}
 
-    pub(super) fn has_fault_in(&self, span: &Span) -> bool {
-        (0..self.faults.len()).any(|fault| self.meets(fault, span))
-    }
-
-    pub(super) fn meets(&self, fault: usize, span: &Span) -> bool {
-        let fault = &self.faults[fault];
-        *fault.start() <= span.end().saturating_add(LAG)
-            && *span.start() <= fault.end().saturating_add(LAG)
-    }
-
-    /// Holds the fate of each message against what its publisher and its readers were told.
-    pub(super) fn judge(&self, plan: &Plan, journal: &Journal) {
-        let none = QueueHistory::default();
-        for (id, entry) in self.messages.iter().enumerate() {
-            let complain = |what: &str| {
-                let Entry {
-                    told,
-                    handled,
-                    found_in,
-                    exposed,
-                    ..
-                } = entry;
-                journal.fault(format_args!(
-                    "message {id} {what}: {told:?}, handled by {handled:?}, found in {found_in:?}, exposed {exposed:?}, \
-                     faults {:?}",
-                    self.faults
-                ));
-            };
-            let history = entry
-                .queue
-                .and_then(|it| self.queues.get(&it))
-                .unwrap_or(&none);
-            let queue = entry.queue.map(|number| &plan.queues[number]);
-            let handled_by = |reader: &u64| entry.handled.iter().filter(|it| *it == reader).count();
-            let (copies, is_missed) = match queue.filter(|it| it.kind == Kind::Stream) {
-                Some(stream) => {
-                    let stored = entry
-                        .found_in
-                        .iter()
-                        .filter(|it| **it == stream.name)
-                        .count();
-                    let is_parked = entry.found_in.len() > stored;
-                    let is_missed = (history.lasting_readers.iter())
-                        .any(|(reader, first)| id >= *first && handled_by(reader) == 0);
-                    let copies = entry
-                        .handled
-                        .iter()
-                        .map(handled_by)
-                        .fold(stored, usize::max);
-                    (copies, stored == 0 || is_missed && !is_parked)
-                }
-                None => {
-                    let copies = entry.handled.len() + entry.found_in.len();
-                    (copies, copies == 0)
-                }
-            };
-            let mut exposed = entry.exposed.iter().chain(&history.replays);
-            // A classic queue that goes down forgets its deliveries, so their acks have no effect.
-            let is_forgotten = queue.is_some_and(|it| it.kind == Kind::Classic)
-                && history.unavailable_at >= Some(entry.began);
-            // A client that does not know RabbitMQ 4.3 still hands out and acks what a consumer timeout has requeued.
-            let was_taken_back: bool = plan.hides_its_name
-                && (self.timeouts.iter()).any(|it| *self.faults[*it].start() >= entry.began);
-            // A new consumer of what may be no stream repeats messages, so that it skips none.
-            let was_read_again: bool = queue.is_some_and(|it| {
-                let stored = entry.found_in.iter().filter(|name| **name == it.name);
-                it.kind == Kind::Stream && plan.hides_type_of(it) && stored.count() == 1
-            });
-            let is_excused = is_forgotten
-                || was_taken_back
-                || was_read_again
-                || copies <= 1 + entry.closed_replays;
-            if entry.told == Told::InNoQueue && copies > 0 {
-                complain("reached a queue");
-            } else if copies > 1 && !is_excused && !exposed.any(|span| self.has_fault_in(span)) {
-                complain("has a duplicate that no fault explains");
-            } else if copies > 1 {
-                journal.saw("explained duplicate");
-            }
-            if let (Some(queue), Told::Confirmed | Told::Committed, true) =
-                (queue, entry.told, is_missed)
-            {
-                let had_fault = self.has_fault_in(&(entry.began..=u64::MAX));
-                let can_refuse = queue.max_length.is_some() || history.unavailable_at.is_some();
-                // The taps check that the client waits for the bindings once it knows.
-                let was_unbound = history.was_damaged()
-                    || plan.services.len() > 1
-                        && queue.route == Route::Transient
-                        && self.restarted_at.is_some();
-                let rule = [
-                    (
-                        history.deleted_at >= Some(entry.began),
-                        "dropped with its queue",
-                    ),
-                    (
-                        entry.is_transient
-                            && queue.kind == Kind::Classic
-                            && self.restarted_at >= Some(entry.began),
-                        "dropped by a restart",
-                    ),
-                    (
-                        queue.kind == Kind::ServerNamed && had_fault,
-                        "dropped with an exclusive queue",
-                    ),
-                    (
-                        history.had_no_ack && (had_fault || history.has_reported_loss),
-                        "dropped by no_ack",
-                    ),
-                    (
-                        entry.told == Told::Committed
-                            && (queue.kind == Kind::Quorum || plan.version == Version::LavinMq)
-                            && can_refuse,
-                        "dropped by a commit",
-                    ),
-                    (
-                        entry.told == Told::Committed
-                            && plan.version == Version::RobustMq
-                            && had_fault,
-                        "dropped by a commit",
-                    ),
-                    (!entry.is_mandatory && was_unbound, "dropped as unroutable"),
-                ];
-                match rule.iter().find(|(applies, _)| *applies) {
-                    Some((_, rule)) => journal.saw(rule),
-                    None => complain("is lost"),
-                }
-            }
+impl Transfer {
+    pub(super) fn new(channel: usize, reader: Option<u64>, now: u64) -> Self {
+        Transfer {
+            channel,
+            reader,
+            tag: 0,
+            span: now..=OPEN,
+            answer: None,
         }
+    }
+
+    pub(super) fn end(&mut self, answer: Option<Answer>, now: u64) {
+        self.answer = answer;
+        self.span = *self.span.start()..=now;
     }
 }

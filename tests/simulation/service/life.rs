@@ -6,15 +6,17 @@ use std::time::Duration;
 
 use amqp_broker::Version;
 use amqp_client::client::ClientEvent;
-use amqp_client::{Client, ClientOptions, ConnectOptions};
+use amqp_client::{Client, ClientOptions, ConnectOptions, Limits};
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::plan::{Role, Stay};
+use super::incident::{Cause, Target};
+use super::ledger::REACTION;
+use super::plan::{READ_MAX, Role, Stay};
 use super::stage::{Flag, Stage};
 use super::user::{Service, User};
-use super::{declaring, expiring, handling, publishing, reading, relaying, tap};
+use super::{backlog, client_end, declaring, expiring, handling, publishing, reading, relaying};
 use crate::random::Random;
 
 /// A service that runs.
@@ -34,6 +36,8 @@ fn options(stage: &Arc<Stage>, service: usize, random: &mut Random) -> ClientOpt
         .close_deadline(plan.deadline);
     if plan.version == Version::RobustMq {
         connect = connect.lenient_body_frames();
+    } else {
+        connect = connect.limits(Limits::default().message_bytes(READ_MAX as u64));
     }
     let (mut options, has_provider) = (ClientOptions::new(connect), random.chance(200));
     if has_provider {
@@ -54,7 +58,7 @@ fn options(stage: &Arc<Stage>, service: usize, random: &mut Random) -> ClientOpt
         } else {
             connect.credentials("guest", token)
         };
-        tap::open(stage.clone(), service, connect)
+        client_end::open(stage.clone(), service, connect)
     })
 }
 
@@ -66,12 +70,14 @@ async fn listen(stage: Arc<Stage>, service: usize, mut events: broadcast::Receiv
                 stage.note(format_args!(
                     "service {service}: messages of {queue} are lost"
                 ));
-                let number = stage
-                    .plan
-                    .queues
-                    .iter()
-                    .position(|it| it.name.as_bytes() == queue.as_bytes());
-                stage.ledger().queue(number.unwrap()).has_reported_loss = true;
+                if let Some(number) = stage.queue_named(&queue.to_string()) {
+                    let reports = &mut stage.ledger().queues[number].reported_losses;
+                    reports.push((service, stage.now()));
+                }
+            }
+            Ok(ClientEvent::MessageTooLarge { queue, .. }) => {
+                let number: usize = stage.queue_named(&queue.to_string()).unwrap();
+                stage.ledger().queues[number].reported_too_large += 1;
             }
             Ok(ClientEvent::Ready) => stage.note(format_args!("service {service}: ready")),
             Ok(event) if stage.is_recorded() => {
@@ -102,12 +108,14 @@ pub(super) async fn start(stage: Arc<Stage>, number: usize) -> Running {
         service: Arc::new(service),
         client: connected.unwrap_or_else(|| Client::start(options).unwrap()),
         random,
-        ready_at: None,
+        queue: None,
+        ready_at: 0,
     };
     declare(&mut user).await;
     let (mut busy, mut lasting) = (JoinSet::new(), JoinSet::new());
     for role in &stage.plan.services[number] {
-        let user = user.fork();
+        let mut user = user.fork();
+        user.queue = role.queue();
         let tasks = match role {
             Role::Subscriber(_, Stay::Lasting)
             | Role::Worker(_, Stay::Lasting)
@@ -125,6 +133,7 @@ pub(super) async fn start(stage: Arc<Stage>, number: usize) -> Running {
             Role::Worker(queue, stay) => tasks.spawn(handling::worker(user, queue, stay)),
             Role::Relay(queue, stay) => tasks.spawn(relaying::relay(user, queue, stay)),
             Role::Feeder(queue) => tasks.spawn(relaying::feed(user, queue)),
+            Role::Backlog(queue, habit) => tasks.spawn(backlog::work_off(user, queue, habit)),
             Role::Server(stay) => tasks.spawn(handling::server(user, stay)),
             Role::Declarer => tasks.spawn(declaring::declarer(user)),
             Role::Expiring(Stay::Passing) => tasks.spawn(expiring::abandons(user)),
@@ -153,27 +162,37 @@ async fn declare(user: &mut User) {
         let twice = futures_util::future::OptionFuture::from(twice);
         let both = async { tokio::join!(client.declare(topology.clone()), twice).0 };
         let declared = user.risk("declare", 4, both).await;
+        // This call names all queues, so a fault of any can fail it.
+        user.queue = (0..user.stage.plan.queues.len()).find(|queue| {
+            user.queue = Some(*queue);
+            !user.is_undisturbed(user.ready_at)
+        });
         if user.value("declare", declared).is_some() {
+            user.queue = None;
             return;
         }
         sleep(user.random.millis(500)).await;
     }
 }
 
-/// Away from faults, a ready client has a consumer at the broker for each subscription.
-async fn watch_health(user: User) {
-    let (stage, service) = (&user.stage, &user.service);
+/// Away from faults, a ready client has a consumer at the broker for each subscription, unless
+/// it is just replacing one.
+async fn watch_health(mut user: User) {
+    let (stage, service) = (user.stage.clone(), user.service.clone());
     while !service.stop.is_set() && !service.closing.is_set() {
-        let is_quiet = !stage.ledger().has_fault_in(&(stage.now()..=stage.now()));
         let reading = service.tally().reading.clone();
-        if is_quiet && !reading.is_empty() && user.client.health().is_ready() {
+        if user.is_ready() {
             for (number, queue) in stage.plan.queues.iter().enumerate() {
                 let (has, wants) = (
                     user.at_broker(number).consumers(),
                     reading.iter().filter(|it| **it == number),
                 );
-                // The news of a consumer timeout may be on its way.
-                if has < wants.count() && !queue.consumer_timeout {
+                user.queue = Some(number);
+                let lately: u64 = stage.now().saturating_sub(REACTION);
+                if has < wants.count()
+                    && !stage.ledger().has_cancelled(service.number, number, lately)
+                    && user.is_undisturbed(stage.now())
+                {
                     stage.fault(format_args!(
                         "health is ready, but {} has {has} consumers",
                         queue.name
@@ -195,15 +214,13 @@ impl Running {
         let client = self.user.client.clone();
         self.user.service.closing.set();
         let began = self.user.stage.now();
+        let service = Target::Service(self.user.service.number);
+        self.user.stage.begin(Cause::Stop, service.clone());
         // A close that is dropped can be called again.
         while self.user.risk("close", 2, client.close()).await.is_none() {}
         if Duration::from_millis(self.user.stage.now() - began) >= self.user.stage.plan.deadline {
             // Handlers that are still running have lost their deliveries.
-            self.user
-                .stage
-                .ledger()
-                .faults
-                .push(began..=self.user.stage.now());
+            self.user.stage.strike(Cause::Exit, service);
         }
     }
 }
@@ -217,7 +234,9 @@ pub(super) async fn pass(stage: Arc<Stage>, number: usize) {
     match random.index(4) {
         0 => {
             // A handler that has finished may not get to its ack.
-            stage.strike("service dropped", 0);
+            stage.saw("service dropped");
+            stage.begin(Cause::Stop, Target::Service(number));
+            stage.begin(Cause::Exit, Target::Service(number));
             running.user.service.closing.set();
         }
         1 => {

@@ -2,13 +2,19 @@
 //!
 //! [`plan`] draws the setup and [`faults`] what goes wrong. [`life`] runs a service, whose tasks write into the
 //! [`ledger`]. When the faults have stopped, [`aftermath`] checks the service that is left. Last, the ledger is held
-//! against the broker's queues.
+//! against the broker's queues, by [`fates`]. Whatever is amiss needs one of the [`excuses`].
 
 mod aftermath;
+mod backlog;
+mod broker_end;
+mod client_end;
 mod declaring;
+mod excuses;
 mod expiring;
+mod fates;
 mod faults;
 mod handling;
+mod incident;
 mod ledger;
 mod life;
 mod names;
@@ -19,6 +25,7 @@ mod reading;
 mod relaying;
 mod stage;
 mod tap;
+mod transfers;
 mod user;
 
 use std::sync::{Arc, Mutex};
@@ -34,6 +41,7 @@ use tokio::time::sleep;
 
 pub(crate) use self::faults::SECRETS;
 use self::faults::Secret;
+use self::ledger::{Ledger, QueueHistory};
 use self::plan::{DEAD, MESSAGE_MAX, Plan, RESULTS};
 use self::stage::{Flag, Stage, Trap, id_of};
 use crate::journal::{Journal, Report};
@@ -50,6 +58,11 @@ pub(crate) const REACHED: &[&str] = &[
     "acks not committed",
     "alarm",
     "all handles dropped",
+    "backlog of long jobs",
+    "backlog read slowly",
+    "backlog read without acks",
+    "backlog taken by gets",
+    "backlog with large messages",
     "bad confirms",
     "binding dropped",
     "call dropped",
@@ -65,7 +78,8 @@ pub(crate) const REACHED: &[&str] = &[
     "declared and deleted",
     "deleted exchange",
     "deleted queue",
-    "dropped by a restart",
+    "delivery limit",
+    "excuse: lost in a restart",
     "expired token",
     "explained duplicate",
     "got",
@@ -84,6 +98,7 @@ pub(crate) const REACHED: &[&str] = &[
     "replayed",
     "reply",
     "restart",
+    "result for a missing exchange",
     "retry",
     "sent again in order",
     "service dropped",
@@ -140,11 +155,19 @@ async fn set_up(journal: Arc<Journal>) -> Arc<Stage> {
     broker.queue(RESULTS).declare_with(quorum.clone()).unwrap();
     broker.queue(DEAD).declare_with(quorum).unwrap();
     declare_foreign_queues(&broker, &plan).await;
+    let ledger = Ledger {
+        queues: plan
+            .queues
+            .iter()
+            .map(|_| QueueHistory::default())
+            .collect(),
+        ..Ledger::default()
+    };
     Arc::new(Stage {
         journal,
         plan,
         broker,
-        ledger: Mutex::default(),
+        ledger: Mutex::new(ledger),
         wires: Mutex::default(),
         calm: Flag::new(),
         bodies: Arc::default(),
@@ -205,12 +228,7 @@ async fn run(journal: Arc<Journal>, secret: Option<Secret>) {
     while stage.wires().silences > 0 {
         sleep(Duration::from_secs(1)).await;
     }
-    let ends: Vec<u64> = stage.ledger().faults.iter().map(|it| *it.end()).collect();
-    let last = ends
-        .into_iter()
-        .filter(|end| *end < u64::MAX)
-        .fold(stage.now(), u64::max);
-    sleep(Duration::from_millis(last - stage.now() + 1000)).await;
+    sleep(Duration::from_secs(1)).await;
     aftermath::recovers(&mut first.user).await;
     aftermath::counts_truly(&first.user).await;
     first.stop().await;
@@ -230,7 +248,7 @@ async fn run(journal: Arc<Journal>, secret: Option<Secret>) {
     }
     relaying::judge(&stage);
     order::judge(&stage);
-    stage.ledger().judge(&stage.plan, &stage);
+    fates::judge(&stage);
 }
 
 /// Moves the messages that the broker still has into the ledger. Returns their number.
@@ -249,6 +267,14 @@ fn take_messages(stage: &Stage, queues: &[String]) -> usize {
                 _ => "queued",
             });
             let entry = &mut stage.ledger().messages[id_of(message.body())];
+            let reason = message
+                .headers()
+                .get("x-last-death-reason")
+                .and_then(|reason| reason.as_str().map(str::to_owned));
+            if reason.as_deref() == Some("delivery_limit") {
+                stage.saw("delivery limit");
+                entry.has_reached_limit = true;
+            }
             entry.found_in.push(name.clone());
             entry.first_place.get_or_insert(count);
             count += 1;

@@ -2,17 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::ledger::{Entry, Ledger, Told};
+use super::excuses::Excuses;
+use super::ledger::{Entry, Sequence, Told};
 use super::stage::Stage;
-
-/// The messages that must keep the order of their numbers.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Sequence {
-    /// Those of an ordered publisher, by the number of its first message.
-    Ordered(usize),
-    /// Those that another publisher has sent at once to this exchange. Only a fault may change their order.
-    Plain(usize, String),
-}
 
 pub(super) fn judge(stage: &Stage) {
     let ledger = stage.ledger();
@@ -36,19 +28,11 @@ pub(super) fn judge(stage: &Stage) {
                     (true, _) => "sent again in order",
                     (false, _) => "in order without the option",
                 });
-            } else if is_ordered && may_have_missed_a_refusal(&ledger, entry) {
-                stage.saw("overtaken after a lost refusal");
-            } else if is_ordered || ledger.faults.is_empty() {
-                stage.fault(format_args!("message {next_id} has overtaken {id}"));
+            } else if !stage.accepts(Excuses::new(&stage.plan, &ledger).overtaken(entry)) {
+                stage.fault(format_args!(
+                    "message {next_id} has overtaken {id}: {entry:?}"
+                ));
             }
         }
     }
-}
-
-/// If a broker turns a message down and stores the next, and the connection ends before the client hears of it, no
-/// client can know that sending it again changes the order. That takes two faults.
-fn may_have_missed_a_refusal(ledger: &Ledger, entry: &Entry) -> bool {
-    let met = (0..ledger.faults.len()).filter(|fault| ledger.meets(*fault, &entry.exposed[0]));
-    let met: Vec<usize> = met.collect();
-    met.len() > 1 && met.iter().any(|fault| ledger.refusals.contains(fault))
 }

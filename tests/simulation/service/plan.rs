@@ -20,6 +20,10 @@ pub(super) const RESULTS: &str = "results";
 pub(super) const REQUESTS: &str = "requests";
 /// The largest body that the broker takes.
 pub(super) const MESSAGE_MAX: usize = 20_000;
+/// The largest body that a client reads.
+pub(super) const READ_MAX: usize = 15_000;
+/// Of the queues that have one.
+pub(super) const CONSUMER_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(super) struct Plan {
@@ -64,6 +68,8 @@ pub(super) struct Queue {
     /// Nobody reads it, so it shows the order of its messages.
     pub(super) is_log: bool,
     pub(super) max_length: Option<u64>,
+    /// Of a quorum queue. `None` leaves it at 20.
+    delivery_limit: Option<u32>,
     pub(super) single_active: bool,
     pub(super) consumer_timeout: bool,
     /// How many of a thousand messages are transient.
@@ -101,6 +107,8 @@ pub(super) enum Role {
     Relay(usize, Stay),
     /// Fills the queue of the relays.
     Feeder(usize),
+    /// Fills a queue of its own, and works it off.
+    Backlog(usize, Backlog),
     Server(Stay),
     Requester,
     Declarer,
@@ -114,6 +122,48 @@ pub(super) enum Stay {
     Lasting,
     /// It ends and begins again while the users are busy.
     Passing,
+}
+
+/// How a program reads a backlog.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Backlog {
+    /// Without a prefetch limit, and with a small budget.
+    Slow,
+    SlowWithoutAcks,
+    /// Some messages exceed [`READ_MAX`].
+    TooLarge,
+    /// It holds all that it gets for a while, and keeps changing the prefetch limit.
+    LongJobs,
+    /// It gets more messages than there are channels before the first ack.
+    Gets,
+}
+
+impl Backlog {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Backlog::Slow => "backlog read slowly",
+            Backlog::SlowWithoutAcks => "backlog read without acks",
+            Backlog::TooLarge => "backlog with large messages",
+            Backlog::LongJobs => "backlog of long jobs",
+            Backlog::Gets => "backlog taken by gets",
+        }
+    }
+}
+
+impl Role {
+    pub(super) fn queue(self) -> Option<usize> {
+        match self {
+            Role::Publisher(queue)
+            | Role::Transaction(queue)
+            | Role::Getter(queue)
+            | Role::Subscriber(queue, _)
+            | Role::Worker(queue, _)
+            | Role::Relay(queue, _)
+            | Role::Feeder(queue)
+            | Role::Backlog(queue, _) => Some(queue),
+            Role::Server(_) | Role::Requester | Role::Declarer | Role::Expiring(_) => None,
+        }
+    }
 }
 
 impl Plan {
@@ -167,6 +217,11 @@ impl Plan {
         };
         plan.add_relays(&mut Random::of(seed, "relays", 0));
         plan.add_log(&mut Random::of(seed, "log", 0));
+        plan.add_backlog(&mut Random::of(seed, "backlog", 0));
+        let random = &mut Random::of(seed, "delivery limits", 0);
+        for queue in &mut plan.queues {
+            queue.delivery_limit = random.pick(&[Some(1), Some(2), Some(5), None]);
+        }
         match seed % 10 {
             7 => plan.hides_its_name = true,
             8 => plan.version = Version::LavinMq,
@@ -209,6 +264,26 @@ impl Plan {
         }
     }
 
+    /// Sometimes adds a queue with a backlog, which only the first service reads.
+    fn add_backlog(&mut self, random: &mut Random) {
+        use Backlog::{Gets, LongJobs, Slow, SlowWithoutAcks, TooLarge};
+        let number: usize = self.queues.len();
+        let mut queue: Queue = Queue::draw(number as u64, self.version, random);
+        if !matches!(queue.kind, Kind::Classic | Kind::Quorum) || random.chance(500) {
+            return;
+        }
+        queue.max_length = None;
+        queue.single_active = false;
+        queue.route = Route::Default;
+        queue.key = queue.name.clone();
+        self.queues.push(queue);
+        let habit: Backlog = random.pick(&[Slow, SlowWithoutAcks, TooLarge, LongJobs, Gets]);
+        self.services[0].push(Role::Backlog(number, habit));
+        if habit == Gets {
+            self.channel_max = 32;
+        }
+    }
+
     /// Leaves out what the broker does not have, and dead-lettering on a broker that the client does not know.
     fn fit_to_broker(&mut self) {
         let is_robustmq: bool = self.version == Version::RobustMq;
@@ -237,6 +312,8 @@ impl Plan {
             self.defaults_to_stream = false;
             for roles in &mut self.services {
                 roles.retain(|it| !matches!(it, Role::Expiring(_)));
+                // It sends each body in one frame, which a client cannot skip.
+                roles.retain(|role| !matches!(role, Role::Backlog(_, Backlog::TooLarge)));
             }
         }
     }
@@ -251,6 +328,33 @@ impl Plan {
     /// Whether a rejected message of this queue goes to [`DEAD`].
     pub(super) fn dead_letters(&self, queue: usize) -> bool {
         self.version != Version::RobustMq && self.queues[queue].kind != Kind::Stream
+    }
+
+    /// Whether a quorum queue counts basic.nack with requeue as a failed delivery.
+    pub(super) fn counts_requeues(&self) -> bool {
+        self.version == Version::V4_0
+    }
+
+    /// How many readers the queue has when the faults have stopped.
+    pub(super) fn lasting_readers(&self, queue: usize) -> usize {
+        let readers =
+            [Role::Subscriber, Role::Worker, Role::Relay].map(|role| role(queue, Stay::Lasting));
+        let roles = self.services[0].iter();
+        roles.filter(|role| readers.contains(role)).count()
+    }
+
+    /// The queue to which an exchange leads.
+    pub(super) fn queue_behind(&self, exchange: &str) -> Option<usize> {
+        self.queues
+            .iter()
+            .position(|queue| exchange.starts_with(&queue.exchange))
+    }
+
+    /// The queue that the text of a 404 names, or whose exchange it names. The text may be cut.
+    pub(super) fn queue_in_error(&self, text: &str) -> Option<usize> {
+        let (_, name) = text.split_once('\'')?;
+        let number: usize = name.strip_prefix(['q', 'x'])?.get(..1)?.parse().ok()?;
+        (number < self.queues.len()).then_some(number)
     }
 
     /// What a service declares.
@@ -353,6 +457,7 @@ impl Queue {
             is_foreign,
             is_shovelled: is_plain && random.chance(if is_foreign { 700 } else { 100 }),
             is_log: false,
+            delivery_limit: None,
             max_length: (is_plain && random.chance(100)).then(|| random.between(2, 10)),
             single_active: is_plain && random.chance(150),
             consumer_timeout: can_time_out && random.chance(200),
@@ -387,20 +492,20 @@ impl Queue {
                 .max_length(length)
                 .overflow(QueueOverflow::RejectPublish);
         }
+        if let (Kind::Quorum, Some(limit)) = (self.kind, self.delivery_limit) {
+            queue = queue.delivery_limit(limit);
+        }
         if self.single_active {
             queue = queue.single_active_consumer();
         }
         if self.consumer_timeout {
-            queue = queue.consumer_timeout(Duration::from_secs(2));
+            queue = queue.consumer_timeout(CONSUMER_TIMEOUT);
         }
         match self.kind {
             Kind::ServerNamed => queue.exclusive(),
             _ if !self.names_its_type => queue.durable(),
             Kind::Classic => queue.durable().queue_type(QueueType::Classic),
-            Kind::Quorum => queue
-                .durable()
-                .queue_type(QueueType::Quorum)
-                .delivery_limit(5),
+            Kind::Quorum => queue.durable().queue_type(QueueType::Quorum),
             Kind::Stream => queue.durable().queue_type(QueueType::Stream),
         }
     }

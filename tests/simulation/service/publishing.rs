@@ -12,8 +12,7 @@ use futures_util::future::join_all;
 use futures_util::{SinkExt, StreamExt};
 use tokio::time::sleep;
 
-use super::ledger::Told;
-use super::order::Sequence;
+use super::ledger::{Sequence, Told};
 use super::plan::{MESSAGE_MAX, REQUESTS, Role, Stay};
 use super::stage::id_of;
 use super::user::User;
@@ -43,7 +42,7 @@ fn draw(user: &mut User, queue: usize, is_mandatory: bool) -> (usize, Publicatio
     )
 }
 
-fn conclude(user: &User, queue: usize, id: usize, outcome: Result<Published, PublishFailure>) {
+fn conclude(user: &User, id: usize, outcome: Result<Published, PublishFailure>) {
     let mut tally = user.service.tally();
     let counts = &mut tally.published;
     let reason = outcome.err().map(|failure| failure.reason);
@@ -64,8 +63,7 @@ fn conclude(user: &User, queue: usize, id: usize, outcome: Result<Published, Pub
         user.stage.ledger().messages[id].was_stopped = true;
         return user.stage.saw("stopped");
     }
-    // A batch does not send what follows a refused message.
-    if let Some(reason) = reason.filter(|_| user.stage.plan.queues[queue].max_length.is_none()) {
+    if let Some(reason) = reason {
         user.failed("a publish", &reason);
     }
 }
@@ -104,8 +102,8 @@ pub(super) async fn publisher(mut user: User, queue: usize) {
             entry.sequence = Some(start.map_or(plain, Sequence::Ordered));
         }
         match user.random.index(10) {
-            0 => batch(&mut user, &publisher, queue, messages).await,
-            1 => sink(&mut user, &publisher, queue, messages).await,
+            0 => batch(&mut user, &publisher, messages).await,
+            1 => sink(&mut user, &publisher, messages).await,
             2 if !is_log => forget(&mut user, messages).await,
             _ => {
                 // With pauses, new calls meet the retries of earlier ones.
@@ -121,7 +119,7 @@ pub(super) async fn publisher(mut user: User, queue: usize) {
                             sleep(Duration::from_millis(pause * place)).await;
                         }
                         match user.risk("publish", 1, publish).await {
-                            Some(outcome) => conclude(&user, queue, id, outcome),
+                            Some(outcome) => conclude(&user, id, outcome),
                             None => user.stage.tell(id, Told::Unknown),
                         }
                     }
@@ -138,12 +136,7 @@ pub(super) async fn publisher(mut user: User, queue: usize) {
     }
 }
 
-async fn batch(
-    user: &mut User,
-    publisher: &Publisher,
-    queue: usize,
-    messages: Vec<(usize, Publication)>,
-) {
+async fn batch(user: &mut User, publisher: &Publisher, messages: Vec<(usize, Publication)>) {
     let (mut batch, mut ids) = (publisher.batch(), Vec::new());
     for (id, it) in messages {
         batch.add(it.exchange, it.routing_key, it.message);
@@ -151,16 +144,11 @@ async fn batch(
     }
     let outcomes = user.risk("batch", 1, batch.finish()).await;
     for (id, outcome) in ids.into_iter().zip(outcomes.into_iter().flatten()) {
-        conclude(user, queue, id, outcome);
+        conclude(user, id, outcome);
     }
 }
 
-async fn sink(
-    user: &mut User,
-    publisher: &Publisher,
-    queue: usize,
-    messages: Vec<(usize, Publication)>,
-) {
+async fn sink(user: &mut User, publisher: &Publisher, messages: Vec<(usize, Publication)>) {
     let (mut sink, count) = (publisher.sink(3), messages.len() as u32);
     let all = async move {
         let (mut input, outcomes) = (&mut sink).split();
@@ -178,7 +166,7 @@ async fn sink(
             Ok(published) => id_of(published.id.as_bytes()),
             Err(failure) => id_of(failure.publication.message.body()),
         };
-        conclude(user, queue, id, outcome);
+        conclude(user, id, outcome);
     }
 }
 
@@ -205,6 +193,8 @@ pub(super) async fn transactions(mut user: User, queue: usize) {
     let mut transaction = user.client.transaction();
     let is_mandatory = user.stage.plan.is_strict || user.random.chance(300);
     for _ in 0..5 {
+        user.begin("a transaction");
+        let began: u64 = user.ready_at;
         let mut ids = Vec::new();
         for _ in 0..user.random.between(1, 3) {
             let (id, mut it) = draw(&mut user, queue, is_mandatory);
@@ -222,7 +212,7 @@ pub(super) async fn transactions(mut user: User, queue: usize) {
                 Some(Err(failure)) if ids.is_empty() => {
                     user.failed("a transaction", &failure.reason)
                 }
-                Some(Err(failure)) => user.suffers("a transaction", &failure.reason),
+                Some(Err(failure)) => user.failed_since("a transaction", began, &failure.reason),
                 None => {}
             }
             user.stage.tell(id, Told::InNoQueue);
@@ -246,8 +236,14 @@ pub(super) async fn transactions(mut user: User, queue: usize) {
                     );
                     told = Told::Committed;
                 }
-                Some(Err(error @ CommitError::NotCommitted(_))) => user.suffers("a commit", &error),
-                Some(Err(_)) | None => told = Told::Unknown,
+                Some(Err(error @ CommitError::NotCommitted(_))) => {
+                    user.failed_since("a commit", began, &error)
+                }
+                Some(Err(error)) => {
+                    user.failed_since("a commit", began, &error);
+                    told = Told::Unknown;
+                }
+                None => told = Told::Unknown,
             }
         }
         for id in ids {
@@ -308,16 +304,21 @@ pub(super) async fn request(user: &mut User, size: usize) -> bool {
         Some(Err(error))
             if size == 0 && stage.plan.services[0].contains(&Role::Server(Stay::Lasting)) =>
         {
-            match has_server {
-                true => user.failed("a request", error),
-                false => user.suffers("a request", error),
+            let since: u64 = if has_server { user.ready_at } else { 0 };
+            // The trouble may be that of any service with a server.
+            let mut services = stage.plan.services.iter().enumerate();
+            let is_excused: bool = services.any(|(service, roles)| {
+                roles.iter().any(|role| matches!(role, Role::Server(_)))
+                    && stage.excuses(|excuses| excuses.error(service, None, since..=stage.now()))
+            });
+            if !is_excused {
+                user.failed("a request", error);
             }
             None
         }
         Some(Err(_)) | None => None,
     };
-    // A request is sent once, whatever happens.
-    stage.ledger().messages[id].exposed.remove(0);
+
     match answered {
         Some(other) if other != id => {
             stage.fault(format_args!("request {id} gets the reply to {other}"))

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use amqp_client::client::{Delivery, Item, NotReady, Settled};
+use amqp_client::client::{Delivery, Item, NotReady, Settled, Verdict};
 use amqp_client::{Consume, StreamOffset, Subscription};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use super::incident::{Cause, Target};
 use super::plan::{Kind, Stay};
 use super::stage::{Stage, id_of};
 use super::user::{Service, User};
@@ -29,10 +30,49 @@ impl Drop for Reading {
     }
 }
 
+/// Counts the deliveries of a subscription that the program holds.
+pub(super) struct Holding {
+    pub(super) limit: u16,
+    places: Arc<()>,
+    /// When it last held none.
+    since: u64,
+}
+
+impl Holding {
+    pub(super) fn new(limit: u16) -> Self {
+        Holding {
+            limit,
+            places: Arc::default(),
+            since: 0,
+        }
+    }
+
+    /// Counts a delivery until the result is dropped. It may exceed the limit only if the broker
+    /// has taken others back.
+    pub(super) fn take(&mut self, user: &User) -> Arc<()> {
+        let held: usize = Arc::strong_count(&self.places);
+        if held == 1 {
+            self.since = user.stage.now();
+        } else if self.limit > 0 && held > self.limit.into() {
+            user.interrupted("the prefetch limit", self.since, &(held, self.limit));
+        }
+        self.places.clone()
+    }
+}
+
+/// Returns the number of the reader that makes a service's gets from a queue.
+pub(super) fn enrol_getter(user: &User, queue: usize) -> u64 {
+    let reader: u64 = user.stage.number();
+    let getters = &mut user.stage.ledger().queues[queue].getters;
+    getters.insert(user.service.number, reader);
+    reader
+}
+
 /// Returns the number of a new reader, and its options.
 pub(super) fn enrol(user: &mut User, queue: usize, stay: Stay, consume: Consume) -> (u64, Consume) {
     use StreamOffset::{First, Last, Next, Offset, Timestamp};
     let (stage, reader) = (&user.stage, user.stage.number());
+    let consume = consume.tag(reader.to_string());
     if stage.plan.queues[queue].kind != Kind::Stream {
         return (reader, consume);
     }
@@ -40,9 +80,7 @@ pub(super) fn enrol(user: &mut User, queue: usize, stay: Stay, consume: Consume)
     let ends = [None, None, Some(Next), Some(Last)].map(|it| (it, usize::MAX));
     let (offset, first) = user.random.pick(&[&beginnings[..], &ends].concat());
     if stay == Stay::Lasting && user.service.number == 0 {
-        stage
-            .ledger()
-            .queue(queue)
+        stage.ledger().queues[queue]
             .lasting_readers
             .insert(reader, first);
     }
@@ -56,7 +94,7 @@ pub(super) fn enrol(user: &mut User, queue: usize, stay: Stay, consume: Consume)
 pub(super) fn has_started(stage: &Stage, queue: usize, reader: u64) {
     let mut ledger = stage.ledger();
     let next = ledger.messages.len();
-    if let Some(first) = ledger.queue(queue).lasting_readers.get_mut(&reader) {
+    if let Some(first) = ledger.queues[queue].lasting_readers.get_mut(&reader) {
         *first = next.min(*first);
     }
 }
@@ -119,7 +157,6 @@ pub(super) async fn subscriber(mut user: User, queue: usize, stay: Stay) {
             Habit::RequeuesDropped => consume.requeue_dropped(),
             Habit::Settles | Habit::ChangesPrefetch | Habit::Stalls => consume,
         };
-        stage.ledger().queue(queue).had_no_ack |= habit == Habit::NoAck;
         let (reader, consume) = enrol(&mut user, queue, stay, consume);
         let client = user.client.clone();
         let started = user.risk("consume", 4, client.consume(consume)).await;
@@ -137,12 +174,11 @@ pub(super) async fn subscriber(mut user: User, queue: usize, stay: Stay) {
                 )
                 .await;
             }
-            None => stage
-                .ledger()
-                .queue(queue)
+            None => stage.ledger().queues[queue]
                 .lasting_readers
                 .retain(|it, _| *it != reader),
         }
+        stage.begin(Cause::Stop, Target::Reader(reader));
         if !begins_again(&mut user, stay).await {
             break;
         }
@@ -158,7 +194,9 @@ async fn read(
 ) {
     let stage = user.stage.clone();
     let mut end = std::pin::pin!(end_of(user, stay));
-    let (mut holding, mut dropped) = (JoinSet::new(), 0);
+    let (mut jobs, mut dropped) = (JoinSet::new(), 0);
+    let mut holding = Holding::new(prefetch);
+    let (began, started) = (user.ready_at, stage.now());
     loop {
         let item = tokio::select! {
             biased;
@@ -169,7 +207,7 @@ async fn read(
             Some(Item::Delivery(delivery)) => delivery,
             Some(interruption) => {
                 stage.saw("interruption");
-                user.suffers("a subscription", &interruption);
+                user.interrupted("a subscription", began, &interruption);
                 continue;
             }
             None if user.service.closing.is_set() => break,
@@ -181,26 +219,40 @@ async fn read(
             }
         };
         user.service.tally().delivered += 1;
+        let (id, place) = (id_of(delivery.body()), holding.take(user));
         let is_calm = stage.calm.is_set();
         match habit {
-            Habit::NoAck => stage.handled(id_of(delivery.body()), reader, stage.now()),
-            Habit::RequeuesDropped if !is_calm && user.random.chance(200) => drop(delivery),
+            Habit::NoAck => stage.handled(id, reader),
+            Habit::RequeuesDropped if !is_calm && user.random.chance(200) => {
+                stage.fails(id);
+                drop(delivery);
+            }
             Habit::Stalls => {
+                stage.fails(id);
                 drop(delivery);
                 dropped += 1;
-                if dropped == prefetch && stage.is_faultless() {
+                // A consumer that replaces another starts with an empty prefetch.
+                if dropped == prefetch
+                    && !stage
+                        .ledger()
+                        .has_cancelled(user.service.number, queue, started)
+                    && user.is_undisturbed(began)
+                {
                     check_stalled(user, prefetch);
                 }
             }
             _ if !is_calm && user.random.chance(300) => {
-                drop(holding.spawn(hold(user.fork(), delivery, queue, reader)))
+                let job = hold(user.fork(), delivery, queue, reader, stage.now());
+                jobs.spawn(async move {
+                    job.await;
+                    drop(place);
+                });
             }
-            _ => settle(user, &delivery, queue, reader),
+            _ => settle(user, &delivery, queue, reader, stage.now()),
         }
         if habit == Habit::ChangesPrefetch && !is_calm && user.random.chance(200) {
-            subscription
-                .set_prefetch(user.random.pick(&[1, 4, 50]))
-                .unwrap();
+            holding.limit = user.random.pick(&[0, 1, 4, 50]);
+            subscription.set_prefetch(holding.limit).unwrap();
             stage.saw("prefetch changed");
         }
         if !is_calm && user.random.chance(60) {
@@ -210,7 +262,7 @@ async fn read(
     }
     drop(subscription);
     // The guard of the reader must end with the subscription.
-    holding.detach_all();
+    jobs.detach_all();
 }
 
 fn check_stalled(user: &User, prefetch: u16) {
@@ -221,32 +273,48 @@ fn check_stalled(user: &User, prefetch: u16) {
         .iter()
         .any(|it| matches!(it, NotReady::Stalled(_)));
     if !is_named || unacked < prefetch.into() {
-        user.suffers("the report of a stalled subscription", &(health, unacked));
+        user.failed("the report of a stalled subscription", &(health, unacked));
     }
 }
 
-async fn hold(mut user: User, delivery: Delivery, queue: usize, reader: u64) {
+async fn hold(mut user: User, delivery: Delivery, queue: usize, reader: u64, since: u64) {
     let longest = user.random.pick(&[20, 500, 3000]);
     sleep(user.random.millis(longest)).await;
-    settle(&mut user, &delivery, queue, reader);
+    settle(&mut user, &delivery, queue, reader, since);
 }
 
-fn settle(user: &mut User, delivery: &Delivery, queue: usize, reader: u64) {
+fn settle(user: &mut User, delivery: &Delivery, queue: usize, reader: u64, since: u64) {
     let (stage, id) = (&user.stage, id_of(delivery.body()));
     let may_refuse = stage.plan.queues[queue].kind != Kind::Stream && !stage.calm.is_set();
-    let (settled, is_ack) = match user.random.index(24) {
-        0 if may_refuse => (delivery.requeue(), false),
-        1 if may_refuse => (delivery.requeue_as_failed(), false),
-        2 if may_refuse && stage.plan.dead_letters(queue) => (delivery.reject(), false),
-        3 => (delivery.acker().ack(), true),
-        _ => (delivery.ack(), true),
+    let settled: Settled = match user.random.index(24) {
+        0 if may_refuse => {
+            stage.requeues(id);
+            delivery.requeue()
+        }
+        1 if may_refuse => {
+            stage.fails(id);
+            delivery.requeue_as_failed()
+        }
+        2 if may_refuse && stage.plan.dead_letters(queue) => delivery.reject(),
+        3 => delivery.acker().ack(),
+        _ => delivery.ack(),
     };
+    record(user, delivery, settled, reader, since);
+}
+
+/// Acks a delivery that the program has had since then.
+pub(super) fn acknowledge(user: &User, delivery: &Delivery, reader: u64, since: u64) {
+    record(user, delivery, delivery.ack(), reader, since);
+}
+
+fn record(user: &User, delivery: &Delivery, settled: Settled, reader: u64, since: u64) {
+    let (stage, id) = (&user.stage, id_of(delivery.body()));
     match settled {
-        Settled::Sent if is_ack => stage.handled(id, reader, stage.now()),
+        Settled::Sent if delivery.verdict() == Some(Verdict::Ack) => stage.handled(id, reader),
         Settled::Sent => stage.note(format_args!("message {id}: {:?}", delivery.verdict())),
         Settled::ComesAgain => {
             stage.saw("comes again");
-            user.suffers("settling", &(id, settled));
+            user.interrupted("settling", since, &(id, settled));
         }
         _ => stage.fault(format_args!("settling message {id}: {settled:?}")),
     }
@@ -254,16 +322,21 @@ fn settle(user: &mut User, delivery: &Delivery, queue: usize, reader: u64) {
 
 pub(super) async fn getter(mut user: User, queue: usize) {
     let (stage, client) = (user.stage.clone(), user.client.clone());
-    let reader = stage.number();
+    let reader: u64 = enrol_getter(&user, queue);
     for _ in 0..5 {
         let got = user
             .risk("get", 4, client.get(&stage.plan.queues[queue].name))
             .await;
+        if got.is_none() {
+            stage.strike(Cause::Stop, Target::Reader(reader));
+        }
         if let Some(Some(delivery)) = user.value("get", got) {
             stage.saw("got");
             user.service.tally().delivered += 1;
             if user.random.chance(900) {
-                hold(user.fork(), delivery, queue, reader).await;
+                hold(user.fork(), delivery, queue, reader, user.ready_at).await;
+            } else {
+                stage.fails(id_of(delivery.body()));
             }
         }
         if !user.goes_on(5).await {

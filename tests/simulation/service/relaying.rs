@@ -4,39 +4,25 @@
 //! has either its results or its place in a queue.
 
 use amqp_broker::Version;
-use amqp_broker::codec::ShortStr;
-use amqp_broker::codec::basic::Properties;
 use amqp_client::client::{TxDelivery, TxSubscription, Verdict};
 use amqp_client::error::CommitError;
 use amqp_client::{Consume, Message};
 use futures_util::FutureExt;
 use tokio::time::sleep;
 
+use super::excuses::{Excuse, Excuses};
+use super::incident::{Cause, Target};
 use super::ledger::{Commit, Told};
-use super::plan::{Kind, RESULTS, Stay};
-use super::reading::{Reading, begins_again, end_of};
+use super::plan::{RESULTS, Stay};
+use super::reading::{Reading, begins_again, end_of, enrol};
 use super::stage::{Stage, id_of};
 use super::user::User;
 
 /// Fills the queue of the relays, without a client.
 pub(super) async fn feed(mut user: User, queue: usize) {
-    let stage = user.stage.clone();
-    let name = &stage.plan.queues[queue].name;
-    let key = ShortStr::try_from(name.as_str()).unwrap();
-    let properties = Properties {
-        delivery_mode: Some(2),
-        ..Default::default()
-    };
     for _ in 0..12 {
         for _ in 0..user.random.between(1, 4) {
-            let (id, message) = stage.message(Some(queue), "", 0);
-            let body = message.body().to_vec().into();
-            let message =
-                amqp_broker::protocol::Message::new(&ShortStr::EMPTY, &key, &properties, body);
-            match stage.broker.queue(name).put_message(message) {
-                true => stage.tell(id, Told::Confirmed),
-                false => stage.tell(id, Told::InNoQueue),
-            }
+            user.stage.feed(queue, 0);
         }
         if !user.goes_on(12).await {
             break;
@@ -47,20 +33,28 @@ pub(super) async fn feed(mut user: User, queue: usize) {
 pub(super) async fn relay(mut user: User, queue: usize, stay: Stay) {
     let (stage, client) = (user.stage.clone(), user.client.clone());
     loop {
-        let prefetch = user.random.pick(&[1, 3, 100]);
+        let prefetch = user.random.pick(&[0, 1, 3, 100]);
         let consume = Consume::new(&stage.plan.queues[queue].name).prefetch(prefetch);
+        let (reader, consume) = enrol(&mut user, queue, stay, consume);
         let started = user.risk("consume", 4, client.consume_tx(consume)).await;
         if let Some(subscription) = user.value("consume", started) {
-            read(&mut user, subscription, queue, stay).await;
+            read(&mut user, subscription, queue, stay, reader).await;
         }
+        stage.begin(Cause::Stop, Target::Reader(reader));
         if !begins_again(&mut user, stay).await {
             break;
         }
     }
 }
 
-async fn read(user: &mut User, mut subscription: TxSubscription, queue: usize, stay: Stay) {
-    let (stage, reader) = (user.stage.clone(), user.stage.number());
+async fn read(
+    user: &mut User,
+    mut subscription: TxSubscription,
+    queue: usize,
+    stay: Stay,
+    reader: u64,
+) {
+    let stage = user.stage.clone();
     let _reading = Reading::new(&user.service, queue);
     let mut end = std::pin::pin!(end_of(user, stay));
     loop {
@@ -76,6 +70,7 @@ async fn read(user: &mut User, mut subscription: TxSubscription, queue: usize, s
             }
             return;
         };
+        let since: u64 = stage.now();
         let mut batch = vec![first];
         user.service.tally().delivered += 1;
         // A fault in one of these pauses leaves deliveries from before and after it in one batch.
@@ -87,12 +82,13 @@ async fn read(user: &mut User, mut subscription: TxSubscription, queue: usize, s
                 batch.push(next);
             }
         }
-        commit(user, batch, queue, reader).await;
+        commit(user, batch, queue, reader, since).await;
     }
 }
 
-async fn commit(user: &mut User, batch: Vec<TxDelivery>, queue: usize, reader: u64) {
-    let (stage, began) = (user.stage.clone(), user.stage.now());
+async fn commit(user: &mut User, batch: Vec<TxDelivery>, queue: usize, reader: u64, since: u64) {
+    let stage = user.stage.clone();
+    let mut is_doomed: bool = false;
     let number = stage.ledger().commits.len();
     let (mut settled, mut acked) = (Vec::new(), Vec::new());
     for mut delivery in batch {
@@ -103,13 +99,19 @@ async fn commit(user: &mut User, batch: Vec<TxDelivery>, queue: usize, reader: u
             2 => Some(Verdict::Requeue),
             3 => Some(Verdict::RequeueAsFailed),
             4 if stage.plan.dead_letters(queue) => Some(Verdict::Reject),
-            5 if !stage.is_faultless() && stage.plan.version != Version::RobustMq => {
-                stage.strike("refused result", 0);
+            5 if stage.plan.version != Version::RobustMq => {
+                stage.saw("result for a missing exchange");
+                is_doomed = true;
                 exchange = "missing";
                 Some(Verdict::Ack)
             }
             _ => Some(Verdict::Ack),
         };
+        match verdict {
+            Some(Verdict::RequeueAsFailed) => stage.fails(id),
+            None | Some(Verdict::Requeue) => stage.requeues(id),
+            Some(_) => {}
+        }
         if matches!(verdict, None | Some(Verdict::Ack)) {
             let result = Message::new(format!("{number:06}{id:06}"));
             delivery.publish(exchange, RESULTS, result).unwrap();
@@ -123,34 +125,40 @@ async fn commit(user: &mut User, batch: Vec<TxDelivery>, queue: usize, reader: u
         reader,
         acked: acked.clone(),
         told: Told::Unknown,
-        during: began..=u64::MAX,
+        at_broker: None,
     });
+    let ids: Vec<usize> = settled
+        .iter()
+        .map(|(delivery, _)| id_of(delivery.body()))
+        .collect();
     let told = match user
         .risk("commit", 8, TxDelivery::commit_all(settled))
         .await
     {
         Some(Ok(committed)) if committed.returned.is_empty() => Told::Committed,
         Some(Ok(committed)) => {
-            user.suffers("a result", &committed.returned.len());
+            user.failed("a result", &committed.returned.len());
             Told::Unknown
         }
+        Some(Err(CommitError::NotCommitted(_))) if is_doomed => Told::InNoQueue,
         Some(Err(error)) => {
-            user.suffers("a commit", &error);
+            user.failed_since("a commit", since.min(user.ready_at), &error);
             match error {
                 CommitError::NotCommitted(_) | CommitError::NotSent(_) => Told::InNoQueue,
                 _ => Told::Unknown,
             }
         }
-        None => Told::Unknown,
+        None => {
+            // The deliveries are dropped with the call.
+            ids.into_iter().for_each(|id| stage.requeues(id));
+            Told::Unknown
+        }
     };
     stage.note(format_args!("commit {number}: {told:?}"));
-    if told != Told::Unknown {
-        let commit = &mut stage.ledger().commits[number];
-        (commit.told, commit.during) = (told, began..=stage.now());
-    }
+    stage.ledger().commits[number].told = told;
     if told == Told::Committed {
         for id in acked {
-            stage.handled(id, reader, began);
+            stage.handled(id, reader);
         }
     }
 }
@@ -163,25 +171,18 @@ pub(super) fn judge(stage: &Stage) {
     for result in stage.broker.queue(RESULTS).messages() {
         results[id_of(result.body())].push(id_of(&result.body()[6..]));
     }
-    // How many results of each message must have taken its ack with them.
-    let mut effects = vec![0; ledger.messages.len()];
+    // For each result of a message, the excuse if it has not taken the ack with it.
+    let mut effects: Vec<Vec<Option<Excuse>>> = vec![Vec::new(); ledger.messages.len()];
+    let mut handled: Vec<(usize, u64)> = Vec::new();
+    let excuses = Excuses::new(plan, ledger);
     for (number, (commit, found)) in ledger.commits.iter().zip(results).enumerate() {
-        let Commit {
-            acked,
-            told,
-            during,
-            ..
-        } = commit;
-        let meets = |faults: &[_]| faults.iter().any(|it| ledger.meets(*it, during));
-        // A broker that rejects or returns a result applies the rest, and RobustMQ applies each method at once.
-        let may_have_lost = *told == Told::Unknown && meets(&ledger.bad_confirms);
-        let may_be_partial = *told == Told::Unknown && plan.version == Version::RobustMq;
+        let Commit { acked, told, .. } = commit;
+        let may_have_lost: bool = found != *acked && stage.accepts(excuses.missing_result(commit));
         let is_true = match told {
             Told::InNoQueue => found.is_empty(),
-            _ if found == *acked => true,
-            // RobustMQ answers a commit whose messages it has not stored.
-            Told::Committed => plan.version == Version::RobustMq && meets(&ledger.bad_confirms),
-            _ => found.is_empty() || may_be_partial || may_have_lost,
+            _ if found == *acked || may_have_lost => true,
+            Told::Unknown => found.is_empty() || stage.accepts(excuses.partial_commit(commit)),
+            Told::Committed | Told::Confirmed => false,
         };
         if !is_true {
             stage.fault(format_args!(
@@ -196,25 +197,26 @@ pub(super) fn judge(stage: &Stage) {
                 (_, false) => "acks committed",
             });
         }
-        // A client that does not know RabbitMQ 4.3 commits after its cancel. Any client does while that is on its way.
-        let may_be_late =
-            plan.hides_its_name && !ledger.timeouts.is_empty() || meets(&ledger.timeouts);
-        for id in acked {
-            let (entry, has_result) = (&mut ledger.messages[*id], found.contains(id));
-            let queue = entry.queue.unwrap();
-            // A classic queue that goes down forgets its deliveries.
-            let went_down = ledger.queues.get(&queue).and_then(|it| it.unavailable_at);
-            let is_forgotten =
-                plan.queues[queue].kind == Kind::Classic && went_down >= Some(entry.began);
-            if *told == Told::Unknown && (has_result || may_have_lost) {
-                entry.handled.push(commit.reader);
-                entry.exposed.push(during.clone());
+        for &id in acked {
+            if found.contains(&id) {
+                effects[id].push(excuses.missing_ack(commit, &ledger.messages[id]));
             }
-            effects[*id] +=
-                usize::from(has_result && !may_be_partial && !may_be_late && !is_forgotten);
+            if *told == Told::Unknown && (found.contains(&id) || may_have_lost) {
+                handled.push((id, commit.reader));
+            }
         }
     }
+    for (id, reader) in handled {
+        ledger.messages[id].handled.push(reader);
+    }
     for (id, (entry, effects)) in ledger.messages.iter().zip(effects).enumerate() {
+        if effects.len() + entry.found_in.len() <= 1 {
+            continue;
+        }
+        let effects: usize = effects
+            .into_iter()
+            .filter(|excuse| !stage.accepts(*excuse))
+            .count();
         if effects > 0 && effects + entry.found_in.len() > 1 {
             let found_in = &entry.found_in;
             stage.fault(format_args!(

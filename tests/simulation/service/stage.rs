@@ -1,19 +1,25 @@
 //! What all tasks of one simulation share.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use amqp_broker::Broker;
 use amqp_client::Message;
-use amqp_client::codec::MethodId;
+use amqp_client::codec::basic::Properties;
+use amqp_client::codec::{MethodId, ShortStr};
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 
+use super::excuses::{Excuse, Excuses};
+use super::incident::{Cause, Incident, OPEN, Target};
 use super::ledger::{Entry, Ledger, Told};
 use super::plan::Plan;
 use crate::journal::Journal;
 use crate::network::Ending;
+
+/// The text of a channel error that is a fault.
+pub(super) const BY_OPERATOR: &str = "by an operator";
 
 pub(super) struct Stage {
     pub(super) journal: Arc<Journal>,
@@ -43,6 +49,10 @@ pub(super) struct Wires {
     pub(super) traps: Vec<(MethodId, Trap)>,
     /// How many traps keep a connection silent now.
     pub(super) silences: usize,
+    /// How many connections of one client the faults may cost.
+    pub(super) reconnects: u64,
+    /// The names that the broker has chosen for queues of the plan.
+    pub(super) server_names: BTreeMap<String, usize>,
 }
 
 #[derive(Default)]
@@ -52,18 +62,6 @@ pub(super) struct Wire {
     pub(super) channels: Vec<u16>,
     /// How often the client has sent basic.publish.
     pub(super) publishes: u64,
-    /// The parked messages that the client has taken with basic.get, and has not acked.
-    pub(super) taken: Vec<Taken>,
-    /// The faults that last until this connection ends.
-    pub(super) faults: Vec<usize>,
-}
-
-pub(super) struct Taken {
-    pub(super) channel: u16,
-    pub(super) tag: u64,
-    pub(super) at: u64,
-    /// `None` until the body has come.
-    pub(super) id: Option<usize>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -95,14 +93,37 @@ impl Flag {
     }
 }
 
-struct Body {
+struct Counted {
     text: String,
     _counted: Arc<()>,
 }
 
-impl AsRef<[u8]> for Body {
+impl AsRef<[u8]> for Counted {
     fn as_ref(&self) -> &[u8] {
         self.text.as_bytes()
+    }
+}
+
+/// What a body frame begins.
+pub(super) enum Body {
+    Message(usize),
+    Result { commit: usize },
+    Other,
+}
+
+impl Body {
+    pub(super) fn of(payload: &[u8]) -> Body {
+        match payload
+            .iter()
+            .take_while(|byte| byte.is_ascii_digit())
+            .count()
+        {
+            6 => Body::Message(id_of(payload)),
+            12 => Body::Result {
+                commit: id_of(payload),
+            },
+            _ => Body::Other,
+        }
     }
 }
 
@@ -120,7 +141,7 @@ impl Stage {
         self.wires.lock().unwrap()
     }
 
-    /// Enters a message into the ledger. It is exposed until [`tell`](Self::tell).
+    /// Enters a message into the ledger.
     pub(super) fn message(
         &self,
         queue: Option<usize>,
@@ -134,17 +155,10 @@ impl Stage {
             exchange: exchange.to_owned(),
             is_mandatory: true,
             began: self.now(),
-            is_transient: false,
-            told: Told::Unknown,
-            handled: Vec::new(),
-            exposed: vec![self.now()..=u64::MAX],
-            closed_replays: 0,
-            found_in: Vec::new(),
-            first_place: None,
-            sequence: None,
-            was_stopped: false,
+            size: 6 + size,
+            ..Entry::default()
         });
-        let body = Body {
+        let body = Counted {
             text: format!("{id:06}{}", " ".repeat(size)),
             _counted: self.bodies.clone(),
         };
@@ -153,52 +167,90 @@ impl Stage {
 
     pub(super) fn tell(&self, id: usize, told: Told) {
         self.note(format_args!("message {id}: {told:?}"));
-        let entry = &mut self.ledger().messages[id];
-        (entry.told, entry.exposed[0]) = (told, entry.began..=self.now());
+        self.ledger().messages[id].told = told;
     }
 
-    /// A fault between `since` and now may bring the message back.
-    pub(super) fn expose(&self, id: usize, since: u64) {
-        self.ledger().messages[id].exposed.push(since..=self.now());
+    /// Puts a new message into a queue, without a client. Returns its number.
+    pub(super) fn feed(&self, queue: usize, size: usize) -> usize {
+        let name: &str = &self.plan.queues[queue].name;
+        let key = ShortStr::try_from(name).unwrap();
+        let properties = Properties {
+            delivery_mode: Some(2),
+            ..Default::default()
+        };
+        let (id, message) = self.message(Some(queue), "", size);
+        let body = message.body().to_vec().into();
+        let message =
+            amqp_broker::protocol::Message::new(&ShortStr::EMPTY, &key, &properties, body);
+        match self.broker.queue(name).put_message(message) {
+            true => self.tell(id, Told::Confirmed),
+            false => self.tell(id, Told::InNoQueue),
+        }
+        id
     }
 
-    pub(super) fn handled(&self, id: usize, reader: u64, since: u64) {
+    pub(super) fn handled(&self, id: usize, reader: u64) {
         self.note(format_args!("message {id}: handled by reader {reader}"));
-        self.expose(id, since);
         self.ledger().messages[id].handled.push(reader);
     }
 
-    /// Begins a fault that may cost each client so many connections. Returns its number.
-    pub(super) fn begin_fault(&self, what: &'static str, reconnects: u64) -> usize {
-        self.note(format_args!("FAILURE ON PURPOSE: {what}"));
-        self.saw(what);
-        let mut ledger = self.ledger();
-        ledger.reconnects += reconnects;
-        ledger.faults.push(self.now()..=u64::MAX);
-        let number = ledger.faults.len() - 1;
-        if let "bad confirms" | "unavailable queue" | "deleted queue" | "deleted exchange" = what {
-            ledger.refusals.push(number);
+    /// The program gives a delivery back as failed, or drops it.
+    pub(super) fn fails(&self, id: usize) {
+        self.note(format_args!("message {id}: failed by the program"));
+        self.ledger().messages[id].failed_by_program += 1;
+    }
+
+    pub(super) fn requeues(&self, id: usize) {
+        if self.plan.counts_requeues() {
+            self.fails(id);
         }
-        match what {
-            "bad confirms" => ledger.bad_confirms.push(number),
-            "consumer timeout" => ledger.timeouts.push(number),
-            _ => {}
+    }
+
+    /// The queue of the plan that has this name at the broker.
+    pub(super) fn queue_named(&self, name: &str) -> Option<usize> {
+        let planned = self.plan.queues.iter().position(|queue| queue.name == name);
+        planned.or_else(|| self.wires().server_names.get(name).copied())
+    }
+
+    /// Begins an incident, and returns its number.
+    pub(super) fn begin(&self, cause: Cause, target: Target) -> usize {
+        self.note(format_args!("INCIDENT: {} at {target:?}", cause.name()));
+        self.saw(cause.name());
+        let incidents = &mut self.ledger().incidents;
+        incidents.push(Incident {
+            cause,
+            target,
+            span: self.now()..=OPEN,
+        });
+        incidents.len() - 1
+    }
+
+    pub(super) fn end(&self, incident: usize) {
+        let span = &mut self.ledger().incidents[incident].span;
+        *span = *span.start()..=self.now();
+    }
+
+    /// An incident of one moment.
+    pub(super) fn strike(&self, cause: Cause, target: Target) {
+        self.end(self.begin(cause, target));
+    }
+
+    /// Begins an incident for each binding of a queue.
+    pub(super) fn unbind(&self, cause: Cause, queue: usize) {
+        for exchange in self.plan.queues[queue].exchanges() {
+            if !exchange.is_empty() {
+                self.begin(cause, Target::Binding(queue, exchange));
+            }
         }
-        number
     }
 
-    pub(super) fn end_fault(&self, number: usize) {
-        let fault = &mut self.ledger().faults[number];
-        *fault = *fault.start()..=self.now();
+    /// Whether there is an excuse. The journal counts it.
+    pub(super) fn accepts(&self, excuse: Option<Excuse>) -> bool {
+        excuse.inspect(|excuse| self.saw(excuse)).is_some()
     }
 
-    /// A fault of one moment.
-    pub(super) fn strike(&self, what: &'static str, reconnects: u64) {
-        self.end_fault(self.begin_fault(what, reconnects));
-    }
-
-    pub(super) fn is_faultless(&self) -> bool {
-        self.ledger().faults.is_empty()
+    pub(super) fn excuses(&self, find: impl FnOnce(Excuses<'_>) -> Option<Excuse>) -> bool {
+        self.accepts(find(Excuses::new(&self.plan, &self.ledger())))
     }
 }
 

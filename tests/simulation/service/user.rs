@@ -9,6 +9,7 @@ use amqp_client::Client;
 use amqp_client::client::Outcomes;
 use tokio::time::{sleep, timeout};
 
+use super::incident::Cause;
 use super::stage::{Flag, Stage};
 use crate::random::Random;
 
@@ -27,6 +28,8 @@ pub(super) struct Service {
 pub(super) struct Tally {
     pub(super) published: Outcomes,
     pub(super) delivered: u64,
+    /// When a task last found the client ready.
+    pub(super) ready_at: u64,
     /// The queue of each subscription that runs, and that does not change its consumer.
     pub(super) reading: Vec<usize>,
     /// Whether a queue of the declarers exists after the last call on it, if that is known.
@@ -44,8 +47,10 @@ pub(super) struct User {
     pub(super) service: Arc<Service>,
     pub(super) client: Client,
     pub(super) random: Random,
-    /// When the last call began, if the client was ready then.
-    pub(super) ready_at: Option<u64>,
+    /// The queue of the plan on which it works.
+    pub(super) queue: Option<usize>,
+    /// When the last call began, or else when the client was last ready before that.
+    pub(super) ready_at: u64,
 }
 
 impl User {
@@ -55,7 +60,8 @@ impl User {
             service: self.service.clone(),
             client: self.client.clone(),
             random: self.random.fork(),
-            ready_at: None,
+            queue: self.queue,
+            ready_at: self.ready_at,
         }
     }
 
@@ -118,13 +124,29 @@ impl User {
         self.finish(what, deadlines, call).await
     }
 
-    fn begin(&mut self, what: &str) {
+    pub(super) fn begin(&mut self, what: &str) {
         self.stage.note(format_args!(
             "service {}: begins {what}",
             self.service.number
         ));
-        let is_ready = !self.stage.is_faultless() && self.client.health().is_ready();
-        self.ready_at = is_ready.then(|| self.stage.now());
+        self.is_ready();
+        self.ready_at = self.service.tally().ready_at;
+    }
+
+    /// Asks for the client's health, and remembers when it was ready.
+    pub(super) fn is_ready(&self) -> bool {
+        let is_ready: bool = self.client.health().is_ready();
+        if is_ready {
+            self.service.tally().ready_at = self.stage.now();
+        }
+        is_ready
+    }
+
+    /// Whether no fault has touched this task's service or queue since then.
+    pub(super) fn is_undisturbed(&self, since: u64) -> bool {
+        let (ledger, span) = (self.stage.ledger(), since..=self.stage.now());
+        let mut causes = ledger.touching_service(self.service.number, self.queue, span);
+        causes.all(|cause| cause == Cause::Stop)
     }
 
     async fn finish<T>(
@@ -142,24 +164,31 @@ impl User {
         result.ok()
     }
 
-    /// Records an error that an earlier fault may explain.
-    pub(super) fn suffers(&self, what: &str, error: &dyn Debug) {
-        self.record(self.stage.is_faultless(), what, error);
-    }
-
-    /// Records the error of the last call. If health was ready, only a fault during the call explains it.
+    /// Records the error of the last call.
     pub(super) fn failed(&self, what: &str, error: &dyn Debug) {
-        let ledger = self.stage.ledger();
-        // The client learns of a deleted queue or exchange only when something names it.
-        let has_deleted = ledger.queues.values().any(|it| it.was_damaged());
-        let was_well = self
-            .ready_at
-            .is_some_and(|at| !has_deleted && !ledger.has_fault_in(&(at..=self.stage.now())));
-        self.record(was_well || ledger.faults.is_empty(), what, error);
+        self.failed_since(what, self.ready_at, error);
     }
 
-    fn record(&self, is_unexplained: bool, what: &str, error: &dyn Debug) {
-        if is_unexplained && !self.service.closing.is_set() {
+    /// Records the error of work that has taken several calls.
+    pub(super) fn failed_since(&self, what: &str, since: u64, error: &dyn Debug) {
+        let (service, span) = (self.service.number, since..=self.stage.now());
+        let is_excused = self
+            .stage
+            .excuses(|excuses| excuses.error(service, self.queue, span));
+        self.record(is_excused, what, error);
+    }
+
+    /// Records what only the end of a consumer explains.
+    pub(super) fn interrupted(&self, what: &str, since: u64, error: &dyn Debug) {
+        let (service, span) = (self.service.number, since..=self.stage.now());
+        let is_excused = self
+            .stage
+            .excuses(|excuses| excuses.interruption(service, self.queue, span));
+        self.record(is_excused, what, error);
+    }
+
+    fn record(&self, is_excused: bool, what: &str, error: &dyn Debug) {
+        if !is_excused && !self.service.closing.is_set() {
             self.stage
                 .fault(format_args!("{what} fails without a fault: {error:?}"));
         } else if self.stage.is_recorded() {

@@ -1,0 +1,158 @@
+//! The broker's end of a connection. It tells the ledger which channel or connection a fault has
+//! cost, and when a deleted queue or binding is back.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use amqp_client::codec::frame::{BODY, OwnedFrame};
+use amqp_client::codec::{Method, MethodId, ReplyCode, ShortStr, channel};
+
+use super::incident::{Cause, Target};
+use super::plan::Kind;
+use super::stage::{BY_OPERATOR, Stage};
+use super::tap::Watcher;
+use super::transfers::Transfers;
+use crate::races::Socket;
+
+pub(super) struct BrokerEnd {
+    stage: Arc<Stage>,
+    socket: Socket,
+    number: usize,
+    channels: BTreeMap<u16, Transfers>,
+    /// The binding that each channel has asked for.
+    bindings: BTreeMap<u16, Target>,
+    /// The queues of the plan that end with this connection.
+    exclusive: Vec<usize>,
+}
+
+impl BrokerEnd {
+    pub(super) fn new(stage: Arc<Stage>, socket: Socket, number: usize) -> Self {
+        BrokerEnd {
+            stage,
+            socket,
+            number,
+            channels: BTreeMap::new(),
+            bindings: BTreeMap::new(),
+            exclusive: Vec::new(),
+        }
+    }
+
+    fn binds(&mut self, channel: u16, name: &str, exchange: &str) {
+        let stage = &self.stage;
+        let Some(queue) = stage.plan.queue_behind(exchange) else {
+            self.bindings.remove(&channel);
+            return;
+        };
+        let binding = Target::Binding(queue, exchange.to_owned());
+        self.bindings.insert(channel, binding);
+        if stage.plan.queues[queue].kind == Kind::ServerNamed {
+            let known = stage.wires().server_names.insert(name.to_owned(), queue);
+            if known.is_none() {
+                self.exclusive.push(queue);
+            }
+        }
+    }
+
+    fn changes(&self, queue: &ShortStr<'_>) {
+        if !self.stage.wires().all[self.number].is_open {
+            self.stage.ledger().changed_late.insert(queue.to_string());
+        }
+    }
+
+    fn is_back(&self, target: &Target) {
+        let now: u64 = self.stage.now();
+        self.stage.ledger().end(target, Cause::breaks_routes, now);
+    }
+
+    /// A close that the client has brought upon itself is no incident.
+    fn closes_channel(&self, channel: usize, close: &channel::Close<'_>) {
+        let (stage, text) = (&self.stage, close.reply_text.to_string());
+        let method = MethodId {
+            class: close.class_id,
+            method: close.method_id,
+        };
+        let has_lost_exchange: bool = method == MethodId::BASIC_PUBLISH
+            && close.reply_code == ReplyCode::NOT_FOUND
+            && stage.plan.queue_in_error(&text).is_some();
+        if text.contains("timed out") {
+            stage.strike(Cause::ConsumerTimeout, Target::Channel(channel));
+        } else if text.contains(BY_OPERATOR) || text.contains("partial tx") || has_lost_exchange {
+            stage.strike(Cause::ChannelError, Target::Channel(channel));
+        }
+    }
+
+    fn ends(&mut self) {
+        for transfers in self.channels.values() {
+            self.stage.ledger().channels[transfers.channel].ends_with_connection = true;
+        }
+        self.channels.clear();
+        for queue in self.exclusive.drain(..) {
+            self.stage.strike(Cause::DeletedQueue, Target::Queue(queue));
+            self.stage.unbind(Cause::LapsedBinding, queue);
+        }
+    }
+}
+
+impl Watcher for BrokerEnd {
+    type Stream = Socket;
+
+    fn stream(&mut self) -> &mut Socket {
+        &mut self.socket
+    }
+
+    fn reads(&mut self, frame: &OwnedFrame) {
+        match (frame.method(), self.channels.get_mut(&frame.channel)) {
+            (Some(Method::ChannelOpen(_)), _) => {
+                let transfers = Transfers::new(self.stage.clone(), self.number);
+                self.channels.insert(frame.channel, transfers);
+            }
+            (Some(Method::QueueDeclare(declare)), _) => self.changes(&declare.queue),
+            (Some(Method::QueueDelete(delete)), _) => self.changes(&delete.queue),
+            (Some(Method::QueueBind(bind)), _) => {
+                let (queue, exchange) = (bind.queue.to_string(), bind.exchange.to_string());
+                self.binds(frame.channel, &queue, &exchange);
+            }
+            (Some(method), Some(transfers)) => transfers.client_sends(&method),
+            (None, Some(transfers)) if frame.kind == BODY => transfers.published(&frame.payload),
+            _ => {}
+        }
+    }
+
+    fn writes(&mut self, frame: &OwnedFrame) {
+        match (frame.method(), self.channels.get_mut(&frame.channel)) {
+            (Some(Method::ConnectionClose(close)), _) => {
+                // A quorum queue without a majority costs the connection of whoever asks it.
+                if close.reply_code == ReplyCode::INTERNAL_ERROR && close.class_id != 0 {
+                    let target = Target::Connection(self.number);
+                    self.stage.strike(Cause::Cut, target);
+                }
+                self.ends();
+            }
+            (Some(Method::ChannelClose(close)), Some(transfers)) => {
+                let channel: usize = transfers.channel;
+                self.closes_channel(channel, &close);
+                self.channels.remove(&frame.channel);
+            }
+            (Some(Method::ChannelCloseOk(_)), _) => drop(self.channels.remove(&frame.channel)),
+            (Some(Method::QueueDeclareOk(ok)), _) => {
+                if let Some(queue) = self.stage.queue_named(&ok.queue.to_string()) {
+                    self.is_back(&Target::Queue(queue));
+                }
+            }
+            (Some(Method::QueueBindOk(_)), _) => {
+                if let Some(binding) = self.bindings.remove(&frame.channel) {
+                    self.is_back(&binding);
+                }
+            }
+            (Some(method), Some(transfers)) => transfers.broker_sends(&method),
+            (None, Some(transfers)) if frame.kind == BODY => transfers.delivered(&frame.payload),
+            _ => {}
+        }
+    }
+}
+
+impl Drop for BrokerEnd {
+    fn drop(&mut self) {
+        self.ends();
+    }
+}

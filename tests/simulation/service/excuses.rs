@@ -1,0 +1,450 @@
+//! Every excuse for a loss, a copy, a failure or a change of order.
+//!
+//! An incident excuses only what it has touched, by its target and its span. The comment above an
+//! excuse names the behaviour of the broker that forces it. One that begins with `NOT FORCED` is a
+//! shortcoming or a choice of the client, and has to go when the client changes.
+
+use std::time::Duration;
+
+use amqp_broker::Version;
+
+use super::incident::{Cause, Incident, Span, Target};
+use super::ledger::{Answer, Channel, Commit, Entry, FLIGHT, Ledger, Sequence, Told, Transfer};
+use super::plan::{CONSUMER_TIMEOUT, Kind, Plan, Queue};
+
+/// Its name, by which a run counts the seeds that have used it.
+pub(super) type Excuse = &'static str;
+
+pub(super) struct Excuses<'a> {
+    plan: &'a Plan,
+    ledger: &'a Ledger,
+}
+
+/// Returns the first excuse whose condition holds.
+macro_rules! first {
+    ($($name:literal if $condition:expr;)+) => {
+        $(if $condition { Some(concat!("excuse: ", $name)) } else)+ { None }
+    };
+}
+
+impl<'a> Excuses<'a> {
+    pub(super) fn new(plan: &'a Plan, ledger: &'a Ledger) -> Self {
+        Excuses { plan, ledger }
+    }
+
+    // ----- calls -----
+
+    /// For an error of a call, which includes an unknown or refused commit.
+    pub(super) fn error(&self, service: usize, queue: Option<usize>, span: Span) -> Option<Excuse> {
+        let causes: Vec<Cause> = self.ledger.touching_service(service, queue, span).collect();
+        let is_fault = |cause: &Cause| !matches!(cause, Cause::Stop | Cause::SlowReader);
+        first! {
+            // The broker refuses the call, or does not answer.
+            "error during a fault" if causes.iter().any(is_fault);
+            // The answer waits in the socket behind the deliveries.
+            "error behind a slow reader" if causes.contains(&Cause::SlowReader);
+        }
+    }
+
+    /// For a subscription that has lost its consumer or its deliveries.
+    pub(super) fn interruption(
+        &self,
+        service: usize,
+        queue: Option<usize>,
+        span: Span,
+    ) -> Option<Excuse> {
+        // The news waits behind the deliveries of a slow reader.
+        let since: u64 = self
+            .ledger
+            .with_cause(Cause::SlowReader)
+            .filter(|reader| reader.target == Target::Service(service) && reader.meets(&span, 0))
+            .map(|reader| *reader.span.start())
+            .fold(*span.start(), u64::min);
+        let mut causes = self
+            .ledger
+            .touching_service(service, queue, since..=*span.end());
+        first! {
+            // A consumer ends with its connection, its channel or its queue.
+            "interrupted by a fault" if causes.any(Cause::ends_consumers);
+        }
+    }
+
+    // ----- losses -----
+
+    /// For a confirmed or committed message that is nowhere.
+    pub(super) fn loss(&self, entry: &Entry) -> Option<Excuse> {
+        let (number, queue) = (entry.queue?, self.queue_of(entry)?);
+        let held_it = |incident: &Incident| match queue.kind {
+            Kind::Stream => entry.began <= *incident.span.start(),
+            _ => entry.was_at_broker(&(*incident.span.start()..=*incident.span.start())),
+        };
+        let mut deletions = self.ledger.with_cause(Cause::DeletedQueue);
+        let was_deleted: bool =
+            deletions.any(|deletion| deletion.target == Target::Queue(number) && held_it(deletion));
+        let is_in_memory: bool = entry.is_transient && queue.kind == Kind::Classic;
+        let excuse = first! {
+            // A queue takes its messages with it. An exclusive one goes with its connection.
+            "lost with its queue" if was_deleted;
+            // A classic queue keeps only persistent messages.
+            "lost in a restart"
+                if is_in_memory && self.ledger.with_cause(Cause::Restart).any(held_it);
+        };
+        let mut deliveries = entry.deliveries.iter();
+        excuse
+            .or_else(|| self.loss_on_arrival(entry))
+            .or_else(|| deliveries.find_map(|delivery| self.loss_without_ack(entry, delivery)))
+            .or_else(|| self.loss_before_writing(entry))
+    }
+
+    fn loss_on_arrival(&self, entry: &Entry) -> Option<Excuse> {
+        let publish: &Transfer = entry.publishes.last()?;
+        let met = |cause: Cause| entry.deliveries.is_empty() && self.met(entry, publish, cause);
+        let has_no_room: bool = met(Cause::FullQueue) || met(Cause::UnavailableQueue);
+        let is_refusal_hidden: bool = match self.plan.version {
+            Version::RobustMq => has_no_room || met(Cause::BadConfirms),
+            Version::LavinMq => has_no_room,
+            _ => self.queue_of(entry)?.kind == Kind::Quorum && met(Cause::FullQueue),
+        };
+        first! {
+            // A full quorum queue, LavinMQ and RobustMQ answer a commit whose messages they refuse.
+            "lost in a commit" if entry.told == Told::Committed && is_refusal_hidden;
+            // The broker confirms what it cannot route, and tells no publisher of a deletion.
+            "lost on a deleted route"
+                if !entry.is_mandatory && (met(Cause::DeletedQueue) || met(Cause::DeletedBinding));
+        }
+    }
+
+    fn loss_without_ack(&self, entry: &Entry, delivery: &Transfer) -> Option<Excuse> {
+        if delivery.answer != Some(Answer::NotNeeded) {
+            return None;
+        }
+        let sent_at: u64 = *delivery.span.start();
+        let channel: &Channel = &self.ledger.channels[delivery.channel];
+        let during = |span: Span| Transfer { span, ..*delivery };
+        let service: usize = self.ledger.service_of(delivery.channel);
+        let mut reports = self.ledger.queues[entry.queue?].reported_losses.iter();
+        // A client that gives up on a consumer reports what the broker may yet send.
+        let is_reported: bool = reports
+            .any(|&(by, at)| by == service && self.met(entry, &during(at..=at), Cause::Stop));
+        let unread: Transfer = during(sent_at..=channel.ended_at);
+        let mut causes = self.ledger.touching(entry, &unread);
+        let is_cut_off: bool = entry.read_at < Some(sent_at) && causes.any(Cause::ends_connections);
+        first! {
+            // With `no_ack` the broker forgets a message as it sends it, and takes none back.
+            "lost on the way with no_ack" if is_cut_off;
+            "lost unread with no_ack, and reported" if is_reported;
+        }
+    }
+
+    fn loss_before_writing(&self, entry: &Entry) -> Option<Excuse> {
+        let queue: usize = entry.queue?;
+        let has_taken_it = |(number, channel): (usize, &Channel)| {
+            let mut unwritten =
+                Transfer::new(number, None, self.ledger.made_at(number, channel.ended_at));
+            unwritten.end(None, channel.ended_at);
+            channel.no_ack
+                && channel.ends_with_connection
+                && channel.reads.contains(&queue)
+                && entry.was_at_broker(&unwritten.span)
+                && self
+                    .ledger
+                    .touching(entry, &unwritten)
+                    .any(Cause::ends_connections)
+        };
+        let mut channels = self.ledger.channels.iter().enumerate();
+        first! {
+            // The same, but the broker could not write the delivery before the connection ended.
+            "lost on the way with no_ack" if channels.any(has_taken_it);
+        }
+    }
+
+    // ----- copies -----
+
+    /// Each excuse is good for one more copy.
+    pub(super) fn copies(&self, entry: &Entry) -> Vec<Excuse> {
+        // A request is sent once, whatever happens.
+        let repeats: usize = entry
+            .queue
+            .map_or(0, |_| entry.publishes.len().saturating_sub(1));
+        let (publishes, deliveries) = (entry.publishes.iter(), entry.deliveries.iter());
+        publishes
+            .filter_map(|publish| self.repeated_publish(entry, publish))
+            .take(repeats)
+            .chain(deliveries.filter_map(|delivery| self.repeated_delivery(entry, delivery)))
+            .collect()
+    }
+
+    fn repeated_publish(&self, entry: &Entry, publish: &Transfer) -> Option<Excuse> {
+        if publish.answer == Some(Answer::Reject) {
+            return None;
+        }
+        let is_late: bool = publish.span.end() > publish.span.start();
+        first! {
+            // Without a confirm, nothing tells whether the broker has stored the message.
+            "copy for a confirm that was cut off"
+                if self.ledger.touching(entry, publish).any(Cause::ends_channels);
+            "copy for a late confirm" if is_late && self.met(entry, publish, Cause::BadConfirms);
+            // The publishers move to the second connection without waiting for their confirms.
+            "NOT FORCED: copy after a stall" if self.met(entry, publish, Cause::SlowReader);
+        }
+    }
+
+    fn repeated_delivery(&self, entry: &Entry, delivery: &Transfer) -> Option<Excuse> {
+        let is_parked: bool =
+            entry.queue.is_some() && self.ledger.channels[delivery.channel].reads.is_empty();
+        let may_be_no_stream =
+            |queue: &Queue| queue.kind == Kind::Stream && self.plan.hides_type_of(queue);
+        let has_successor: bool = entry
+            .deliveries
+            .iter()
+            .any(|later| later.reader == delivery.reader && later.channel > delivery.channel);
+        first! {
+            // The broker delivers again what it has taken back before the ack.
+            "copy of a delivery that was taken back" if self.is_taken_back(entry, delivery);
+            // Only RabbitMQ tells a stream from a queue whose messages have offsets. A new consumer
+            // that skipped messages of the latter would lose them.
+            "copy from what may be no stream"
+                if has_successor && self.queue_of(entry).is_some_and(may_be_no_stream);
+            // A close does not wait until a replay has acked what it has published.
+            "NOT FORCED: copy from a replay during a close"
+                if is_parked && delivery.answer != Some(Answer::Ack)
+                    && self.met(entry, delivery, Cause::Stop);
+        }
+    }
+
+    // ----- delivery limits -----
+
+    /// For a delivery that a quorum queue counts as failed, after the `earlier` ones.
+    pub(super) fn failed_delivery(
+        &self,
+        entry: &Entry,
+        delivery: &Transfer,
+        earlier: &[&Transfer],
+    ) -> Option<Excuse> {
+        let is_stopped: bool = self.met(entry, delivery, Cause::Stop);
+        let connection: usize = self.ledger.channels[delivery.channel].connection;
+        // RabbitMQ 4.3 does not count a consumer timeout. Each copy has its own count.
+        let counted = earlier
+            .iter()
+            .filter(|earlier| !self.is_forgotten(entry, earlier));
+        let is_first: bool = counted.count() < entry.publishes.len().max(1);
+        first! {
+            // The end of a channel counts against all its unsettled messages.
+            "attempt lost to a fault" if self.is_taken_back(entry, delivery);
+            // Before 4.3, each way to give an unread message back counts.
+            "attempt lost to a stop before 4.3" if is_stopped && self.plan.counts_requeues();
+            // After a cancel the next consumer gets later messages first. Only a close keeps the
+            // order.
+            "first attempt lost to a single active consumer's stop"
+                if is_stopped && is_first && self.queue_of(entry)?.single_active;
+            // RabbitMQ delivers after cancel-ok only from a deleted queue, where nothing counts.
+            // The races do so from any queue.
+            "NOT FORCED: attempt lost after cancel-ok"
+                if entry.after_cancel.contains(&(connection, delivery.tag));
+            // It looks like a message of a stream, whose nack ends the connection on RabbitMQ 3.10.
+            // The client leaves it to the close, even if it knows the version or the type.
+            "NOT FORCED: first attempt lost to a stop, with x-stream-offset"
+                if is_stopped && is_first && self.queue_of(entry)?.is_shovelled;
+            // The client closes its other connections when it loses the main one.
+            "NOT FORCED: attempt lost with another connection"
+                if self.ends_with_another_connection(delivery);
+            // The client closes the channel of a consume or get that has no answer at its deadline.
+            "NOT FORCED: attempt lost to a start behind a slow reader"
+                if self.ends_at_deadline(delivery) && self.met(entry, delivery, Cause::SlowReader);
+        }
+    }
+
+    // ----- transactions of relays -----
+
+    /// For a commit whose acks may be in effect without all their results.
+    pub(super) fn missing_result(&self, commit: &Commit) -> Option<Excuse> {
+        let span: &Span = commit.at_broker.as_ref()?;
+        let mut refusals = self.ledger.with_cause(Cause::BadConfirms);
+        let is_refused: bool = refusals.any(|refusal| refusal.meets(span, 0));
+        first! {
+            // A broker that rejects or returns a result applies the rest.
+            "ack without its refused result" if is_refused && commit.told == Told::Unknown;
+            // RobustMQ answers a commit whose messages it has not stored.
+            "ack without its result on RobustMQ"
+                if is_refused && self.plan.version == Version::RobustMq;
+        }
+    }
+
+    /// For a commit of which only the first part is in effect.
+    pub(super) fn partial_commit(&self, commit: &Commit) -> Option<Excuse> {
+        first! {
+            // RobustMQ applies each method at once.
+            "part of an unknown commit on RobustMQ"
+                if commit.told == Told::Unknown && self.plan.version == Version::RobustMq;
+        }
+    }
+
+    /// For a result of this commit whose message has stayed in its queue.
+    pub(super) fn missing_ack(&self, commit: &Commit, entry: &Entry) -> Option<Excuse> {
+        let span: &Span = commit.at_broker.as_ref()?;
+        let is_void = |delivery: &Transfer| {
+            delivery.span.contains(span.start()) && self.is_forgotten(entry, delivery)
+        };
+        let excuse = first! {
+            // The broker commits the ack of a delivery that its queue has taken back.
+            "result of a delivery that was taken back" if entry.deliveries.iter().any(is_void);
+        };
+        excuse.or_else(|| self.partial_commit(commit))
+    }
+
+    // ----- order -----
+
+    /// For a message that is in its queue behind the next one of its sequence.
+    pub(super) fn overtaken(&self, entry: &Entry) -> Option<Excuse> {
+        if let Some(Sequence::Ordered(_)) = entry.sequence {
+            let has_lost_refusal = |publish: &Transfer| {
+                let causes = || self.ledger.touching(entry, publish);
+                causes().any(Cause::refuses_messages) && causes().any(Cause::ends_channels)
+            };
+            return first! {
+                // The broker refuses one message and stores the next, and the client never hears.
+                "overtaken after a lost refusal" if entry.publishes.iter().any(has_lost_refusal);
+            };
+        }
+        let last: &Transfer = entry.publishes.last()?;
+        let service: usize = self.ledger.service_of(last.channel);
+        let span: Span = entry.began..=*last.span.end();
+        let causes = || {
+            self.ledger
+                .touching_service(service, entry.queue, span.clone())
+        };
+        let is_fault = |cause: Cause| cause.refuses_messages() || cause.ends_channels();
+        first! {
+            // The broker stores later messages while this one has to be sent again.
+            "overtaken during its retry" if entry.writes > 1 && causes().any(is_fault);
+            // Publishes that wait for a repair or a new channel can go on in another order.
+            "NOT FORCED: overtaken during a repair" if causes().any(Cause::breaks_routes);
+            "NOT FORCED: overtaken while it has no channel" if causes().any(Cause::ends_channels);
+        }
+    }
+
+    // ----- recovery -----
+
+    /// For a queue that is still missing when the first service has recovered.
+    pub(super) fn missing_queue(&self, queue: usize) -> Option<Excuse> {
+        let deletions = self.ledger.with_cause(Cause::DeletedQueue);
+        let deletion: &Incident = deletions
+            .filter(|deletion| deletion.target == Target::Queue(queue))
+            .last()?;
+        let is_told: bool =
+            self.plan.lasting_readers(queue) > 0 || self.is_named_since(queue, deletion);
+        first! {
+            // The broker tells only consumers of a deletion.
+            "deleted queue is not noticed" if deletion.goes_on() && !is_told;
+            // A 404 that comes after the deadline of its call starts no repair.
+            "NOT FORCED: late 404 is ignored" if deletion.goes_on() && self.is_named_late(queue);
+        }
+    }
+
+    /// For a binding that the first service has not restored, although a publish has needed it.
+    pub(super) fn missing_binding(&self, queue: usize, exchange: &str) -> Option<Excuse> {
+        let target = Target::Binding(queue, exchange.to_owned());
+        let deletions = self.ledger.with_cause(Cause::DeletedBinding);
+        let deletion: &Incident = deletions
+            .filter(|deletion| deletion.target == target)
+            .last()?;
+        let deleted_at: u64 = *deletion.span.start();
+        let is_named: bool = self.is_named_since(queue, deletion);
+        let has_lost_consumer: bool = self.plan.lasting_readers(queue) > 0
+            && self.ledger.with_cause(Cause::DeletedQueue).any(|other| {
+                other.target == Target::Queue(queue) && *other.span.start() == deleted_at
+            });
+        first! {
+            // The client repairs after a 404 or a cancel, but not after a returned message.
+            "NOT FORCED: binding stays missing" if !is_named && !has_lost_consumer;
+            "NOT FORCED: late 404 is ignored" if self.is_named_late(queue);
+        }
+    }
+
+    /// For a queue that is not as the last declaration or deletion has left it.
+    pub(super) fn undone_change(&self, queue: &str) -> Option<Excuse> {
+        first! {
+            // After a silence, the broker carries out what an abandoned connection had sent.
+            "undone by an abandoned connection" if self.ledger.changed_late.contains(queue);
+        }
+    }
+
+    /// For a third connection of an idle client.
+    pub(super) fn idle_connection(&self, connection: usize) -> Option<Excuse> {
+        let mut silences = self.ledger.with_cause(Cause::Silence);
+        first! {
+            // A channel that opens after its deadline keeps the spare connection in use.
+            "NOT FORCED: spare connection stays open"
+                if silences.any(|silence| silence.target == Target::Connection(connection));
+        }
+    }
+
+    // ----- what the excuses share -----
+
+    fn queue_of(&self, entry: &Entry) -> Option<&'a Queue> {
+        entry.queue.map(|number| &self.plan.queues[number])
+    }
+
+    fn is_named_since(&self, queue: usize, deletion: &Incident) -> bool {
+        self.ledger.queues[queue].named_missing_at > Some(deletion.span.start() + FLIGHT)
+    }
+
+    fn is_named_late(&self, queue: usize) -> bool {
+        let Some(at) = self.ledger.queues[queue].named_missing_at else {
+            return false;
+        };
+        let mut causes = self.ledger.touching_service(0, None, at..=at);
+        self.plan.lasting_readers(queue) == 0
+            && causes.any(|cause| matches!(cause, Cause::Silence | Cause::Alarm))
+    }
+
+    fn met(&self, entry: &Entry, transfer: &Transfer, cause: Cause) -> bool {
+        let mut causes = self.ledger.touching(entry, transfer);
+        causes.any(|other| other == cause)
+    }
+
+    fn ends_at_deadline(&self, transfer: &Transfer) -> bool {
+        let asked_at: u64 = self.ledger.channels[transfer.channel].asked_at;
+        let deadline: u64 = asked_at + self.plan.deadline.as_millis() as u64;
+        transfer.span.end().abs_diff(deadline) <= FLIGHT
+    }
+
+    fn ends_with_another_connection(&self, transfer: &Transfer) -> bool {
+        let (service, end) = (
+            self.ledger.service_of(transfer.channel),
+            *transfer.span.end(),
+        );
+
+        let mut causes = self.ledger.touching_service(service, None, end..=end);
+        transfer.answer.is_none()
+            && causes.any(Cause::ends_connections)
+            && self.ledger.channels[transfer.channel].ends_with_connection
+    }
+
+    /// Whether a fault has ended a delivery before an ack could take effect.
+    fn is_taken_back(&self, entry: &Entry, delivery: &Transfer) -> bool {
+        let ended_at: u64 = self.ledger.channels[delivery.channel].ended_at;
+        // A blocked broker has read frames that it does not handle.
+        let is_acked: bool = delivery.answer == Some(Answer::Ack)
+            && *delivery.span.end() < ended_at
+            && !self.met(entry, delivery, Cause::Alarm);
+        let mut causes = self.ledger.touching(entry, delivery);
+        !is_acked && causes.any(Cause::ends_consumers) || self.is_forgotten(entry, delivery)
+    }
+
+    /// Whether the queue has taken a delivery back while its channel stays open. RabbitMQ 4.3 does
+    /// so after a consumer timeout, and a classic queue when it goes down.
+    fn is_forgotten(&self, entry: &Entry, delivery: &Transfer) -> bool {
+        let Some(queue) = self.queue_of(entry) else {
+            return false;
+        };
+        let met = |cause: Cause| self.met(entry, delivery, cause);
+        // A silence can keep the broker from writing its cancel.
+        let is_overdue: bool = queue.consumer_timeout
+            && Duration::from_millis(delivery.span.end() - delivery.span.start())
+                >= CONSUMER_TIMEOUT;
+        met(Cause::ConsumerTimeout)
+            || is_overdue && met(Cause::Silence)
+            || queue.kind == Kind::Classic && met(Cause::UnavailableQueue)
+    }
+}
