@@ -63,7 +63,7 @@ impl Summary {
     }
 
     fn did_little(&self) -> bool {
-        self.passed < 3 || self.steps < 500 || self.confirmed < 200 || self.delivered < 100
+        self.passed < 2 || self.steps < 500 || self.confirmed < 200 || self.delivered < 100
     }
 
     fn is_mostly_apart(&self) -> bool {

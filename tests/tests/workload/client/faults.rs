@@ -3,17 +3,19 @@
 use std::time::Duration;
 
 use amqp_client::{Error, QueueDelete};
+use amqp_tests::Version;
 use amqp_tests::proxy::Ending;
 use fastrand::Rng;
 use tokio::time::timeout;
 
+use super::history::ReaderId;
 use super::program::Program;
 use super::service::until;
 use crate::ledger::Id;
-use crate::queues::{Queue, Usage};
+use crate::queues::{Kind, Queue, Usage};
 
 /// The time that the broker gets to cancel. If it is too short, a good seed is counted apart.
-const CANCEL: Duration = Duration::from_secs(5);
+const CANCEL: Duration = Duration::from_secs(1);
 
 /// Many seeds have no fault, so that nothing is excused in them.
 pub(super) async fn cause(program: &Program, mut rng: Rng, is_over: impl Fn() -> bool) {
@@ -74,21 +76,23 @@ async fn delete(program: &Program, queue: &Queue, mut rng: Rng) -> Result<(), Er
     seed.ledger.excuse_so_far(queue);
     let next = seed.ledger.next_id();
     program.history().deleted.insert(queue.name.clone(), next);
-    let readers = program.history().readers.len();
+    let consumers = program.history().consumers(queue);
     if rng.bool() {
         channel.queue_declare(queue.declaration()).await?;
     }
-    expect_cancels(program, queue, readers).await;
+    if seed.version == Version::V3_10 && queue.kind != Kind::Classic {
+        expect_cancels(program, &consumers).await;
+    }
     Ok(())
 }
 
-/// Waits for the end of the queue's consumers among the first `readers`. A quorum queue of 3.10 can
-/// vanish without a word to them, and then looks empty to any client.
-async fn expect_cancels(program: &Program, queue: &Queue, readers: usize) {
+/// If a queue is back at once, 3.10 may subscribe its consumers again instead of cancelling them,
+/// and then discards their deliveries (`rabbit_channel:handle_consuming_queue_down_or_eol`).
+async fn expect_cancels(program: &Program, consumers: &[ReaderId]) {
     let have_ended = || {
         let history = program.history();
-        let mut readers = history.readers[..readers].iter();
-        !readers.any(|reader| reader.queue == queue.name && history.is_consuming(reader))
+        let mut readers = consumers.iter().map(|id| &history.readers[*id]);
+        readers.all(|reader| reader.is_cancelled_by_broker || history.is_cut(reader))
     };
     if timeout(CANCEL, until(have_ended)).await.is_err() {
         program

@@ -220,8 +220,15 @@ impl History {
         !reader.is_closed && self.cut_connections.contains(&reader.connection)
     }
 
+    pub(super) fn consumers(&self, queue: &Queue) -> Vec<ReaderId> {
+        (0..self.readers.len())
+            .filter(|id| self.readers[*id].queue == queue.name)
+            .filter(|id| self.is_consuming(&self.readers[*id]))
+            .collect()
+    }
+
     /// Whether it is a consumer that has not ended, as far as the client can know.
-    pub(super) fn is_consuming(&self, reader: &Reader) -> bool {
+    fn is_consuming(&self, reader: &Reader) -> bool {
         let is_cancelled = reader.cancel != Cancel::NotSent || reader.is_cancelled_by_broker;
         reader.subscription.is_some() && !is_cancelled && !reader.is_closed && !self.is_cut(reader)
     }
