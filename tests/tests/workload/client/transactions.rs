@@ -1,12 +1,15 @@
 //! Reads with `consume_tx`, and commits batches with their results. Now and then a result goes to
 //! an exchange that does not exist.
 
+use amqp_client::Overflow;
 use amqp_client::prelude::*;
+use amqp_tests::Version;
 use fastrand::Rng;
 use tokio::time::timeout;
 
 use super::service::{IDLE, Service, removes};
 use crate::ledger::Id;
+use crate::queues::Kind;
 use crate::verdict::ensure;
 
 type Deliveries = Vec<(Id, TxDelivery)>;
@@ -14,7 +17,12 @@ type Deliveries = Vec<(Id, TxDelivery)>;
 pub(super) async fn run(service: &Service, quota: usize, mut rng: Rng) -> Result<(), Error> {
     let prefetch = service.random_prefetch(&mut rng);
     let consume = Consume::new(&service.queue.name).prefetch(prefetch);
-    let (id, consume) = service.begin(consume, &mut rng);
+    let (id, mut consume) = service.begin(consume, &mut rng);
+    // Such a queue raises the prefetch with each requeue that reaches the delivery limit
+    // (`rabbit_fifo:return`). With a small budget, the excess would stall the answer to a commit.
+    if service.program.seed.version == Version::V3_10 && service.queue.kind == Kind::Quorum {
+        consume = consume.budget(64 << 20, Overflow::default());
+    }
     let start = service.program.client.consume_tx(consume);
     let started = service.may_drop(&mut rng, start, || service.end(id));
     let Some(mut subscription) = started.await.transpose()? else {
