@@ -23,6 +23,9 @@ pub(super) struct Settlements {
     sent: u64,
     /// How many of `sent` came before the last basic.cancel.
     before_cancel: u64,
+    /// Whether a cancel may have crossed many deliveries. The broker's channel returns each of them
+    /// with a command of its own. Those that it still holds back at the close count as failed.
+    may_return_many: bool,
 }
 
 /// What a graceful close waits for.
@@ -40,16 +43,20 @@ impl Settlements {
         self.sent = self.sent.wrapping_add(1);
     }
 
-    pub(super) fn method_sent(&mut self, method: MethodId) {
+    /// `prefetch` is the limit of the channel's last consumer, or 0 for none.
+    pub(super) fn method_sent(&mut self, method: MethodId, prefetch: u16) {
         match method {
-            MethodId::BASIC_CANCEL => self.before_cancel = self.sent,
+            MethodId::BASIC_CANCEL => {
+                self.before_cancel = self.sent;
+                self.may_return_many |= prefetch == 0 || u64::from(prefetch) > NEVER_HELD_BACK;
+            }
             MethodId::BASIC_GET => *self = Settlements::default(),
             _ => {}
         }
     }
 
     pub(super) fn may_be_held_back(&self) -> bool {
-        self.sent > self.before_cancel.max(NEVER_HELD_BACK)
+        self.may_return_many || self.sent > self.before_cancel.max(NEVER_HELD_BACK)
     }
 }
 

@@ -14,7 +14,7 @@ const CANCEL_OK: basic::CancelOk = basic::CancelOk {
 };
 
 /// A consumer on channel 1, with 50 unread deliveries.
-async fn consuming() -> (MemoryPeer, Connection, Channel, Consumer) {
+async fn consuming(prefetch: u16) -> (MemoryPeer, Connection, Channel, Consumer) {
     let greeting = Greeting {
         server_properties: table! { "product" => "RabbitMQ" },
         ..Greeting::default()
@@ -26,7 +26,7 @@ async fn consuming() -> (MemoryPeer, Connection, Channel, Consumer) {
         consumer_tag: short!("c"),
     };
     let (consumer, _) = tokio::join!(
-        channel.consume(Consume::new("q")),
+        channel.consume(Consume::new("q").prefetch(prefetch)),
         peer.accept_consumer(1, ok)
     );
     for tag in 1..=50 {
@@ -55,8 +55,16 @@ async fn accept_close(peer: &mut MemoryPeer, whole: bool) -> u128 {
 
 #[tokio::test(start_paused = true)]
 async fn one_nack_follows_the_cancel_and_the_wait_for_cancel_ok_has_an_end() {
-    for (whole, answers) in [(true, true), (true, false), (false, true), (false, false)] {
-        let (mut peer, connection, channel, mut consumer) = consuming().await;
+    // With a high prefetch, the cancel may have crossed many deliveries.
+    for (whole, prefetch, answers, tenths) in [
+        (true, 15, true, 0),
+        (true, 100, true, 2),
+        (true, 100, false, 20),
+        (false, 15, true, 0),
+        (false, 100, true, 2),
+        (false, 100, false, 20),
+    ] {
+        let (mut peer, connection, channel, mut consumer) = consuming(prefetch).await;
         let server = async {
             peer.expect::<basic::Cancel>(1).await;
             let nack = peer.expect::<basic::Nack>(1).await;
@@ -67,10 +75,7 @@ async fn one_nack_follows_the_cancel_and_the_wait_for_cancel_ok_has_an_end() {
             if answers {
                 peer.send(1, CANCEL_OK).await;
             }
-            assert_eq!(
-                accept_close(&mut peer, whole).await,
-                if answers { 0 } else { 20 }
-            );
+            assert_eq!(accept_close(&mut peer, whole).await, tenths);
         };
         tokio::join!(close(&connection, &channel, whole), server);
         assert!(consumer.next().await.unwrap().is_err());
@@ -80,7 +85,7 @@ async fn one_nack_follows_the_cancel_and_the_wait_for_cancel_ok_has_an_end() {
 #[tokio::test(start_paused = true)]
 async fn acks_after_the_cancel_get_a_pause() {
     for whole in [true, false] {
-        let (mut peer, connection, channel, mut consumer) = consuming().await;
+        let (mut peer, connection, channel, mut consumer) = consuming(15).await;
         let (cancelled, _) =
             tokio::join!(consumer.cancel(), peer.reply::<basic::Cancel>(1, CANCEL_OK));
         cancelled.unwrap();
@@ -98,7 +103,7 @@ async fn acks_after_the_cancel_get_a_pause() {
 
 #[tokio::test(start_paused = true)]
 async fn timed_out_deliveries_are_not_returned() {
-    let (mut peer, _connection, _channel, mut consumer) = consuming().await;
+    let (mut peer, _connection, _channel, mut consumer) = consuming(100).await;
     let code = amqp_client::codec::ReplyCode::PRECONDITION_FAILED;
     peer.close_channel(1, code, "delivery acknowledgement timed out")
         .await;

@@ -115,7 +115,11 @@ async fn release(shared: &ConsumeState, source: &Source, facts: QueueFacts) {
             .await;
     } else {
         consumer.stop();
-        let _ = timeout(shared.options.call_deadline(), consumer.ended()).await;
+        let ended = timeout(shared.options.call_deadline(), consumer.ended()).await;
+        if ended.is_err() && !source.needs_acks() {
+            // The broker goes on delivering until it reads the cancel.
+            shared.report_loss(source.queue(), None);
+        }
         consumer.give_back();
         commit_requeues(shared, source).await;
     }

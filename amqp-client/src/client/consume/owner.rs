@@ -53,12 +53,14 @@ pub(super) async fn start(shared: &Arc<ConsumeState>, feed: &Arc<Feed>) -> Resul
     ending::wait_for_dropped(shared, feed.queue()).await;
     let prefetch: u16 = prefetch::first(shared, feed);
     let attempt = |pool: Arc<Pool>| async move {
+        // A close waits for this consumer, so that its messages do not count as failed.
+        let open: watch::Receiver<()> = shared.open_consumers.subscribe();
         let (bookmark, source) = Bookmark::begin(shared, &pool, feed, prefetch).await?;
-        Ok((pool, bookmark, source))
+        Ok((pool, bookmark, source, open))
     };
     let queue_use = shared.topology.use_queue(feed.queue());
     let reading = (MethodId::BASIC_CONSUME, feed.queue().clone());
-    let (pool, bookmark, source) = shared.read_queue(&reading, attempt).await?;
+    let (pool, bookmark, source, open) = shared.read_queue(&reading, attempt).await?;
     shared.subscriptions.note_consumer(feed.queue());
     feed.change(|life| life.tried_session = Some(0));
     feed.accept(&source);
@@ -74,7 +76,7 @@ pub(super) async fn start(shared: &Arc<ConsumeState>, feed: &Arc<Feed>) -> Resul
         retired: JoinSet::new(),
         backoff: Backoff::steady(),
         _use: queue_use,
-        _open: shared.open_consumers.subscribe(),
+        _open: open,
     };
     owner.spare_channels();
     owner.warn_unless_exclusive();

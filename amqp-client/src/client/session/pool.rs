@@ -49,6 +49,8 @@ pub(in crate::client) struct Pool {
     pub(in crate::client) runtime: runtime::Handle,
     /// Limits the publishes that look for the cause of a closed channel.
     pub(in crate::client) dedicated: Arc<Semaphore>,
+    /// Tells the publishes that wait for a channel behind a stall to choose a connection again.
+    pub(in crate::client) left: Notify,
     /// Counts the suspect messages that were sent on this connection and have no answer.
     pub(in crate::client) suspects: AtomicUsize,
     pub(in crate::client) low_disk: Arc<LowDisk>,
@@ -139,6 +141,7 @@ impl Pool {
             channel_max: connection.negotiated().map_or(0, |it| it.channel_max),
             connection,
             runtime,
+            left: Notify::new(),
             dedicated: Arc::new(Semaphore::new(MAX_DEDICATED)),
             suspects: AtomicUsize::new(0),
             low_disk: Arc::default(),
@@ -282,6 +285,7 @@ impl Pool {
     /// Closes the shared channels, so that the publishes whose confirms wait behind a stall are sent
     /// again. These channels have no deliveries.
     pub(in crate::client) fn leave_after_stall(&self) {
+        self.left.notify_waiters();
         let shared = std::mem::take(&mut self.state.lock().shared);
         for channel in shared
             .values()

@@ -66,6 +66,8 @@ pub(super) struct ConsumerSlot {
     pub(super) buffered: usize,
     /// The prefetch limit, or 0 if there is none. `queue` may hold this many deliveries even if they exceed `budget`.
     pub(super) prefetch: usize,
+    /// At most this many deliveries in `queue` were put back by the client. They add to `prefetch`.
+    pub(super) handed_back: usize,
     /// The limit for `buffered`, in bytes. It applies only while `queue` holds more than `prefetch` deliveries.
     pub(super) budget: usize,
     /// Whether the budget was raised because the consumer is about to end.
@@ -85,7 +87,7 @@ pub(super) struct ConsumerSlot {
 
 impl ConsumerSlot {
     fn is_within_limits(&self) -> bool {
-        self.buffered <= self.budget || self.queue.len() <= self.prefetch
+        self.buffered <= self.budget || self.queue.len() <= self.prefetch + self.handed_back
     }
 
     /// Returns the next delivery, and moves a batch of those behind it to `taken`.
@@ -95,6 +97,7 @@ impl ConsumerSlot {
         if self.buffered <= BATCH_BYTES || self.queue.len() < self.prefetch {
             std::mem::swap(&mut self.queue, &mut *taken);
             self.buffered = 0;
+            self.handed_back = 0;
             return Some(next);
         }
         let mut bytes: usize = buffered_size(&next);

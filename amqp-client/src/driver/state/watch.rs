@@ -41,11 +41,14 @@ impl State {
         consumer: ConsumerId,
         copy: Delivery,
     ) -> bool {
-        let is_active: bool = self.is_consumer_active(consumer);
-        if is_active {
-            self.delivered(consumer, [copy]);
-        }
-        is_active
+        let slot = self.consumers.get_mut(&consumer);
+        let Some(slot) = slot.filter(|slot| slot.end.is_none()) else {
+            return false;
+        };
+        // The delivery may be that of an earlier consumer, and so come on top of the prefetch limit.
+        slot.handed_back += 1;
+        self.delivered(consumer, [copy]);
+        true
     }
 
     pub(in crate::driver) fn poll_unread(

@@ -179,7 +179,7 @@ impl<P: PublishData> Channel<P> {
             ..
         }) = rpc
         else {
-            // RabbitMQ 3.10 answers twice if a quorum queue is replaced during the consume.
+            // RabbitMQ 3.10 and 4.0 answer twice if a quorum queue is replaced during the consume.
             return match is_running {
                 true => Ok(()),
                 false => Err(self.unexpected(method.id())),

@@ -190,7 +190,8 @@ impl<P: PublishData> Channel<P> {
         self.send_acks(shared);
         // Its reply says nothing about acks that are deferred.
         if self.deferred.is_empty() {
-            self.settlements.method_sent(method);
+            self.settlements
+                .method_sent(method, self.prefetch.unwrap_or(0));
         }
         self.has_sent_imitation |= can_imitate_a_refusal(&[&frame]);
         match prefetch {

@@ -15,6 +15,7 @@ use super::sent::finish_if_sent;
 use crate::api::Committed;
 use crate::client::consume::delivery::{Delivery, Verdict};
 use crate::client::consume::feed::Source;
+use crate::client::consume::life::{Life, Phase};
 use crate::client::publish::failure::{PublishFailure, publication};
 use crate::client::publish::held::Held;
 use crate::client::publish::state::PublishState;
@@ -158,16 +159,33 @@ impl TxDelivery {
     /// Has the subscription hand the delivery out again. A requeue could count against its delivery
     /// limit, so that is left for a consumer that has ended.
     fn come_again(self) {
+        if self.hand_out_again() || self.check().is_err() {
+            return;
+        }
+        // The consumer may be about to get a successor on the same channel.
+        self.client.connections.runtime.clone().spawn(async move {
+            let is_changing =
+                |life: &Life| matches!(life.phase(), Phase::Changing | Phase::HandingOver);
+            let changed = self.source.feed.wait_for(|life| !is_changing(life));
+            let _ = timeout(self.client.connections.options.call_deadline(), changed).await;
+            self.hand_out_again();
+        });
+    }
+
+    /// Returns `false` if the delivery's channel has no running consumer.
+    fn hand_out_again(&self) -> bool {
         if let Some(source) = self.source.feed.source()
             && source.channel.id() == self.tag().channel()
             && self.check().is_ok()
             && source
                 .consumer
                 .as_ref()
-                .is_some_and(|consumer| consumer.deliver_again(&self))
+                .is_some_and(|consumer| consumer.deliver_again(self))
         {
             self.delivery.settle_by(Verdict::Requeue, |_| true);
+            return true;
         }
+        false
     }
 
     fn come_again_after(self, delay: Duration) {
@@ -204,7 +222,8 @@ async fn commit(
         .iter()
         .all(|(delivery, _)| Arc::ptr_eq(&delivery.committer, &first.committer))
     {
-        return Err(CommitError::NotCommitted(UsageError::ForeignDeliveryTag));
+        let error = CommitError::NotCommitted(UsageError::ForeignDeliveryTag);
+        return Err(put_back(all, error.into()));
     }
     let settle = || {
         is_sent.store(true, Ordering::Relaxed);

@@ -200,6 +200,7 @@ impl Trial<'_> {
                 self.topology.check(&Key::Exchange(exchange.clone()));
                 self.missing.insert(exchange.clone(), closed.clone());
             }
+            None if !self.pool.connection.is_open() => {}
             None => self.learned.lock().note(exchange, Exchange::NotMissing),
         }
         Ok(missing)

@@ -183,7 +183,7 @@ impl Call {
         } else {
             publisher.options.route
         };
-        let pool = publisher.pool(route, until).await.map_err(not_sent)?;
+        let mut pool: Arc<Pool> = publisher.pool(route, until).await.map_err(not_sent)?;
         // The repair may need the channel that this attempt would hold.
         if repair == Repair::Await {
             let repaired = publisher.client.repaired(publication, until).await;
@@ -196,8 +196,14 @@ impl Call {
         }
         let is_shared: bool = !self.dedicated && publisher.options.sequence.is_none();
         let exchange = is_shared.then_some(&publication.exchange);
-        let channel = publisher.channel(&pool, exchange, until).await;
-        let channel = channel.map_err(not_sent)?;
+        let channel: Opened<Lease> = loop {
+            tokio::select! {
+                biased;
+                channel = publisher.channel(&pool, exchange, until) => break channel.map_err(not_sent)?,
+                () = pool.left.notified() => {}
+            }
+            pool = publisher.pool(route, until).await.map_err(not_sent)?;
+        };
         if is_apart {
             // The spare connection closes when it has no channel left.
             channel.discard(&publication.exchange);
