@@ -28,6 +28,7 @@ pub(super) struct Channel {
     at: usize,
     /// Whether the broker has closed the channel.
     pub(super) is_closing: bool,
+    has_committed: bool,
     flow: bool,
     last_tag: u64,
     /// Publishes that wait for their ack or nack.
@@ -109,6 +110,7 @@ impl Channel {
             id,
             at: truth.channels.len() - 1,
             is_closing: false,
+            has_committed: false,
             flow: true,
             last_tag: 0,
             open: BTreeMap::new(),
@@ -135,6 +137,15 @@ impl Channel {
             false => code,
         };
         desk.connection.fail(self.id, told, "simulated");
+    }
+
+    /// A close names the last method. With 406 it would say that a commit has failed after its
+    /// commit-ok, but RabbitMQ's `complete_tx` sends only one of the two.
+    pub(super) fn close_at_random(&mut self, desk: &mut Desk) {
+        match self.has_committed {
+            true => self.close(ReplyCode::RESOURCE_LOCKED, desk),
+            false => self.close(ReplyCode::PRECONDITION_FAILED, desk),
+        }
     }
 
     /// The consumer has ended, or the program has got the message, or the message was given back.
@@ -375,6 +386,7 @@ impl Channel {
             let ids = ids.filter_map(|publish| number_of(publish.message.body()).ok());
             self.with_truth(desk, |truth| truth.committed.extend(ids));
         }
+        self.has_committed = true;
         desk.connection.reply(self.id, tx::CommitOk {});
     }
 

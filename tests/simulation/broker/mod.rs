@@ -346,7 +346,7 @@ impl Broker {
         let open = || Channel::new(id, desk);
         let channel = self.channels.entry(id).or_insert_with(open);
         match desk.random.chance(desk.world.plan.broker.close_channel) {
-            true => channel.close(ReplyCode::PRECONDITION_FAILED, desk),
+            true => channel.close_at_random(desk),
             false => act(channel, desk),
         }
     }
