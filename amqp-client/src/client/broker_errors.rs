@@ -109,7 +109,11 @@ impl Verdict {
 
 /// Whether an unanswered `method` can be the reason why the broker has closed a connection. `queue` is the queue that
 /// the method names, if known.
-pub(super) fn accuses(closed: &Closed, method: MethodId, queue: Option<&ShortStr<'_>>) -> bool {
+pub(super) fn may_have_caused(
+    closed: &Closed,
+    method: MethodId,
+    queue: Option<&ShortStr<'_>>,
+) -> bool {
     let fits_method = match closed.method {
         Some(failed) => failed == method,
         // The process of a channel has crashed.
@@ -245,23 +249,27 @@ mod tests {
     #[test]
     fn a_close_accuses_only_its_method_and_its_queue() {
         let (consume, get) = (MethodId::BASIC_CONSUME, MethodId::BASIC_GET);
-        let accuses = |closed: &Closed, method, queue: &str| {
-            accuses(closed, method, Some(&queue.try_into().unwrap()))
+        let may_have_caused = |closed: &Closed, method, queue: &str| {
+            may_have_caused(closed, method, Some(&queue.try_into().unwrap()))
         };
         let named = closed(541, "INTERNAL_ERROR - queue 'a' timeout", consume);
-        assert!(accuses(&named, consume, "a"));
-        assert!(!accuses(&named, consume, "b") && !accuses(&named, get, "a"));
+        assert!(may_have_caused(&named, consume, "a"));
+        assert!(!may_have_caused(&named, consume, "b") && !may_have_caused(&named, get, "a"));
         let quoting = closed(
             541,
             "INTERNAL_ERROR - queue 'queue 'b' or queue 'a...",
             consume,
         );
         assert!(
-            accuses(&quoting, consume, "queue 'b' or queue 'abc")
-                && !accuses(&quoting, consume, "a")
+            may_have_caused(&quoting, consume, "queue 'b' or queue 'abc")
+                && !may_have_caused(&quoting, consume, "a")
         );
         let crash = closed(541, "INTERNAL_ERROR", MethodId::default());
-        assert!(accuses(&crash, get, "b"));
-        assert!(!accuses(&closed(320, "shutdown", consume), consume, "a"));
+        assert!(may_have_caused(&crash, get, "b"));
+        assert!(!may_have_caused(
+            &closed(320, "shutdown", consume),
+            consume,
+            "a"
+        ));
     }
 }

@@ -118,7 +118,7 @@ async fn recover(parts: &Parts, mut first: Option<(Link, Arc<Session>)>) {
             never = upkeep::keep_spare(parts, &session, &link.connect) => match never {},
         }
         let closed = link.connection.closed().await;
-        connections.quarantine.accuse(&closed);
+        connections.quarantine.find_suspects(&closed);
         parts.topology.disconnected(&closed);
         parts.recorder.blocked(false);
         for connection in session.end().into_iter().flatten() {

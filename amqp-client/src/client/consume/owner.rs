@@ -314,7 +314,7 @@ impl Owner {
             // A server-named queue is not restored.
             ErrorKind::Other => true,
             ErrorKind::ConnectionClosed => {
-                is_on_spare || self.shared.is_accused(&self.reading, error)
+                is_on_spare || self.shared.may_be_cause(&self.reading, error)
             }
             // The broker does not reply while it blocks a connection, but it blocks the spare one only if that publishes.
             _ => is_on_spare && self.pool.connection.blocked().is_none(),

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::feeds::Feeds;
-use crate::client::broker_errors::{Verdict, accuses};
+use crate::client::broker_errors::{Verdict, may_have_caused};
 use crate::client::event::ClientEvent;
 use crate::client::ids::Ids;
 use crate::client::metrics::recorder::Recorder;
@@ -47,7 +47,7 @@ impl ConsumeState {
     {
         let (route, queue) = (Route::Reading(reading), Key::Queue(reading.1.clone()));
         let failed = |error: Error| FailedCall {
-            is_accused: self.is_accused(reading, &error),
+            may_be_cause: self.may_be_cause(reading, &error),
             error,
         };
         let attempt = |pool: Arc<Pool>| async { act(pool).await.map_err(failed) };
@@ -60,9 +60,9 @@ impl ConsumeState {
     }
 
     /// Whether this call may be the reason why the broker has closed the connection.
-    pub(super) fn is_accused(&self, (method, queue): &Reading, error: &Error) -> bool {
+    pub(super) fn may_be_cause(&self, (method, queue): &Reading, error: &Error) -> bool {
         let name = || self.topology.name(queue).ok();
-        (error.closed()).is_some_and(|closed| accuses(closed, *method, name().as_ref()))
+        (error.closed()).is_some_and(|closed| may_have_caused(closed, *method, name().as_ref()))
     }
 
     pub(super) fn report_loss(&self, queue: &ShortStr<'static>, count: Option<u64>) {

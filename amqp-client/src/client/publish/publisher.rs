@@ -198,8 +198,8 @@ impl Publisher {
     }
 
     /// Publishes on the second connection, so that an alarm does not block the consumers.
-    pub(in crate::client) fn aside(self) -> Self {
-        self.with(|options| options.route = Route::Aside)
+    pub(in crate::client) fn on_second_connection(self) -> Self {
+        self.with(|options| options.route = Route::SecondConnection)
     }
 
     /// Keeps the order of the messages, also through retries and across exchanges, while many are in flight. The order

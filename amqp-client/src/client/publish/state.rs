@@ -8,13 +8,12 @@ use tokio::time::{Instant, timeout_at};
 use super::backlog::Backlogs;
 use super::failure::{FailureReason, NotSentReason};
 use crate::api::{Channel, Mode};
-use crate::client::broker_errors::accuses;
+use crate::client::broker_errors::may_have_caused;
 use crate::client::ids::Ids;
 use crate::client::metrics::recorder::Recorder;
 use crate::client::session::connections::{Connections, Handle};
 use crate::client::session::pool::Seat;
 use crate::client::session::quarantine::Suspect;
-use crate::client::topology::key::Key;
 use crate::client::topology::writer::Writer;
 use crate::error::Error;
 use crate::message::Publication;
@@ -92,15 +91,6 @@ impl PublishState {
             || self.is_suspect(publication)
     }
 
-    /// Has the queue of a returned message checked. The default exchange returns a message only if its queue is gone.
-    pub(super) fn check_queue_of(&self, returned: &Publication) {
-        let key = &returned.routing_key;
-        // The local name of a server-named queue is no routing key.
-        if returned.exchange.is_empty() && self.topology.server_named(key).is_none() {
-            self.topology.check(&Key::Queue(key.clone()));
-        }
-    }
-
     /// Whether a message with this exchange and routing key may have cost a connection.
     #[inline]
     pub(in crate::client) fn is_suspect(&self, publication: &Publication) -> bool {
@@ -124,12 +114,13 @@ impl PublishState {
                 None
             }
         };
-        let is_accused = closed
-            .is_some_and(|it| it.code.is_hard() && accuses(it, MethodId::BASIC_PUBLISH, None));
-        if is_accused {
+        let may_be_cause = closed.is_some_and(|it| {
+            it.code.is_hard() && may_have_caused(it, MethodId::BASIC_PUBLISH, None)
+        });
+        if may_be_cause {
             quarantine.add(&suspect(publication));
         }
-        is_accused
+        may_be_cause
     }
 
     /// Returns why a publish was not sent, after it got no channel.

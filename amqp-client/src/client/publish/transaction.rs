@@ -239,7 +239,7 @@ pub(in crate::client) fn report_return(client: &PublishState, publication: &Publ
         routing_key = %OneLine(key),
         "no queue takes a committed message, and its delivery is settled"
     );
-    client.check_queue_of(publication);
+    client.topology.check_route(publication);
 }
 
 /// Warns once about a broker that may have no transactions.

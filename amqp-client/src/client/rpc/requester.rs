@@ -184,7 +184,9 @@ impl Requester {
             async move { connections.on_connection(route, open).await }
         };
         if self.client.is_suspect(request) {
-            return open(Route::Apart, Arc::default()).await.map(Opened::new);
+            return open(Route::SpareConnection, Arc::default())
+                .await
+                .map(Opened::new);
         }
         let open = |accepted| open(Route::Publishing, accepted);
         let is_usable =

@@ -36,25 +36,25 @@ pub(in crate::client) enum Route<'r> {
     /// The connection of the application's publishes.
     Publishing,
     /// The second connection, or the main one if the broker refuses another.
-    Aside,
+    SecondConnection,
     /// The main connection, or the spare one if this call has cost a connection.
     Reading(&'r Reading),
     /// The spare connection, or the main one if the broker refuses another.
-    Apart,
+    SpareConnection,
 }
 
 /// An attempt of a call that has failed.
 pub(in crate::client) struct FailedCall {
     pub(in crate::client) error: Error,
     /// Whether the call may be the reason why the broker has closed the connection.
-    pub(in crate::client) is_accused: bool,
+    pub(in crate::client) may_be_cause: bool,
 }
 
 impl From<Error> for FailedCall {
     fn from(error: Error) -> Self {
         FailedCall {
             error,
-            is_accused: false,
+            may_be_cause: false,
         }
     }
 }
@@ -211,7 +211,7 @@ impl Connections {
     ) -> Option<T> {
         let session = self.session.borrow();
         let session = session.as_ref()?;
-        match matches!(route, Route::Aside)
+        match matches!(route, Route::SecondConnection)
             || self.options.publishes_separately()
             || session.has_stalled()
         {
@@ -251,18 +251,20 @@ impl Connections {
         route: Route<'_>,
     ) -> Option<Arc<Pool>> {
         let side = match route {
-            Route::Publishing | Route::Aside if self.options.publishes_separately() => {
+            Route::Publishing | Route::SecondConnection if self.options.publishes_separately() => {
                 return session.second.insist().await;
             }
             Route::Publishing if !session.has_stalled() => None,
-            Route::Publishing | Route::Aside => timeout(SECOND_WAIT, session.second.get())
-                .await
-                .ok()
-                .flatten(),
+            Route::Publishing | Route::SecondConnection => {
+                timeout(SECOND_WAIT, session.second.get())
+                    .await
+                    .ok()
+                    .flatten()
+            }
             Route::Reading(it) if self.quarantine.contains(&Suspect::reading(it)) => {
                 session.spare.get().await
             }
-            Route::Apart => session.spare.get().await,
+            Route::SpareConnection => session.spare.get().await,
             Route::Reading(_) => None,
         };
         side.or_else(|| (session.main.connection.is_open()).then(|| session.main.clone()))
@@ -284,17 +286,20 @@ impl Connections {
         let mut quick = Backoff::quick();
         let suspect = match route {
             Route::Reading(reading) => Some(Suspect::reading(reading)),
-            Route::Publishing | Route::Aside | Route::Apart => None,
+            Route::Publishing | Route::SecondConnection | Route::SpareConnection => None,
         };
         while let Ok(pool) = timeout_at(until, self.pool(route)).await {
             let pool = pool.ok_or_else(|| self.why_closed())?;
             let is_suspect = suspect.is_some_and(|it| self.quarantine.contains(&it));
-            let FailedCall { error, is_accused } = match act(pool.clone()).await {
+            let FailedCall {
+                error,
+                may_be_cause,
+            } = match act(pool.clone()).await {
                 Ok(done) => return Ok(done),
                 Err(failed) => failed.into(),
             };
             let is_lost = !pool.connection.is_open();
-            let culprit = suspect.filter(|_| is_lost && is_accused);
+            let culprit = suspect.filter(|_| is_lost && may_be_cause);
             let delay = match Verdict::of(&error) {
                 _ if is_lost && culprit.is_none() => quick.next(),
                 Verdict::Unavailable | Verdict::Expired => {

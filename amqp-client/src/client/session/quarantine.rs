@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::api::Connection;
 use crate::client::backoff::{Backoff, Losses};
-use crate::client::broker_errors::accuses;
+use crate::client::broker_errors::may_have_caused;
 use crate::error::{Closed, Error, ErrorKind};
 
 /// At this size, the older half is forgotten. A suspect that was forgotten too early costs one more connection.
@@ -125,10 +125,10 @@ impl Quarantine {
     }
 
     /// Looks among the unanswered readings for the reason why the main connection has ended.
-    pub(in crate::client) fn accuse(&self, closed: &Closed) {
+    pub(in crate::client) fn find_suspects(&self, closed: &Closed) {
         self.entries.lock().retain(|Suspect(method, _), entry| {
             let queue = (entry.queue.as_ref()).filter(|_| entry.tried_at.elapsed() < HANGING);
-            entry.is_suspect = entry.is_suspect || accuses(closed, *method, queue);
+            entry.is_suspect = entry.is_suspect || may_have_caused(closed, *method, queue);
             entry.is_suspect
         });
     }

@@ -183,6 +183,15 @@ impl Writer {
         is_coming
     }
 
+    /// Declares again what should have routed a message that the broker has returned.
+    pub(in crate::client) fn check_route(&self, returned: &Publication) {
+        let key = &returned.routing_key;
+        // The local name of a server-named queue is no routing key.
+        if returned.exchange.is_empty() && self.server_named(key).is_none() {
+            self.check(&Key::Queue(key.clone()));
+        }
+    }
+
     /// Whether the broker might drop a message because an exchange or queue on its way was gone, and is not yet back
     /// with its bindings.
     #[inline]

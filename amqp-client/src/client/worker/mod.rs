@@ -229,7 +229,7 @@ impl Worker {
         };
         let failures = Arc::new(Failures {
             client: client.clone(),
-            publisher: client.publisher.clone().aside(),
+            publisher: client.publisher.clone().on_second_connection(),
             queue: handling.queue,
             schedule,
             places,

@@ -46,11 +46,11 @@ pub(in crate::client) async fn replay_parked(
     }
     shared
         .connections
-        .on_connection(Route::Aside, check_write_right)
+        .on_connection(Route::SecondConnection, check_write_right)
         .await?;
     let parked = Consume::new(retry_queues::parked_name(queue));
     let replay = &Replay {
-        publisher: publisher.aside(),
+        publisher: publisher.on_second_connection(),
         queue,
         may_be_stream: is_stream.is_none(),
         progress: Mutex::default(),

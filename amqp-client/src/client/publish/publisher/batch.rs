@@ -75,7 +75,7 @@ impl Batch {
         let until = Instant::now() + publisher.options.deadline;
         let is_apart = messages.iter().any(|it| publisher.client.is_suspect(&it.0));
         let route = if is_apart {
-            Route::Apart
+            Route::SpareConnection
         } else {
             publisher.options.route
         };

@@ -64,7 +64,7 @@ pub(super) struct Call {
     /// client cannot tell which publish. The dedicated channel shows whether this publish was the cause.
     dedicated: bool,
     /// Whether the message may have cost a connection. The other attempts are then made apart.
-    is_accused: bool,
+    may_be_cause: bool,
     /// Whether it has cost one again, while no other suspect waited for an answer there.
     is_culprit: bool,
     backoff: Backoff,
@@ -83,7 +83,7 @@ impl Call {
             has_checked: false,
             nacked: false,
             dedicated: false,
-            is_accused: false,
+            may_be_cause: false,
             is_culprit: false,
             backoff: Backoff::quick(),
             rerouted_from: None,
@@ -133,7 +133,7 @@ impl Call {
     async fn attempt_in_turn(&mut self, publication: &Publication) -> Result<(), FailureReason> {
         let Publisher { client, options } = &self.publisher;
         // A worker's copies need no order, and each would wait for the second connection anew.
-        if client.is_held_up(publication) || matches!(options.route, Route::Aside) {
+        if client.is_held_up(publication) || matches!(options.route, Route::SecondConnection) {
             return self.attempt(publication).await;
         }
         let (call, copy) = (self.clone(), publication.clone());
@@ -179,7 +179,7 @@ impl Call {
         let not_sent = FailureReason::NotSent;
         let is_apart: bool = self.is_apart(publication);
         let route = if is_apart {
-            Route::Apart
+            Route::SpareConnection
         } else {
             publisher.options.route
         };
@@ -273,17 +273,17 @@ impl Call {
     }
 
     fn is_apart(&self, publication: &Publication) -> bool {
-        self.is_accused || self.publisher.client.is_suspect(publication)
+        self.may_be_cause || self.publisher.client.is_suspect(publication)
     }
 
     /// All messages in flight are accused together. Random delays part them, so that only the culprit fails. Each call
     /// has its own, because many may share a routing key.
     fn accuse(&mut self, publication: &Publication, outcome: &Outcome) -> bool {
-        let is_accused = self.publisher.client.accuse(publication, outcome);
-        if is_accused && !self.is_accused {
-            (self.is_accused, self.backoff) = (true, Backoff::slow());
+        let may_be_cause = self.publisher.client.accuse(publication, outcome);
+        if may_be_cause && !self.may_be_cause {
+            (self.may_be_cause, self.backoff) = (true, Backoff::slow());
         }
-        is_accused
+        may_be_cause
     }
 
     /// Records an outcome other than `Acked`, and returns its failure reason. If the next attempt needs a new channel,
@@ -293,7 +293,10 @@ impl Call {
         self.nacked |= matches!(outcome, Outcome::Nacked(_));
         match outcome {
             Outcome::Returned(returned) => {
-                self.publisher.client.check_queue_of(&returned.publication);
+                self.publisher
+                    .client
+                    .topology
+                    .check_route(&returned.publication);
             }
             Outcome::Nacked(publication) if self.publisher.options.new_channel_after_nack => {
                 channel.discard(&publication.exchange);

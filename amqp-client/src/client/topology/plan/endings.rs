@@ -7,7 +7,9 @@ use amqp_codec::ShortStr;
 use tokio::time::Instant;
 
 use super::{Action, Effect, Link, Plan, Step};
-use crate::client::broker_errors::{Verdict, accuses, gone_kinds, refuses_transient_queues};
+use crate::client::broker_errors::{
+    Verdict, gone_kinds, may_have_caused, refuses_transient_queues,
+};
 use crate::client::event::{ClientEvent, NotDeclared};
 use crate::client::topology::job::Ending;
 use crate::client::topology::key::Key;
@@ -345,7 +347,7 @@ impl Step {
             Key::Queue(name) if !self.item.is_server_named() => Some(name),
             Key::Queue(_) | Key::Exchange(_) | Key::Binding(_) => None,
         };
-        accuses(closed, self.action.method(&self.key), name)
+        may_have_caused(closed, self.action.method(&self.key), name)
             && (!refuses_transient_queues(closed) || self.item.is_transient_and_shared())
     }
 }
