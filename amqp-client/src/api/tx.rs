@@ -90,14 +90,6 @@ impl TxChannel {
 }
 
 #[cfg(feature = "client")]
-impl Channel {
-    /// Like [`tx_select`](Self::tx_select), but this handle stays. It must not publish afterwards.
-    pub(crate) async fn tx_select_shared(&self) -> Result<TxChannel, Error> {
-        self.share().tx_select().await
-    }
-}
-
-#[cfg(feature = "client")]
 impl<M> Channel<M> {
     /// Fails if the channel has ended, or if the message can never be sent. Sends nothing.
     pub(crate) fn check(&self, message: &crate::message::Message) -> Result<(), UsageError> {

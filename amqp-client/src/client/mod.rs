@@ -117,9 +117,9 @@ pub use health::{Health, NotReady};
 pub use metrics::snapshot::{Histogram, Metrics, Outcomes};
 pub use options::ClientOptions;
 pub use publish::failure::{FailureReason, NotSentReason, PublishFailure, Published};
+pub use publish::fire_and_forget::FireAndForget;
 pub use publish::publisher::{Batch, POSSIBLE_DUPLICATE, PublishSink, Publisher, Unroutable};
 pub use publish::transaction::Transaction;
-pub use publish::unconfirmed::FireAndForget;
 pub use rpc::requester::{REQUEST_FAILED, RequestFailure, Requester};
 pub use rpc::server::Server;
 #[cfg(feature = "serde")]

@@ -55,7 +55,6 @@ impl Parts {
             topology: self.topology.clone(),
             ids: self.consume.ids.clone(),
             recorder: self.recorder.clone(),
-            backlogs: Arc::default(),
         }
     }
 }

@@ -8,11 +8,11 @@ use std::time::Duration;
 use amqp_codec::{ReplyCode, ShortStr, TooLong};
 
 use crate::api::Connection;
-use crate::client::broker_errors::{Verdict, is_low_on_disk};
+use crate::client::session::pool::Pool;
 use crate::error::{Chain, CloseCause, Closed, Error, NotSent, OneLine, UsageError};
 use crate::message::{Message, Publication};
 use crate::names::owned;
-use crate::outcome::{Outcome, UnknownReason};
+use crate::outcome::{Outcome, Returned, UnknownReason};
 
 /// The result of a confirmed publish. If the message was mandatory, which is the default, it has reached a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub enum FailureReason {
         /// The broker's reply text.
         text: ShortStr<'static>,
     },
-    /// The broker refused the message (basic.nack), usually because a queue is full.
+    /// The broker refused the message (basic.nack), usually because a queue is full or is being deleted.
     ///
     /// If the message was routed to several queues, some of them may have accepted it. Each retry can add another copy
     /// to those queues, with the same id. Because such copies may exist, the reason stays `Rejected` even if a later
@@ -107,16 +107,6 @@ impl PublishFailure {
         }
     }
 
-    /// The failure of a message whose task was dropped, because the runtime of the client has ended.
-    pub(super) fn abandoned(publication: Publication) -> Self {
-        let closed = Arc::new(Closed::by_transport(CloseCause::Abandoned));
-        let reason = UnknownReason::ConnectionClosed {
-            closed,
-            written: true,
-        };
-        PublishFailure::new(FailureReason::Unknown(reason), publication)
-    }
-
     /// The message id.
     pub fn id(&self) -> Option<ShortStr<'static>> {
         let id = self.publication.message.properties().message_id;
@@ -149,35 +139,41 @@ where
     (publication, invalid)
 }
 
+/// Fails if a name is too long.
+pub(in crate::client) fn check_names(invalid: Invalid) -> Result<(), FailureReason> {
+    invalid.map_or(Ok(()), |error| Err(FailureReason::Invalid(*error)))
+}
+
 impl FailureReason {
-    /// Returns the failure reason for an outcome other than `Acked`.
-    pub(in crate::client) fn of(outcome: &Outcome) -> Self {
-        match outcome {
-            Outcome::Returned(returned) => FailureReason::Unroutable {
-                code: returned.code,
-                text: returned.text.clone(),
-            },
+    /// Converts the outcome of one attempt. The [decision](super::decision) works out what a refusal
+    /// means.
+    pub(in crate::client) fn check(outcome: &Outcome) -> Result<(), Self> {
+        Err(match outcome {
+            Outcome::Acked => return Ok(()),
+            Outcome::Returned(returned) => FailureReason::unroutable(returned),
             Outcome::Nacked(_) => FailureReason::Rejected,
             Outcome::Unknown { reason, .. } => match reason {
-                UnknownReason::Refused(closed) if is_low_on_disk(closed) => {
-                    FailureReason::NotSent(NotSentReason::Blocked)
-                }
-                UnknownReason::Refused(closed) => match Verdict::of_close(closed) {
-                    Verdict::Gone | Verdict::Locked | Verdict::Refused => {
-                        FailureReason::Invalid(UsageError::ChannelClosed(closed.clone()))
-                    }
-                    Verdict::Unavailable | Verdict::Expired => {
-                        FailureReason::Unknown(UnknownReason::ChannelClosed(closed.clone()))
-                    }
-                },
                 UnknownReason::ConnectionClosed { written: false, .. } => {
                     FailureReason::NotSent(NotSentReason::Disconnected)
                 }
                 reason => FailureReason::Unknown(reason.clone()),
             },
-            // Not reached: callers never pass `Acked`.
-            Outcome::Acked => FailureReason::Unknown(UnknownReason::Untracked),
+        })
+    }
+
+    pub(super) fn unroutable(returned: &Returned) -> Self {
+        FailureReason::Unroutable {
+            code: returned.code,
+            text: returned.text.clone(),
         }
+    }
+
+    /// The reason for a message whose task was dropped, because the runtime of the client has ended.
+    pub(super) fn abandoned() -> Self {
+        FailureReason::Unknown(UnknownReason::ConnectionClosed {
+            closed: Arc::new(Closed::by_transport(CloseCause::Abandoned)),
+            written: true,
+        })
     }
 }
 
@@ -215,6 +211,14 @@ impl From<NotSent> for FailureReason {
 }
 
 impl NotSentReason {
+    /// Returns why a channel of this pool has not taken a message by its deadline.
+    pub(in crate::client) fn no_room(pool: Option<&Pool>) -> Self {
+        match pool.and_then(Pool::blocked) {
+            Some(_) => NotSentReason::Blocked,
+            None => NotSentReason::Full,
+        }
+    }
+
     /// Returns the reason to report after opening a channel on `connection` has failed with `error`.
     pub(in crate::client) fn no_channel(connection: &Connection, error: Error) -> Self {
         match connection.is_open() {
@@ -291,7 +295,9 @@ impl fmt::Display for NotSentReason {
             NotSentReason::Disconnected => "the client is not connected",
             NotSentReason::ClientClosed => "the client is closed",
             NotSentReason::Blocked => "the broker has blocked the connection",
-            NotSentReason::NotRestored => "a part of the topology on its way is not restored",
+            NotSentReason::NotRestored => {
+                "its exchange, its queue or a binding is not declared again yet"
+            }
             NotSentReason::EarlierFailed => {
                 "an earlier message of the ordered publisher has failed"
             }

@@ -5,7 +5,7 @@ use tracing::{Instrument, Span};
 use super::failure::{FailureReason, NotSentReason, PublishFailure};
 use super::state::PublishState;
 use crate::api::TxChannel;
-use crate::client::session::pool::Seat;
+use crate::client::session::pool::PublishChannel;
 use crate::message::Publication;
 
 /// No further message is kept at this size.
@@ -39,10 +39,10 @@ impl Held {
     pub(in crate::client) async fn send(
         &self,
         client: &PublishState,
-        opened: &(TxChannel, Seat),
+        channel: &PublishChannel<TxChannel>,
     ) -> Result<(), PublishFailure> {
         for (publication, span) in &self.messages {
-            let sent = client.send_unconfirmed(opened, publication);
+            let sent = client.send_unconfirmed(channel, publication);
             let sent: Result<(), FailureReason> = sent.instrument(span.clone()).await;
             sent.map_err(|reason| PublishFailure::new(reason, publication.clone()))?;
         }

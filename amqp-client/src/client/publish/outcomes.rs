@@ -67,10 +67,19 @@ impl<'c> PublishRecord<'c> {
         latency
     }
 
-    /// Counts and logs the publish as sent. Used for publishes that get no confirm.
-    pub(in crate::client) fn sent(&mut self) {
-        let time = self.metrics_guard.end(Ending::Sent);
+    /// Like [`end`](Self::end), for a publish that gets no confirm.
+    pub(super) fn end_unconfirmed(
+        mut self,
+        sent: Result<(), FailureReason>,
+        publication: Publication,
+    ) -> Result<(), PublishFailure> {
+        if let Err(reason) = sent {
+            self.failed(&reason, &publication);
+            return Err(PublishFailure::new(reason, publication));
+        }
+        let time: Duration = self.metrics_guard.end(Ending::Sent);
         self.log_copy(time, "sent");
+        Ok(())
     }
 
     /// Counts and logs the publish as failed. Does nothing if its outcome is already recorded.

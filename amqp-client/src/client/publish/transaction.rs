@@ -4,19 +4,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use amqp_codec::{ShortStr, TooLong};
+use tokio::time::Instant;
 
-use super::failure::{FailureReason, Invalid, NotSentReason, PublishFailure, publication};
+use super::attempts::Attempts;
+use super::commit::Uncommitted;
+use super::decision::Policy;
+use super::failure::{
+    FailureReason, Invalid, NotSentReason, PublishFailure, check_names, publication,
+};
 use super::held::Held;
 use super::outcomes::PublishRecord;
 use super::prepare::Defaults;
 use super::state::PublishState;
-use super::unconfirmed::{check, end, no_channel};
 use crate::api::{Channel, Committed, TxChannel};
 use crate::client::session::connections::Route;
-use crate::client::session::pool::{Pool, Seat};
-use crate::client::topology::description::QueueFacts;
-use crate::declare::QueueType;
-use crate::error::{CommitError, Error, NotSent, OneLine};
+use crate::client::session::pool::{Pool, PublishChannel};
+use crate::error::{CommitError, Error, NotSent};
 use crate::message::{Message, Publication};
 use crate::proto::Behaviour;
 
@@ -55,25 +58,23 @@ use crate::proto::Behaviour;
 /// ```
 pub struct Transaction {
     client: Arc<PublishState>,
-    /// The channel of the transaction. `None` before the first publish, and after a failed commit or a rollback.
-    channel: Option<(TxChannel, Seat)>,
-    /// Whether a message was added since the last commit.
-    is_pending: bool,
-    /// The broker of `channel`.
+    /// `None` before the first publish, and after a failed commit or a rollback.
+    open: Option<Open>,
+}
+
+/// A channel in transaction mode, and what has been published on it since the last commit.
+struct Open {
+    channel: PublishChannel<TxChannel>,
+    route: Route<'static>,
     broker: Behaviour,
+    uncommitted: Uncommitted,
     /// The messages that wait for the commit because the broker may not roll back.
     held: Held,
 }
 
 impl Transaction {
     pub(in crate::client) fn new(client: Arc<PublishState>) -> Self {
-        Transaction {
-            client,
-            channel: None,
-            is_pending: false,
-            broker: Behaviour::default(),
-            held: Default::default(),
-        }
+        Transaction { client, open: None }
     }
 
     /// Adds a message to the transaction. The message takes effect on [commit](Self::commit).
@@ -99,38 +100,33 @@ impl Transaction {
         Defaults::UNCONFIRMED.prepare(&self.client, &mut publication);
         let client = self.client.clone();
         let record = PublishRecord::new(&client.recorder, &publication);
-        let sent = async {
-            check(invalid)?;
-            if let Some(opened) = &self.channel {
-                let (channel, held) = (&opened.0, &mut self.held);
-                let sent = add(&client, self.broker, opened, held, &publication).await;
-                let has_ended = channel.close_reason().is_some()
-                    || matches!(
-                        sent,
-                        Err(FailureReason::NotSent(NotSentReason::Disconnected))
-                    );
-                // A new channel would commit only the later part of a transaction.
-                if sent.is_ok() || self.is_pending || !has_ended {
-                    return sent.map_err(|reason| cut_off(&client, channel, reason));
-                }
-                self.channel = None;
+        let sent: Result<(), FailureReason> = match (check_names(invalid), &mut self.open) {
+            (Err(reason), _) => Err(reason),
+            (Ok(()), Some(open)) if !open.uncommitted.is_empty() => {
+                let added: Result<(), FailureReason> = open.add(&client, &publication).await;
+                added.map_err(|reason| open.explain(&client, reason))
             }
-            let open = |pool: Arc<Pool>| async move {
-                let (channel, seat) = pool.publishing_channel().await?;
-                Ok::<_, Error>(((channel.tx_select().await?, seat), pool.connection.broker()))
-            };
-            let opened = client
-                .connections
-                .on_connection(Route::Publishing, open)
-                .await;
-            let (opened, broker) = opened.map_err(|error| no_channel(&client, error))?;
-            self.broker = broker;
-            let opened = self.channel.insert(opened);
-            add(&client, broker, opened, &mut self.held, &publication).await
+            (Ok(()), _) => self.begin(&publication, record.began()).await,
         };
-        let sent = sent.await;
-        self.is_pending |= sent.is_ok();
-        end(record, sent, publication)
+        record.end_unconfirmed(sent, publication)
+    }
+
+    /// Adds the first message of a transaction. Only that one may move to a new channel.
+    async fn begin(&mut self, first: &Publication, now: Instant) -> Result<(), FailureReason> {
+        let client: &PublishState = &self.client;
+        let mut attempts: Attempts = Attempts::new(Policy::UNCONFIRMED, client.rpc_deadline(now));
+        loop {
+            let route: Route<'static> = client.route_for(first);
+            let fits = |open: &Open| open.route == route && open.channel.close_reason().is_none();
+            let open: Open = match self.open.take().filter(fits) {
+                Some(open) => open,
+                None => Open::new(client, route).await?,
+            };
+            match self.open.insert(open).add(client, first).await {
+                Ok(()) => return Ok(()),
+                Err(reason) => attempts.retry_after(client, first, reason).await?,
+            }
+        }
     }
 
     /// Commits all messages published since the last commit. The next publish begins a new transaction.
@@ -146,31 +142,27 @@ impl Transaction {
     /// # Cancel safety
     /// Dropping the future closes the channel. It is then unknown whether the transaction was committed.
     pub async fn commit(&mut self) -> Result<Committed, CommitError> {
-        if !std::mem::take(&mut self.is_pending) {
-            return Ok(Committed::default());
-        }
-        // The channel is only kept if the commit succeeds. If this future is dropped, the channel closes.
-        let Some(opened) = self.channel.take() else {
+        // The channel is only kept if the commit succeeds. If this future is dropped, it closes.
+        let Some(mut open) = self.open.take_if(|open| !open.uncommitted.is_empty()) else {
             return Ok(Committed::default());
         };
-        let held: Held = std::mem::take(&mut self.held);
-        if let Some(first) = held.publications().next() {
-            (opened.0.check(&first.message)).map_err(CommitError::NotCommitted)?;
+        let result: Result<Committed, CommitError> = open.commit(&self.client).await;
+        let messages: Uncommitted = std::mem::take(&mut open.uncommitted);
+        match &result {
+            Ok(committed) => {
+                messages.committed(&self.client, committed);
+                // An unused channel would keep the spare connection open.
+                self.open = Some(open).filter(|open| open.route != Route::SpareConnection);
+            }
+            Err(_) => messages.failed(&self.client, open.channel.close_reason()),
         }
-        let sent = held.send(&self.client, &opened).await;
-        sent.map_err(|failure| CommitError::unknown(Error::other(failure)))?;
-        let (mut channel, seat) = opened;
-        let committed = channel.commit().await?;
-        seat.note_success();
-        self.channel = Some((channel, seat));
-        Ok(committed)
+        result
     }
 
     /// Discards everything that was published since the last commit.
     pub fn rollback(&mut self) {
         // Closing the channel discards the open transaction.
-        (self.channel, self.is_pending) = (None, false);
-        self.held = Default::default();
+        self.open = None;
     }
 
     /// The same as [`rollback`](Self::rollback).
@@ -180,28 +172,72 @@ impl Transaction {
     }
 }
 
-/// Sends a message of a transaction, or adds it to `held` if the broker might apply it at once.
-async fn add(
-    client: &PublishState,
-    broker: Behaviour,
-    opened: &(TxChannel, Seat),
-    held: &mut Held,
-    publication: &Publication,
-) -> Result<(), FailureReason> {
-    warn_of_pretence(broker);
-    for (queue, facts) in rejecting_queues(client, publication) {
-        // A queue without a type is a quorum queue if that is the default of its virtual host.
-        if !broker.refuses_commit_when_full || facts.queue_type != Some(QueueType::Classic) {
-            tracing::warn!(queue = %OneLine(&queue), "a commit can succeed although this queue is full and rejects its messages: use a Publisher");
+impl Open {
+    async fn new(client: &PublishState, route: Route<'static>) -> Result<Self, FailureReason> {
+        let open = |pool: Arc<Pool>| async move {
+            let channel: PublishChannel<Channel> = pool.publishing_channel().await?;
+            Ok::<_, Error>(Open {
+                channel: channel.select(Channel::tx_select).await?,
+                route,
+                broker: pool.connection.broker(),
+                uncommitted: Uncommitted::default(),
+                held: Held::default(),
+            })
+        };
+        let opened: Result<Open, Error> = client.connections.on_connection(route, open).await;
+        opened.map_err(|error| client.why_no_channel(error))
+    }
+
+    /// Sends a message, or keeps it for the commit if the broker might apply it at once.
+    async fn add(
+        &mut self,
+        client: &PublishState,
+        publication: &Publication,
+    ) -> Result<(), FailureReason> {
+        warn_of_pretence(self.broker);
+        // A channel that has ended need not wait for the disk.
+        if !self.broker.rolls_back || self.channel.low_disk.is_low() {
+            self.channel
+                .check(&publication.message)
+                .map_err(NotSent::Usage)?;
         }
+        match self.broker.rolls_back {
+            true => client.send_unconfirmed(&self.channel, publication).await?,
+            false => self.held.push(publication)?,
+        }
+        self.uncommitted.add(publication);
+        Ok(())
     }
-    // A channel that has ended need not wait for the disk.
-    if !broker.rolls_back || opened.1.low_disk.is_low() {
-        (opened.0.check(&publication.message)).map_err(NotSent::Usage)?;
+
+    async fn commit(&mut self, client: &PublishState) -> Result<Committed, CommitError> {
+        let held: Held = std::mem::take(&mut self.held);
+        if let Some(first) = held.publications().next() {
+            self.channel
+                .check(&first.message)
+                .map_err(CommitError::NotCommitted)?;
+        }
+        let sent: Result<(), PublishFailure> = held.send(client, &self.channel).await;
+        sent.map_err(|failure| CommitError::unknown(Error::other(failure)))?;
+        let committed: Committed = self.channel.commit().await?;
+        self.channel.note_success();
+        Ok(committed)
     }
-    match broker.rolls_back {
-        true => client.send_unconfirmed(opened, publication).await,
-        false => held.push(publication),
+
+    /// Returns why a later message of the transaction was not sent. A transaction does not outlive
+    /// its connection, so the client may be connected again by now.
+    fn explain(&self, client: &PublishState, reason: FailureReason) -> FailureReason {
+        let (FailureReason::NotSent(NotSentReason::Disconnected), Some(closed)) =
+            (&reason, self.channel.close_reason())
+        else {
+            return reason;
+        };
+        // The caller may roll back, and never commit.
+        self.uncommitted.failed(client, Some(closed.clone()));
+        let text: String = "the transaction was lost with its connection".to_owned();
+        FailureReason::NotSent(match client.connections.pool_now() {
+            Some(_) => NotSentReason::NoChannel(Arc::new(Error::closed_because(text, &closed))),
+            None => client.why_no_connection(),
+        })
     }
 }
 
@@ -215,12 +251,8 @@ pub(in crate::client) fn hold_for_ack(
 ) -> Result<(), PublishFailure> {
     Defaults::CONFIRMED.prepare(client, &mut publication);
     let record = PublishRecord::new(&client.recorder, &publication);
-    let added: Result<(), FailureReason> = check(invalid).and_then(|()| {
+    let added: Result<(), FailureReason> = check_names(invalid).and_then(|()| {
         warn_of_pretence(broker);
-        for (queue, _) in rejecting_queues(client, &publication) {
-            // Even a commit that RabbitMQ refuses applies its acks.
-            tracing::warn!(queue = %OneLine(&queue), "a commit can ack a delivery although this queue is full and rejects its messages: use a Publisher");
-        }
         let checked = channel.check(&publication.message).map_err(NotSent::Usage);
         match checked.map_err(FailureReason::from) {
             Err(reason @ FailureReason::Invalid(_)) => Err(reason),
@@ -228,18 +260,7 @@ pub(in crate::client) fn hold_for_ack(
             Ok(()) | Err(_) => held.push(&publication),
         }
     });
-    end(record, added, publication)
-}
-
-/// Reports a message that the broker has returned although its transaction has settled a delivery.
-pub(in crate::client) fn report_return(client: &PublishState, publication: &Publication) {
-    let (exchange, key) = (&publication.exchange, &publication.routing_key);
-    tracing::warn!(
-        exchange = %OneLine(exchange),
-        routing_key = %OneLine(key),
-        "no queue takes a committed message, and its delivery is settled"
-    );
-    client.topology.check_route(publication);
+    record.end_unconfirmed(added, publication)
 }
 
 /// Warns once about a broker that may have no transactions.
@@ -252,33 +273,10 @@ fn warn_of_pretence(broker: Behaviour) {
     }
 }
 
-/// Returns the queues with `reject-publish` that the message may reach, each only for the first such message.
-fn rejecting_queues(
-    client: &PublishState,
-    publication: &Publication,
-) -> impl Iterator<Item = (ShortStr<'static>, QueueFacts)> {
-    let queues = client.topology.newly_reached(publication).into_iter();
-    queues.filter(|(_, facts)| facts.rejects_publish)
-}
-
-/// A transaction does not outlive its connection, so the client may be connected again when a publish fails.
-fn cut_off(client: &PublishState, channel: &TxChannel, reason: FailureReason) -> FailureReason {
-    let (FailureReason::NotSent(NotSentReason::Disconnected), Some(closed)) =
-        (&reason, channel.close_reason())
-    else {
-        return reason;
-    };
-    let text: String = "the transaction was lost with its connection".to_owned();
-    FailureReason::NotSent(match client.connections.pool_now() {
-        Some(_) => NotSentReason::NoChannel(Arc::new(Error::closed_because(text, &closed))),
-        None => client.why_no_connection(),
-    })
-}
-
 impl std::fmt::Debug for Transaction {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Transaction")
-            .field("channel", &self.channel.as_ref().map(|it| &it.0))
+            .field("channel", &self.open.as_ref().map(|open| &*open.channel))
             .finish_non_exhaustive()
     }
 }

@@ -40,6 +40,15 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
         while let Some(event) = events.next().await {
             // A lagging subscriber can miss `Blocked` or `Unblocked`.
             note_blocked();
+            // No caller waits for the outcome of this message.
+            if let Event::Returned {
+                exchange,
+                routing_key,
+                ..
+            } = &event
+            {
+                parts.topology.check_route(exchange, routing_key);
+            }
             if let Event::Stalled { .. } = event {
                 session.note_stall();
                 stall.notify_one();
@@ -94,7 +103,7 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
     let tidy = async {
         loop {
             sleep(TIDY).await;
-            pool.trim();
+            pool.trim(TIDY);
             parts.connections.quarantine.forget_old();
         }
     };
@@ -149,7 +158,7 @@ pub(super) async fn keep_spare(
         {
             let unused = async {
                 sleep(TIDY).await;
-                while pool.connection.open_channels() > 0 {
+                while pool.is_in_use() {
                     sleep(TIDY).await;
                 }
                 let _ = pool.connection.close().await;

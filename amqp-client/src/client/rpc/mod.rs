@@ -1,5 +1,6 @@
 //! Requests and replies.
 
 mod accepted;
+mod channel;
 pub(super) mod requester;
 pub(super) mod server;

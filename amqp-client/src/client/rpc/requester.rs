@@ -1,32 +1,28 @@
 //! Sends requests, and waits for their replies.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_codec::{MethodId, ShortStr, TooLong, Value};
-use parking_lot::Mutex;
-use tokio::sync::oneshot;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::accepted::Accepted;
-use crate::api::{self, ConfirmChannel, Consume, Consumer, DIRECT_REPLY_TO};
-use crate::client::backoff::{Backoff, pause};
-use crate::client::publish::failure::{FailureReason, NotSentReason, needs_new_channel};
+use super::channel::{PendingReply, RequestChannel};
+use crate::api::{self, Confirm, DIRECT_REPLY_TO};
+use crate::client::publish::attempts::{Attempts, Next};
+use crate::client::publish::decision::Policy;
+use crate::client::publish::failure::{FailureReason, NotSentReason};
 use crate::client::publish::outcomes::PublishRecord;
 use crate::client::publish::prepare::Defaults;
 use crate::client::publish::state::PublishState;
 use crate::client::session::connections::Route;
 use crate::client::session::lazy::{Opened, Slot};
-use crate::client::session::pool::{Pool, Seat};
-use crate::declare::QueueDeclare;
-use crate::error::{Chain, Closed, Error, OneLine, Operation, UsageError, short_text};
+use crate::error::{Chain, Closed, Error, OneLine, Operation, short_text};
 use crate::message::{MAX_TTL, Message, Publication};
 use crate::names::owned;
-use crate::outcome::{Outcome, UnknownReason};
+use crate::outcome::UnknownReason;
 
 /// The name of the header that marks an error reply. If the header is true, the body of the reply is the error text.
 /// See [`RequestFailure::Failed`].
@@ -147,33 +143,83 @@ impl Requester {
         request: &Publication,
         record: &mut PublishRecord<'_>,
     ) -> Result<api::Delivery, RequestFailure> {
-        let until = record.began() + self.deadline;
-        let mut backoff = Backoff::quick();
+        let client: &PublishState = &self.client;
+        let until: Instant = record.began() + self.deadline;
+        let mut attempts: Attempts = Attempts::new(Policy::AT_MOST_ONCE, until);
         loop {
-            let channel = timeout_at(until, self.channel_for(request)).await;
-            let operation = Operation::Reply(MethodId::CHANNEL_OPEN);
-            let channel = channel.unwrap_or_else(|_| Err(Error::timeout(operation, self.deadline)));
-            let channel = match channel.map_err(|error| self.client.why_no_channel(error)) {
-                Ok(channel) => channel,
-                Err(NotSentReason::Disconnected | NotSentReason::CannotConnect(_))
-                    if Instant::now() < until =>
-                {
-                    continue;
+            let unsent: FailureReason = match self.channel(request, until).await {
+                Ok(channel) => match channel.send(client, id, request, until).await {
+                    Ok(sent) => {
+                        let reply = self.reply(&channel, request, sent, &mut attempts, record);
+                        let reply = timeout_at(until, reply).await;
+                        match reply.map_err(|_| RequestFailure::NoReply(None))?? {
+                            Some(reply) => return check_reply(reply),
+                            None => attempts.wait().await?,
+                        }
+                        continue;
+                    }
+                    Err(reason) => reason,
+                },
+                // Opening has been retried already, for as long as its error was temporary.
+                Err(reason @ FailureReason::NotSent(NotSentReason::NoChannel(_))) => {
+                    return Err(reason.into());
                 }
-                Err(reason) => return Err(not_sent(reason)),
+                Err(reason) => reason,
             };
-            match channel.ask(&self.client, id, request, until, record).await {
-                Ok(reply) => return Ok(reply),
-                Err(AskError::Failed(failure)) => return Err(failure),
-                Err(AskError::NotSent) => self.request_channel.discard(&channel),
-            }
-            let error = channel.why_unusable();
-            drop(channel);
-            // The broker may end each new channel as soon as it is open.
-            if !pause(backoff.next(), until).await {
-                return Err(not_sent(self.client.why_no_channel(error)));
-            }
+            attempts.retry_after(client, request, unsent).await?;
         }
+    }
+
+    /// Waits for the outcome of a request that was sent, and for its reply. Returns `None` if the
+    /// broker never got the request, and it has to be sent again.
+    async fn reply(
+        &self,
+        channel: &RequestChannel,
+        request: &Publication,
+        (mut confirm, reply): (Confirm, PendingReply<'_>),
+        attempts: &mut Attempts,
+        record: &mut PublishRecord<'_>,
+    ) -> Result<Option<api::Delivery>, RequestFailure> {
+        let mut later = pin!(reply.wait());
+        let (outcome, early): (Result<(), FailureReason>, _) = tokio::select! {
+            biased;
+            reply = &mut later => match reply {
+                // A reply proves that the request has arrived, even before its confirm.
+                Some(_) => (Ok(()), Some(reply)),
+                None => (FailureReason::check(&confirm.await), Some(reply)),
+            },
+            outcome = &mut confirm => (FailureReason::check(&outcome), None),
+        };
+        match attempts.settle(&self.client, request, outcome) {
+            Next::SendAgain => return Ok(None),
+            Next::End(Ok(())) => {
+                record.confirmed();
+                channel.accepted.add(request);
+                channel.channel.note_success();
+            }
+            // A server may have got the request. If the channel has ended, so does the wait below.
+            Next::End(Err(FailureReason::Unknown(_))) => {}
+            Next::End(Err(reason)) => return Err(reason.into()),
+        }
+        let reply: Option<api::Delivery> = match early {
+            Some(reply) => reply,
+            None => later.await,
+        };
+        let reply = reply.ok_or_else(|| RequestFailure::NoReply(channel.channel.close_reason()))?;
+        record.confirmed();
+        Ok(Some(reply))
+    }
+
+    async fn channel(
+        &self,
+        request: &Publication,
+        until: Instant,
+    ) -> Result<Opened<RequestChannel>, FailureReason> {
+        let operation = Operation::Reply(MethodId::CHANNEL_OPEN);
+        timeout_at(until, self.channel_for(request))
+            .await
+            .unwrap_or_else(|_| Err(Error::timeout(operation, self.deadline)))
+            .map_err(|error| self.client.why_no_channel(error))
     }
 
     /// Returns the shared channel, or a new one if the broker may refuse the request.
@@ -183,20 +229,18 @@ impl Requester {
             let open = move |pool| RequestChannel::open(pool, accepted.clone(), ids.next());
             async move { connections.on_connection(route, open).await }
         };
-        if self.client.is_suspect(request) {
+        if self.client.route_for(request) == Route::SpareConnection {
             return open(Route::SpareConnection, Arc::default())
                 .await
                 .map(Opened::new);
         }
         let open = |accepted| open(Route::Publishing, accepted);
-        let is_usable =
-            |it: &RequestChannel| it.channel.close_reason().is_none() && !it.channel.is_stalled();
         // What the broker accepts may have changed since the last channel ended.
         let runtime = &self.client.connections.runtime;
-        let shared = (self
+        let shared: Opened<RequestChannel> = self
             .request_channel
-            .get(runtime, is_usable, || open(Arc::default())))
-        .await?;
+            .get(runtime, RequestChannel::is_usable, || open(Arc::default()))
+            .await?;
         match shared.accepted.covers(request) {
             true => Ok(shared),
             false => open(shared.accepted.clone()).await.map(Opened::new),
@@ -213,229 +257,16 @@ impl fmt::Debug for Requester {
     }
 }
 
-/// A channel for requests and their replies.
-struct RequestChannel {
-    channel: ConfirmChannel,
-    seat: Seat,
-    /// `None` with direct reply-to.
-    reply_queue: Option<ShortStr<'static>>,
-    accepted: Arc<Accepted>,
-    waiting: Arc<PendingRequests>,
-    /// The task that receives the replies. Dropping the `JoinSet` aborts the task.
-    _reader: JoinSet<()>,
-}
-
-/// The requests that wait for a reply, keyed by correlation id. `None` once the consumer of the replies has ended.
-type PendingRequests = Mutex<Option<HashMap<ShortStr<'static>, oneshot::Sender<api::Delivery>>>>;
-
-impl RequestChannel {
-    /// `id` names the reply queue, if the broker needs one.
-    async fn open(
-        pool: Arc<Pool>,
-        accepted: Arc<Accepted>,
-        id: ShortStr<'static>,
-    ) -> Result<RequestChannel, Error> {
-        let (channel, seat) = pool.publishing_channel().await?;
-        let channel = channel.confirm_select().await?;
-        // The consumer must exist before the first request is sent.
-        let connection = &pool.connection;
-        let reply_queue: Option<ShortStr<'static>> = if connection.broker().replies_directly
-            || connection.server().has_capability("direct_reply_to")
-        {
-            None
-        } else {
-            let queue = QueueDeclare::new(format!("replies.{}", id.to_string_lossy()));
-            let queue = queue.exclusive().auto_delete();
-            Some(channel.queue_declare(queue).await?.name)
-        };
-        let consume = (reply_queue.as_ref())
-            .map_or_else(Consume::direct_reply_to, |it| Consume::new(it).no_ack());
-        let replies = channel.consume(consume).await?;
-        let waiting = Arc::new(Mutex::new(Some(HashMap::new())));
-        let mut reader = JoinSet::new();
-        reader.spawn_on(
-            dispatch_replies(replies, Dispatch(waiting.clone())),
-            &pool.runtime,
-        );
-        Ok(RequestChannel {
-            channel,
-            seat,
-            reply_queue,
-            accepted,
-            waiting,
-            _reader: reader,
-        })
+/// Fails if the server has marked its reply as an error.
+fn check_reply(reply: api::Delivery) -> Result<api::Delivery, RequestFailure> {
+    let headers = reply.headers().unwrap_or_default();
+    // RobustMQ turns each value into a text.
+    let as_bool = |value: Value<'_>| value.as_bool().or_else(|| value.as_str()?.parse().ok());
+    if headers.get(REQUEST_FAILED).and_then(as_bool) == Some(true) {
+        let error: String = String::from_utf8_lossy(reply.body()).into_owned();
+        return Err(RequestFailure::Failed(error));
     }
-
-    fn why_unusable(&self) -> Error {
-        match self.channel.close_reason() {
-            Some(closed) => UsageError::ChannelClosed(closed).into(),
-            None => Error::other("the consumer of the replies has ended"),
-        }
-    }
-
-    /// Sends a request, and waits for the reply.
-    async fn ask(
-        &self,
-        client: &PublishState,
-        id: &ShortStr<'static>,
-        request: &Publication,
-        until: Instant,
-        record: &mut PublishRecord<'_>,
-    ) -> Result<api::Delivery, AskError> {
-        let (sender, mut reply) = oneshot::channel();
-        match &mut *self.waiting.lock() {
-            Some(waiting) => waiting.insert(id.clone(), sender),
-            None => return Err(AskError::NotSent),
-        };
-        let _guard = WaitingGuard {
-            request_channel: self,
-            id,
-        };
-        let copy = client
-            .ready_to_send(&self.seat, request.clone(), Some(until))
-            .await;
-        let mut copy = copy.map_err(|reason| AskError::Failed(not_sent(reason)))?;
-        let time_left = until.saturating_duration_since(Instant::now());
-        copy.message = copy.message.ttl(time_left);
-        if let Some(queue) = &self.reply_queue {
-            copy.message = copy.message.reply_to(queue);
-        }
-        let confirm = timeout_at(until, self.channel.publish_again(copy)).await;
-        let confirm = confirm.map_err(|_| {
-            let blocked = client
-                .connections
-                .pool_now()
-                .and_then(|pool| pool.connection.blocked());
-            let reason = blocked.map_or(NotSentReason::Full, |_| NotSentReason::Blocked);
-            AskError::Failed(not_sent(reason))
-        })?;
-        let confirm = confirm.map_err(|error| match needs_new_channel(&error.reason) {
-            true => AskError::NotSent,
-            false => AskError::Failed(FailureReason::from(error.reason).into()),
-        })?;
-        let replied = async {
-            let mut confirmed = pin!(async {
-                let outcome = confirm.await;
-                client.accuse(request, &outcome);
-                if outcome.is_acked() {
-                    record.confirmed();
-                    self.accepted.add(request);
-                }
-                check_outcome(&outcome)
-            });
-            let reply = tokio::select! {
-                // The reply may arrive before the confirm.
-                biased;
-                reply = &mut reply => {
-                    if reply.is_err() {
-                        // The consumer of the replies has ended. The outcome of the publish tells whether the request
-                        // was sent.
-                        confirmed.await?;
-                    }
-                    reply
-                }
-                confirmed = &mut confirmed => {
-                    confirmed?;
-                    reply.await
-                }
-            };
-            let lost = |_| AskError::Failed(RequestFailure::NoReply(self.channel.close_reason()));
-            reply.map_err(lost)
-        };
-        let replied = timeout_at(until, replied).await;
-        let reply = replied.map_err(|_| AskError::Failed(RequestFailure::NoReply(None)))??;
-        // A reply proves that the request was delivered, even if the confirm has not arrived yet.
-        record.confirmed();
-        self.accepted.add(request);
-        self.seat.note_success();
-        let headers = reply.headers().unwrap_or_default();
-        // RobustMQ turns each value into a text.
-        let as_bool = |it: Value<'_>| it.as_bool().or_else(|| it.as_str()?.parse().ok());
-        match headers.get(REQUEST_FAILED).and_then(as_bool) {
-            Some(true) => {
-                let error = String::from_utf8_lossy(reply.body()).into_owned();
-                Err(AskError::Failed(RequestFailure::Failed(error)))
-            }
-            _ => Ok(reply),
-        }
-    }
-}
-
-/// Why a request got no reply on a channel.
-enum AskError {
-    /// The request was not sent because the channel is unusable. The caller retries on a new channel.
-    NotSent,
-    Failed(RequestFailure),
-}
-
-/// Checks the outcome of publishing a request. Returns `Ok` if a reply may still arrive.
-fn check_outcome(outcome: &Outcome) -> Result<(), AskError> {
-    if outcome.is_acked() {
-        return Ok(());
-    }
-    Err(match FailureReason::of(outcome) {
-        FailureReason::NotSent(_) => AskError::NotSent,
-        FailureReason::Unknown(reason) => match reason.closed() {
-            Some(closed) => {
-                AskError::Failed(RequestFailure::NoReply(Some(Arc::new(closed.clone()))))
-            }
-            // The channel is still open, and a server may have received the request.
-            None => return Ok(()),
-        },
-        reason => AskError::Failed(reason.into()),
-    })
-}
-
-/// Removes a request from the waiting requests when dropped.
-struct WaitingGuard<'a> {
-    request_channel: &'a RequestChannel,
-    id: &'a ShortStr<'static>,
-}
-
-impl Drop for WaitingGuard<'_> {
-    fn drop(&mut self) {
-        let sender = self
-            .request_channel
-            .waiting
-            .lock()
-            .as_mut()
-            .and_then(|waiting| waiting.remove(self.id));
-        drop(sender);
-    }
-}
-
-/// Ends the requests that still wait when it is dropped, even if the runtime drops the task.
-struct Dispatch(Arc<PendingRequests>);
-
-impl Drop for Dispatch {
-    fn drop(&mut self) {
-        let without_reply = self.0.lock().take();
-        drop(without_reply);
-    }
-}
-
-async fn dispatch_replies(mut replies: Consumer, dispatch: Dispatch) {
-    let waiting = &dispatch.0;
-    while let Some(Ok(reply)) = replies.next().await {
-        let id = reply
-            .properties()
-            .correlation_id
-            .unwrap_or_default()
-            .into_owned();
-        let sender = waiting
-            .lock()
-            .as_mut()
-            .and_then(|waiting| waiting.remove(&id));
-        // If the request has timed out or was cancelled, its reply is dropped.
-        if let Some(sender) = sender {
-            let _ = sender.send(reply);
-        }
-    }
-}
-
-fn not_sent(reason: NotSentReason) -> RequestFailure {
-    FailureReason::NotSent(reason).into()
+    Ok(reply)
 }
 
 impl From<FailureReason> for RequestFailure {

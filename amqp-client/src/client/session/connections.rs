@@ -31,7 +31,7 @@ const SECOND_WAIT: Duration = Duration::from_secs(5);
 const VIOLATION_REPORT_TIME: Duration = Duration::from_secs(10);
 
 /// Decides which connection a call uses.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(in crate::client) enum Route<'r> {
     /// The connection of the application's publishes.
     Publishing,
@@ -256,10 +256,7 @@ impl Connections {
             }
             Route::Publishing if !session.has_stalled() => None,
             Route::Publishing | Route::SecondConnection => {
-                timeout(SECOND_WAIT, session.second.get())
-                    .await
-                    .ok()
-                    .flatten()
+                session.second.get_within(SECOND_WAIT).await
             }
             Route::Reading(it) if self.quarantine.contains(&Suspect::reading(it)) => {
                 session.spare.get().await

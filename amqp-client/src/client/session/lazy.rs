@@ -71,6 +71,10 @@ impl<T: Send + Sync + 'static> Opening<T> {
         matches!(self.0.result.get(), Some(Ok(_))).then(|| Opened(self.0.clone()))
     }
 
+    pub(super) fn value(&self) -> Option<&T> {
+        self.0.result.get()?.as_ref().ok()
+    }
+
     /// Whether opening has failed, or the value is no longer usable.
     pub(super) fn is_spent(&self, is_usable: impl FnOnce(&T) -> bool) -> bool {
         (self.0.result.get()).is_some_and(|result| !result.as_ref().is_ok_and(is_usable))
@@ -99,10 +103,6 @@ impl<T> Clone for Opening<T> {
 impl<T> Opened<T> {
     pub(in crate::client) fn new(value: T) -> Self {
         Opened(Cell::new(OnceLock::from(Ok(value))))
-    }
-
-    pub(super) fn is_of(&self, opening: &Opening<T>) -> bool {
-        Arc::ptr_eq(&self.0, &opening.0)
     }
 }
 
@@ -151,11 +151,5 @@ impl<T: Send + Sync + 'static> Slot<T> {
             opening.start(runtime, open());
         }
         opening.wait().await
-    }
-
-    /// Makes the next caller open a new value, unless `broken` is replaced already.
-    pub(in crate::client) fn discard(&self, broken: &Opened<T>) {
-        let old = self.0.lock().take_if(|opening| broken.is_of(opening));
-        drop(old);
     }
 }

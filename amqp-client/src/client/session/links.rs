@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
 
 use super::pool::Pool;
 use super::watched::Watched;
@@ -29,7 +32,8 @@ pub(in crate::client) struct Side(Watched<Phase>);
 pub(in crate::client) enum Phase {
     #[default]
     Unused,
-    Wanted,
+    /// With the time at which the first caller asked.
+    Wanted(Instant),
     Open(Arc<Pool>),
     /// The last attempt has failed, and the next one is not due.
     Failed,
@@ -69,7 +73,7 @@ impl Session {
     pub(in crate::client) fn end(&self) -> [Option<Connection>; 2] {
         [&self.second, &self.spare].map(|side| match side.0.replace(Phase::Ended) {
             Phase::Open(pool) => Some(pool.connection.clone()).filter(Connection::is_open),
-            Phase::Unused | Phase::Wanted | Phase::Failed | Phase::Ended => None,
+            Phase::Unused | Phase::Wanted(_) | Phase::Failed | Phase::Ended => None,
         })
     }
 }
@@ -79,7 +83,7 @@ impl Side {
     pub(in crate::client) fn pool(&self) -> Option<Arc<Pool>> {
         match &*self.0.borrow() {
             Phase::Open(pool) => Some(pool.clone()),
-            Phase::Unused | Phase::Wanted | Phase::Failed | Phase::Ended => None,
+            Phase::Unused | Phase::Wanted(_) | Phase::Failed | Phase::Ended => None,
         }
     }
 
@@ -89,6 +93,16 @@ impl Side {
             .await
     }
 
+    /// Like [`get`](Self::get), but gives up when the connection has been wanted for this long. The
+    /// publishes of a queue would otherwise wait for it one after the other.
+    pub(super) async fn get_within(&self, limit: Duration) -> Option<Arc<Pool>> {
+        let since: Instant = match *self.0.borrow() {
+            Phase::Wanted(since) => since,
+            Phase::Unused | Phase::Open(_) | Phase::Failed | Phase::Ended => Instant::now(),
+        };
+        timeout_at(since + limit, self.get()).await.ok().flatten()
+    }
+
     /// Like [`get`](Self::get), but waits through failed attempts.
     pub(super) async fn insist(&self) -> Option<Arc<Pool>> {
         self.wait(|phase| matches!(phase, Phase::Ended)).await
@@ -96,22 +110,24 @@ impl Side {
 
     async fn wait(&self, gives_up: fn(&Phase) -> bool) -> Option<Arc<Pool>> {
         loop {
-            self.0
-                .replace_if(|phase| matches!(phase, Phase::Unused), Phase::Wanted);
+            self.0.replace_if(
+                |phase| matches!(phase, Phase::Unused),
+                Phase::Wanted(Instant::now()),
+            );
             let changed = self.0.changed();
             let phase: Phase = self.0.borrow().clone();
             match phase {
                 Phase::Open(pool) if pool.connection.is_open() => return Some(pool),
                 phase if gives_up(&phase) => return None,
                 Phase::Unused => continue,
-                Phase::Open(_) | Phase::Wanted | Phase::Failed | Phase::Ended => {}
+                Phase::Open(_) | Phase::Wanted(_) | Phase::Failed | Phase::Ended => {}
             }
             changed.await;
         }
     }
 
     pub(in crate::client) async fn wanted(&self) {
-        self.0.wait_for(|it| matches!(it, Phase::Wanted)).await;
+        self.0.wait_for(|it| matches!(it, Phase::Wanted(_))).await;
     }
 
     pub(in crate::client) fn set(&self, phase: Phase) {

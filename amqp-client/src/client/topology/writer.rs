@@ -184,10 +184,13 @@ impl Writer {
     }
 
     /// Declares again what should have routed a message that the broker has returned.
-    pub(in crate::client) fn check_route(&self, returned: &Publication) {
-        let key = &returned.routing_key;
+    pub(in crate::client) fn check_route(
+        &self,
+        exchange: &ShortStr<'static>,
+        key: &ShortStr<'static>,
+    ) {
         // The local name of a server-named queue is no routing key.
-        if returned.exchange.is_empty() && self.server_named(key).is_none() {
+        if exchange.is_empty() && self.server_named(key).is_none() {
             self.check(&Key::Queue(key.clone()));
         }
     }

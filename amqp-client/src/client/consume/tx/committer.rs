@@ -12,7 +12,7 @@ use super::precheck::{Failed, Precheck};
 use crate::api::{Acker, Channel, Committed, TxChannel};
 use crate::client::publish::held::Held;
 use crate::client::publish::state::PublishState;
-use crate::client::session::pool::{Pool, Seat};
+use crate::client::session::pool::{Pool, PublishChannel};
 use crate::error::{CommitError, Error, Operation, UsageError};
 
 pub(in crate::client::consume) struct Committer {
@@ -26,7 +26,7 @@ pub(in crate::client::consume) struct Committer {
 
 /// The right to send on the channel.
 struct Turn {
-    opened: (TxChannel, Seat),
+    channel: PublishChannel<TxChannel>,
     /// Whether a commit has failed or was dropped, and may have sent a part of its transaction.
     needs_rollback: bool,
 }
@@ -36,10 +36,10 @@ impl Committer {
     pub(in crate::client::consume) async fn open(
         pool: &Arc<Pool>,
     ) -> Result<(Channel, Arc<Self>), Error> {
-        let (channel, seat) = pool.publishing_channel().await?;
-        pool.note_consumer(channel.id());
+        let publishing: PublishChannel<Channel> = pool.publishing_channel().await?;
+        let channel: Channel = publishing.share_with_consumer();
         let turn = Turn {
-            opened: (channel.tx_select_shared().await?, seat),
+            channel: publishing.select(Channel::tx_select).await?,
             needs_rollback: false,
         };
         let committer = Committer {
@@ -82,17 +82,17 @@ impl Committer {
         turn.needs_rollback = true;
         // The publishes go first. If the broker applies each method at once, a cut then repeats a message but loses none.
         for held in messages {
-            if let Err(failure) = held.send(client, &turn.opened).await {
+            if let Err(failure) = held.send(client, &turn.channel).await {
                 let unsent = || CommitError::not_sent(Error::other(failure));
                 let error = (check().err()).map_or_else(unsent, CommitError::NotCommitted);
-                return Err(turn.opened.0.doubt(error).into());
+                return Err(turn.channel.doubt(error).into());
             }
         }
-        let (channel, seat) = &mut turn.opened;
+        let channel: &mut PublishChannel<TxChannel> = &mut turn.channel;
         // No await lies between the last look at the consumer and the commit.
         settle().map_err(|error| channel.doubt(CommitError::NotCommitted(error)))?;
         let committed: Committed = channel.commit().await?;
-        seat.note_success();
+        channel.note_success();
         turn.needs_rollback = false;
         Ok(committed)
     }
@@ -119,14 +119,14 @@ impl Committer {
         for delivery in dropped {
             let _ = delivery.requeue();
         }
-        drop(turn.opened.0.commit().await);
+        drop(turn.channel.commit().await);
     }
 }
 
 impl Turn {
     /// Discards what a failed commit has left. After an error, the channel has ended.
     async fn clear(&mut self) -> Result<(), Error> {
-        let channel: &mut TxChannel = &mut self.opened.0;
+        let channel: &mut TxChannel = &mut self.channel;
         if self.needs_rollback && channel.close_reason().is_none() {
             channel.rollback().await?;
         }

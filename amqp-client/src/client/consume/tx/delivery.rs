@@ -16,11 +16,12 @@ use crate::api::Committed;
 use crate::client::consume::delivery::{Delivery, Verdict};
 use crate::client::consume::feed::Source;
 use crate::client::consume::life::{Life, Phase};
+use crate::client::publish::commit::Uncommitted;
 use crate::client::publish::failure::{PublishFailure, publication};
 use crate::client::publish::held::Held;
 use crate::client::publish::state::PublishState;
-use crate::client::publish::transaction::{hold_for_ack, report_return};
-use crate::error::{CommitError, UsageError};
+use crate::client::publish::transaction::hold_for_ack;
+use crate::error::{CommitError, OneLine, UsageError};
 use crate::message::Message;
 use crate::proto;
 
@@ -232,6 +233,10 @@ async fn commit(
             is_in_time.then_some(()).ok_or_else(|| it.taken_back())
         })
     };
+    let mut results: Uncommitted = Uncommitted::default();
+    for result in messages.iter().flat_map(Held::publications) {
+        results.add(result);
+    }
     let (client, precheck) = (&first.client, &first.precheck);
     let committed = first
         .committer
@@ -241,12 +246,18 @@ async fn commit(
         Err(failed) => {
             if let Some(closed) = first.source.channel.close_reason() {
                 precheck.learn(&closed, &messages);
+                results.failed(client, Some(closed));
             }
             return Err(put_back(all, failed));
         }
     };
+    results.committed(client, &committed);
     for returned in &committed.returned {
-        report_return(&first.client, &returned.publication);
+        tracing::warn!(
+            exchange = %OneLine(&returned.publication.exchange),
+            routing_key = %OneLine(&returned.publication.routing_key),
+            "no queue takes a committed message, and its delivery is settled"
+        );
     }
     for (it, verdict) in &all {
         it.delivery.settle_by(*verdict, |_| true);

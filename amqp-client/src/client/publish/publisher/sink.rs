@@ -114,7 +114,8 @@ impl PublishSink {
         self.next_number += 1;
         if client.connections.check_runtime().is_err() {
             let reason = FailureReason::NotSent(NotSentReason::ClientClosed);
-            (self.outcomes).insert(number, Err(PublishFailure::new(reason, publication)));
+            self.outcomes
+                .insert(number, Err(PublishFailure::new(reason, publication)));
             return;
         }
         let copy: Publication = publication.clone();
@@ -151,7 +152,10 @@ impl PublishSink {
         while self.running.is_empty()
             && let Some((number, copy)) = self.copies.pop_first()
         {
-            (self.outcomes).insert(number, Err(PublishFailure::abandoned(copy)));
+            self.outcomes.insert(
+                number,
+                Err(PublishFailure::new(FailureReason::abandoned(), copy)),
+            );
         }
     }
 
@@ -211,7 +215,7 @@ impl Stream for PublishSink {
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         store_waker(&self.wakers.reader, cx.waker());
         self.collect();
-        let is_ordered: bool = self.publisher.options.sequence.is_some();
+        let is_ordered: bool = self.publisher.options.policy.keeps_order;
         let running: Option<u64> = self.copies.keys().next().copied().filter(|_| is_ordered);
         let has_ended: bool = self.is_closed && self.running.is_empty();
         let next = self.outcomes.first_entry();

@@ -3,16 +3,18 @@
 use std::sync::Arc;
 
 use amqp_codec::{ShortStr, TooLong};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
-use super::failure::{FailureReason, Invalid, PublishFailure, publication};
+use super::attempts::Attempts;
+use super::decision::Policy;
+use super::failure::{FailureReason, PublishFailure, check_names, publication};
 use super::outcomes::PublishRecord;
 use super::prepare::Defaults;
 use super::state::PublishState;
 use crate::api::Channel;
 use crate::client::session::connections::Route;
 use crate::client::session::lazy::{Opened, Slot};
-use crate::client::session::pool::{Pool, Seat};
+use crate::client::session::pool::{Pool, PublishChannel};
 use crate::error::{Error, Operation};
 use crate::message::{Message, Publication};
 
@@ -25,7 +27,7 @@ use crate::message::{Message, Publication};
 #[derive(Clone)]
 pub struct FireAndForget {
     client: Arc<PublishState>,
-    channel: Arc<Slot<(Channel, Seat)>>,
+    channel: Arc<Slot<PublishChannel<Channel>>>,
 }
 
 impl FireAndForget {
@@ -61,52 +63,42 @@ impl FireAndForget {
         let (mut publication, invalid) = publication(exchange, routing_key, message);
         Defaults::UNCONFIRMED.prepare(&self.client, &mut publication);
         let record = PublishRecord::new(&self.client.recorder, &publication);
-        let sent = async {
-            check(invalid)?;
-            let channel = self.channel().await;
-            let channel = channel.map_err(|error| no_channel(&self.client, error))?;
-            self.client.send_unconfirmed(&channel, &publication).await
+        let until: Instant = self.client.rpc_deadline(record.began());
+        let sent: Result<(), FailureReason> = match check_names(invalid) {
+            Ok(()) => self.send(&publication, until).await,
+            Err(reason) => Err(reason),
         };
-        end(record, sent.await, publication)
+        record.end_unconfirmed(sent, publication)
     }
 
-    async fn channel(&self) -> Result<Opened<(Channel, Seat)>, Error> {
+    async fn send(&self, publication: &Publication, until: Instant) -> Result<(), FailureReason> {
+        let client: &PublishState = &self.client;
+        let mut attempts: Attempts = Attempts::new(Policy::UNCONFIRMED, until);
+        loop {
+            let channel = self.channel(until).await;
+            let channel = channel.map_err(|error| client.why_no_channel(error))?;
+            match client.send_unconfirmed(&channel, publication).await {
+                Ok(()) => return Ok(()),
+                Err(reason) => attempts.retry_after(client, publication, reason).await?,
+            }
+        }
+    }
+
+    async fn channel(&self, until: Instant) -> Result<Opened<PublishChannel<Channel>>, Error> {
         let open = || {
             let connections = self.client.connections.clone();
             let open = |pool: Arc<Pool>| async move { pool.publishing_channel().await };
             async move { connections.on_connection(Route::Publishing, open).await }
         };
-        let is_open = |(channel, _): &(Channel, Seat)| channel.close_reason().is_none();
-        let channel = (self.channel).get(&self.client.connections.runtime, is_open, open);
+        let is_open = |channel: &PublishChannel<Channel>| channel.close_reason().is_none();
+        let channel = self
+            .channel
+            .get(&self.client.connections.runtime, is_open, open);
         let within = self.client.connections.options.call_deadline();
         let timeout_error = |_| Err(Error::timeout(Operation::Connect, within));
-        timeout(within, channel).await.unwrap_or_else(timeout_error)
-    }
-}
-
-pub(super) fn check(invalid: Invalid) -> Result<(), FailureReason> {
-    invalid.map_or(Ok(()), |error| Err(FailureReason::Invalid(*error)))
-}
-
-pub(super) fn no_channel(client: &PublishState, error: Error) -> FailureReason {
-    FailureReason::NotSent(client.why_no_channel(error))
-}
-
-/// Counts and logs the outcome of the publish. If the message was not sent, the returned error contains the message.
-pub(super) fn end(
-    mut record: PublishRecord<'_>,
-    sent: Result<(), FailureReason>,
-    publication: Publication,
-) -> Result<(), PublishFailure> {
-    match sent {
-        Ok(()) => {
-            record.sent();
-            Ok(())
-        }
-        Err(reason) => {
-            record.failed(&reason, &publication);
-            Err(PublishFailure::new(reason, publication))
-        }
+        timeout_at(until, channel)
+            .await
+            .unwrap_or_else(timeout_error)
     }
 }
 

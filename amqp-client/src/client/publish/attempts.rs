@@ -1,0 +1,158 @@
+//! Carries out the [decision](super::decision) after each attempt to publish a message: starts a
+//! repair, tells the quarantine, and sets the time of the next attempt.
+
+use amqp_codec::ShortStr;
+use tokio::time::Instant;
+
+use super::decision::{Decision, History, Missing, Neighbours, Phase, Policy, Scope, Then};
+use super::failure::{FailureReason, NotSentReason};
+use super::state::PublishState;
+use crate::client::backoff::{Backoff, pause};
+use crate::client::session::quarantine::{Quarantine, Suspect};
+use crate::client::topology::key::Key;
+use crate::message::Publication;
+
+/// An exchange and a routing key.
+pub(super) type Destination<'d> = (&'d ShortStr<'static>, &'d ShortStr<'static>);
+
+pub(in crate::client) struct Attempts {
+    policy: Policy,
+    pub(super) history: History,
+    /// The deadline of the publish.
+    pub(super) until: Instant,
+    /// When the next attempt may begin, if it has to wait.
+    due: Option<Instant>,
+    backoff: Backoff,
+}
+
+/// What the owner of a message has to do after an attempt.
+pub(in crate::client) enum Next {
+    End(Result<(), FailureReason>),
+    /// After [`Attempts::wait`].
+    SendAgain,
+}
+
+impl Attempts {
+    pub(in crate::client) fn new(policy: Policy, until: Instant) -> Self {
+        Attempts {
+            policy,
+            history: History::default(),
+            until,
+            due: None,
+            backoff: Backoff::quick(),
+        }
+    }
+
+    /// Ends an attempt of a message that is never sent twice, so its neighbours do not matter.
+    pub(in crate::client) fn settle(
+        &mut self,
+        client: &PublishState,
+        publication: &Publication,
+        outcome: Result<(), FailureReason>,
+    ) -> Next {
+        let destination: Destination<'_> = (&publication.exchange, &publication.routing_key);
+        self.settle_among(client, destination, outcome, Neighbours::default())
+    }
+
+    /// Ends an attempt that has failed, and waits for the next one. Fails if there is none.
+    pub(in crate::client) async fn retry_after(
+        &mut self,
+        client: &PublishState,
+        publication: &Publication,
+        reason: FailureReason,
+    ) -> Result<(), FailureReason> {
+        match self.settle(client, publication, Err(reason)) {
+            Next::End(result) => result,
+            Next::SendAgain => self.wait().await,
+        }
+    }
+
+    /// Ends an attempt.
+    pub(super) fn settle_among(
+        &mut self,
+        client: &PublishState,
+        (exchange, routing_key): Destination<'_>,
+        outcome: Result<(), FailureReason>,
+        neighbours: Neighbours,
+    ) -> Next {
+        let quarantine: &Quarantine = &client.connections.quarantine;
+        if quarantine.has_messages() && is_answer(&outcome) {
+            quarantine.release(&Suspect::message(exchange, routing_key));
+        }
+        let was_quarantined: bool = self.is_quarantined();
+        let then: Then = match self.history.decide(&self.policy, outcome, neighbours) {
+            Decision::Done => return Next::End(Ok(())),
+            Decision::Fail => Then::Fail,
+            Decision::SendAgain => Then::SendAgain,
+            Decision::Repair(Missing::Exchange, then) => {
+                let comes_back: bool = client.topology.check(&Key::Exchange(exchange.clone()));
+                if comes_back { then } else { Then::Fail }
+            }
+            Decision::Repair(Missing::QueueOrBinding, then) => {
+                client.topology.check_route(exchange, routing_key);
+                then
+            }
+            Decision::Isolate(Scope::Channel, then) => then,
+            Decision::Isolate(Scope::Connection, then) => {
+                quarantine.add(&Suspect::message(exchange, routing_key));
+                // There is one spare connection, so the suspects are spread over time. Each has its
+                // own delays, because many may share a routing key.
+                if !was_quarantined {
+                    self.backoff = Backoff::slow();
+                }
+                then
+            }
+        };
+        let now: Instant = Instant::now();
+        if then == Then::Fail || now >= self.until {
+            return Next::End(Err(self.failure()));
+        }
+        client.recorder.retry();
+        self.due = Some(now + self.backoff.next());
+        Next::SendAgain
+    }
+
+    /// Waits until the next attempt is due. Fails if the deadline comes first.
+    pub(in crate::client) async fn wait(&self) -> Result<(), FailureReason> {
+        let Some(due) = self.due.filter(|due| *due > Instant::now()) else {
+            return Ok(());
+        };
+        match pause(due - Instant::now(), self.until).await {
+            true => Ok(()),
+            false => Err(self.failure()),
+        }
+    }
+
+    /// Returns the reason to report if the publish ends while it waits. That is the one of its last
+    /// attempt if the message was sent then, and `obstacle` otherwise.
+    pub(super) fn give_up(&self, obstacle: NotSentReason) -> FailureReason {
+        match self.was_sent() {
+            true => self.failure(),
+            false => self.history.overall(FailureReason::NotSent(obstacle)),
+        }
+    }
+
+    /// Whether the last attempt has sent the message.
+    pub(super) fn was_sent(&self) -> bool {
+        !matches!(self.history.last, None | Some(FailureReason::NotSent(_)))
+    }
+
+    /// Whether this message may have cost a connection.
+    pub(super) fn is_quarantined(&self) -> bool {
+        matches!(self.history.phase, Phase::Isolated { scope, .. } if scope == Scope::Connection)
+    }
+
+    #[expect(clippy::expect_used, reason = "no input decides this")]
+    fn failure(&self) -> FailureReason {
+        let last: Option<FailureReason> = self.history.last.clone();
+        self.history.overall(last.expect("an attempt has failed"))
+    }
+}
+
+/// Whether the broker has handled the message, and has kept the connection.
+fn is_answer(outcome: &Result<(), FailureReason>) -> bool {
+    matches!(
+        outcome,
+        Ok(()) | Err(FailureReason::Rejected | FailureReason::Unroutable { .. })
+    )
+}

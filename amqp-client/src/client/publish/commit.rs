@@ -1,0 +1,75 @@
+//! Turns the end of a transaction into an outcome for each of its messages, so that the same
+//! [decision](super::decision) follows as after a confirm.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use amqp_codec::ShortStr;
+use tokio::time::Instant;
+
+use super::attempts::{Attempts, Destination};
+use super::decision::{Neighbours, Policy};
+use super::failure::FailureReason;
+use super::state::PublishState;
+use crate::api::Committed;
+use crate::client::broker_errors::missed_exchanges;
+use crate::error::Closed;
+use crate::message::Publication;
+use crate::outcome::UnknownReason;
+
+/// A transaction forgets its further destinations. They miss only the quarantine, in which the first
+/// one is enough to send a repeat of the transaction to the spare connection.
+const MAX_DESTINATIONS: usize = 256;
+
+/// The exchanges and routing keys of the messages since the last commit.
+#[derive(Default)]
+pub(in crate::client) struct Uncommitted(BTreeSet<(ShortStr<'static>, ShortStr<'static>)>);
+
+impl Uncommitted {
+    pub(in crate::client) fn add(&mut self, publication: &Publication) {
+        if self.0.len() < MAX_DESTINATIONS {
+            let (exchange, key) = (&publication.exchange, &publication.routing_key);
+            self.0.insert((exchange.clone(), key.clone()));
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(in crate::client) fn committed(self, client: &PublishState, committed: &Committed) {
+        for (exchange, key) in &self.0 {
+            settle(client, (exchange, key), Ok(()));
+        }
+        for returned in &committed.returned {
+            let (message, reason) = (&returned.publication, FailureReason::unroutable(returned));
+            settle(
+                client,
+                (&message.exchange, &message.routing_key),
+                Err(reason),
+            );
+        }
+    }
+
+    /// Notes a failure of the transaction. `closed` is how its channel has ended, if it has.
+    pub(in crate::client) fn failed(&self, client: &PublishState, closed: Option<Arc<Closed>>) {
+        let Some(closed) = closed else {
+            return;
+        };
+        let used = || self.0.iter().map(|(name, _)| name.clone()).collect();
+        let missing: Vec<ShortStr<'static>> = missed_exchanges(&closed, used);
+        for (exchange, key) in &self.0 {
+            let reason: UnknownReason = match missing.contains(exchange) {
+                true => UnknownReason::Refused(closed.clone()),
+                false => UnknownReason::ChannelClosed(closed.clone()),
+            };
+            settle(client, (exchange, key), Err(FailureReason::Unknown(reason)));
+        }
+    }
+}
+
+/// The commit itself tells the caller the result.
+fn settle(client: &PublishState, destination: Destination<'_>, outcome: Result<(), FailureReason>) {
+    let mut attempts: Attempts = Attempts::new(Policy::IN_TRANSACTION, Instant::now());
+    attempts.settle_among(client, destination, outcome, Neighbours::default());
+}

@@ -1,0 +1,311 @@
+//! Decides what follows the outcome of an attempt to publish. Every way to publish asks here, with
+//! its own [`Policy`]. The decision is pure, and [`Attempts`](super::attempts::Attempts) carries it
+//! out.
+//!
+//! ```text
+//!                 its exchange is missing                  missing again
+//!        Normal ---------------------------> Repaired ----------------------> fails
+//!         |  ^
+//!    (1)  |  | nacked or returned
+//!         v  |                 (1), and no other message was in flight
+//!       Isolated -----------------------------------------------------------> fails
+//!         |  ^
+//!         +--+ (1): the window shrinks
+//!
+//! (1) The broker closes the channel or the connection because of one of the messages in flight.
+//! ```
+//!
+//! A confirm ends the publish in every phase. A lost connection does not change the phase.
+
+#[cfg(test)]
+mod tests;
+
+use amqp_codec::{MethodId, ReplyCode};
+
+use super::failure::{FailureReason, NotSentReason};
+use crate::client::broker_errors::{Verdict, is_low_on_disk, may_have_caused};
+use crate::error::{Closed, UsageError};
+use crate::outcome::UnknownReason;
+
+/// Each step of the search for a bad message divides the suspects by this number. Halving would take
+/// fewer round trips, but each step can leave a copy of the messages just before the bad one.
+pub(super) const SEARCH_FACTOR: usize = 8;
+
+/// What a way to publish allows.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::client) struct Policy {
+    /// How many attempts may leave a copy in a queue. With 0, not even a message that was never sent
+    /// gets another attempt.
+    pub(super) attempts: u32,
+    /// Whether a message is sent again although the broker may have stored it.
+    pub(super) repeats_unknown: bool,
+    pub(super) waits_for_connection: bool,
+    /// Whether a message waits once more after a full or blocked channel has not taken it.
+    pub(super) waits_for_room: bool,
+    /// Whether a retry must not be stored behind a later message.
+    pub(super) keeps_order: bool,
+}
+
+impl Policy {
+    /// For a publisher with default options.
+    pub(super) const UNTIL_CONFIRMED: Policy = Policy {
+        attempts: u32::MAX,
+        repeats_unknown: true,
+        waits_for_connection: true,
+        waits_for_room: true,
+        keeps_order: false,
+    };
+
+    /// For a request.
+    pub(in crate::client) const AT_MOST_ONCE: Policy = Policy {
+        attempts: 1,
+        ..Policy::UNTIL_CONFIRMED
+    };
+
+    /// For a message without a confirm, and for the first one of a transaction.
+    pub(super) const UNCONFIRMED: Policy = Policy {
+        waits_for_room: false,
+        ..Policy::AT_MOST_ONCE
+    };
+
+    /// For a transaction that has begun. A new channel would commit only its later part.
+    pub(super) const IN_TRANSACTION: Policy = Policy {
+        attempts: 0,
+        ..Policy::UNCONFIRMED
+    };
+}
+
+/// The other messages that were in flight with this one.
+#[derive(Debug, Clone, Copy, Default)]
+pub(in crate::client) struct Neighbours {
+    /// How many messages of the channel got no confirm, including this one.
+    pub(super) unconfirmed: usize,
+    /// Whether a later message of the same publisher has been sent.
+    pub(super) has_successor: bool,
+    /// Whether no other message on the connection waited for an answer.
+    pub(super) is_alone_on_connection: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Decision {
+    Done,
+    Fail,
+    SendAgain,
+    /// Declare a part of the topology again.
+    Repair(Missing, Then),
+    /// Keep the message away from the others, because it may have closed their channel or connection.
+    Isolate(Scope, Then),
+}
+
+/// What becomes of the message itself. If it fails, the repair or the quarantine serves later ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Then {
+    Fail,
+    SendAgain,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Missing {
+    Exchange,
+    QueueOrBinding,
+}
+
+/// What the broker has closed because of a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    Channel,
+    Connection,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum Phase {
+    #[default]
+    Normal,
+    /// The message has had its exchange declared again.
+    Repaired,
+    /// The message goes on a separate channel or on the spare connection, with at most `window`
+    /// messages in flight.
+    Isolated { scope: Scope, window: usize },
+}
+
+/// What has become of the attempts to publish one message.
+#[derive(Debug, Default)]
+pub(super) struct History {
+    pub(super) phase: Phase,
+    /// The number of attempts that may have left a copy in a queue.
+    attempts: u32,
+    /// How many of them were nacked. If the message has several queues, some may still have it.
+    nacks: u32,
+    /// The most recent unknown outcome. A later nack does not prove that this attempt has failed: the
+    /// deduplication plugin nacks a message that the broker already has.
+    unknown: Option<UnknownReason>,
+    /// Why the last attempt has failed.
+    pub(super) last: Option<FailureReason>,
+}
+
+impl History {
+    /// Notes the outcome of an attempt, and returns what follows.
+    pub(super) fn decide(
+        &mut self,
+        policy: &Policy,
+        outcome: Result<(), FailureReason>,
+        neighbours: Neighbours,
+    ) -> Decision {
+        let Err(failure) = outcome else {
+            return Decision::Done;
+        };
+        let reason: FailureReason = self.record(failure);
+        let then: Then = match self.may_send_again(policy, &reason, neighbours) {
+            true => Then::SendAgain,
+            false => Then::Fail,
+        };
+        let decision: Decision = match (&reason, closed_by_a_message(&reason)) {
+            (_, Some(Scope::Connection)) if neighbours.is_alone_on_connection => {
+                Decision::Isolate(Scope::Connection, Then::Fail)
+            }
+            (_, Some(scope)) => Decision::Isolate(scope, then),
+            (FailureReason::Unroutable { .. }, _) => {
+                Decision::Repair(Missing::QueueOrBinding, then)
+            }
+            _ if lacks_exchange(&reason) => Decision::Repair(Missing::Exchange, then),
+            _ if then == Then::SendAgain => Decision::SendAgain,
+            _ => Decision::Fail,
+        };
+        self.phase = match (decision, &reason) {
+            (Decision::Isolate(scope, _), _) => Phase::Isolated {
+                scope,
+                window: self.next_window(policy, neighbours),
+            },
+            (Decision::Repair(Missing::Exchange, _), _) => Phase::Repaired,
+            (_, FailureReason::Rejected | FailureReason::Unroutable { .. }) => Phase::Normal,
+            _ => self.phase,
+        };
+        self.last = Some(reason);
+        decision
+    }
+
+    /// Returns the reason to report for a publish that ends with `last`. That reason alone could
+    /// wrongly tell the caller that no queue has the message.
+    pub(super) fn overall(&self, last: FailureReason) -> FailureReason {
+        match &self.unknown {
+            Some(reason) => FailureReason::Unknown(reason.clone()),
+            None if self.was_nacked() => FailureReason::Rejected,
+            None => last,
+        }
+    }
+
+    pub(super) fn was_nacked(&self) -> bool {
+        self.nacks > 0
+    }
+
+    pub(super) fn may_have_left_a_copy(&self) -> bool {
+        self.was_nacked() || self.unknown.is_some()
+    }
+
+    /// Counts a failed attempt. Returns its reason, with the meaning of a refusal worked out.
+    fn record(&mut self, failure: FailureReason) -> FailureReason {
+        let reason: FailureReason = match failure {
+            FailureReason::NotSent(_) | FailureReason::Unroutable { .. } => return failure,
+            FailureReason::Unknown(UnknownReason::Refused(closed)) => {
+                match Verdict::of_close(&closed) {
+                    _ if is_low_on_disk(&closed) => {
+                        return FailureReason::NotSent(NotSentReason::Blocked);
+                    }
+                    Verdict::Gone | Verdict::Locked | Verdict::Refused => {
+                        // The message itself is invalid, so no earlier attempt can have succeeded.
+                        if closed.code == ReplyCode::PRECONDITION_FAILED {
+                            self.unknown = None;
+                        }
+                        FailureReason::Invalid(UsageError::ChannelClosed(closed))
+                    }
+                    // Only the cause of this refusal is in doubt, and the next attempt will tell it.
+                    Verdict::Unavailable | Verdict::Expired if closed.may_hide_expiry => {
+                        FailureReason::Unknown(UnknownReason::ChannelClosed(closed))
+                    }
+                    Verdict::Unavailable | Verdict::Expired => {
+                        self.record_unknown(UnknownReason::ChannelClosed(closed))
+                    }
+                }
+            }
+            FailureReason::Unknown(reason) => self.record_unknown(reason),
+            FailureReason::Rejected => {
+                self.nacks += 1;
+                failure
+            }
+            FailureReason::Invalid(_) => failure,
+        };
+        self.attempts += 1;
+        reason
+    }
+
+    fn record_unknown(&mut self, reason: UnknownReason) -> FailureReason {
+        self.unknown = Some(reason.clone());
+        FailureReason::Unknown(reason)
+    }
+
+    /// Whether another attempt is allowed, and may succeed.
+    fn may_send_again(
+        &self,
+        policy: &Policy,
+        reason: &FailureReason,
+        neighbours: Neighbours,
+    ) -> bool {
+        match reason {
+            _ if self.attempts >= policy.attempts => false,
+            // The queue may have taken the later message, and a retry would be stored behind it.
+            FailureReason::Rejected | FailureReason::Unknown(UnknownReason::UnknownReturn)
+                if policy.keeps_order && neighbours.has_successor =>
+            {
+                false
+            }
+            FailureReason::Rejected => true,
+            FailureReason::Unknown(_) => policy.repeats_unknown,
+            // The broker may have routed the message before it lost the exchange.
+            _ if lacks_exchange(reason) => policy.repeats_unknown && self.phase != Phase::Repaired,
+            FailureReason::Invalid(_) | FailureReason::Unroutable { .. } => false,
+            FailureReason::NotSent(reason) => match reason {
+                NotSentReason::ClientClosed | NotSentReason::EarlierFailed => false,
+                NotSentReason::Disconnected | NotSentReason::CannotConnect(_) => {
+                    policy.waits_for_connection
+                }
+                NotSentReason::Blocked | NotSentReason::Full | NotSentReason::NotRestored => {
+                    policy.waits_for_room
+                }
+                NotSentReason::NoChannel(_) => true,
+            },
+        }
+    }
+
+    fn next_window(&self, policy: &Policy, neighbours: Neighbours) -> usize {
+        // No other message may spoil the last attempt.
+        if policy.attempts.saturating_sub(self.attempts) <= 1 {
+            return 1;
+        }
+        neighbours.unconfirmed.div_ceil(SEARCH_FACTOR).max(1)
+    }
+}
+
+fn lacks_exchange(reason: &FailureReason) -> bool {
+    matches!(reason, FailureReason::Invalid(UsageError::ChannelClosed(closed))
+        if Verdict::of_close(closed) == Verdict::Gone)
+}
+
+/// Returns what the message has to be kept away from, if it may be the cause of a close.
+fn closed_by_a_message(reason: &FailureReason) -> Option<Scope> {
+    let closed: &Closed = match reason {
+        FailureReason::Unknown(unknown) => unknown.closed()?,
+        FailureReason::Invalid(UsageError::ChannelClosed(closed)) => closed,
+        _ => return None,
+    };
+    if closed.code.is_hard() {
+        let may_be_cause: bool = may_have_caused(closed, MethodId::BASIC_PUBLISH, None);
+        return may_be_cause.then_some(Scope::Connection);
+    }
+    // An expired secret or a full disk fails all messages alike.
+    let is_for_one: bool = closed.is_about_a_publish()
+        && !is_low_on_disk(closed)
+        && Verdict::of_close(closed) != Verdict::Expired;
+    // An invalid message is the cause, so there is nothing to search for.
+    let is_unclear: bool = matches!(reason, FailureReason::Unknown(_));
+    (is_for_one && is_unclear).then_some(Scope::Channel)
+}

@@ -1,0 +1,249 @@
+//! One message of a publisher, and the steps of each attempt: get a connection, get a channel, send,
+//! settle.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use tokio::time::{Instant, timeout_at};
+
+use super::Publisher;
+use super::options::Options;
+use super::unroutable::reroute;
+use crate::api::Confirm;
+use crate::client::publish::attempts::{Attempts, Next};
+use crate::client::publish::decision::{Neighbours, Phase};
+use crate::client::publish::failure::{FailureReason, NotSentReason, needs_new_channel};
+use crate::client::session::connections::{Connections, Route};
+use crate::client::session::lazy::Opened;
+use crate::client::session::pool::{Lease, Pool};
+use crate::error::{Error, NotSent};
+use crate::message::Publication;
+
+/// The header that marks a message as a possible duplicate: see [`Publisher::mark_duplicates`].
+pub const POSSIBLE_DUPLICATE: &str = "x-possible-duplicate";
+
+pub(super) struct Publish {
+    pub(super) publisher: Publisher,
+    /// Its place in the order of all publishes of the client.
+    pub(super) number: u64,
+    /// The message as the caller gets it back after a failure.
+    pub(super) original: Arc<Publication>,
+    /// A message is rerouted at most once, to prevent a loop.
+    rerouted: Option<Box<Publication>>,
+    /// Whether the client has made the message's id, and has not sent it yet.
+    pub(super) has_new_id: bool,
+    pub(super) attempts: Attempts,
+}
+
+/// Where an attempt is made.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct Placement {
+    pub(super) route: Route<'static>,
+    /// The number of messages in flight on a channel that other publishers do not use. `None` stands
+    /// for the shared channel of the exchange.
+    pub(super) window: Option<usize>,
+}
+
+/// The channel of an attempt.
+pub(super) struct AttemptChannel {
+    pub(super) lease: Opened<Lease>,
+    /// The pool of the spare connection, if the channel is there.
+    pub(super) spare: Option<Arc<Pool>>,
+}
+
+impl Publish {
+    pub(super) fn new(
+        publisher: &Publisher,
+        number: u64,
+        publication: Publication,
+        began: Instant,
+    ) -> Box<Self> {
+        let options: &Options = &publisher.options;
+        Box::new(Publish {
+            publisher: publisher.clone(),
+            number,
+            original: Arc::new(publication),
+            rerouted: None,
+            has_new_id: false,
+            attempts: Attempts::new(options.policy, began + options.deadline),
+        })
+    }
+
+    /// The message as the next attempt sends it.
+    pub(super) fn publication(&self) -> &Publication {
+        self.rerouted.as_deref().unwrap_or(&self.original)
+    }
+
+    pub(super) fn placement(&self) -> Placement {
+        let Publisher { client, options } = &self.publisher;
+        let is_suspect: bool =
+            self.attempts.is_quarantined() || client.is_suspect(self.publication());
+        let window: Option<usize> = match self.attempts.history.phase {
+            // No later message may get ahead if the broker nacks this one again.
+            _ if options.policy.keeps_order && self.attempts.history.was_nacked() => Some(1),
+            Phase::Isolated { window, .. } => Some(window),
+            Phase::Normal | Phase::Repaired => {
+                (is_suspect || options.own_lane.is_some()).then_some(usize::MAX)
+            }
+        };
+        let route: Route<'static> = match is_suspect {
+            true => Route::SpareConnection,
+            false => options.route,
+        };
+        Placement { route, window }
+    }
+
+    /// Returns the pool for this route. Waits for a connection if the policy allows it.
+    pub(super) async fn pool(&self, route: Route<'_>) -> Result<Arc<Pool>, NotSentReason> {
+        let Publisher { client, options } = &self.publisher;
+        let connections: &Connections = &client.connections;
+        if !options.policy.waits_for_connection && connections.pool_now().is_none() {
+            return Err(client.why_no_connection());
+        }
+        match timeout_at(self.attempts.until, connections.pool(route)).await {
+            Ok(Some(pool)) => Ok(pool),
+            Ok(None) | Err(_) => Err(client.why_no_connection()),
+        }
+    }
+
+    pub(super) async fn channel(
+        &self,
+        pool: &Arc<Pool>,
+        placement: Placement,
+    ) -> Result<AttemptChannel, NotSentReason> {
+        let Publisher { client, options } = &self.publisher;
+        let (publication, until) = (self.publication(), self.attempts.until);
+        // The repair may need the channel that this attempt would hold.
+        client.repaired(publication, until).await?;
+        let lease = async {
+            match placement.window {
+                None => pool.shared(&publication.exchange, &options.confirm).await,
+                // The rest of a late batch would open a channel for each message.
+                Some(_) if Instant::now() >= until => Err(pool.timeout_error(options.deadline)),
+                Some(_) => pool.lease(&options.confirm, until).await.map(Opened::new),
+            }
+        };
+        let lease: Opened<Lease> = timeout_at(until, lease)
+            .await
+            .unwrap_or_else(|_| Err(pool.timeout_error(options.deadline)))
+            .map_err(|error: Error| NotSentReason::no_channel(&pool.connection, error))?;
+        let spare: Option<Arc<Pool>> =
+            (placement.route == Route::SpareConnection).then(|| pool.clone());
+        Ok(AttemptChannel { lease, spare })
+    }
+
+    /// Sends a copy of the message. If the channel has no room, waits until the deadline.
+    pub(super) async fn send(&self, channel: &AttemptChannel) -> Result<Confirm, FailureReason> {
+        let Publisher { client, options } = &self.publisher;
+        let (lease, until) = (&channel.lease, self.attempts.until);
+        let no_room = || FailureReason::NotSent(NotSentReason::no_room(lease.pool().as_deref()));
+        // No confirm could come in time, so the outcome would be unknown.
+        if Instant::now() >= until {
+            return Err(no_room());
+        }
+        let copy = client.ready_to_send(lease, self.publication(), Some(until));
+        let mut copy: Publication = copy.await.map_err(FailureReason::NotSent)?;
+        if options.mark_duplicates && self.attempts.history.may_have_left_a_copy() {
+            copy.message = copy.message.header(POSSIBLE_DUPLICATE, true);
+        }
+        let sent = lease.publish_again(copy).with_new_id(self.has_new_id);
+        match timeout_at(until, sent).await.map_err(|_| no_room())? {
+            Ok(confirm) => {
+                if let Some(pool) = &channel.spare {
+                    pool.suspects.fetch_add(1, Ordering::Relaxed);
+                }
+                Ok(confirm.needed())
+            }
+            Err(error) => Err(why_not_sent(lease, error.reason)),
+        }
+    }
+
+    /// Waits for a confirm until the deadline. Is cancel safe.
+    pub(super) async fn outcome(
+        &self,
+        channel: &AttemptChannel,
+        confirm: &mut Confirm,
+    ) -> Result<(), FailureReason> {
+        match timeout_at(self.attempts.until, confirm).await {
+            Ok(outcome) => FailureReason::check(&outcome),
+            Err(_) => Err(FailureReason::Unknown(channel.lease.why_unconfirmed())),
+        }
+    }
+
+    /// Ends an attempt that was sent on `channel`. This may run the callback for unroutable messages.
+    pub(super) fn settle_sent(
+        &mut self,
+        channel: &AttemptChannel,
+        outcome: Result<(), FailureReason>,
+        mut neighbours: Neighbours,
+    ) -> Next {
+        let AttemptChannel { lease, spare } = channel;
+        self.has_new_id = false;
+        match &outcome {
+            Ok(()) => lease.note_success(),
+            Err(FailureReason::Rejected) if self.publisher.options.new_channel_after_nack => {
+                lease.discard();
+            }
+            Err(FailureReason::Unknown(reason)) if reason.closed().is_some() => {
+                lease.discard();
+                neighbours.unconfirmed = lease.status().counts.unknown as usize;
+            }
+            Err(_) => {}
+        }
+        match (spare, &outcome) {
+            // The count stays, so that each message of a lost connection sees the same.
+            (Some(pool), Err(FailureReason::Unknown(_))) if !pool.connection.is_open() => {
+                neighbours.is_alone_on_connection = pool.suspects.load(Ordering::Relaxed) == 1;
+            }
+            (Some(pool), _) => _ = pool.suspects.fetch_sub(1, Ordering::Relaxed),
+            (None, _) => {}
+        }
+        let is_returned: bool = matches!(outcome, Err(FailureReason::Unroutable { .. }));
+        let next: Next = self.settle(outcome, neighbours);
+        match is_returned {
+            true => self.reroute().unwrap_or(next),
+            false => next,
+        }
+    }
+
+    /// Ends an attempt that has sent nothing.
+    pub(super) fn settle_unsent(&mut self, reason: FailureReason) -> Next {
+        self.settle(Err(reason), Neighbours::default())
+    }
+
+    fn settle(&mut self, outcome: Result<(), FailureReason>, neighbours: Neighbours) -> Next {
+        let sent: &Publication = self.rerouted.as_deref().unwrap_or(&self.original);
+        let destination = (&sent.exchange, &sent.routing_key);
+        self.attempts
+            .settle_among(&self.publisher.client, destination, outcome, neighbours)
+    }
+
+    /// Returns `None` if the message stays unroutable.
+    fn reroute(&mut self) -> Option<Next> {
+        if self.rerouted.is_some() || self.is_stopped() {
+            return None;
+        }
+        Some(match reroute(&self.publisher, &self.original)? {
+            Ok(publication) => {
+                self.rerouted = Some(Box::new(publication));
+                self.publisher.client.recorder.retry();
+                Next::SendAgain
+            }
+            Err(error) => self.settle_unsent(FailureReason::Invalid(error)),
+        })
+    }
+
+    /// Whether an ordered publisher or a batch has stopped before this message.
+    pub(super) fn is_stopped(&self) -> bool {
+        let own_lane = self.publisher.options.own_lane.as_ref();
+        own_lane.is_some_and(|lane| lane.is_stopped_for(self.number))
+    }
+}
+
+/// Converts a channel's reason for not sending a message. Discards the channel if it is unusable.
+pub(super) fn why_not_sent(lease: &Lease, reason: NotSent) -> FailureReason {
+    if needs_new_channel(&reason) {
+        lease.discard();
+    }
+    reason.into()
+}

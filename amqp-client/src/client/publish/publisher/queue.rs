@@ -1,0 +1,248 @@
+//! The one queue of the publishes that wait: for a connection, a channel, a repair, room, or their
+//! turn.
+//!
+//! The queue has a *lane* for each group of publishes whose order matters. The one rule of order is
+//! that the lowest number in a lane goes first. A publish keeps its number through all its attempts.
+//!
+//! A lane exists while its [task](super::sender) runs. If the callers took turns themselves, one
+//! future that is not polled would hold up all the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+use amqp_codec::ShortStr;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::options::Options;
+use super::publish::Publish;
+use super::sender::Sender;
+use super::ticket::Entry;
+use crate::client::publish::decision::SEARCH_FACTOR;
+use crate::client::publish::failure::NotSentReason;
+use crate::message::Publication;
+
+/// Names a lane. `channel` is the [key](Options::channel_key) of a shared channel.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum LaneKey {
+    /// The publishes for a shared channel.
+    Shared { channel: u64 },
+    /// Those for a queue that is being declared again. They must not hold up the other queues of the
+    /// default exchange.
+    Repair {
+        channel: u64,
+        queue: ShortStr<'static>,
+    },
+    /// Those that may have closed a channel or a connection. Several lanes search at the same time.
+    Isolated { channel: u64, part: u64 },
+    /// All publishes of an ordered publisher or a batch.
+    Own(u64),
+}
+
+/// What an ordered publisher or a batch keeps of its lane, also while nothing waits.
+pub(super) struct OwnLane {
+    id: u64,
+    /// No message from this number on is sent any more. Changes only under the lock of the queue.
+    stopped_at: AtomicU64,
+}
+
+#[derive(Default)]
+pub(super) struct Queue {
+    state: Mutex<State>,
+    next_number: AtomicU64,
+    /// The number of lanes for shared channels. Most publishes see 0, and need no lock.
+    shared_lanes: AtomicUsize,
+}
+
+/// Entries are answered and dropped outside of the lock.
+#[derive(Default)]
+struct State {
+    /// The waiting publishes by their numbers.
+    waiting: BTreeMap<u64, (LaneKey, Entry)>,
+    lanes: BTreeMap<LaneKey, Lane>,
+}
+
+#[derive(Default)]
+struct Lane {
+    numbers: BTreeSet<u64>,
+    /// Wakes the task when the lane has a new first publish, or stops.
+    changed: Arc<Notify>,
+}
+
+impl LaneKey {
+    pub(super) fn uses_shared_channel(&self) -> bool {
+        matches!(self, LaneKey::Shared { .. } | LaneKey::Repair { .. })
+    }
+
+    /// Returns the lane that a publish joins.
+    pub(super) fn of(publish: &Publish) -> LaneKey {
+        let options: &Options = &publish.publisher.options;
+        if let Some(own) = &options.own_lane {
+            return LaneKey::Own(own.id);
+        }
+        let channel: u64 = options.channel_key(&publish.publication().exchange);
+        let part: u64 = publish.number % SEARCH_FACTOR as u64;
+        match publish.placement().window {
+            Some(_) => LaneKey::Isolated { channel, part },
+            None => LaneKey::Shared { channel },
+        }
+    }
+
+    fn for_repair(channel: u64, publication: &Publication) -> Option<LaneKey> {
+        publication.exchange.is_empty().then(|| LaneKey::Repair {
+            channel,
+            queue: publication.routing_key.clone(),
+        })
+    }
+}
+
+impl OwnLane {
+    pub(super) fn is_stopped_for(&self, number: u64) -> bool {
+        self.stopped_at.load(Ordering::Acquire) <= number
+    }
+}
+
+impl Queue {
+    #[inline]
+    pub(super) fn next_number(&self) -> u64 {
+        self.next_number.fetch_add(1, Ordering::Relaxed)
+    }
+
+    pub(super) fn new_lane(&self) -> Arc<OwnLane> {
+        Arc::new(OwnLane {
+            id: self.next_number(),
+            stopped_at: AtomicU64::new(u64::MAX),
+        })
+    }
+
+    /// Whether a new publish would overtake others on its shared channel.
+    #[inline]
+    pub(super) fn holds_back(&self, options: &Options, publication: &Publication) -> bool {
+        self.shared_lanes.load(Ordering::Acquire) > 0 && self.has_lane_for(options, publication)
+    }
+
+    #[cold]
+    fn has_lane_for(&self, options: &Options, publication: &Publication) -> bool {
+        let channel: u64 = options.channel_key(&publication.exchange);
+        self.has_lane(&LaneKey::Shared { channel })
+            || LaneKey::for_repair(channel, publication).is_some_and(|key| self.has_lane(&key))
+    }
+
+    fn has_lane(&self, key: &LaneKey) -> bool {
+        self.state.lock().lanes.contains_key(key)
+    }
+
+    /// Returns the lane to which the first publish of `current` has to move, if any.
+    pub(super) fn other_lane(&self, current: &LaneKey, publish: &Publish) -> Option<LaneKey> {
+        if current.uses_shared_channel() != publish.placement().window.is_none() {
+            return Some(LaneKey::of(publish));
+        }
+        let LaneKey::Shared { channel } = current else {
+            return None;
+        };
+        let publication: &Publication = publish.publication();
+        LaneKey::for_repair(*channel, publication)
+            .filter(|key| publish.publisher.client.is_repairing(publication) || self.has_lane(key))
+    }
+
+    /// Puts a publish in its place, and starts the task of a new lane.
+    pub(super) fn add(self: &Arc<Self>, key: LaneKey, entry: Entry) {
+        let number: u64 = entry.publish.number;
+        let mut state = self.state.lock();
+        if entry.publish.is_stopped() || entry.is_abandoned() {
+            drop(state);
+            return entry.give_up(NotSentReason::EarlierFailed);
+        }
+        let mut new_task = None;
+        let lane: &mut Lane = state.lanes.entry(key.clone()).or_insert_with(|| {
+            let lane: Lane = Lane::default();
+            let runtime = entry.publish.publisher.client.connections.runtime.clone();
+            let sender: Sender = Sender::new(self.clone(), key.clone(), lane.changed.clone());
+            new_task = Some((runtime, sender));
+            self.shared_lanes
+                .fetch_add(key.uses_shared_channel().into(), Ordering::Release);
+            lane
+        });
+        lane.numbers.insert(number);
+        let changed: Option<Arc<Notify>> =
+            (lane.numbers.first() == Some(&number)).then(|| lane.changed.clone());
+        state.waiting.insert(number, (key, entry));
+        drop(state);
+        if let Some((runtime, sender)) = new_task {
+            runtime.spawn(sender.run());
+        } else if let Some(changed) = changed {
+            changed.notify_one();
+        }
+    }
+
+    /// Takes the first publish of a lane. If there is none, the lane ends, and so must its task.
+    pub(super) fn take_or_end(&self, key: &LaneKey) -> Option<Entry> {
+        let mut state = self.state.lock();
+        let Some(number) = state.first(key) else {
+            state.lanes.remove(key);
+            self.shared_lanes
+                .fetch_sub(key.uses_shared_channel().into(), Ordering::Release);
+            return None;
+        };
+        state.remove(number)
+    }
+
+    /// Takes the first publish of a lane.
+    pub(super) fn take(&self, key: &LaneKey) -> Option<Entry> {
+        let mut state = self.state.lock();
+        let number: u64 = state.first(key)?;
+        state.remove(number)
+    }
+
+    /// Whether a publish with a lower number waits in the lane.
+    pub(super) fn has_earlier(&self, key: &LaneKey, number: u64) -> bool {
+        let first: Option<u64> = self.state.lock().first(key);
+        first.is_some_and(|first| first < number)
+    }
+
+    /// Removes a publish, unless a task has taken it.
+    pub(super) fn remove(&self, number: u64) -> Option<Entry> {
+        self.state.lock().remove(number)
+    }
+
+    /// Fails the waiting publishes of a lane from `number` on, and all that are added later. The one
+    /// with that very number fails with `obstacle`.
+    pub(super) fn stop(&self, own: &OwnLane, number: u64, obstacle: NotSentReason) {
+        let mut state = self.state.lock();
+        own.stopped_at.fetch_min(number, Ordering::Release);
+        let Some(lane) = state.lanes.get_mut(&LaneKey::Own(own.id)) else {
+            return;
+        };
+        let (numbers, changed) = (lane.numbers.split_off(&number), lane.changed.clone());
+        let stopped = numbers.into_iter().filter_map(|later| state.remove(later));
+        let stopped: Vec<Entry> = stopped.collect();
+        drop(state);
+        changed.notify_one();
+        for entry in stopped {
+            match entry.publish.number == number {
+                true => entry.give_up(obstacle.clone()),
+                false => entry.give_up(NotSentReason::EarlierFailed),
+            }
+        }
+    }
+
+    /// Whether a publish waits in a lane, and no task has taken it.
+    pub(super) fn contains(&self, number: u64) -> bool {
+        self.state.lock().waiting.contains_key(&number)
+    }
+}
+
+impl State {
+    fn first(&self, key: &LaneKey) -> Option<u64> {
+        self.lanes.get(key)?.numbers.first().copied()
+    }
+
+    fn remove(&mut self, number: u64) -> Option<Entry> {
+        let (key, entry) = self.waiting.remove(&number)?;
+        if let Some(lane) = self.lanes.get_mut(&key) {
+            lane.numbers.remove(&number);
+        }
+        Some(entry)
+    }
+}

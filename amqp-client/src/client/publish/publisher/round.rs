@@ -1,0 +1,162 @@
+//! A *round* sends the publishes of a lane on a channel that nobody else uses.
+//!
+//! When a message has to be sent again, the round takes no new one, and waits for the outcomes of
+//! those in flight. The next round begins with the first message that is not confirmed. The broker
+//! thus gets each message after all earlier ones that it may lack.
+
+use std::collections::VecDeque;
+use std::future::pending;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
+use std::sync::Arc;
+
+use tokio::time::{Instant, sleep_until};
+
+use super::options::Options;
+use super::publish::{AttemptChannel, Placement, Publish};
+use super::queue::LaneKey;
+use super::sender::{Sender, Setback};
+use super::ticket::{Entry, Reply};
+use crate::api::Confirm;
+use crate::client::publish::attempts::Next;
+use crate::client::publish::decision::Neighbours;
+use crate::client::publish::failure::{FailureReason, NotSentReason};
+
+pub(super) struct Round<'s> {
+    sender: &'s Sender,
+    channel: &'s AttemptChannel,
+    placement: Placement,
+    options: Arc<Options>,
+    in_flight: VecDeque<(Entry, Confirm)>,
+    /// The size of the bodies in flight.
+    bytes: usize,
+    takes_more: bool,
+}
+
+impl Round<'_> {
+    pub(super) async fn run(
+        sender: &Sender,
+        channel: &AttemptChannel,
+        placement: Placement,
+        first: Entry,
+    ) {
+        let mut round = Round {
+            sender,
+            channel,
+            placement,
+            options: first.publish.publisher.options.clone(),
+            in_flight: VecDeque::new(),
+            bytes: 0,
+            takes_more: true,
+        };
+        round.send(first).await;
+        loop {
+            if let Some(entry) = round.next_entry() {
+                round.send(entry).await;
+            } else if round.in_flight.is_empty() {
+                return;
+            } else {
+                tokio::select! {
+                    biased;
+                    () = round.settle_oldest() => {}
+                    () = sender.changed.notified() => {}
+                }
+            }
+        }
+    }
+
+    /// Takes the next publish if it can go on this channel.
+    fn next_entry(&mut self) -> Option<Entry> {
+        if !self.takes_more {
+            return None;
+        }
+        let entry: Entry = self.sender.queue.take(&self.sender.key)?;
+        let publish: &Publish = &entry.publish;
+        self.takes_more = publish.placement() == self.placement
+            && publish.publisher.options.confirm == self.options.confirm
+            && !publish.publisher.client.is_repairing(publish.publication());
+        if self.takes_more {
+            return Some(entry);
+        }
+        self.sender.put_back(entry);
+        None
+    }
+
+    /// Sends a message when there is room, unless an outcome that comes first ends the round.
+    async fn send(&mut self, mut entry: Entry) {
+        let size: usize = entry.publish.publication().message.body().len();
+        let until: Instant = entry.publish.attempts.until;
+        let sent: Result<Confirm, Setback> = {
+            let mut send = pin!(self.sender.send(self.channel, &mut entry));
+            loop {
+                let has_room: bool = self.has_room(size);
+                tokio::select! {
+                    biased;
+                    () = self.settle_oldest() => if !self.takes_more {
+                        break Err(Setback::NotItsTurn);
+                    },
+                    sent = &mut send, if has_room => break sent,
+                    () = sleep_until(until), if !has_room => break Err(Setback::NotItsTurn),
+                }
+            }
+        };
+        match sent {
+            Ok(confirm) => {
+                self.bytes += size;
+                self.in_flight.push_back((entry, confirm));
+            }
+            Err(setback) => self.takes_more &= !self.sender.set_back(entry, setback),
+        }
+    }
+
+    fn has_room(&self, size: usize) -> bool {
+        let (count, limits) = (self.in_flight.len(), &self.options.confirm);
+        // The channel has these limits too, but it does not count a confirmed message behind an
+        // unconfirmed one. That is how many messages can get ahead of one that fails.
+        let is_full: bool = self.options.policy.keeps_order
+            && (count >= limits.max_in_flight || self.bytes + size > limits.max_bytes);
+        count == 0 || !is_full && self.placement.window.is_none_or(|window| count < window)
+    }
+
+    /// Waits for the outcome of the oldest message in flight, and acts on it. Is cancel safe.
+    async fn settle_oldest(&mut self) {
+        let Some((entry, confirm)) = self.in_flight.front_mut() else {
+            return pending().await;
+        };
+        let outcome: Result<(), FailureReason> = tokio::select! {
+            biased;
+            outcome = entry.publish.outcome(self.channel, confirm) => outcome,
+            () = entry.reply.closed() => Err(FailureReason::NotSent(NotSentReason::EarlierFailed)),
+        };
+        if let Some((entry, _)) = self.in_flight.pop_front() {
+            self.bytes -= entry.publish.publication().message.body().len();
+            self.settle(entry, outcome);
+        }
+    }
+
+    fn settle(&mut self, mut entry: Entry, outcome: Result<(), FailureReason>) {
+        let neighbours = Neighbours {
+            has_successor: !self.in_flight.is_empty(),
+            ..Neighbours::default()
+        };
+        let settle = || entry.publish.settle_sent(self.channel, outcome, neighbours);
+        match catch_unwind(AssertUnwindSafe(settle)) {
+            Ok(Next::End(result)) => {
+                self.takes_more &= result.is_ok() || self.channel.lease.is_usable();
+                entry.end(result);
+            }
+            Ok(Next::SendAgain) => {
+                self.takes_more = false;
+                match self.sender.key {
+                    LaneKey::Own(_) => self.sender.put_back(entry),
+                    _ => drop(entry.reply.send(Reply::SendAgain(entry.publish))),
+                }
+            }
+            Err(panic) => {
+                let publish: &Publish = &entry.publish;
+                publish.publisher.stop_if_ordered(publish.number);
+                drop(entry.reply.send(Reply::Panic(panic)));
+            }
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! The task that sends the publishes of one lane of the [queue](super::queue).
+//!
+//! On a shared channel, it sends a message and hands the confirm to the caller. Any other lane has a
+//! channel to itself, and sends in [rounds](super::round).
+
+use std::sync::Arc;
+
+use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
+use tracing::Instrument;
+
+use super::publish::{AttemptChannel, Placement, Publish};
+use super::queue::{LaneKey, Queue};
+use super::round::Round;
+use super::ticket::{Entry, Reply};
+use crate::api::Confirm;
+use crate::client::publish::attempts::Next;
+use crate::client::publish::failure::{FailureReason, NotSentReason};
+use crate::client::session::pool::Pool;
+
+pub(super) struct Sender {
+    pub(super) queue: Arc<Queue>,
+    pub(super) key: LaneKey,
+    pub(super) changed: Arc<Notify>,
+    has_ended: bool,
+}
+
+/// Why a publish that the task has taken is not sent now.
+pub(super) enum Setback {
+    /// It has to wait in the queue again, possibly in another lane.
+    NotItsTurn,
+    /// The attempt has failed.
+    NotSent(FailureReason),
+    /// The deadline has passed before the attempt was due.
+    Expired(FailureReason),
+}
+
+impl Sender {
+    pub(super) fn new(queue: Arc<Queue>, key: LaneKey, changed: Arc<Notify>) -> Self {
+        Sender {
+            queue,
+            key,
+            changed,
+            has_ended: false,
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        while let Some(mut entry) = self.queue.take_or_end(&self.key) {
+            let (publish, placement) = (&*entry.publish, entry.publish.placement());
+            let open = self.open(publish, placement);
+            match self.in_turn(publish, &mut entry.reply, open).await {
+                Ok(channel) if placement.window.is_some() => {
+                    Round::run(&self, &channel, placement, entry).await;
+                }
+                Ok(channel) => match self.send(&channel, &mut entry).await {
+                    Ok(confirm) => entry.hand_over(channel, confirm),
+                    Err(setback) => _ = self.set_back(entry, setback),
+                },
+                Err(setback) => _ = self.set_back(entry, setback),
+            }
+            tokio::task::consume_budget().await;
+        }
+        self.has_ended = true;
+    }
+
+    /// Waits until a publish is due, and has a channel.
+    async fn open(
+        &self,
+        publish: &Publish,
+        placement: Placement,
+    ) -> Result<AttemptChannel, Setback> {
+        // During each wait, a repair or a quarantine may begin.
+        let check_place = || match self.queue.other_lane(&self.key, publish) {
+            None if publish.placement() == placement => Ok(()),
+            Some(_) | None => Err(Setback::NotItsTurn),
+        };
+        check_place()?;
+        publish.attempts.wait().await.map_err(Setback::Expired)?;
+        let pool: Arc<Pool> = publish.pool(placement.route).await?;
+        check_place()?;
+        let channel: AttemptChannel = tokio::select! {
+            biased;
+            channel = publish.channel(&pool, placement) => channel?,
+            () = pool.stalled.notified() => return Err(Setback::NotItsTurn),
+        };
+        check_place().map(|()| channel)
+    }
+
+    pub(super) async fn send(
+        &self,
+        channel: &AttemptChannel,
+        entry: &mut Entry,
+    ) -> Result<Confirm, Setback> {
+        let send = async { entry.publish.send(channel).await.map_err(Setback::NotSent) };
+        let send = send.instrument(entry.span.clone());
+        self.in_turn(&entry.publish, &mut entry.reply, send).await
+    }
+
+    /// Runs `step` for as long as the publish is the first of its lane, and its caller waits.
+    async fn in_turn<T>(
+        &self,
+        publish: &Publish,
+        reply: &mut oneshot::Sender<Reply>,
+        step: impl Future<Output = Result<T, Setback>>,
+    ) -> Result<T, Setback> {
+        let displaced = async {
+            while !publish.is_stopped() && !self.queue.has_earlier(&self.key, publish.number) {
+                self.changed.notified().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = reply.closed() => Err(Setback::NotItsTurn),
+            () = displaced => Err(Setback::NotItsTurn),
+            result = step => result,
+        }
+    }
+
+    /// Returns whether the publish waits again.
+    pub(super) fn set_back(&self, mut entry: Entry, setback: Setback) -> bool {
+        let next: Next = match setback {
+            Setback::NotItsTurn => Next::SendAgain,
+            Setback::NotSent(reason) => entry.publish.settle_unsent(reason),
+            Setback::Expired(reason) => Next::End(Err(reason)),
+        };
+        let waits_again: bool = matches!(next, Next::SendAgain);
+        match next {
+            Next::End(result) => entry.end(result),
+            Next::SendAgain => self.put_back(entry),
+        }
+        waits_again
+    }
+
+    pub(super) fn put_back(&self, entry: Entry) {
+        // Its caller's timer has fired already, so nothing else would end the wait.
+        if Instant::now() >= entry.publish.attempts.until {
+            let obstacle: NotSentReason = entry.publish.publisher.client.why_waiting();
+            return entry.give_up(obstacle);
+        }
+        let other: Option<LaneKey> = self.queue.other_lane(&self.key, &entry.publish);
+        let key: LaneKey = other.unwrap_or_else(|| self.key.clone());
+        self.queue.add(key, entry);
+    }
+}
+
+/// If the runtime ends, the callers must not wait for ever.
+impl Drop for Sender {
+    fn drop(&mut self) {
+        while !self.has_ended
+            && let Some(entry) = self.queue.take_or_end(&self.key)
+        {
+            entry.give_up(NotSentReason::ClientClosed);
+        }
+    }
+}
+
+impl From<NotSentReason> for Setback {
+    fn from(reason: NotSentReason) -> Self {
+        Setback::NotSent(FailureReason::NotSent(reason))
+    }
+}

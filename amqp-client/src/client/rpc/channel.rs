@@ -1,0 +1,188 @@
+//! The channel on which a requester sends its requests and gets their replies.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use amqp_codec::ShortStr;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+
+use super::accepted::Accepted;
+use crate::api::{self, Channel, Confirm, ConfirmChannel, Consume, Consumer};
+use crate::client::publish::failure::{FailureReason, needs_new_channel};
+use crate::client::publish::state::PublishState;
+use crate::client::session::pool::{Pool, PublishChannel};
+use crate::declare::QueueDeclare;
+use crate::error::{Error, UsageError};
+use crate::message::Publication;
+
+/// A channel for requests and their replies.
+pub(super) struct RequestChannel {
+    pub(super) channel: PublishChannel<ConfirmChannel>,
+    /// `None` with direct reply-to.
+    reply_queue: Option<ShortStr<'static>>,
+    pub(super) accepted: Arc<Accepted>,
+    waiting: Arc<PendingRequests>,
+    /// Set when the channel is full of requests whose confirms are overdue.
+    is_discarded: AtomicBool,
+    /// The task that receives the replies. Dropping the `JoinSet` aborts the task.
+    _reader: JoinSet<()>,
+}
+
+/// The requests that wait for a reply, keyed by correlation id. `None` once the consumer of the replies has ended.
+type PendingRequests = Mutex<Option<HashMap<ShortStr<'static>, oneshot::Sender<api::Delivery>>>>;
+
+impl RequestChannel {
+    /// `id` names the reply queue, if the broker needs one.
+    pub(super) async fn open(
+        pool: Arc<Pool>,
+        accepted: Arc<Accepted>,
+        id: ShortStr<'static>,
+    ) -> Result<RequestChannel, Error> {
+        let channel: PublishChannel<Channel> = pool.publishing_channel().await?;
+        let channel = channel.select(Channel::confirm_select).await?;
+        // The consumer must exist before the first request is sent.
+        let connection = &pool.connection;
+        let reply_queue: Option<ShortStr<'static>> = if connection.broker().replies_directly
+            || connection.server().has_capability("direct_reply_to")
+        {
+            None
+        } else {
+            let queue = QueueDeclare::new(format!("replies.{}", id.to_string_lossy()));
+            let queue = queue.exclusive().auto_delete();
+            Some(channel.queue_declare(queue).await?.name)
+        };
+        let consume = reply_queue
+            .as_ref()
+            .map_or_else(Consume::direct_reply_to, |queue| {
+                Consume::new(queue).no_ack()
+            });
+        let replies = channel.consume(consume).await?;
+        let waiting = Arc::new(Mutex::new(Some(HashMap::new())));
+        let mut reader = JoinSet::new();
+        reader.spawn_on(
+            dispatch_replies(replies, Dispatch(waiting.clone())),
+            &pool.runtime,
+        );
+        Ok(RequestChannel {
+            channel,
+            reply_queue,
+            accepted,
+            waiting,
+            is_discarded: AtomicBool::new(false),
+            _reader: reader,
+        })
+    }
+
+    pub(super) fn is_usable(&self) -> bool {
+        self.channel.close_reason().is_none()
+            && !self.channel.is_stalled()
+            && !self.is_discarded.load(Ordering::Relaxed)
+            && self.waiting.lock().is_some()
+    }
+
+    /// Sends a copy of the request with this correlation id. Its time to live ends at `until`.
+    pub(super) async fn send<'r>(
+        &'r self,
+        client: &PublishState,
+        id: &'r ShortStr<'static>,
+        request: &Publication,
+        until: Instant,
+    ) -> Result<(Confirm, PendingReply<'r>), FailureReason> {
+        let reply = self.expect_reply(id);
+        let reply: PendingReply<'r> =
+            reply.ok_or_else(|| client.why_no_channel(self.why_ended()))?;
+        let copy = client.ready_to_send(&self.channel, request, Some(until));
+        let mut copy: Publication = copy.await.map_err(FailureReason::NotSent)?;
+        copy.message = copy
+            .message
+            .ttl(until.saturating_duration_since(Instant::now()));
+        if let Some(queue) = &self.reply_queue {
+            copy.message = copy.message.reply_to(queue);
+        }
+        match timeout_at(until, self.channel.publish_again(copy)).await {
+            Ok(Ok(confirm)) => Ok((confirm, reply)),
+            Ok(Err(error)) => {
+                self.is_discarded
+                    .fetch_or(needs_new_channel(&error.reason), Ordering::Relaxed);
+                Err(error.reason.into())
+            }
+            Err(_) => Err(FailureReason::NotSent(client.why_waiting())),
+        }
+    }
+
+    /// Returns `None` if no reply can come any more.
+    fn expect_reply<'r>(&'r self, id: &'r ShortStr<'static>) -> Option<PendingReply<'r>> {
+        let (sender, receiver) = oneshot::channel();
+        self.waiting.lock().as_mut()?.insert(id.clone(), sender);
+        Some(PendingReply {
+            waiting: &self.waiting,
+            id,
+            receiver,
+        })
+    }
+
+    fn why_ended(&self) -> Error {
+        match self.channel.close_reason() {
+            Some(closed) => UsageError::ChannelClosed(closed).into(),
+            None => Error::other("the consumer of the replies has ended"),
+        }
+    }
+}
+
+/// A request that waits for its reply. Dropping this discards the reply.
+pub(super) struct PendingReply<'r> {
+    waiting: &'r PendingRequests,
+    id: &'r ShortStr<'static>,
+    receiver: oneshot::Receiver<api::Delivery>,
+}
+
+impl PendingReply<'_> {
+    /// Returns `None` if the consumer of the replies ends first.
+    pub(super) async fn wait(mut self) -> Option<api::Delivery> {
+        (&mut self.receiver).await.ok()
+    }
+}
+
+impl Drop for PendingReply<'_> {
+    fn drop(&mut self) {
+        let sender = self
+            .waiting
+            .lock()
+            .as_mut()
+            .and_then(|waiting| waiting.remove(self.id));
+        drop(sender);
+    }
+}
+
+/// Ends the requests that still wait when it is dropped, even if the runtime drops the task.
+struct Dispatch(Arc<PendingRequests>);
+
+impl Drop for Dispatch {
+    fn drop(&mut self) {
+        let without_reply = self.0.lock().take();
+        drop(without_reply);
+    }
+}
+
+async fn dispatch_replies(mut replies: Consumer, dispatch: Dispatch) {
+    let waiting = &dispatch.0;
+    while let Some(Ok(reply)) = replies.next().await {
+        let id = reply
+            .properties()
+            .correlation_id
+            .unwrap_or_default()
+            .into_owned();
+        let sender = waiting
+            .lock()
+            .as_mut()
+            .and_then(|waiting| waiting.remove(&id));
+        // If the request has timed out or was cancelled, its reply is dropped.
+        if let Some(sender) = sender {
+            let _ = sender.send(reply);
+        }
+    }
+}

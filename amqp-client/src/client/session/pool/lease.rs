@@ -1,0 +1,166 @@
+//! Channels in confirm mode that the pool lends out. One that comes back is *idle*: it stays open,
+//! and serves the next caller without a round trip.
+
+use std::collections::VecDeque;
+use std::ops::Deref;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::{Pool, PublishChannel, Purpose, SOFT_CHANNEL_LIMIT};
+use crate::api::{Channel, ConfirmChannel};
+use crate::client::session::lazy::Opening;
+use crate::config::ConfirmOptions;
+use crate::error::Error;
+
+/// A channel in confirm mode that goes back to the pool when it is dropped.
+pub(in crate::client) struct Lease {
+    channel: PublishChannel<ConfirmChannel>,
+    options: ConfirmOptions,
+    pool: Weak<Pool>,
+    is_discarded: AtomicBool,
+}
+
+/// The oldest comes first. Dropping a channel wakes tasks, so that happens outside of the lock.
+#[derive(Default)]
+pub(super) struct IdleChannels(Mutex<VecDeque<Idle>>);
+
+struct Idle {
+    channel: PublishChannel<ConfirmChannel>,
+    options: ConfirmOptions,
+    since: Instant,
+}
+
+enum Found<F> {
+    Idle(PublishChannel<ConfirmChannel>),
+    New(F),
+}
+
+impl Pool {
+    /// Lends a channel in confirm mode. Waits for a free one up to `until`.
+    pub(in crate::client) async fn lease(
+        self: &Arc<Self>,
+        options: &ConfirmOptions,
+        until: Instant,
+    ) -> Result<Lease, Error> {
+        let find = || match self.reuse(options) {
+            Some(channel) => Ok(Found::Idle(channel)),
+            None => self.start_for_publishing().map(Found::New),
+        };
+        let select = |channel: Channel| channel.confirm_select_with(options.clone());
+        let channel = async {
+            match self.in_turn(Purpose::Publishing, until, find).await? {
+                Found::Idle(channel) => Ok(channel),
+                Found::New(opening) => opening.await?.select(select).await,
+            }
+        };
+        let channel: Result<PublishChannel<ConfirmChannel>, Error> = channel.await;
+        self.note_opening(channel.as_ref().err());
+        Ok(Lease {
+            channel: channel?,
+            options: options.clone(),
+            pool: Arc::downgrade(self),
+            is_discarded: AtomicBool::new(false),
+        })
+    }
+
+    /// Whether the connection has a channel that is not idle.
+    pub(in crate::client) fn is_in_use(&self) -> bool {
+        let all = self.idle.0.lock();
+        let is_open = |idle: &&Idle| idle.channel.close_reason().is_none();
+        self.connection.open_channels() > all.iter().filter(is_open).count()
+    }
+
+    fn reuse(&self, options: &ConfirmOptions) -> Option<PublishChannel<ConfirmChannel>> {
+        let idle: Option<PublishChannel<ConfirmChannel>> = self.idle.take(options);
+        if idle.is_some() || self.publishing_channels() < SOFT_CHANNEL_LIMIT {
+            return idle;
+        }
+        drop(self.shared.retire(Opening::is_unused));
+        self.idle.take(options).or_else(|| {
+            // The new channel replaces one with other options, so that those cannot pile up.
+            self.idle.close_oldest(Duration::ZERO);
+            None
+        })
+    }
+}
+
+impl IdleChannels {
+    /// Closes the oldest channel if it has been idle for this long. Returns whether it did.
+    pub(super) fn close_oldest(&self, idle_for: Duration) -> bool {
+        let oldest: Option<Idle> = {
+            let mut all = self.0.lock();
+            match all.front() {
+                Some(idle) if idle.since.elapsed() >= idle_for => all.pop_front(),
+                Some(_) | None => None,
+            }
+        };
+        oldest.is_some()
+    }
+
+    /// Takes the newest channel with these options, so that the surplus ones grow old.
+    fn take(&self, options: &ConfirmOptions) -> Option<PublishChannel<ConfirmChannel>> {
+        loop {
+            let Idle { channel, .. } = {
+                let all: &mut VecDeque<Idle> = &mut self.0.lock();
+                all.remove(all.iter().rposition(|idle| idle.options == *options)?)?
+            };
+            if channel.close_reason().is_none() {
+                return Some(channel);
+            }
+        }
+    }
+}
+
+impl Lease {
+    /// Keeps later publishes from using the channel. It closes when its last user is done.
+    pub(in crate::client) fn discard(&self) {
+        if !self.is_discarded.swap(true, Ordering::Relaxed)
+            && let Some(pool) = self.pool()
+        {
+            let is_this = |lease: &Lease| std::ptr::eq(lease, self);
+            let holds_this = |shared: &Opening<Lease>| shared.value().is_some_and(is_this);
+            drop(pool.shared.retire(holds_this));
+        }
+    }
+
+    pub(in crate::client) fn is_usable(&self) -> bool {
+        !self.is_discarded.load(Ordering::Relaxed) && self.channel.close_reason().is_none()
+    }
+
+    /// Returns `None` some time after the connection has ended.
+    pub(in crate::client) fn pool(&self) -> Option<Arc<Pool>> {
+        self.pool.upgrade()
+    }
+}
+
+impl Deref for Lease {
+    type Target = PublishChannel<ConfirmChannel>;
+
+    #[inline]
+    fn deref(&self) -> &PublishChannel<ConfirmChannel> {
+        &self.channel
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        // While a consumer waits for a free channel, this one closes instead.
+        if let Some(pool) = self.pool()
+            && self.is_usable()
+            && self.channel.status().in_flight == 0
+            && pool.other_turn.try_lock().is_ok()
+        {
+            let idle = Idle {
+                channel: self.channel.clone(),
+                options: self.options.clone(),
+                since: Instant::now(),
+            };
+            pool.idle.0.lock().push_back(idle);
+            pool.freed.notify_waiters();
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! Publishers share one channel for each exchange, so that a refused publish does not affect other
+//! exchanges. A shared channel is *retired* when another caller needs a channel: it takes no new
+//! publishes, and becomes idle when its last user is done.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+
+use amqp_codec::{ReplyCode, ShortStr};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::{Lease, Pool};
+use crate::client::session::lazy::{Opened, Opening};
+use crate::config::ConfirmOptions;
+use crate::error::{Error, STALLED};
+
+/// Dropping a channel wakes tasks, so that happens outside of the lock.
+#[derive(Default)]
+pub(super) struct SharedChannels(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    by_exchange: BTreeMap<ShortStr<'static>, Vec<Shared>>,
+    /// The search for a channel to retire continues after this exchange.
+    last_retired: ShortStr<'static>,
+}
+
+struct Shared {
+    options: ConfirmOptions,
+    channel: Opening<Lease>,
+}
+
+impl Pool {
+    /// Returns the shared channel for this exchange, without checking that it is still open. Returns
+    /// `None` while publishes wait for the broker's disk.
+    #[inline]
+    pub(in crate::client) fn cached(
+        &self,
+        exchange: &ShortStr<'static>,
+        options: &ConfirmOptions,
+    ) -> Option<Opened<Lease>> {
+        if self.low_disk.is_low() {
+            return None;
+        }
+        let state = self.shared.0.lock();
+        with_options(state.by_exchange.get(exchange)?, options)?.opened()
+    }
+
+    /// Returns the shared channel for this exchange, and opens it if necessary.
+    pub(in crate::client) async fn shared(
+        self: &Arc<Self>,
+        exchange: &ShortStr<'static>,
+        options: &ConfirmOptions,
+    ) -> Result<Opened<Lease>, Error> {
+        let (channel, is_new) = self.shared.find_or_add(exchange, options);
+        if is_new {
+            let (pool, options, this) = (self.clone(), options.clone(), channel.clone());
+            channel.start(&self.runtime, async move {
+                let until: Instant = Instant::now() + pool.default_wait;
+                let leased: Result<Lease, Error> = pool.lease(&options, until).await;
+                if leased.is_err() {
+                    drop(pool.shared.retire(|channel| channel.is(&this)));
+                }
+                leased
+            });
+        }
+        channel.wait().await
+    }
+
+    /// Closes the shared channels, so that the publishes whose confirms wait behind a stall are sent
+    /// again. These channels have no deliveries.
+    pub(in crate::client) fn leave_after_stall(&self) {
+        self.stalled.notify_waiters();
+        let state: State = std::mem::take(&mut self.shared.0.lock());
+        for shared in state.by_exchange.values().flatten() {
+            if let Some(channel) = shared.channel.opened()
+                && channel.is_stalled()
+            {
+                let code: ReplyCode = ReplyCode::RESOURCE_ERROR;
+                let close = async move { channel.close_with(code, STALLED).await };
+                self.runtime.spawn(close);
+            }
+        }
+    }
+}
+
+impl SharedChannels {
+    /// Retires the next channel that fits, and returns it.
+    pub(super) fn retire(&self, fits: impl Fn(&Opening<Lease>) -> bool) -> Option<Opening<Lease>> {
+        let state: &mut State = &mut self.0.lock();
+        let last: &ShortStr<'static> = &state.last_retired;
+        let later = state.by_exchange.range((Excluded(last.clone()), Unbounded));
+        let mut exchanges = later.chain(state.by_exchange.range(..=last.clone()));
+        let (exchange, index) = exchanges.find_map(|(exchange, all)| {
+            let index: usize = all.iter().position(|shared| fits(&shared.channel))?;
+            Some((exchange.clone(), index))
+        })?;
+        let all: &mut Vec<Shared> = state.by_exchange.get_mut(&exchange)?;
+        let retired: Shared = all.remove(index);
+        if all.is_empty() {
+            state.by_exchange.remove(&exchange);
+        }
+        state.last_retired = exchange;
+        Some(retired.channel)
+    }
+
+    /// Closes a channel that nobody uses at the moment. Returns `false` if there is none.
+    pub(super) fn close_unused(&self) -> bool {
+        let unused: Option<Opening<Lease>> = self.retire(Opening::is_unused);
+        if let Some(lease) = unused.as_ref().and_then(Opening::value) {
+            lease.discard();
+        }
+        unused.is_some()
+    }
+
+    /// Also returns whether the entry is new, so that the caller has to open its channel.
+    fn find_or_add(
+        &self,
+        exchange: &ShortStr<'static>,
+        options: &ConfirmOptions,
+    ) -> (Opening<Lease>, bool) {
+        // Declared before the guard, and therefore dropped after it.
+        let mut spent: Vec<Shared> = Vec::new();
+        let mut state = self.0.lock();
+        let all: &mut Vec<Shared> = state.by_exchange.entry(exchange.clone()).or_default();
+        spent.extend(all.extract_if(.., |shared| shared.channel.is_spent(Lease::is_usable)));
+        if let Some(channel) = with_options(all, options) {
+            return (channel.clone(), false);
+        }
+        let channel: Opening<Lease> = Opening::new();
+        all.push(Shared {
+            options: options.clone(),
+            channel: channel.clone(),
+        });
+        (channel, true)
+    }
+}
+
+#[inline]
+fn with_options<'s>(all: &'s [Shared], options: &ConfirmOptions) -> Option<&'s Opening<Lease>> {
+    let found: &Shared = all.iter().find(|shared| shared.options == *options)?;
+    Some(&found.channel)
+}
