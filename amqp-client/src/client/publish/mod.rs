@@ -9,6 +9,7 @@ pub(super) mod commit;
 pub(super) mod decision;
 pub(super) mod failure;
 pub(super) mod fire_and_forget;
+pub(super) mod full_queues;
 pub(super) mod held;
 pub(super) mod outcomes;
 pub(super) mod prepare;

@@ -189,7 +189,7 @@ impl Connections {
     }
 
     /// Returns the session if the client is ready.
-    fn ready_session(&self) -> Option<Arc<Session>> {
+    pub(in crate::client) fn ready_session(&self) -> Option<Arc<Session>> {
         let session = self.session.borrow().clone()?;
         // The state stays `Ready` until the recovery task notices that the connection has ended.
         (self.state.borrow().is_ready() && session.main.connection.is_open()).then_some(session)

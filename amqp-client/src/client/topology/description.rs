@@ -65,6 +65,10 @@ pub(in crate::client) struct QueueFacts {
 }
 
 impl QueueFacts {
+    pub(in crate::client) fn is_limited(&self) -> bool {
+        self.max_length.or(self.max_length_bytes).is_some()
+    }
+
     pub(super) fn of(declare: &QueueDeclare) -> Self {
         let (method, arguments) = (&declare.method, &declare.method.arguments);
         let number = |name| arguments.get_i64(name).and_then(|it| it.try_into().ok());
@@ -129,16 +133,8 @@ impl Topology {
     /// check does not replace an earlier declaration of the same exchange or queue. The client still repeats the
     /// earlier declaration after each reconnect.
     pub fn passive(self) -> Self {
-        let passive = |item| match item {
-            Item::Exchange(declare) => Some(Item::Exchange(declare.passive())),
-            Item::Queue { local, declare } => Some(Item::Queue {
-                local,
-                declare: declare.passive(),
-            }),
-            Item::Binding(_) => None,
-        };
         Topology {
-            items: self.items.into_iter().filter_map(passive).collect(),
+            items: self.items.iter().filter_map(Item::passive).collect(),
         }
     }
 
@@ -164,6 +160,26 @@ impl Item {
             Item::Exchange(declare) => Key::Exchange(declare.method.exchange.clone()),
             Item::Queue { local, .. } => Key::Queue(local.clone()),
             Item::Binding(binding) => Key::of_binding(binding),
+        }
+    }
+
+    /// Returns the check that the item exists. There is none for a binding.
+    pub(super) fn passive(&self) -> Option<Item> {
+        match self {
+            Item::Exchange(declare) => Some(Item::Exchange(declare.clone().passive())),
+            Item::Queue { local, declare } => Some(Item::Queue {
+                local: local.clone(),
+                declare: declare.clone().passive(),
+            }),
+            Item::Binding(_) => None,
+        }
+    }
+
+    /// Returns `None` unless the item is a queue.
+    pub(super) fn facts(&self) -> Option<QueueFacts> {
+        match self {
+            Item::Queue { declare, .. } => Some(QueueFacts::of(declare)),
+            Item::Exchange(_) | Item::Binding(_) => None,
         }
     }
 

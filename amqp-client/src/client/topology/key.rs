@@ -55,6 +55,14 @@ impl Key {
         }
     }
 
+    /// Empty unless the item is a binding.
+    pub(super) fn routing_key(&self) -> &[u8] {
+        match self {
+            Key::Binding(binding) => binding.routing_key.as_bytes(),
+            Key::Exchange(_) | Key::Queue(_) => &[],
+        }
+    }
+
     /// The queue that the item is, or that it binds.
     pub(super) fn queue(&self) -> Option<&Key> {
         let last = self.ends().last().unwrap_or(self);

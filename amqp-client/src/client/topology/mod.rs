@@ -13,5 +13,6 @@ mod order;
 pub(super) mod plan;
 mod record;
 mod repairs;
+mod routing;
 pub(super) mod undeclared;
 pub(super) mod writer;

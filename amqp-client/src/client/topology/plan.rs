@@ -6,6 +6,7 @@
 mod endings;
 mod jobs;
 mod missed;
+mod returns;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Range;
@@ -103,6 +104,8 @@ struct Step {
     runs_alone: bool,
     /// The spare connection cannot try the step.
     needs_main: bool,
+    /// The step was last sent behind a [probe](Plan::probe).
+    has_probe: bool,
     /// How often a binding has waited for a missing end.
     missed_ends: usize,
     /// The value of `next_id` when the step was last sent, while it has no answer.
@@ -137,6 +140,7 @@ impl Step {
             is_trial: false,
             runs_alone: false,
             needs_main: false,
+            has_probe: false,
             missed_ends: 0,
             sent_before: None,
             first_sent: None,
@@ -300,7 +304,10 @@ impl Plan {
     /// The items that the broker may lack. While the client is not ready, only those that have failed.
     pub(super) fn not_restored(&self) -> Vec<Arc<Item>> {
         let is_ready = self.link.phase == Phase::Ready;
-        let keys = self.repairs.iter().filter(|it| is_ready || it.1.has_failed);
+        let keys = self
+            .repairs
+            .iter()
+            .filter(|(_, repair)| repair.has_failed || is_ready && !repair.is_precaution);
         let mut keys: Vec<&Key> = keys.map(|(key, _)| key).collect();
         keys.sort_unstable();
         let nodes = keys.into_iter().filter_map(|key| self.record.get(key));

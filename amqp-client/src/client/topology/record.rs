@@ -1,6 +1,6 @@
 //! The items that the application has declared, and that the broker should therefore have.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use amqp_codec::ShortStr;
@@ -14,14 +14,13 @@ pub(super) struct Record {
     nodes: HashMap<Key, Node>,
     /// The bindings from and to each exchange or queue, which need not be in the record itself.
     bindings: HashMap<Key, BTreeSet<Key>>,
-    /// What [`newly_reached`](Self::newly_reached) has passed since the last declaration.
-    reached: HashSet<Key>,
     /// When each queue with `x-expires` has been unused for that long.
     expiring: BTreeSet<(Instant, Key)>,
     /// Counts the successful declarations.
     clock: u64,
     pub(super) has_server_named: bool,
     pub(super) has_delayed: bool,
+    pub(super) has_rejecting: bool,
 }
 
 pub(super) struct Node {
@@ -32,6 +31,10 @@ pub(super) struct Node {
     first: u64,
     pub(super) last: u64,
     expires_at: Option<Instant>,
+    /// For a binding, when a returned message may next cause its repair.
+    pub(super) next_check: Option<Instant>,
+    /// For a queue with `reject-publish`, whether a transaction has published towards it.
+    pub(super) is_used_in_transaction: bool,
 }
 
 impl Record {
@@ -47,21 +50,19 @@ impl Record {
         self.bindings.get(end).into_iter().flatten()
     }
 
-    /// Returns the items that a message for `target` may reach with any routing key, except those returned before.
-    pub(super) fn newly_reached(&mut self, target: Key) -> Vec<Arc<Item>> {
-        let (mut items, mut pending, mut next) = (Vec::new(), Vec::new(), Some(target));
-        while let Some(key) = next {
-            let is_known = |key| self.nodes.contains_key(key) || self.bindings.contains_key(key);
-            if !self.reached.contains(&key) && is_known(&key) {
-                items.extend(self.get(&key).map(|node| node.item.clone()));
-                let ends = self.bindings_of(&key).map(Key::ends);
-                let outgoing = ends.filter(|ends| ends.first() == Some(&key));
-                pending.extend(outgoing.filter_map(<[Key]>::last).cloned());
-                self.reached.insert(key);
-            }
-            next = pending.pop();
+    pub(super) fn item(&self, key: &Key) -> Option<&Item> {
+        self.get(key).map(|node| &*node.item)
+    }
+
+    /// Finds a queue by its name at the broker.
+    pub(super) fn queue_named(&self, name: ShortStr<'static>) -> Option<Key> {
+        let key = Key::Queue(name.clone());
+        if self.item(&key).is_some_and(|item| !item.is_server_named()) {
+            return Some(key);
         }
-        items
+        let mut nodes = self.has_server_named.then(|| self.nodes.iter())?;
+        let (key, _) = nodes.find(|(_, node)| node.name.as_ref() == Some(&name))?;
+        Some(key.clone())
     }
 
     /// All keys, each after those that it depends on.
@@ -84,7 +85,7 @@ impl Record {
             return false;
         }
         self.clock += 1;
-        self.reached.clear();
+        self.has_rejecting |= item.facts().is_some_and(|facts| facts.rejects_publish);
         self.has_server_named |= item.is_server_named();
         self.has_delayed |= item.delays_messages();
         let node = Node {
@@ -93,6 +94,8 @@ impl Record {
             first: old.map_or(self.clock, |old| old.first),
             last: self.clock,
             expires_at: old.and_then(|old| old.expires_at),
+            next_check: old.and_then(|old| old.next_check),
+            is_used_in_transaction: old.is_some_and(|old| old.is_used_in_transaction),
         };
         if self.nodes.insert(key.clone(), node).is_none() {
             for end in key.ends() {

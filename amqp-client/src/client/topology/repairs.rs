@@ -24,6 +24,8 @@ pub(super) struct Repair {
     /// The last attempt has failed with an error that is not temporary, and the next one has not begun.
     pub(super) is_refused: bool,
     pub(super) is_given_up: bool,
+    /// Nothing has shown that the item is gone.
+    pub(super) is_precaution: bool,
     retry_at: Option<Instant>,
     pub(super) steady: Backoff,
     pub(super) slow: Backoff,
@@ -56,6 +58,7 @@ impl Repairs {
     /// Notes that the broker may lack an item. Returns whether the caller must queue a step for it.
     pub(super) fn want(&mut self, key: &Key) -> bool {
         let repair = self.entry(key);
+        repair.is_precaution = false;
         if repair.is_queued || repair.is_given_up {
             return false;
         }
@@ -94,6 +97,7 @@ impl Repairs {
             is_unanswered: false,
             is_refused: false,
             is_given_up: false,
+            is_precaution: false,
             retry_at: None,
             steady: Backoff::steady(),
             slow: Backoff::slow(),

@@ -1,7 +1,9 @@
 //! The one writer of the topology. Calls add to its plan, and one task runs the plan's jobs.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use amqp_codec::ShortStr;
 use amqp_codec::content::Property;
@@ -15,10 +17,12 @@ use super::job::Ending;
 use super::key::Key;
 use super::plan::{Action, Effect, Plan, Report};
 use super::record::Node;
+use super::routing::Envelope;
 use super::undeclared::{TopologyError, unnamed_queue_error};
 use crate::api::Channel;
 use crate::client::session::connections::Connections;
 use crate::client::session::links::Session;
+use crate::client::session::pool::Pool;
 use crate::config::NEVER;
 use crate::error::{Chain, Closed, Error, ErrorKind, Operation};
 use crate::message::{Message, Publication};
@@ -32,11 +36,19 @@ pub(in crate::client) struct Writer {
     /// These spare most publishers the lock.
     has_server_named: AtomicBool,
     has_delayed: AtomicBool,
+    has_rejecting: AtomicBool,
     has_missed: AtomicBool,
     /// Wakes the task.
     work: Notify,
     /// Wakes those who wait for an item.
     progress: Notify,
+}
+
+/// A queue with `reject-publish` that a message of a transaction may reach.
+pub(in crate::client) struct RejectingQueue {
+    pub(in crate::client) local: ShortStr<'static>,
+    pub(in crate::client) facts: QueueFacts,
+    pub(in crate::client) is_first_use: bool,
 }
 
 /// A subscription or a get that reads a queue.
@@ -64,6 +76,7 @@ impl Writer {
             connections,
             has_server_named: AtomicBool::new(false),
             has_delayed: AtomicBool::new(false),
+            has_rejecting: AtomicBool::new(false),
             has_missed: AtomicBool::new(false),
             work: Notify::new(),
             progress: Notify::new(),
@@ -165,15 +178,30 @@ impl Writer {
     /// Adds a call to the plan, and waits for its end. The call goes on if the future is dropped.
     async fn change(&self, action: Action, topology: Topology) -> Report {
         let items = topology.into_items();
+        let declared: HashSet<Key> = items
+            .iter()
+            .filter(|(key, item)| {
+                action == Action::Declare && key.ends().is_empty() && !item.is_passive()
+            })
+            .map(|(key, _)| key.clone())
+            .collect();
+        let deadline: Duration = self.connections.options.call_deadline();
         let (reply, mut report) = oneshot::channel();
         self.update(|plan, now| plan.submit(action, items, reply, now));
         self.work.notify_one();
-        loop {
-            match timeout(self.connections.options.call_deadline(), &mut report).await {
-                Ok(report) => return report.map_err(Error::other)?,
+        let failures: Vec<(Arc<Item>, Error)> = loop {
+            match timeout(deadline, &mut report).await {
+                Ok(report) => break report.map_err(Error::other)??,
                 Err(_) => self.update(Plan::end_overdue_calls),
             }
+        };
+        // What the call has made anew needs its older bindings. Health reports those that fail.
+        if failures.is_empty() {
+            let until: Instant = Instant::now() + deadline;
+            self.wait(|plan| plan.is_rebinding(&declared).then_some(until))
+                .await;
         }
+        Ok(failures)
     }
 
     /// Declares a recorded item again because the caller has missed it. Returns whether it may be back soon.
@@ -187,11 +215,23 @@ impl Writer {
     pub(in crate::client) fn check_route(
         &self,
         exchange: &ShortStr<'static>,
-        key: &ShortStr<'static>,
+        routing_key: &ShortStr<'static>,
     ) {
-        // The local name of a server-named queue is no routing key.
-        if exchange.is_empty() && self.server_named(key).is_none() {
-            self.check(&Key::Queue(key.clone()));
+        let returned = Envelope {
+            exchange,
+            routing_key,
+            headers: None,
+        };
+        let has_work: bool = self.update(|plan, now| {
+            if exchange.is_empty() {
+                let queue: Option<Key> = plan.record.queue_named(routing_key.clone());
+                queue.is_some_and(|queue| plan.check(&queue))
+            } else {
+                plan.check_route(&returned, now)
+            }
+        });
+        if has_work {
+            self.work.notify_one();
         }
     }
 
@@ -260,6 +300,8 @@ impl Writer {
             let result = change(plan, now);
             (self.has_server_named).store(plan.record.has_server_named, Ordering::Relaxed);
             (self.has_delayed).store(plan.record.has_delayed, Ordering::Relaxed);
+            self.has_rejecting
+                .store(plan.record.has_rejecting, Ordering::Relaxed);
             (self.has_missed).store(!plan.missed.is_empty(), Ordering::Relaxed);
             (result, std::mem::take(&mut plan.effects))
         };
@@ -313,25 +355,43 @@ impl Writer {
     }
 
     pub(in crate::client) fn facts(&self, local: &ShortStr<'_>) -> QueueFacts {
-        let facts = self.queue(local, |node| match &*node.item {
-            Item::Queue { declare, .. } => Some(QueueFacts::of(declare)),
-            Item::Exchange(_) | Item::Binding(_) => None,
-        });
-        facts.unwrap_or_default()
+        self.queue(local, |node| node.item.facts())
+            .unwrap_or_default()
     }
 
-    /// Returns the queues that a publication may reach. Each is returned once, and again after a declaration.
-    pub(in crate::client) fn newly_reached(
+    /// Returns the queues with `reject-publish` that a message of a transaction may reach.
+    pub(in crate::client) fn rejecting_queues(
         &self,
         publication: &Publication,
-    ) -> Vec<(ShortStr<'static>, QueueFacts)> {
-        let target = Key::of_target(&publication.exchange, &publication.routing_key);
-        let items = self.plan.lock().record.newly_reached(target);
-        let queues = items.iter().filter_map(|item| match &**item {
-            Item::Queue { local, declare } => Some((local.clone(), QueueFacts::of(declare))),
-            Item::Exchange(_) | Item::Binding(_) => None,
-        });
-        queues.collect()
+    ) -> Vec<RejectingQueue> {
+        if !self.has_rejecting.load(Ordering::Relaxed) {
+            return Vec::new();
+        }
+        let headers = publication.message.headers_checked().ok();
+        let envelope = Envelope {
+            exchange: &publication.exchange,
+            routing_key: &publication.routing_key,
+            headers: headers.map(Option::unwrap_or_default),
+        };
+        let record = &mut self.plan.lock().record;
+        let reached: Vec<Key> = envelope.queues(record);
+        let rejecting = |key: Key| {
+            let (Some(node), Key::Queue(local)) = (record.get_mut(&key), key) else {
+                return None;
+            };
+            Some(RejectingQueue {
+                local,
+                facts: node.item.facts().filter(|facts| facts.rejects_publish)?,
+                is_first_use: !std::mem::replace(&mut node.is_used_in_transaction, true),
+            })
+        };
+        reached.into_iter().filter_map(rejecting).collect()
+    }
+
+    /// Returns the only connection that may ask about a queue, if the queue is exclusive.
+    pub(in crate::client) fn exclusive_owner(&self, local: &ShortStr<'_>) -> Option<Arc<Pool>> {
+        self.queue(local, |node| node.item.is_exclusive().then_some(()))?;
+        Some(self.connections.ready_session()?.main.clone())
     }
 
     fn queue<T>(&self, local: &ShortStr<'_>, read: impl FnOnce(&Node) -> Option<T>) -> Option<T> {

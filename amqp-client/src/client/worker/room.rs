@@ -25,8 +25,7 @@ pub(super) struct Room {
 impl Room {
     /// Returns `None` if the queue has no known limit, or refuses what does not fit.
     pub(super) fn of(facts: QueueFacts) -> Option<Room> {
-        let is_limited = facts.max_length.or(facts.max_length_bytes).is_some();
-        (is_limited && !facts.rejects_publish).then(|| Room {
+        (facts.is_limited() && !facts.rejects_publish).then(|| Room {
             max_length: facts.max_length.unwrap_or(u64::MAX),
             max_bytes: facts.max_length_bytes,
             is_classic: facts.queue_type == Some(QueueType::Classic),

@@ -10,7 +10,7 @@ use amqp_client::codec::MethodId;
 use amqp_client::error::CommitError;
 use amqp_client::{
     Binding, Client, ConnectOptions, Connection, Consume, ExchangeDeclare, Message, QueueDeclare,
-    StreamOffset, Topology,
+    QueueOverflow, StreamOffset, Topology,
 };
 use amqp_tests::Log;
 use futures_util::FutureExt;
@@ -23,6 +23,9 @@ on_each_stage!(
     a_timed_out_delivery_commits_nothing,
     an_ended_subscription_commits_its_requeues,
     what_has_no_ack_to_commit_is_refused,
+    a_full_queue_loses_no_result,
+    a_quorum_queue_that_was_over_its_limit_loses_no_result,
+    only_results_for_the_full_queue_are_held,
 );
 
 /// Takes the next delivery, and publishes a copy.
@@ -112,6 +115,142 @@ async fn what_has_no_ack_to_commit_is_refused(stage: Stage) {
     let topology = Topology::new().queue(stream.declare.clone());
     client.declare(topology).await.unwrap();
     assert!(refusal(stream.consume()).await.contains("a stream"));
+}
+
+fn with_room(queue: QueueDeclare, room: u64) -> QueueDeclare {
+    queue
+        .max_length(room)
+        .overflow(QueueOverflow::RejectPublish)
+}
+
+/// Returns `false` if the commit has found no room.
+async fn fits(deliveries: impl IntoIterator<Item = TxDelivery>) -> bool {
+    match TxDelivery::commit_all(deliveries.into_iter().map(|delivery| (delivery, Ack))).await {
+        Ok(_) => true,
+        Err(CommitError::NotSent(error)) if error.to_string().contains("has no room") => false,
+        Err(error) => panic!("{error:#}"),
+    }
+}
+
+async fn a_full_queue_loses_no_result(stage: Stage) {
+    for (kind, length, bytes) in [
+        (Quorum, 3, 1 << 30),
+        (Classic, 3, 1 << 30),
+        (Quorum, 99, 3500),
+        (Classic, 99, 3000),
+    ] {
+        let queue = Queue::with(stage, Quorum, |queue| queue.delivery_limit(0)).await;
+        let out = Queue::with(stage, kind, |queue| {
+            with_room(queue, length).max_length_bytes(bytes)
+        })
+        .await;
+        queue.fill(0..5).await;
+        let client = queue.client().await;
+        client
+            .declare(Topology::new().queue(out.declare.clone()))
+            .await
+            .unwrap();
+        let mut subscription = client.consume_tx(queue.consume()).await.unwrap();
+        let mut commit = async |count| {
+            let mut deliveries = Vec::new();
+            for _ in 0..count {
+                let mut delivery = soon("a delivery", subscription.next()).await.unwrap();
+                let result = Message::new(format!("{:01000}", number(delivery.body())));
+                delivery.publish("", &out.name, result).unwrap();
+                deliveries.push(delivery);
+            }
+            fits(deliveries).await
+        };
+        for (count, expected) in [(4, false), (2, true), (2, false), (1, true), (1, false)] {
+            assert_eq!(commit(count).await, expected, "{kind:?} {length}: {count}");
+        }
+        let first = out.rest().await;
+        assert!(commit(2).await);
+        assert_eq!(sorted([first, out.rest().await].concat()), [0, 1, 2, 3, 4]);
+    }
+}
+
+async fn a_quorum_queue_that_was_over_its_limit_loses_no_result(stage: Stage) {
+    let queue = Queue::new(stage, Classic).await;
+    let out = Queue::with(stage, Quorum, |queue| with_room(queue, 10)).await;
+    queue.fill(0..2).await;
+    let client = queue.client().await;
+    client
+        .declare(Topology::new().queue(out.declare.clone()))
+        .await
+        .unwrap();
+    let mut subscription = client.consume_tx(queue.consume()).await.unwrap();
+    assert!(fits([forward(&mut subscription, "", &out.name).await]).await);
+    out.fill(10..20).await;
+    for length in [10, 9, 8] {
+        client.get(&out.name).await.unwrap().unwrap().ack();
+        out.until_ready(length).await;
+        let delivery = forward(&mut subscription, "", &out.name).await;
+        assert_eq!(fits([delivery]).await, length == 8);
+    }
+    assert!(out.rest().await.contains(&1));
+}
+
+/// The broker shows where each message goes: the full queue nacks it.
+async fn only_results_for_the_full_queue_are_held(stage: Stage) {
+    let queue = Queue::new(stage, Classic).await;
+    let full = Queue::with(stage, Classic, |queue| with_room(queue, 0)).await;
+    let bound = || Binding::queue(&full.name);
+    let headers = |mode| {
+        bound()
+            .argument("x-match", mode)
+            .argument("a", 1)
+            .argument("b", "2")
+    };
+    let mut routes = vec![
+        ("direct", bound().key("a")),
+        ("fanout", bound()),
+        ("headers", headers("all")),
+        ("headers", headers("any")),
+    ];
+    routes.extend(
+        ["", "*", "#", "a.*", "a.#", "#.b", "#.a.b", "*.#.b.#"]
+            .map(|key| ("topic", bound().key(key))),
+    );
+    let mut messages = ["", "a", "b", "a.", "a.b", "a.a.b", "a.b.a"]
+        .map(|key| (key, message("")))
+        .to_vec();
+    messages.extend([
+        ("c", message("").bcc(["a"])),
+        ("c", message("").header("a", 1_i64)),
+        ("c", message("").header("a", 1).header("b", "2")),
+    ]);
+    queue.fill(0..(routes.len() * messages.len()) as u32).await;
+    let client = queue.client().await;
+    let mut subscription = client
+        .consume_tx(queue.consume().prefetch(200))
+        .await
+        .unwrap();
+    for (index, (kind, binding)) in routes.into_iter().enumerate() {
+        let [first, second, last] = [1, 2, 3].map(|hop| format!("{}-{index}-{hop}", full.name));
+        let topology = Topology::new()
+            .queue(full.declare.clone())
+            .exchange(ExchangeDeclare::new(&first, "direct").alternate_exchange(&second))
+            .exchange(ExchangeDeclare::new(&second, "fanout"))
+            .exchange(ExchangeDeclare::new(&last, kind))
+            .binding(Binding::exchange(&last).to(&second))
+            .binding(binding.clone().to(&last));
+        client.declare(topology).await.unwrap();
+        for (key, message) in &messages {
+            let confirm = full
+                .operator
+                .publish(&first, *key, message.clone())
+                .await
+                .unwrap();
+            let mut delivery = soon("a delivery", subscription.next()).await.unwrap();
+            delivery.publish(&first, *key, message.clone()).unwrap();
+            assert_eq!(
+                fits([delivery]).await,
+                confirm.await.is_acked(),
+                "{binding:?}: {key} {message:?}"
+            );
+        }
+    }
 }
 
 /// A subscription to the queue `in`, which has one message. The exchange `x` leads to the queue `out`.
@@ -215,13 +354,22 @@ async fn a_commit_without_an_answer_is_unknown_and_the_subscription_goes_on() {
 
 #[tokio::test(start_paused = true)]
 async fn a_publish_that_is_always_refused_is_tried_ever_less_often() {
-    let (_broker, _client, mut subscription) = relay().await;
-    let began = tokio::time::Instant::now();
-    for _ in 0..30 {
-        let delivery = forward(&mut subscription, "missing", "").await;
-        delivery.commit(Ack).await.unwrap_err();
+    for (exchange, key) in [("missing", ""), ("", "full")] {
+        let (_broker, client, mut subscription) = relay().await;
+        let full = with_room(QueueDeclare::new("full").durable(), 0);
+        client.declare(Topology::new().queue(full)).await.unwrap();
+        let log = Log::of_this_thread(tracing::Level::WARN);
+        let began = tokio::time::Instant::now();
+        for _ in 0..30 {
+            let delivery = forward(&mut subscription, exchange, key).await;
+            delivery.commit(Ack).await.unwrap_err();
+        }
+        assert!(began.elapsed() > Duration::from_secs(30));
+        assert_eq!(
+            log.count("if this queue fills up"),
+            usize::from(key == "full")
+        );
     }
-    assert!(began.elapsed() > Duration::from_secs(30));
 }
 
 #[tokio::test(start_paused = true)]

@@ -198,3 +198,24 @@ async fn an_expiring_queue_is_restored_only_if_it_was_used_in_time() {
         assert!(client.health().is_ready());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn declaring_an_exchange_again_repeats_no_bindings() {
+    let (client, mut peer, _servers) = connected().await;
+    let work = async {
+        for key in 0..50 {
+            let binding = Binding::queue("q").to("x").key(key.to_string());
+            client
+                .declare(durable("q").exchange(fanout("x")).binding(binding))
+                .await
+                .unwrap();
+        }
+    };
+    let mut bindings = 0;
+    serve(&mut peer, work, |method| {
+        bindings += usize::from(method.id() == MethodId::QUEUE_BIND);
+        None
+    })
+    .await;
+    assert_eq!(bindings, 50);
+}

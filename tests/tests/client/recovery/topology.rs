@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use amqp_client::codec::MethodId;
-use amqp_client::{Connection, Consume, QueueDelete};
+use amqp_client::{Connection, Consume, ExchangeDelete, QueueDelete};
 use amqp_tests::Version;
 use futures_util::future::join_all;
 use rand::rngs::StdRng;
@@ -11,7 +11,85 @@ use rand::{Rng, SeedableRng};
 
 use super::*;
 
-on_each_version!(a_queue_comes_back_with_its_auto_delete_exchange);
+on_each_version!(
+    a_queue_comes_back_with_its_auto_delete_exchange,
+    a_declaration_that_makes_an_item_anew_restores_its_bindings,
+    a_returned_message_restores_its_route
+);
+
+async fn a_declaration_that_makes_an_item_anew_restores_its_bindings(version: Version) {
+    let node = amqp_tests::Broker::shared(version).await;
+    let client = connect(options(node.address())).await;
+    let operator = Connection::open(node.uri()).await.unwrap();
+    let operator = operator.open_channel().await.unwrap();
+    let operator = operator.confirm_select().await.unwrap();
+    for name in ["anew-exchange", "anew-queue", "anew-both"] {
+        let exchange = if name == "anew-both" {
+            fanout(name).auto_delete()
+        } else {
+            fanout(name)
+        };
+        let topology = durable(name)
+            .exchange(exchange.clone())
+            .binding(Binding::queue(name).to(name));
+        client.declare(topology).await.unwrap();
+        let again = if name == "anew-exchange" {
+            operator
+                .exchange_delete(ExchangeDelete::new(name))
+                .await
+                .unwrap();
+            Topology::new().exchange(exchange)
+        } else {
+            operator.queue_delete(QueueDelete::new(name)).await.unwrap();
+            durable(name)
+        };
+        client.declare(again).await.unwrap();
+        let confirm = operator.publish(name, "", message("").mandatory()).await;
+        assert!(confirm.unwrap().await.is_acked(), "{name}");
+    }
+}
+
+async fn a_returned_message_restores_its_route(version: Version) {
+    let node = amqp_tests::Broker::shared(version).await;
+    let client = connect(options(node.address())).await;
+    let operator = Connection::open(node.uri()).await.unwrap();
+    let operator = operator.open_channel().await.unwrap();
+    for kind in ["direct", "topic", "fanout", "headers"] {
+        for part in ["queue", "binding", "exchange"] {
+            let [front, name] = ["front", "route"].map(|role| format!("{role}-{kind}-{part}"));
+            let binding = Binding::queue(&name).to(&name).key("tea");
+            let topology = durable(&name)
+                .exchange(fanout(&front))
+                .exchange(ExchangeDeclare::new(&name, kind))
+                .binding(Binding::exchange(&name).to(&front))
+                .binding(binding.clone());
+            client.declare(topology).await.unwrap();
+            let deleted = match part {
+                "queue" => operator
+                    .queue_delete(QueueDelete::new(&name))
+                    .await
+                    .map(drop),
+                "binding" => operator.unbind(binding).await,
+                _ => operator.exchange_delete(ExchangeDelete::new(&name)).await,
+            };
+            deleted.unwrap();
+            let arrives = async || {
+                client
+                    .publisher()
+                    .publish(&front, "tea", message(""))
+                    .await
+                    .is_ok()
+            };
+            assert!(!arrives().await, "{name}");
+            // No message waits for a precaution.
+            if kind == "headers" {
+                amqp_test_support::wait::until(&name, arrives).await;
+            } else {
+                assert!(arrives().await, "{name}");
+            }
+        }
+    }
+}
 
 async fn a_queue_comes_back_with_its_auto_delete_exchange(version: Version) {
     let node = amqp_tests::Broker::shared(version).await;
@@ -73,7 +151,7 @@ async fn whoever_misses_a_part_brings_it_back() {
         broker.queue("q").delete();
         if way != "queue" {
             operator
-                .exchange_delete(amqp_client::ExchangeDelete::new("x"))
+                .exchange_delete(ExchangeDelete::new("x"))
                 .await
                 .unwrap();
         }

@@ -2,7 +2,8 @@
 //!
 //! A refusal closes its channel. On that of the consumer it would count against the delivery limit
 //! of each prefetched message, and the same result would come again. So the client asks on another
-//! channel: whether a new exchange exists, and whatever the broker has refused before.
+//! channel: whether a new exchange exists, and whatever the broker has refused before. It also asks
+//! whether a queue is full, because that would lose the result of an acked delivery.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use parking_lot::Mutex;
 use crate::api::TxChannel;
 use crate::client::backoff::Backoff;
 use crate::client::broker_errors::Verdict;
+use crate::client::publish::full_queues::FullQueues;
 use crate::client::publish::held::Held;
 use crate::client::session::pool::Pool;
 use crate::client::topology::key::Key;
@@ -37,6 +39,7 @@ struct Learned {
     doubts_messages: bool,
     /// Whether an exchange has vanished. Until then, those of the topology are taken to exist.
     doubts_topology: bool,
+    full_queues: FullQueues,
     backoff: Backoff,
 }
 
@@ -68,6 +71,7 @@ impl Precheck {
             exchanges: BTreeMap::new(),
             doubts_messages: false,
             doubts_topology: false,
+            full_queues: FullQueues::default(),
             backoff: Backoff::steady(),
         }))
     }
@@ -79,6 +83,49 @@ impl Precheck {
 
     /// Checks the results of each delivery of a commit.
     pub(super) async fn run(
+        &self,
+        pool: &Arc<Pool>,
+        topology: &Writer,
+        results: &[Held],
+    ) -> Result<(), Failed> {
+        self.find_refusals(pool, topology, results).await?;
+        // This comes last, so that the lengths are fresh.
+        self.find_room(pool, topology, results).await
+    }
+
+    /// Gives the room to the first deliveries, which can then be committed without the others.
+    async fn find_room(
+        &self,
+        pool: &Arc<Pool>,
+        topology: &Writer,
+        results: &[Held],
+    ) -> Result<(), Failed> {
+        let mut queues: FullQueues = std::mem::take(&mut self.0.lock().full_queues);
+        let mut failed: Option<Failed> = None;
+        for (index, held) in results.iter().enumerate() {
+            for result in held.publications() {
+                queues.add(topology, result);
+            }
+            if let Err(error) = queues.check(pool, topology).await {
+                let is_silent: bool = error.kind() == ErrorKind::Timeout;
+                let error = CommitError::not_sent(error);
+                failed.get_or_insert(error.into()).culprits.push(index);
+                // A silent broker must not cost one deadline for each queue.
+                if is_silent {
+                    break;
+                }
+            }
+        }
+        if failed.is_none() && queues.has_found_room() {
+            self.0.lock().backoff.reset();
+        }
+        queues.clear();
+        // What another commit has left there may have a channel, which closes outside of the lock.
+        std::mem::swap(&mut self.0.lock().full_queues, &mut queues);
+        failed.map_or(Ok(()), Err)
+    }
+
+    async fn find_refusals(
         &self,
         pool: &Pool,
         topology: &Writer,

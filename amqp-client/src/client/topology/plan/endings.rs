@@ -147,6 +147,11 @@ impl Plan {
         {
             verdict = Verdict::Unavailable;
         }
+        if verdict == Verdict::Gone && step.has_probe {
+            let key: Key = step.key.clone();
+            self.check(&key);
+            return self.again(id, |_| {});
+        }
         let node = self.record.get_mut(&step.key);
         if verdict == Verdict::Gone
             && step.item.is_server_named()

@@ -49,6 +49,7 @@ impl Plan {
             self.link.ready.remove(&id);
             if let Some(item) = self.begin(id, now) {
                 ids.push(id);
+                items.extend(self.probe(id));
                 items.push(item);
             }
         }
@@ -151,6 +152,21 @@ impl Plan {
         step.sent_before = Some(self.next_id);
         step.first_sent.get_or_insert(now);
         Some(item)
+    }
+
+    /// Returns a passive declaration to send just before a step, without a round trip.
+    ///
+    /// A declare-ok does not tell whether the exchange or queue was made anew, without its recorded
+    /// bindings. To make them again each time would cost n² methods for n calls.
+    fn probe(&mut self, id: Id) -> Option<Arc<Item>> {
+        let step = self.steps.get_mut(&id)?;
+        // The bindings of a new item, and of one under repair, are made again in any case.
+        step.has_probe = step.action == Action::Declare
+            && !(step.item.is_passive() || step.item.is_server_named())
+            && self.record.get(&step.key).is_some()
+            && self.repairs.get(&step.key).is_none()
+            && self.record.bindings_of(&step.key).next().is_some();
+        step.has_probe.then(|| step.item.passive())?.map(Arc::new)
     }
 
     fn job(&mut self, steps: Vec<Id>, mut items: Vec<Arc<Item>>, now: Instant) -> Option<Job> {

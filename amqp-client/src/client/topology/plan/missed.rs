@@ -26,6 +26,22 @@ impl Plan {
         (self.missed.iter()).any(|(missed, senders)| senders.contains(key) && !is_refused(missed))
     }
 
+    /// Whether a binding of one of these exchanges and queues is about to be restored. One that has
+    /// failed counts only if that was for an end which is coming back.
+    pub(in crate::client::topology) fn is_rebinding(&self, ends: &HashSet<Key>) -> bool {
+        let is_untried = |key: &Key| {
+            let repair = self.repairs.get(key);
+            repair.is_some_and(|repair| !repair.has_failed && !repair.is_precaution)
+        };
+        self.repairs.iter().any(|(binding, repair)| {
+            let is_under_way: bool = !repair.is_waiting() && !repair.is_given_up;
+            let is_coming_back =
+                |end: &Key| is_untried(end) || is_under_way && self.missed.contains_key(end);
+            binding.ends().iter().any(|end| ends.contains(end))
+                && (is_untried(binding) || binding.ends().iter().any(is_coming_back))
+        })
+    }
+
     pub(super) fn forget_repaired(&mut self) {
         let is_coming = |key| self.repairs.get(key).is_some_and(|it| !it.is_refused);
         // A binding fails for as long as its queue is missing, and is made when that is back.

@@ -3,6 +3,7 @@ use amqp_codec::{MethodId, ReplyCode};
 use super::*;
 use crate::client::topology::description::Topology;
 use crate::client::topology::job::{Ending, Job};
+use crate::client::topology::routing::Envelope;
 use crate::declare::{Binding, ExchangeDeclare, ExchangeKind, QueueDeclare};
 use crate::error::{Closed, UsageError};
 
@@ -192,4 +193,47 @@ fn trials_that_keep_costing_the_main_connection_take_turns() {
     assert_eq!(stage.plan.next_wake(stage.now), Some(turn));
     stage.now = turn;
     assert!(stage.next_job().is_some());
+}
+
+#[test]
+fn returns_cause_few_repairs_and_hold_up_messages_only_for_a_broken_route() {
+    // For a minute of returns: how many start a repair, and whether anybody notices that.
+    let cases = [
+        ("direct", "other", 0, false),
+        ("topic", "other", 0, false),
+        ("x-delayed-message", "tea", 0, false),
+        ("headers", "tea", 6, false),
+        ("x-consistent-hash", "tea", 6, false),
+        ("direct", "tea", 8 + 6, true),
+    ];
+    let finish = |stage: &mut Stage| {
+        while let Some(job) = stage.next_job() {
+            stage.plan.job_ended(job.id, Ending::Done(None), stage.now);
+        }
+    };
+    for (kind, key, expected, is_noticed) in cases {
+        let mut stage = Stage::new();
+        let topology = queue()
+            .exchange(ExchangeDeclare::new("x", kind))
+            .binding(Binding::queue("q").to("x").key("tea"));
+        stage.call(Action::Declare, topology);
+        finish(&mut stage);
+        let returned = Envelope {
+            exchange: &amqp_codec::short!("x"),
+            routing_key: &key.try_into().unwrap(),
+            headers: None,
+        };
+        let mut repairs = 0;
+        for _ in 0..600 {
+            if stage.plan.check_route(&returned, stage.now) {
+                repairs += 1;
+                let exchange = Key::Exchange(returned.exchange.clone());
+                assert_eq!(stage.plan.is_repairing(&exchange), is_noticed, "{kind}");
+                assert_eq!(stage.plan.not_restored().is_empty(), !is_noticed, "{kind}");
+            }
+            finish(&mut stage);
+            stage.now += Duration::from_millis(100);
+        }
+        assert_eq!(repairs, expected, "{kind} {key}");
+    }
 }

@@ -1,0 +1,76 @@
+//! What follows when the broker returns a message from a named exchange.
+//!
+//! If the record routes the message to a queue, something on its way is gone. That is repaired, and
+//! later messages wait. If the record cannot tell, the message may be unroutable by design. The
+//! bindings are then made again as a *precaution*, which holds up nothing unless it fails.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Plan;
+use crate::client::topology::key::Key;
+use crate::client::topology::routing::{Envelope, Match};
+
+/// In the long run, returns cause at most one repair of a binding in this time.
+const INTERVAL: Duration = Duration::from_secs(10);
+
+/// The interval is longer if a message may pass so many bindings that each would have less time.
+const TIME_PER_BINDING: Duration = Duration::from_millis(10);
+
+/// How many repairs of a broken route may come ahead of their interval.
+const BURST: u32 = 8;
+
+impl Plan {
+    /// Returns whether a repair has begun.
+    pub(in crate::client::topology) fn check_route(
+        &mut self,
+        returned: &Envelope<'_>,
+        now: Instant,
+    ) -> bool {
+        let mut bindings: Vec<(Key, Match)> = returned.bindings(&self.record);
+        let should_arrive: bool = bindings
+            .iter()
+            .any(|(binding, found)| *found == Match::Yes && binding.queue().is_some());
+        let count: u32 = bindings.len().try_into().unwrap_or(u32::MAX);
+        let interval: Duration = INTERVAL.max(TIME_PER_BINDING * count);
+        bindings.retain_mut(|(binding, found)| {
+            if !should_arrive {
+                *found = Match::Maybe;
+            }
+            let ahead: u32 = if *found == Match::Yes { BURST } else { 0 };
+            self.take_turn(binding, interval, ahead, now)
+        });
+        // The exchange that has returned the message exists.
+        let origin = Key::Exchange(returned.exchange.clone());
+        let broken = bindings.iter().filter(|(_, found)| *found == Match::Yes);
+        let ends: BTreeSet<&Key> = broken.flat_map(|(binding, _)| binding.ends()).collect();
+        for end in ends.into_iter().filter(|end| **end != origin) {
+            // Messages also wait for the binding of an end that is not in the record.
+            if !self.check(end) {
+                self.miss(end);
+            }
+        }
+        for (binding, found) in &bindings {
+            self.repair(binding);
+            if let Some(repair) = self.repairs.get_mut(binding) {
+                repair.is_precaution = *found == Match::Maybe;
+            }
+        }
+        !bindings.is_empty()
+    }
+
+    /// Returns whether a binding may be repaired now, and counts that repair.
+    fn take_turn(&mut self, binding: &Key, interval: Duration, ahead: u32, now: Instant) -> bool {
+        let Some(node) = self.record.get_mut(binding) else {
+            return false;
+        };
+        let turn: Instant = node.next_check.map_or(now, |turn| turn.max(now));
+        let is_due: bool = turn <= now + interval * ahead && self.repairs.get(binding).is_none();
+        if is_due {
+            node.next_check = Some(turn + interval);
+        }
+        is_due
+    }
+}
