@@ -8,8 +8,10 @@ use super::decision::{Decision, History, Missing, Neighbours, Phase, Policy, Sco
 use super::failure::{FailureReason, NotSentReason};
 use super::state::PublishState;
 use crate::client::backoff::{Backoff, pause};
+use crate::client::broker_errors::Verdict;
 use crate::client::session::quarantine::{Quarantine, Suspect};
 use crate::client::topology::key::Key;
+use crate::error::Error;
 use crate::message::Publication;
 
 /// An exchange and a routing key.
@@ -64,6 +66,22 @@ impl Attempts {
         match self.settle(client, publication, Err(reason)) {
             Next::End(result) => result,
             Next::SendAgain => self.wait().await,
+        }
+    }
+
+    /// Like [`retry_after`](Self::retry_after), for a channel that several callers have waited for.
+    /// Its opening gives up at the deadline of the first one, so only a refusal is final.
+    pub(in crate::client) async fn retry_opening(
+        &mut self,
+        client: &PublishState,
+        publication: &Publication,
+        error: Error,
+    ) -> Result<(), FailureReason> {
+        let is_refused: bool = error.closed().map(Verdict::of_close) == Some(Verdict::Refused);
+        let reason: FailureReason = client.why_no_channel(error);
+        match is_refused {
+            true => Err(reason),
+            false => self.retry_after(client, publication, reason).await,
         }
     }
 

@@ -75,11 +75,12 @@ impl FireAndForget {
         let client: &PublishState = &self.client;
         let mut attempts: Attempts = Attempts::new(Policy::UNCONFIRMED, until);
         loop {
-            let channel = self.channel(until).await;
-            let channel = channel.map_err(|error| client.why_no_channel(error))?;
-            match client.send_unconfirmed(&channel, publication).await {
-                Ok(()) => return Ok(()),
-                Err(reason) => attempts.retry_after(client, publication, reason).await?,
+            match self.channel(until).await {
+                Ok(channel) => match client.send_unconfirmed(&channel, publication).await {
+                    Ok(()) => return Ok(()),
+                    Err(reason) => attempts.retry_after(client, publication, reason).await?,
+                },
+                Err(error) => attempts.retry_opening(client, publication, error).await?,
             }
         }
     }

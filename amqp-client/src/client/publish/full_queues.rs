@@ -18,6 +18,7 @@ use crate::client::topology::writer::Writer;
 use crate::declare::{QueueDeclare, QueueType};
 use crate::error::{Error, OneLine};
 use crate::message::{Message, Publication};
+use crate::proto::Behaviour;
 
 /// The number of queues whose largest message is remembered from commit to commit.
 const MAX_QUEUES: usize = 1024;
@@ -25,6 +26,8 @@ const MAX_QUEUES: usize = 1024;
 /// Counts the messages of one commit after another. Queues have their local names here.
 #[derive(Default)]
 pub(in crate::client) struct FullQueues {
+    /// Whether classic queues need no check, because the broker reports their refusals.
+    skips_classic: bool,
     /// What was added since the last check.
     unchecked: BTreeMap<ShortStr<'static>, (QueueFacts, Load)>,
     /// What has passed a check for this commit.
@@ -46,10 +49,22 @@ struct Load {
 }
 
 impl FullQueues {
+    /// For commits without acks. Those lose nothing silently if the broker refuses them.
+    pub(super) fn without_acks(broker: Behaviour) -> Self {
+        FullQueues {
+            skips_classic: broker.refuses_commit_when_full,
+            ..FullQueues::default()
+        }
+    }
+
     /// Counts a message of the next commit.
     pub(in crate::client) fn add(&mut self, topology: &Writer, publication: &Publication) {
         for queue in topology.rejecting_queues(publication) {
             let facts: QueueFacts = queue.facts;
+            // A queue without a type is a quorum queue if that is the default of its virtual host.
+            if self.skips_classic && facts.queue_type == Some(QueueType::Classic) {
+                continue;
+            }
             if queue.is_first_use {
                 tracing::warn!(queue = %OneLine(&queue.local), "a commit can lose messages if this queue fills up, because it has reject-publish: use a Publisher");
             }

@@ -12,7 +12,7 @@ use crate::client::session::connections::{Connections, Handle, Route};
 use crate::client::session::pool::PublishChannel;
 use crate::client::session::quarantine::Suspect;
 use crate::client::topology::writer::Writer;
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::message::Publication;
 
 /// Keeps the client open. A background task must therefore hold only the `connections`.
@@ -112,7 +112,13 @@ impl PublishState {
     /// Returns why a publish was not sent, after it got no channel.
     pub(in crate::client) fn why_no_channel(&self, error: Error) -> FailureReason {
         FailureReason::NotSent(match self.connections.pool_now() {
-            Some(pool) => NotSentReason::no_channel(&pool.connection, error),
+            Some(pool) => {
+                // The pool may know more than that the caller's time has run out.
+                let cause: Option<Error> = pool
+                    .recent_error()
+                    .filter(|_| error.kind() == ErrorKind::Timeout);
+                NotSentReason::no_channel(&pool.connection, cause.unwrap_or(error))
+            }
             None => self.why_no_connection(),
         })
     }

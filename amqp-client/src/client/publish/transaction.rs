@@ -12,6 +12,7 @@ use super::decision::Policy;
 use super::failure::{
     FailureReason, Invalid, NotSentReason, PublishFailure, check_names, publication,
 };
+use super::full_queues::FullQueues;
 use super::held::Held;
 use super::outcomes::PublishRecord;
 use super::prepare::Defaults;
@@ -37,7 +38,8 @@ use crate::proto::Behaviour;
 /// RabbitMQ does not guarantee that a transaction is atomic if it involves several queues, or if a node fails.
 /// **A full queue with `reject-publish` can lose the messages of a transaction, although the commit succeeds.** On
 /// RabbitMQ a quorum queue does that, and on LavinMQ every queue. Use a [`Publisher`](crate::Publisher) for such a queue.
-/// Its confirms are also faster. If a message may reach such a queue of the client's topology, the client logs a warning.
+/// Its confirms are also faster. If the client's topology shows such a queue, the client logs a
+/// warning, and [looks for room](crate::guide::losses#commits-into-a-full-queue) before each commit.
 ///
 /// RobustMQ applies each publish at once. On every broker that the client does not [know](crate::ConnectOptions::broker),
 /// it therefore keeps the messages until the commit, up to 64 MiB or 65,536 messages. A rollback or a drop then
@@ -67,7 +69,9 @@ struct Open {
     channel: PublishChannel<TxChannel>,
     route: Route<'static>,
     broker: Behaviour,
+    pool: Arc<Pool>,
     uncommitted: Uncommitted,
+    full_queues: FullQueues,
     /// The messages that wait for the commit because the broker may not roll back.
     held: Held,
 }
@@ -137,7 +141,8 @@ impl Transaction {
     /// # Errors
     /// Returns [`CommitError::Unknown`] if the channel or connection ended after the commit was sent.
     /// [`CommitError::NotCommitted`] means that no message reached a queue. With [`CommitError::Refused`], some
-    /// messages may have reached their queues.
+    /// messages may have reached their queues. With [`CommitError::NotSent`], the client has found no
+    /// room in a queue, and has discarded the transaction.
     ///
     /// # Cancel safety
     /// Dropping the future closes the channel. It is then unknown whether the transaction was committed.
@@ -176,11 +181,14 @@ impl Open {
     async fn new(client: &PublishState, route: Route<'static>) -> Result<Self, FailureReason> {
         let open = |pool: Arc<Pool>| async move {
             let channel: PublishChannel<Channel> = pool.publishing_channel().await?;
+            let broker: Behaviour = pool.connection.broker();
             Ok::<_, Error>(Open {
                 channel: channel.select(Channel::tx_select).await?,
                 route,
-                broker: pool.connection.broker(),
+                broker,
+                pool,
                 uncommitted: Uncommitted::default(),
+                full_queues: FullQueues::without_acks(broker),
                 held: Held::default(),
             })
         };
@@ -206,10 +214,18 @@ impl Open {
             false => self.held.push(publication)?,
         }
         self.uncommitted.add(publication);
+        self.full_queues.add(&client.topology, publication);
         Ok(())
     }
 
     async fn commit(&mut self, client: &PublishState) -> Result<Committed, CommitError> {
+        // The commit itself reports a channel that has ended.
+        if let Err(error) = self.full_queues.check(&self.pool, &client.topology).await
+            && self.channel.close_reason().is_none()
+        {
+            return Err(CommitError::not_sent(error));
+        }
+        self.full_queues.clear();
         let held: Held = std::mem::take(&mut self.held);
         if let Some(first) = held.publications().next() {
             self.channel

@@ -13,7 +13,7 @@ use super::channel::{PendingReply, RequestChannel};
 use crate::api::{self, Confirm, DIRECT_REPLY_TO};
 use crate::client::publish::attempts::{Attempts, Next};
 use crate::client::publish::decision::Policy;
-use crate::client::publish::failure::{FailureReason, NotSentReason};
+use crate::client::publish::failure::FailureReason;
 use crate::client::publish::outcomes::PublishRecord;
 use crate::client::publish::prepare::Defaults;
 use crate::client::publish::state::PublishState;
@@ -147,26 +147,25 @@ impl Requester {
         let until: Instant = record.began() + self.deadline;
         let mut attempts: Attempts = Attempts::new(Policy::AT_MOST_ONCE, until);
         loop {
-            let unsent: FailureReason = match self.channel(request, until).await {
-                Ok(channel) => match channel.send(client, id, request, until).await {
-                    Ok(sent) => {
-                        let reply = self.reply(&channel, request, sent, &mut attempts, record);
-                        let reply = timeout_at(until, reply).await;
-                        match reply.map_err(|_| RequestFailure::NoReply(None))?? {
-                            Some(reply) => return check_reply(reply),
-                            None => attempts.wait().await?,
-                        }
-                        continue;
-                    }
-                    Err(reason) => reason,
-                },
-                // Opening has been retried already, for as long as its error was temporary.
-                Err(reason @ FailureReason::NotSent(NotSentReason::NoChannel(_))) => {
-                    return Err(reason.into());
+            let channel: Opened<RequestChannel> = match self.channel(request, until).await {
+                Ok(channel) => channel,
+                Err(error) => {
+                    attempts.retry_opening(client, request, error).await?;
+                    continue;
                 }
-                Err(reason) => reason,
             };
-            attempts.retry_after(client, request, unsent).await?;
+            let reply = match channel.send(client, id, request, until).await {
+                Ok(sent) => self.reply(&channel, request, sent, &mut attempts, record),
+                Err(reason) => {
+                    attempts.retry_after(client, request, reason).await?;
+                    continue;
+                }
+            };
+            let reply = timeout_at(until, reply).await;
+            match reply.unwrap_or(Err(RequestFailure::NoReply(None)))? {
+                Some(reply) => return check_reply(reply),
+                None => attempts.wait().await?,
+            }
         }
     }
 
@@ -214,12 +213,11 @@ impl Requester {
         &self,
         request: &Publication,
         until: Instant,
-    ) -> Result<Opened<RequestChannel>, FailureReason> {
+    ) -> Result<Opened<RequestChannel>, Error> {
         let operation = Operation::Reply(MethodId::CHANNEL_OPEN);
         timeout_at(until, self.channel_for(request))
             .await
             .unwrap_or_else(|_| Err(Error::timeout(operation, self.deadline)))
-            .map_err(|error| self.client.why_no_channel(error))
     }
 
     /// Returns the shared channel, or a new one if the broker may refuse the request.

@@ -102,6 +102,7 @@ impl Round<'_> {
         };
         match sent {
             Ok(confirm) => {
+                entry.note_sent();
                 self.bytes += size;
                 self.in_flight.push_back((entry, confirm));
             }

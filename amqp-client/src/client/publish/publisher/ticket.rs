@@ -6,6 +6,7 @@ use std::future::poll_fn;
 use std::panic::resume_unwind;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use parking_lot::Mutex;
@@ -27,7 +28,7 @@ pub(super) struct Entry {
     /// The caller's span, so that the message gets the context of that trace.
     pub(super) span: Span,
     pub(super) reply: oneshot::Sender<Reply>,
-    caller: Arc<CallerWaker>,
+    caller: Arc<Caller>,
 }
 
 pub(super) enum Reply {
@@ -56,16 +57,20 @@ pub(super) struct Ticket<'p> {
     minds_deadline: bool,
     reply: oneshot::Receiver<Reply>,
     has_reply: bool,
-    waker: Arc<CallerWaker>,
+    caller: Arc<Caller>,
 }
 
-/// Passes the wake of a reply on to the caller, unless a confirm has taken over.
-#[derive(Default)]
-struct CallerWaker(Mutex<Option<Waker>>);
+/// What the two halves share.
+struct Caller {
+    /// The reply wakes the caller through this, unless a confirm has taken the waker.
+    waker: Mutex<Option<Waker>>,
+    /// Decides the result if the runtime ends, and drops the entry without a reply.
+    may_be_at_broker: AtomicBool,
+}
 
-impl Wake for CallerWaker {
+impl Wake for Caller {
     fn wake(self: Arc<Self>) {
-        let waker: Option<Waker> = self.0.lock().take();
+        let waker: Option<Waker> = self.waker.lock().take();
         waker.into_iter().for_each(Waker::wake);
     }
 }
@@ -73,6 +78,10 @@ impl Wake for CallerWaker {
 impl Entry {
     pub(super) fn is_abandoned(&self) -> bool {
         self.reply.is_closed()
+    }
+
+    pub(super) fn note_sent(&self) {
+        self.caller.may_be_at_broker.store(true, Ordering::Relaxed);
     }
 
     /// Tells the caller the result. An ordered publisher stops before the caller hears of a failure,
@@ -94,7 +103,7 @@ impl Entry {
     /// would be a fifth of the CPU time of a large publish to a full socket.
     pub(super) fn hand_over(self, channel: AttemptChannel, mut confirm: Confirm) {
         let until: Instant = self.publish.attempts.until;
-        let waker: Option<Waker> = self.caller.0.lock().take();
+        let waker: Option<Waker> = self.caller.waker.lock().take();
         let mut cx = Context::from_waker(waker.as_ref().unwrap_or(Waker::noop()));
         let confirmation: Confirmation = match Pin::new(&mut confirm).poll(&mut cx) {
             Poll::Ready(outcome) => Confirmation::Arrived(FailureReason::check(&outcome)),
@@ -131,13 +140,16 @@ impl<'p> Ticket<'p> {
                 || matches!(key, LaneKey::Isolated { .. }),
             reply: receiver,
             has_reply: false,
-            waker: Arc::default(),
+            caller: Arc::new(Caller {
+                waker: Mutex::new(None),
+                may_be_at_broker: publish.attempts.history.may_have_left_a_copy().into(),
+            }),
         };
         let entry = Entry {
             publish,
             span: Span::current(),
             reply: sender,
-            caller: ticket.waker.clone(),
+            caller: ticket.caller.clone(),
         };
         publisher.options.queue.add(key, entry);
         ticket
@@ -193,11 +205,15 @@ impl<'p> Ticket<'p> {
     fn poll_reply(&mut self, cx: &Context<'_>) -> Poll<Reply> {
         let caller: Waker = cx.waker().clone();
         // Dropping a waker can run user code, so that happens outside of the lock.
-        let _replaced: Option<Waker> = self.waker.0.lock().replace(caller);
-        let relay: Waker = Waker::from(self.waker.clone());
+        let _replaced: Option<Waker> = self.caller.waker.lock().replace(caller);
+        let relay: Waker = Waker::from(self.caller.clone());
         let polled = Pin::new(&mut self.reply).poll(&mut Context::from_waker(&relay));
         self.has_reply = polled.is_ready();
-        polled.map(|reply| reply.unwrap_or_else(|_| Reply::End(Err(FailureReason::abandoned()))))
+        let dropped = |_| match self.caller.may_be_at_broker.load(Ordering::Relaxed) {
+            true => Reply::End(Err(FailureReason::abandoned())),
+            false => Reply::End(Err(FailureReason::NotSent(NotSentReason::ClientClosed))),
+        };
+        polled.map(|reply| reply.unwrap_or_else(dropped))
     }
 
     fn withdraw(&self, obstacle: NotSentReason) {
