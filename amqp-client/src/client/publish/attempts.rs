@@ -1,6 +1,8 @@
 //! Carries out the [decision](super::decision) after each attempt to publish a message: starts a
 //! repair, tells the quarantine, and sets the time of the next attempt.
 
+use std::time::Duration;
+
 use amqp_codec::ShortStr;
 use tokio::time::Instant;
 
@@ -14,14 +16,19 @@ use crate::client::topology::key::Key;
 use crate::error::Error;
 use crate::message::Publication;
 
+/// The most time that is kept free before the deadline for the answer to the last retry.
+const ANSWER_TIME: Duration = Duration::from_secs(1);
+
 /// An exchange and a routing key.
 pub(super) type Destination<'d> = (&'d ShortStr<'static>, &'d ShortStr<'static>);
 
 pub(in crate::client) struct Attempts {
     policy: Policy,
     pub(super) history: History,
+    /// How long the publish may take.
+    limit: Duration,
     /// The deadline of the publish.
-    pub(super) until: Instant,
+    pub(in crate::client) until: Instant,
     /// When the next attempt may begin, if it has to wait.
     due: Option<Instant>,
     backoff: Backoff,
@@ -35,11 +42,12 @@ pub(in crate::client) enum Next {
 }
 
 impl Attempts {
-    pub(in crate::client) fn new(policy: Policy, until: Instant) -> Self {
+    pub(in crate::client) fn new(policy: Policy, began: Instant, limit: Duration) -> Self {
         Attempts {
             policy,
             history: History::default(),
-            until,
+            limit,
+            until: began + limit,
             due: None,
             backoff: Backoff::quick(),
         }
@@ -126,13 +134,20 @@ impl Attempts {
             return Next::End(Err(self.failure()));
         }
         client.recorder.retry();
-        self.due = Some(now + self.backoff.next());
+        let due: Instant = now + self.backoff.next();
+        // A retry whose answer comes too late would turn a known nack into an unknown outcome.
+        let is_too_late: bool = matches!(self.history.last, Some(FailureReason::Rejected))
+            && due + ANSWER_TIME.min(self.limit / 10) > self.until;
+        self.due = Some(if is_too_late { self.until } else { due });
         Next::SendAgain
     }
 
     /// Waits until the next attempt is due. Fails if the deadline comes first.
     pub(in crate::client) async fn wait(&self) -> Result<(), FailureReason> {
-        let Some(due) = self.due.filter(|due| *due > Instant::now()) else {
+        let Some(due) = self
+            .due
+            .filter(|due| *due > Instant::now() || *due >= self.until)
+        else {
             return Ok(());
         };
         match pause(due - Instant::now(), self.until).await {

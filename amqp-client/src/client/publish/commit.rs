@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use amqp_codec::ShortStr;
 use tokio::time::Instant;
@@ -70,6 +71,7 @@ impl Uncommitted {
 
 /// The commit itself tells the caller the result.
 fn settle(client: &PublishState, destination: Destination<'_>, outcome: Result<(), FailureReason>) {
-    let mut attempts: Attempts = Attempts::new(Policy::IN_TRANSACTION, Instant::now());
+    let mut attempts: Attempts =
+        Attempts::new(Policy::IN_TRANSACTION, Instant::now(), Duration::ZERO);
     attempts.settle_among(client, destination, outcome, Neighbours::default());
 }

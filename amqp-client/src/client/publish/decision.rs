@@ -44,6 +44,8 @@ pub(in crate::client) struct Policy {
     pub(super) waits_for_room: bool,
     /// Whether a retry must not be stored behind a later message.
     pub(super) keeps_order: bool,
+    /// The method at which the message reaches its queues.
+    stored_by: MethodId,
 }
 
 impl Policy {
@@ -54,6 +56,7 @@ impl Policy {
         waits_for_connection: true,
         waits_for_room: true,
         keeps_order: false,
+        stored_by: MethodId::BASIC_PUBLISH,
     };
 
     /// For a request.
@@ -71,6 +74,7 @@ impl Policy {
     /// For a transaction that has begun. A new channel would commit only its later part.
     pub(super) const IN_TRANSACTION: Policy = Policy {
         attempts: 0,
+        stored_by: MethodId::TX_COMMIT,
         ..Policy::UNCONFIRMED
     };
 }
@@ -159,7 +163,7 @@ impl History {
             true => Then::SendAgain,
             false => Then::Fail,
         };
-        let decision: Decision = match (&reason, closed_by_a_message(&reason)) {
+        let decision: Decision = match (&reason, closed_by_a_message(&reason, policy)) {
             (_, Some(Scope::Connection)) if neighbours.is_alone_on_connection => {
                 Decision::Isolate(Scope::Connection, Then::Fail)
             }
@@ -291,14 +295,15 @@ fn lacks_exchange(reason: &FailureReason) -> bool {
 }
 
 /// Returns what the message has to be kept away from, if it may be the cause of a close.
-fn closed_by_a_message(reason: &FailureReason) -> Option<Scope> {
+fn closed_by_a_message(reason: &FailureReason, policy: &Policy) -> Option<Scope> {
     let closed: &Closed = match reason {
         FailureReason::Unknown(unknown) => unknown.closed()?,
         FailureReason::Invalid(UsageError::ChannelClosed(closed)) => closed,
         _ => return None,
     };
     if closed.code.is_hard() {
-        let may_be_cause: bool = may_have_caused(closed, MethodId::BASIC_PUBLISH, None);
+        let may_be_cause: bool = may_have_caused(closed, MethodId::BASIC_PUBLISH, None)
+            || may_have_caused(closed, policy.stored_by, None);
         return may_be_cause.then_some(Scope::Connection);
     }
     // An expired secret or a full disk fails all messages alike.

@@ -63,19 +63,19 @@ impl FireAndForget {
         let (mut publication, invalid) = publication(exchange, routing_key, message);
         Defaults::UNCONFIRMED.prepare(&self.client, &mut publication);
         let record = PublishRecord::new(&self.client.recorder, &publication);
-        let until: Instant = self.client.rpc_deadline(record.began());
         let sent: Result<(), FailureReason> = match check_names(invalid) {
-            Ok(()) => self.send(&publication, until).await,
+            Ok(()) => self.send(&publication, record.began()).await,
             Err(reason) => Err(reason),
         };
         record.end_unconfirmed(sent, publication)
     }
 
-    async fn send(&self, publication: &Publication, until: Instant) -> Result<(), FailureReason> {
+    async fn send(&self, publication: &Publication, began: Instant) -> Result<(), FailureReason> {
         let client: &PublishState = &self.client;
-        let mut attempts: Attempts = Attempts::new(Policy::UNCONFIRMED, until);
+        let mut attempts: Attempts =
+            Attempts::new(Policy::UNCONFIRMED, began, client.rpc_deadline());
         loop {
-            match self.channel(until).await {
+            match self.channel(attempts.until).await {
                 Ok(channel) => match client.send_unconfirmed(&channel, publication).await {
                     Ok(()) => return Ok(()),
                     Err(reason) => attempts.retry_after(client, publication, reason).await?,
@@ -95,7 +95,7 @@ impl FireAndForget {
         let channel = self
             .channel
             .get(&self.client.connections.runtime, is_open, open);
-        let within = self.client.connections.options.call_deadline();
+        let within = self.client.rpc_deadline();
         let timeout_error = |_| Err(Error::timeout(Operation::Connect, within));
         timeout_at(until, channel)
             .await

@@ -1,6 +1,7 @@
 //! What all ways to publish need of their client.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
@@ -44,7 +45,7 @@ impl PublishState {
         if self.is_ready(publication) && !channel.low_disk.is_low() {
             return Ok(publication.clone());
         }
-        let until: Instant = until.unwrap_or_else(|| self.rpc_deadline(Instant::now()));
+        let until: Instant = until.unwrap_or_else(|| Instant::now() + self.rpc_deadline());
         let has_room = Box::pin(timeout_at(until, channel.low_disk.ended())).await;
         has_room.map_err(|_| NotSentReason::Blocked)?;
         Box::pin(self.repaired(publication, until)).await?;
@@ -65,8 +66,8 @@ impl PublishState {
     }
 
     /// The deadline of a publish that has none of its own.
-    pub(super) fn rpc_deadline(&self, began: Instant) -> Instant {
-        began + self.connections.options.call_deadline()
+    pub(super) fn rpc_deadline(&self) -> Duration {
+        self.connections.options.call_deadline()
     }
 
     /// Waits until the exchange of a message is back with its queues and bindings. An exchange that

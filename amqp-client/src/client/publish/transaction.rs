@@ -118,7 +118,7 @@ impl Transaction {
     /// Adds the first message of a transaction. Only that one may move to a new channel.
     async fn begin(&mut self, first: &Publication, now: Instant) -> Result<(), FailureReason> {
         let client: &PublishState = &self.client;
-        let mut attempts: Attempts = Attempts::new(Policy::UNCONFIRMED, client.rpc_deadline(now));
+        let mut attempts: Attempts = Attempts::new(Policy::UNCONFIRMED, now, client.rpc_deadline());
         loop {
             let route: Route<'static> = client.route_for(first);
             let fits = |open: &Open| open.route == route && open.channel.close_reason().is_none();

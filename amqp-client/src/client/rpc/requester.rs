@@ -144,8 +144,9 @@ impl Requester {
         record: &mut PublishRecord<'_>,
     ) -> Result<api::Delivery, RequestFailure> {
         let client: &PublishState = &self.client;
-        let until: Instant = record.began() + self.deadline;
-        let mut attempts: Attempts = Attempts::new(Policy::AT_MOST_ONCE, until);
+        let mut attempts: Attempts =
+            Attempts::new(Policy::AT_MOST_ONCE, record.began(), self.deadline);
+        let until: Instant = attempts.until;
         loop {
             let channel: Opened<RequestChannel> = match self.channel(request, until).await {
                 Ok(channel) => channel,

@@ -65,7 +65,7 @@ impl Publish {
             original: Arc::new(publication),
             rerouted: None,
             has_new_id: false,
-            attempts: Attempts::new(options.policy, began + options.deadline),
+            attempts: Attempts::new(options.policy, began, options.deadline),
         })
     }
 

@@ -19,8 +19,9 @@ use super::options::Options;
 use super::publish::Publish;
 use super::sender::Sender;
 use super::ticket::Entry;
-use crate::client::publish::decision::SEARCH_FACTOR;
+use crate::client::publish::decision::{Phase, SEARCH_FACTOR};
 use crate::client::publish::failure::NotSentReason;
+use crate::client::publish::state::PublishState;
 use crate::message::Publication;
 
 /// Names a lane. `channel` is the [key](Options::channel_key) of a shared channel.
@@ -28,11 +29,11 @@ use crate::message::Publication;
 pub(super) enum LaneKey {
     /// The publishes for a shared channel.
     Shared { channel: u64 },
-    /// Those for a queue that is being declared again. They must not hold up the other queues of the
-    /// default exchange.
-    Repair {
+    /// Those whose routing key must not hold up the others of the exchange: it is in quarantine, or
+    /// it names a queue that is being declared again. Later ones follow while the lane exists.
+    Destination {
         channel: u64,
-        queue: ShortStr<'static>,
+        routing_key: ShortStr<'static>,
     },
     /// Those that may have closed a channel or a connection. Several lanes search at the same time.
     Isolated { channel: u64, part: u64 },
@@ -51,8 +52,8 @@ pub(super) struct OwnLane {
 pub(super) struct Queue {
     state: Mutex<State>,
     next_number: AtomicU64,
-    /// The number of lanes for shared channels. Most publishes see 0, and need no lock.
-    shared_lanes: AtomicUsize,
+    /// The number of lanes that the fast path could overtake. With 0, it needs no lock.
+    lanes_to_mind: AtomicUsize,
 }
 
 /// Entries are answered and dropped outside of the lock.
@@ -71,8 +72,9 @@ struct Lane {
 }
 
 impl LaneKey {
-    pub(super) fn uses_shared_channel(&self) -> bool {
-        matches!(self, LaneKey::Shared { .. } | LaneKey::Repair { .. })
+    /// Whether a publish on the fast path could overtake those of this lane.
+    fn can_be_overtaken(&self) -> bool {
+        matches!(self, LaneKey::Shared { .. } | LaneKey::Destination { .. })
     }
 
     /// Returns the lane that a publish joins.
@@ -83,17 +85,18 @@ impl LaneKey {
         }
         let channel: u64 = options.channel_key(&publish.publication().exchange);
         let part: u64 = publish.number % SEARCH_FACTOR as u64;
-        match publish.placement().window {
-            Some(_) => LaneKey::Isolated { channel, part },
-            None => LaneKey::Shared { channel },
+        match publish.attempts.history.phase {
+            Phase::Isolated { .. } => LaneKey::Isolated { channel, part },
+            Phase::Normal | Phase::Repaired => LaneKey::Shared { channel },
         }
     }
 
-    fn for_repair(channel: u64, publication: &Publication) -> Option<LaneKey> {
-        publication.exchange.is_empty().then(|| LaneKey::Repair {
+    fn destination(channel: u64, publication: &Publication) -> LaneKey {
+        let routing_key: ShortStr<'static> = publication.routing_key.clone();
+        LaneKey::Destination {
             channel,
-            queue: publication.routing_key.clone(),
-        })
+            routing_key,
+        }
     }
 }
 
@@ -119,14 +122,14 @@ impl Queue {
     /// Whether a new publish would overtake others on its shared channel.
     #[inline]
     pub(super) fn holds_back(&self, options: &Options, publication: &Publication) -> bool {
-        self.shared_lanes.load(Ordering::Acquire) > 0 && self.has_lane_for(options, publication)
+        self.lanes_to_mind.load(Ordering::Acquire) > 0 && self.has_lane_for(options, publication)
     }
 
     #[cold]
     fn has_lane_for(&self, options: &Options, publication: &Publication) -> bool {
         let channel: u64 = options.channel_key(&publication.exchange);
         self.has_lane(&LaneKey::Shared { channel })
-            || LaneKey::for_repair(channel, publication).is_some_and(|key| self.has_lane(&key))
+            || self.has_lane(&LaneKey::destination(channel, publication))
     }
 
     fn has_lane(&self, key: &LaneKey) -> bool {
@@ -135,15 +138,16 @@ impl Queue {
 
     /// Returns the lane to which the first publish of `current` has to move, if any.
     pub(super) fn other_lane(&self, current: &LaneKey, publish: &Publish) -> Option<LaneKey> {
-        if current.uses_shared_channel() != publish.placement().window.is_none() {
-            return Some(LaneKey::of(publish));
-        }
         let LaneKey::Shared { channel } = current else {
             return None;
         };
         let publication: &Publication = publish.publication();
-        LaneKey::for_repair(*channel, publication)
-            .filter(|key| publish.publisher.client.is_repairing(publication) || self.has_lane(key))
+        let client: &PublishState = &publish.publisher.client;
+        // The repair of any other exchange concerns all its routing keys.
+        let is_held_up: bool = client.is_suspect(publication)
+            || publication.exchange.is_empty() && client.is_repairing(publication);
+        let key: LaneKey = LaneKey::destination(*channel, publication);
+        (is_held_up || self.has_lane(&key)).then_some(key)
     }
 
     /// Puts a publish in its place, and starts the task of a new lane.
@@ -160,8 +164,8 @@ impl Queue {
             let runtime = entry.publish.publisher.client.connections.runtime.clone();
             let sender: Sender = Sender::new(self.clone(), key.clone(), lane.changed.clone());
             new_task = Some((runtime, sender));
-            self.shared_lanes
-                .fetch_add(key.uses_shared_channel().into(), Ordering::Release);
+            self.lanes_to_mind
+                .fetch_add(key.can_be_overtaken().into(), Ordering::Release);
             lane
         });
         lane.numbers.insert(number);
@@ -181,8 +185,8 @@ impl Queue {
         let mut state = self.state.lock();
         let Some(number) = state.first(key) else {
             state.lanes.remove(key);
-            self.shared_lanes
-                .fetch_sub(key.uses_shared_channel().into(), Ordering::Release);
+            self.lanes_to_mind
+                .fetch_sub(key.can_be_overtaken().into(), Ordering::Release);
             return None;
         };
         state.remove(number)

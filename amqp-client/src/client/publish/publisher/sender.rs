@@ -1,7 +1,7 @@
 //! The task that sends the publishes of one lane of the [queue](super::queue).
 //!
-//! On a shared channel, it sends a message and hands the confirm to the caller. Any other lane has a
-//! channel to itself, and sends in [rounds](super::round).
+//! On a shared channel, it sends a message and hands the confirm to the caller. On a channel of its
+//! own, it sends in [rounds](super::round).
 
 use std::sync::Arc;
 
