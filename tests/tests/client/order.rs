@@ -1,6 +1,7 @@
 //! The order of a publisher's messages, with and without `ordered`.
 
 use std::collections::HashSet;
+use std::ops::Range;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
@@ -8,11 +9,13 @@ use amqp_broker::Broker;
 use amqp_client::client::{FailureReason, NotSentReason, PublishFailure, Published, Unroutable};
 use amqp_client::{Binding, Message, Publication, Publisher, QueueDeclare, QueueType, Topology};
 use amqp_tests::proxy::Ending;
-use amqp_tests::{Proxy, Version};
+use amqp_tests::{Peer, Proxy, Version};
 use futures_util::future::join_all;
 use futures_util::{FutureExt, SinkExt, StreamExt, poll, stream};
+use tokio::io::DuplexStream;
 
 use crate::load::number;
+use crate::scripted::connected;
 use crate::support::*;
 
 type Outcome = Result<Published, PublishFailure>;
@@ -120,6 +123,63 @@ mod without_the_option {
         let outcomes = publish(Way::Calls, &client.publisher(), work(4)).await;
         assert!(outcomes.iter().all(Result::is_ok));
         assert_eq!(stored(&broker), [0, 2, 3, 1]);
+    }
+}
+
+/// What a batch has never sent waits for the next connection.
+mod unsent_batch {
+    use super::*;
+
+    /// Expects these messages in their order, on a new channel.
+    async fn confirm(peer: &mut Peer<DuplexStream>, numbers: Range<u32>) {
+        let channel = peer.open_confirm_channel().await;
+        for (tag, number) in (1..).zip(numbers) {
+            assert_eq!(parse(&peer.expect_publish().await.body), number);
+            peer.send_ack(channel, tag, false).await;
+        }
+    }
+
+    async fn finish(publisher: &Publisher, expected: &[&str]) {
+        let outcomes = publish(Way::Batch, publisher, work(expected.len() as u32)).await;
+        assert_eq!(Vec::from_iter(outcomes.iter().map(word)), expected);
+    }
+
+    /// As in a process that was suspended until the broker dropped it.
+    #[tokio::test(start_paused = true)]
+    async fn on_a_connection_that_has_ended_unnoticed() {
+        for has_channel in [false, true] {
+            let (client, mut peer, mut servers) = connected().await;
+            let publisher = client.publisher();
+            if has_channel {
+                tokio::join!(finish(&publisher, &["ok"]), confirm(&mut peer, 0..1));
+            }
+            drop(peer);
+            assert!(client.state().borrow().is_ready());
+            let server = async {
+                tokio::time::sleep(Duration::from_secs(3)).await;
+                let mut peer = servers.accept().await;
+                confirm(&mut peer, 0..100).await;
+                peer
+            };
+            tokio::join!(finish(&publisher, &["ok"; 100]), server);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn behind_messages_that_were_in_flight() {
+        let (client, mut peer, mut servers) = connected().await;
+        let publisher = client.publisher().in_flight(2, 1 << 20);
+        let server = async {
+            confirm(&mut peer, 0..1).await;
+            peer.expect_publish().await;
+            peer.expect_publish().await;
+            drop(peer);
+            let mut peer = servers.accept().await;
+            confirm(&mut peer, 3..6).await;
+            peer
+        };
+        let expected = ["ok", "unknown", "unknown", "ok", "ok", "ok"];
+        tokio::join!(finish(&publisher, &expected), server);
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use amqp_client::client::{Client, FailureReason, NotSentReason, RequestFailure, Unroutable};
-use amqp_client::codec::{ReplyCode, channel, confirm, connection, short};
+use amqp_client::codec::{channel, confirm, connection, short};
 use amqp_client::error::UsageError;
 use amqp_client::{
     Connection, Message, Publication, QueueType, RETURN_NUMBER, StreamOffset, UnknownReason,
@@ -427,16 +427,16 @@ mod refused {
     }
 
     #[tokio::test]
-    async fn a_batch_says_that_the_channel_has_closed() {
-        let (_broker, client) = stage().await;
+    async fn the_rest_of_a_batch_is_sent_on_the_next_channel() {
+        let (broker, client) = stage().await;
         let mut batch = client.publisher().in_flight(1, usize::MAX).batch();
         batch.add("missing", "", message("tea"));
         batch.add("", "work", message("tea"));
-        let failure = batch.finish().await.remove(1).unwrap_err();
-        let FailureReason::NotSent(NotSentReason::NoChannel(error)) = failure.reason else {
-            panic!("{failure}");
-        };
-        assert_eq!(error.closed().unwrap().code, ReplyCode::NOT_FOUND);
+        let [refused, rest] = batch.finish().await.try_into().unwrap();
+        let reason = refused.unwrap_err().reason;
+        assert!(matches!(reason, FailureReason::Invalid(_)), "{reason}");
+        rest.unwrap();
+        assert_eq!(broker.queue("work").ready(), 1);
     }
 }
 
