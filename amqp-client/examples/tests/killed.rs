@@ -164,3 +164,16 @@ async fn a_message_that_no_queue_takes_is_parked() {
         "{parked:?}"
     );
 }
+
+/// The publisher retries a message that is alone, so the relay sees only its first rejection.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_rejection_the_relay_continues_with_one_message() {
+    let broker = Broker::start().await.unwrap();
+    broker.on_publish("orders").nack().times(7);
+    let folder = tempfile::tempdir().unwrap();
+    let mut relay = Program::start("outbox", folder.path(), &broker, &["a", "b", "c"], "");
+    let output = std::io::read_to_string(relay.0.stdout.take().unwrap()).unwrap();
+    let rejections = output.matches("order-1 has to wait").count();
+    assert!(rejections <= 1, "{output}");
+    assert_eq!(broker.queue("orders").ready(), 3);
+}

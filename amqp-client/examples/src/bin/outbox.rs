@@ -6,6 +6,8 @@
 //!
 //! - The relay publishes the messages in their order, and has many in flight. If a full queue rejects one, later
 //!   messages can get ahead of it. `in_flight(1, …)` prevents that.
+//! - RabbitMQ 4.3 also rejects a message if one of its queues is being deleted, as when a
+//!   subscriber leaves. After a rejection, the relay therefore continues at once, with one message.
 //! - It deletes a message from the outbox after the broker has confirmed it. If the program is killed between the
 //!   confirm and the deletion, the next run publishes the message again, with the same id. The consumer `idempotent`
 //!   recognises such duplicates.
@@ -23,8 +25,8 @@ use amqp_examples::step;
 use futures_util::{StreamExt, stream};
 use rusqlite::{Connection, params};
 
-/// How many messages the relay reads and publishes at a time.
-const PAGE: usize = 1000;
+/// How many messages the relay reads and publishes at a time, at most.
+const MAX_PAGE: usize = 1000;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -36,13 +38,20 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let client = Client::connect(amqp_examples::broker().await?).await?;
     let orders = QueueDeclare::new("orders").durable();
     client.declare(Topology::new().queue(orders)).await?;
+    let mut page_size: usize = MAX_PAGE;
     loop {
-        let entries: Vec<Entry> = oldest(&database)?;
+        let entries: Vec<Entry> = oldest(&database, page_size)?;
         if entries.is_empty() {
             break;
         }
         // An ordered publisher stops at its first failure, so each page gets a new one.
-        relay(&database, &client.publisher().ordered(), entries).await?;
+        match relay(&database, &client.publisher().ordered(), entries).await? {
+            None => page_size = MAX_PAGE.min(page_size * 2),
+            // The publisher retries a message that is alone, and backs off if its queue is full.
+            // Whole pages would flood the other queues of the exchange with duplicates.
+            Some(FailureReason::Rejected) => page_size = 1,
+            Some(_) => tokio::time::sleep(Duration::from_secs(1)).await,
+        }
     }
     client.close().await?;
     Ok(())
@@ -75,19 +84,20 @@ fn take_order(database: &mut Connection, item: &str) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// Publishes these entries. Those that fail for a temporary reason stay in the outbox, and begin the next page.
+/// Publishes these entries. Those that fail for a temporary reason stay in the outbox, and
+/// begin the next page. Returns the first such reason.
 async fn relay(
     database: &Connection,
     publisher: &Publisher,
     entries: Vec<Entry>,
-) -> rusqlite::Result<()> {
+) -> rusqlite::Result<Option<FailureReason>> {
     step("message read");
     let publishes = stream::iter(entries).map(async |(id, exchange, routing_key, body)| {
         let message = Message::new(body).message_id(format!("order-{id}"));
         (id, publisher.publish(exchange, routing_key, message).await)
     });
-    let mut outcomes = publishes.buffered(PAGE);
-    let mut needs_pause: bool = false;
+    let mut outcomes = publishes.buffered(MAX_PAGE);
+    let mut first_reason: Option<FailureReason> = None;
     while let Some((id, outcome)) = outcomes.next().await {
         match outcome.map_err(|failure| failure.reason) {
             Ok(_) => {
@@ -106,22 +116,19 @@ async fn relay(
             // The message may have reached a queue. It will be published again with the same id.
             Err(reason) => {
                 println!("order-{id} has to wait: {reason:#}");
-                needs_pause = true;
+                first_reason.get_or_insert(reason);
             }
         }
     }
-    if needs_pause {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-    }
-    Ok(())
+    Ok(first_reason)
 }
 
 type Entry = (i64, String, String, String);
 
-fn oldest(database: &Connection) -> rusqlite::Result<Vec<Entry>> {
+fn oldest(database: &Connection, count: usize) -> rusqlite::Result<Vec<Entry>> {
     let oldest = "SELECT id, exchange, routing_key, body FROM outbox WHERE parked IS NULL ORDER BY id LIMIT ?1";
     let mut oldest = database.prepare(oldest)?;
-    let entries = oldest.query_map([PAGE as i64], |row| {
+    let entries = oldest.query_map([count as i64], |row| {
         Ok((row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?))
     })?;
     entries.collect()
