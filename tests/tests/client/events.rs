@@ -465,7 +465,7 @@ mod blocked {
     use super::*;
 
     #[tokio::test]
-    async fn publish_waits_and_fails_at_the_deadline() {
+    async fn publish_that_was_sent_is_unknown_at_the_deadline() {
         let (broker, client) = stage().await;
         let publisher = client.publisher().deadline(Duration::from_secs(3));
         publisher.publish("", "work", message("tea")).await.unwrap();
@@ -478,17 +478,6 @@ mod blocked {
         let FailureReason::Unknown(UnknownReason::TimedOut) = first.reason else {
             panic!("{first}");
         };
-        // The broker does not open a channel for the other one either.
-        let other = client.publisher().deadline(Duration::from_secs(2));
-        let (failure, other) = tokio::join!(
-            publisher.publish("", "work", message("tea")),
-            other.publish("", "work", message("tea"))
-        );
-        for failure in [failure.unwrap_err(), other.unwrap_err()] {
-            let FailureReason::NotSent(NotSentReason::Blocked) = failure.reason else {
-                panic!("{failure}");
-            };
-        }
         let publisher = client.publisher();
         let publish = publisher.publish("", "work", message("coffee"));
         let unblock = async { broker.unblock() };

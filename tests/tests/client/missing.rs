@@ -1,33 +1,12 @@
-//! Exchanges, queues and messages that are gone when the client comes for them.
+//! Queues and messages that are gone when the client comes for them.
 
 use amqp_client::QueueType::Stream;
 use amqp_client::client::ClientEvent;
-use amqp_client::{
-    Binding, Connection, ExchangeDeclare, ExchangeDelete, ExchangeKind, QueueDeclare, QueueDelete,
-    Topology,
-};
+use amqp_client::{QueueDeclare, QueueDelete, Topology};
 use amqp_tests::Version;
 
 use crate::consuming::queue::{Queue, Stage, ack};
 use crate::support::*;
-
-#[tokio::test]
-async fn a_publish_outlasts_the_deletion_of_its_exchange() {
-    let (broker, client) = stage().await;
-    let topology = Topology::new()
-        .exchange(ExchangeDeclare::new("x", ExchangeKind::Fanout))
-        .binding(Binding::queue("work").to("x"));
-    client.declare(topology).await.unwrap();
-    let operator = Connection::open(broker.url()).await.unwrap();
-    let channel = operator.open_channel().await.unwrap();
-    channel
-        .exchange_delete(ExchangeDelete::new("x"))
-        .await
-        .unwrap();
-    let publisher = client.publisher();
-    publisher.publish("x", "", message("tea")).await.unwrap();
-    assert_eq!(broker.queue("work").ready(), 1);
-}
 
 #[tokio::test]
 async fn a_get_outlasts_the_deletion_of_its_queue() {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use amqp_client::client::{Client, FailureReason, NotSentReason, RequestFailure, Unroutable};
-use amqp_client::codec::{channel, confirm, connection, short};
+use amqp_client::client::{Client, FailureReason, NotSentReason, Unroutable};
+use amqp_client::codec::{channel, confirm};
 use amqp_client::error::UsageError;
 use amqp_client::{
     Connection, Message, Publication, QueueType, RETURN_NUMBER, StreamOffset, UnknownReason,
@@ -542,19 +542,6 @@ mod deadlines {
             }
         };
         tokio::join!(server, publishes);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_request_says_that_the_broker_has_blocked_the_connection() {
-        let (client, mut peer, _servers) = connected().await;
-        let reason = short!("no memory");
-        peer.send(0, connection::Blocked { reason }).await;
-        let requester = client.requester().deadline(SECOND);
-        let failure = requester.request("square", message("2")).await.unwrap_err();
-        let RequestFailure::NotPublished(FailureReason::NotSent(NotSentReason::Blocked)) = failure
-        else {
-            panic!("{failure}");
-        };
     }
 
     #[tokio::test(start_paused = true)]

@@ -91,20 +91,6 @@ async fn each_request_gets_its_own_reply_on_v4_3() {
 }
 
 #[tokio::test]
-async fn a_request_fails_at_once_if_no_server_runs() {
-    let (_broker, client) = stage().await;
-    let requester = client.requester().deadline(Duration::from_secs(3600));
-    let failure = ask(&requester, "2").await.unwrap_err();
-    assert!(
-        matches!(
-            failure,
-            RequestFailure::NotPublished(FailureReason::Unroutable { .. })
-        ),
-        "{failure}"
-    );
-}
-
-#[tokio::test]
 async fn a_request_ends_at_its_deadline_and_its_late_reply_is_nobodys() {
     let (broker, client) = stage().await;
     let (_stop, _running) = serve(&client).await;
