@@ -72,7 +72,7 @@ async fn search(
         "{refused}: {round_trips:.0} round trips, {} copies",
         messages.len()
     );
-    assert!(round_trips < 60.0, "{round_trips} for message {refused}");
+    assert!(round_trips < 50.0, "{round_trips} for message {refused}");
     let reason = results.remove(refused).1.unwrap_err().reason;
     assert!(matches!(reason, FailureReason::Invalid(_)), "{reason}");
 
