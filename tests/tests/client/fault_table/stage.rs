@@ -8,7 +8,7 @@ use std::time::Duration;
 use amqp_client::codec::ReplyCode;
 use amqp_client::{
     Binding, Channel, Client, ConnectOptions, Connection, ExchangeDeclare, ExchangeKind, Got,
-    QueueDeclare, QueueOverflow, QueueType, Topology,
+    QueueDeclare, QueueOverflow, Topology,
 };
 use amqp_test_support::live;
 use amqp_tests::Proxy;
@@ -110,9 +110,7 @@ impl Stage {
     }
 
     async fn declare(&self, fault: Fault) {
-        let queue = QueueDeclare::new(&self.name)
-            .durable()
-            .queue_type(QueueType::Classic);
+        let queue = QueueDeclare::new(&self.name).durable();
         let limited = queue
             .clone()
             .max_length(1)

@@ -23,7 +23,7 @@ pub(super) enum Fault {
     /// A classic queue is full, and the client does not know its limit. It has room again after
     /// the second nack.
     Nack,
-    /// The same, but the client's topology has the limit.
+    /// The same, but the client's topology has the limit. It names no queue type.
     KnownLimit,
     /// The broker closes the channel, for a wrong `user_id`.
     Refusal,
