@@ -251,7 +251,7 @@ async fn a_failed_commit_is_unknown_on_a_broker_that_cannot_roll_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transaction_warns_of_a_classic_queue_if_the_commit_would_succeed() {
+async fn a_transaction_checks_a_classic_queue_if_the_commit_would_succeed() {
     let (broker, client) = piped(lavinmq()).await;
     let full = QueueDeclare::new("full").durable().max_length(0);
     let full = full.queue_type(amqp_client::QueueType::Classic);
@@ -260,9 +260,13 @@ async fn a_transaction_warns_of_a_classic_queue_if_the_commit_would_succeed() {
     let log = amqp_tests::Log::of_this_thread(tracing::Level::WARN);
     let mut transaction = client.transaction();
     (transaction.publish("", "full", message("tea")).await).unwrap();
-    drop(transaction.commit().await.unwrap());
-    let lost = (broker.queue("full").ready(), log.count("queue=full"));
-    assert_eq!(lost, (0, 1));
+    let error = transaction.commit().await.unwrap_err();
+    assert!(
+        matches!(error, amqp_client::error::CommitError::NotSent(_)),
+        "{error:#}"
+    );
+    let seen = (broker.queue("full").ready(), log.count("queue=full"));
+    assert_eq!(seen, (0, 1));
 }
 
 #[tokio::test(start_paused = true)]
