@@ -46,8 +46,8 @@ async fn a_message_fails_alone_although_its_refusal_names_no_method() {
     let reason = results.remove(50).unwrap_err().reason;
     assert!(matches!(reason, FailureReason::Invalid(_)), "{reason}");
     assert!(results.iter().all(Result::is_ok));
-    // Only those before it can have lost their confirm, and only once.
-    assert!((98..=98 + 50).contains(&broker.queue("work").ready()));
+    // Only those before it can have lost their confirm: of all, and then of each smaller window.
+    assert!((98..=98 + 50 + 12 + 1).contains(&broker.queue("work").ready()));
     assert!(client.health().is_ready(), "{}", client.health());
 }
 
