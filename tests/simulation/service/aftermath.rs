@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use amqp_broker::Version;
+use amqp_client::Message;
 use amqp_client::client::FailureReason;
-use amqp_client::{Message, Topology};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
@@ -125,7 +124,7 @@ async fn probe(user: &mut User, number: usize) {
         && (is_missing && exchange.is_empty()
             || stage.excuses(|excuses| excuses.missing_binding(number, exchange)))
     {
-        repair(user, number, exchange).await;
+        // The return has started the repair, and the next message waits for it.
         published = publish(user, number, exchange, &queue.key).await;
     }
     let id: usize = match published {
@@ -168,20 +167,6 @@ async fn publish(
     published.map_err(|failure| failure.reason)?;
     user.stage.tell(id, Told::Confirmed);
     Ok(id)
-}
-
-/// Does the least that must bring back a route whose loss has been excused.
-async fn repair(user: &User, number: usize, exchange: &str) {
-    let queue = &user.stage.plan.queues[number];
-    if exchange.is_empty() {
-        // The publish that has failed has named the queue.
-    } else if user.at_broker(number).exists() || user.stage.plan.version == Version::RobustMq {
-        // RobustMQ would answer a publish by making the queue itself, without bindings.
-        let _ = user.client.declare(queue.add_to(Topology::new())).await;
-    } else {
-        let _ = publish(user, number, "", &queue.name).await;
-    }
-    sleep(Duration::from_secs(10)).await;
 }
 
 /// The metrics agree with the broker, and with what the tasks have counted.
@@ -252,7 +237,6 @@ pub(super) async fn goes_idle(user: &User) {
         .iter()
         .map(|it| it.exchanges().len())
         .sum();
-    let overdue: u64 = stage.now() + RECOVERY.as_millis() as u64;
     eventually(user, || {
         let wires = stage.wires();
         let open = wires.all.iter().filter(|it| it.is_open);
@@ -270,12 +254,7 @@ pub(super) async fn goes_idle(user: &User) {
         let consumers: usize = (0..stage.plan.queues.len())
             .map(|it| user.at_broker(it).consumers())
             .sum();
-        let has_late_spare = || {
-            let mut open = (0..wires.all.len()).filter(|number| wires.all[*number].is_open);
-            stage.now() >= overdue
-                && open.any(|number| stage.excuses(|excuses| excuses.idle_connection(number)))
-        };
-        let is_idle = (connections <= 2 || connections == 3 && has_late_spare())
+        let is_idle = connections <= 2
             && channels <= 2 * exchanges + 24
             && (tasks, bodies, consumers) == (0, 0, 0);
         (!is_idle).then(|| {

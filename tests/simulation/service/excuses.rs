@@ -309,17 +309,14 @@ impl<'a> Excuses<'a> {
         let last: &Transfer = entry.publishes.last()?;
         let service: usize = self.ledger.service_of(last.channel);
         let span: Span = entry.began..=*last.span.end();
-        let causes = || {
-            self.ledger
-                .touching_service(service, entry.queue, span.clone())
-        };
+        let mut causes = self.ledger.touching_service(service, entry.queue, span);
         let is_fault = |cause: Cause| cause.refuses_messages() || cause.ends_channels();
         first! {
             // The broker stores later messages while this one has to be sent again.
-            "overtaken during its retry" if entry.writes > 1 && causes().any(is_fault);
-            // Publishes that wait for a repair or a new channel can go on in another order.
-            "NOT FORCED: overtaken during a repair" if causes().any(Cause::breaks_routes);
-            "NOT FORCED: overtaken while it has no channel" if causes().any(Cause::ends_channels);
+            "overtaken during its retry" if entry.writes > 1 && causes.any(is_fault);
+            // After a silence, the broker stores what an abandoned connection had sent.
+            "overtaken on an abandoned connection"
+                if entry.has_arrived_late && entry.told == Told::Unknown;
         }
     }
 
@@ -336,12 +333,13 @@ impl<'a> Excuses<'a> {
         first! {
             // The broker tells only consumers of a deletion.
             "deleted queue is not noticed" if deletion.goes_on() && !is_told;
-            // A 404 that comes after the deadline of its call starts no repair.
+            // At its deadline a get or consume closes its channel. No event reports a 404 that
+            // crosses this close, so only the next call starts the repair.
             "NOT FORCED: late 404 is ignored" if deletion.goes_on() && self.is_named_late(queue);
         }
     }
 
-    /// For a binding that the first service has not restored, although a publish has needed it.
+    /// For the one returned message that shows the first service that a binding is missing.
     pub(super) fn missing_binding(&self, queue: usize, exchange: &str) -> Option<Excuse> {
         let target = Target::Binding(queue, exchange.to_owned());
         let deletions = self.ledger.with_cause(Cause::DeletedBinding);
@@ -355,8 +353,8 @@ impl<'a> Excuses<'a> {
                 other.target == Target::Queue(queue) && *other.span.start() == deleted_at
             });
         first! {
-            // The client repairs after a 404 or a cancel, but not after a returned message.
-            "NOT FORCED: binding stays missing" if !is_named && !has_lost_consumer;
+            // The broker tells nobody of a deleted binding before it returns a message.
+            "deleted binding is not noticed" if !is_named && !has_lost_consumer;
             "NOT FORCED: late 404 is ignored" if self.is_named_late(queue);
         }
     }
@@ -366,16 +364,6 @@ impl<'a> Excuses<'a> {
         first! {
             // After a silence, the broker carries out what an abandoned connection had sent.
             "undone by an abandoned connection" if self.ledger.changed_late.contains(queue);
-        }
-    }
-
-    /// For a third connection of an idle client.
-    pub(super) fn idle_connection(&self, connection: usize) -> Option<Excuse> {
-        let mut silences = self.ledger.with_cause(Cause::Silence);
-        first! {
-            // A channel that opens after its deadline keeps the spare connection in use.
-            "NOT FORCED: spare connection stays open"
-                if silences.any(|silence| silence.target == Target::Connection(connection));
         }
     }
 

@@ -52,6 +52,8 @@ pub(super) struct Entry {
     pub(super) told: Told,
     /// How often a client has written it to a socket.
     pub(super) writes: usize,
+    /// Whether the broker has read it from a connection which its client had given up.
+    pub(super) has_arrived_late: bool,
     /// When a client last read it for a running consumer, if it fits into one frame.
     pub(super) read_at: Option<u64>,
     /// The connection and the tag of each delivery that has reached a client after cancel-ok.

@@ -139,9 +139,12 @@ impl Transfers {
     }
 
     pub(super) fn published(&mut self, body: &[u8]) {
+        let connection: usize = self.stage.ledger().channels[self.channel].connection;
+        let is_abandoned: bool = !self.stage.wires().all[connection].is_open;
         let (now, mut ledger) = (self.stage.now(), self.stage.ledger());
         match (Body::of(body), &mut self.transaction) {
             (Body::Message(id), _) => {
+                ledger.messages[id].has_arrived_late |= is_abandoned;
                 let publishes = &mut ledger.messages[id].publishes;
                 let key: Key = (id, publishes.len());
                 publishes.push(Transfer::new(self.channel, None, now));
