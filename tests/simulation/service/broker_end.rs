@@ -136,6 +136,8 @@ impl Watcher for BrokerEnd {
             (Some(Method::ChannelCloseOk(_)), _) => drop(self.channels.remove(&frame.channel)),
             (Some(Method::QueueDeclareOk(ok)), _) => {
                 if let Some(queue) = self.stage.queue_named(&ok.queue.to_string()) {
+                    let told: (u64, u64) = (self.stage.now(), ok.message_count.into());
+                    self.stage.ledger().queues[queue].lengths.push(told);
                     self.is_back(&Target::Queue(queue));
                 }
             }

@@ -46,6 +46,18 @@ impl<'a> Excuses<'a> {
         }
     }
 
+    /// For a commit of `count` messages that the client has not sent.
+    pub(super) fn unsent_commit(&self, queue: usize, count: u64, since: u64) -> Option<Excuse> {
+        let limit: u64 = self.plan.queues[queue].max_length?;
+        let mut lengths = self.ledger.queues[queue].lengths.iter();
+        let is_full = |length: u64| length + count > limit || length > limit * 8 / 10;
+        first! {
+            // A full queue drops the messages of a commit, a quorum queue until it is down to 80 %.
+            "no room for a commit"
+                if is_full(0) || lengths.any(|&(at, length)| at >= since && is_full(length));
+        }
+    }
+
     /// For a subscription that has lost its consumer or its deliveries.
     pub(super) fn interruption(
         &self,

@@ -34,6 +34,8 @@ pub(super) struct QueueHistory {
     pub(super) reported_too_large: usize,
     /// When a 404 last told the first service that the queue or one of its exchanges is gone.
     pub(super) named_missing_at: Option<u64>,
+    /// When the broker has told the length of the queue, and that length.
+    pub(super) lengths: Vec<(u64, u64)>,
     /// The reader that makes the gets of each service.
     pub(super) getters: BTreeMap<usize, u64>,
     /// The readers of a stream that must get its messages, each with the first that is certain.

@@ -236,7 +236,11 @@ pub(super) async fn transactions(mut user: User, queue: usize) {
                     );
                     told = Told::Committed;
                 }
-                Some(Err(error @ CommitError::NotCommitted(_))) => {
+                Some(Err(CommitError::NotSent(_)))
+                    if user.stage.excuses(|excuses| {
+                        excuses.unsent_commit(queue, ids.len() as u64, began)
+                    }) => {}
+                Some(Err(error @ (CommitError::NotCommitted(_) | CommitError::NotSent(_)))) => {
                     user.failed_since("a commit", began, &error)
                 }
                 Some(Err(error)) => {
