@@ -8,6 +8,7 @@ pub use amqp_codec::link::WantedHeartbeat;
 use amqp_codec::{ShortStr, Table, Value, short, table};
 
 use crate::auth::{Credentials, Mechanism, Sasl, Secret};
+use crate::error::Refiner;
 
 mod broker;
 mod confirm;
@@ -55,8 +56,7 @@ pub struct ConnectOptions {
     pub(crate) joins_acks: bool,
     pub(crate) has_lenient_body_frames: bool,
     pub(crate) broker: Option<BrokerKind>,
-    /// Whether the next connection may have another secret.
-    pub(crate) has_changing_secret: bool,
+    pub(crate) refiner: Option<Refiner>,
 }
 
 /// How long each operation may take before it fails.
@@ -130,7 +130,7 @@ impl Default for ConnectOptions {
             joins_acks: true,
             has_lenient_body_frames: false,
             broker: None,
-            has_changing_secret: false,
+            refiner: None,
         }
     }
 }

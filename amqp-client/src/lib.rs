@@ -79,6 +79,13 @@
         clippy::unreachable
     )
 )]
+#![cfg_attr(
+    not(feature = "client"),
+    allow(
+        dead_code,
+        reason = "a layer does not know which layers above it are built; the full build finds dead code"
+    )
+)]
 
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]

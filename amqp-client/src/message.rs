@@ -114,7 +114,6 @@ impl Message {
         self.mandatory = true;
     }
 
-    #[cfg(feature = "client")]
     pub(crate) fn clear_mandatory(&mut self) {
         self.mandatory = false;
     }

@@ -26,6 +26,8 @@ struct Mentions {
     passed_on: Vec<Module>,
     /// The paths that the file's own code uses.
     used: Vec<Module>,
+    /// The whole file without white space.
+    text: String,
 }
 
 fn is_left_out(attributes: &[Attribute]) -> bool {
@@ -128,6 +130,7 @@ impl Files {
     fn add(&mut self, module: Module, is_index: bool, source: &str) {
         let mut mentions = Mentions {
             is_index,
+            text: source.split_whitespace().collect(),
             ..Mentions::default()
         };
         mentions.visit_file(&syn::parse_file(source).unwrap());
@@ -259,6 +262,32 @@ fn client() {
         &[],
         &["prelude", "client", "api", "driver", "proto"],
     );
+}
+
+/// The files of the client's package, as `error/closed`, that contain one of these pieces of code.
+fn files_with(pieces: &[&str]) -> Vec<String> {
+    let files = files_of("amqp-client").0.into_iter();
+    files
+        .filter(|(_, file)| pieces.iter().any(|piece| file.text.contains(piece)))
+        .map(|(module, _)| module.join("/"))
+        .collect()
+}
+
+#[test]
+fn only_the_root_knows_whether_the_client_layer_is_built() {
+    assert_eq!(files_with(&[r#"feature="client""#]), [""]);
+}
+
+#[test]
+fn reply_texts_are_read_in_one_place() {
+    assert_eq!(files_with(&["reply_text::"]), ["error/closed"]);
+    let ways_to_read = [
+        ".text.to_str",
+        ".text.as_str",
+        ".text.as_bytes",
+        ".explanation().",
+    ];
+    assert_eq!(files_with(&ways_to_read), ["error/closed"]);
 }
 
 #[test]

@@ -236,7 +236,6 @@ impl Clone for ConfirmChannel {
     }
 }
 
-#[cfg(feature = "client")]
 impl Channel {
     /// Returns another handle, for callers that do not publish with it.
     pub(crate) fn share(&self) -> Channel {

@@ -48,7 +48,6 @@ impl Confirm {
     }
 
     /// Makes the span report an unknown outcome if the caller stops waiting.
-    #[cfg(feature = "client")]
     pub(crate) fn needed(mut self) -> Self {
         if let Some(waiting) = &mut self.waiting {
             waiting.span.on_drop(Some("unknown"));

@@ -12,9 +12,7 @@ use crate::config::ConnectOptions;
 use crate::driver::{self, ConnectionCore, close_result};
 use crate::error::{Closed, Error, UsageError};
 use crate::names::short;
-#[cfg(feature = "client")]
-use crate::proto::Behaviour;
-use crate::proto::ServerInfo;
+use crate::proto::{Behaviour, ServerInfo};
 
 /// An open connection to a broker.
 ///
@@ -205,7 +203,6 @@ impl Connection {
         self.core.server()
     }
 
-    #[cfg(feature = "client")]
     pub(crate) fn broker(&self) -> Behaviour {
         self.core.broker()
     }
@@ -221,7 +218,6 @@ impl Connection {
     }
 
     /// The error for an operation whose answer is overdue.
-    #[cfg(feature = "client")]
     pub(crate) fn timed_out(
         &self,
         operation: crate::error::Operation,

@@ -1,6 +1,5 @@
 //! Consumers.
 
-#[cfg(feature = "client")]
 mod watch;
 
 use std::pin::Pin;
@@ -29,9 +28,6 @@ use crate::proto::{ConsumerId, STREAM_OFFSET};
 /// The requester and the server of the recovering client do all this for you.
 pub const DIRECT_REPLY_TO: ShortStr<'static> = short!("amq.rabbitmq.reply-to");
 
-/// The default prefetch limit of a consumer.
-pub(crate) const DEFAULT_PREFETCH: u16 = 100;
-
 /// The options of a consumer (basic.consume, and basic.qos for the prefetch).
 ///
 /// An invalid value, such as a name that is too long, is reported by the call that starts the consumer.
@@ -54,12 +50,11 @@ pub struct Consume {
     budget: Option<usize>,
     overflow: Overflow,
     pub(crate) requeue_dropped: bool,
-    /// Whether a subscription puts the channels of its consumers in transaction mode.
-    #[cfg(feature = "client")]
-    pub(crate) is_transactional: bool,
 }
 
 impl Consume {
+    pub(crate) const DEFAULT_PREFETCH: u16 = 100;
+
     /// Creates the options for consuming from `queue`. By default the consumer uses acks and is not exclusive. An empty
     /// name refers to the queue that was last declared on the channel.
     pub fn new<'a>(queue: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>) -> Self {
@@ -71,12 +66,10 @@ impl Consume {
         Consume {
             method,
             first_error,
-            prefetch: DEFAULT_PREFETCH,
+            prefetch: Consume::DEFAULT_PREFETCH,
             budget: None,
             overflow: Overflow::default(),
             requeue_dropped: false,
-            #[cfg(feature = "client")]
-            is_transactional: false,
         }
     }
 

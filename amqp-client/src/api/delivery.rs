@@ -15,12 +15,7 @@ use crate::proto::{self, DeliveryTag, Settle};
 /// A message that a [`Channel`](crate::Channel) has received. It derefs to [`proto::Delivery`], which provides the
 /// body, properties, exchange and routing key.
 ///
-/// The subscriptions, workers and servers of a `Client` hand out another type,
-#[cfg_attr(
-    feature = "client",
-    doc = "[`client::Delivery`](crate::client::Delivery)."
-)]
-#[cfg_attr(not(feature = "client"), doc = "`client::Delivery`.")]
+/// The subscriptions, workers and servers of a `Client` hand out another type, `client::Delivery`.
 ///
 /// A delivery must be [acked](Self::ack), [requeued](Self::requeue) or [rejected](Self::reject), unless it was consumed
 /// without acks. Dropping a delivery does not settle it: the broker keeps the message, and delivers it again after the
@@ -138,7 +133,6 @@ impl Delivery {
 
     settle_methods!();
 
-    #[cfg(feature = "client")]
     pub(crate) fn message_mut(&mut self) -> &mut proto::Delivery {
         &mut self.message
     }
@@ -149,7 +143,6 @@ impl Delivery {
     }
 
     /// Returns a copy without the body, whose drop takes the place of this delivery's drop.
-    #[cfg(feature = "client")]
     pub(crate) fn detach(&self) -> Delivery {
         Delivery {
             message: self.message.without_body(),

@@ -279,7 +279,6 @@ impl<M> Channel<M> {
     }
 
     /// Changes the prefetch limit of the running consumers, on a broker that can.
-    #[cfg(feature = "client")]
     pub(crate) async fn change_prefetch(&self, deliveries: u16) -> Result<(), Error> {
         let qos = basic::Qos {
             prefetch_count: deliveries,
@@ -400,18 +399,15 @@ impl<M> Channel<M> {
     }
 
     /// Whether a consumer's full buffer keeps the connection from being read.
-    #[cfg(feature = "client")]
     pub(crate) fn is_stalled(&self) -> bool {
         self.core.shared().is_stalled()
     }
 
     /// The reason for a publish whose confirm is overdue.
-    #[cfg(feature = "client")]
     pub(crate) fn why_unconfirmed(&self) -> crate::outcome::UnknownReason {
         self.core.why_unconfirmed()
     }
 
-    #[cfg(feature = "client")]
     pub(crate) fn requeue_too_large(&self) {
         // If the channel has ended, the messages are back already.
         let _ = self.core.with(|view| {
@@ -421,7 +417,6 @@ impl<M> Channel<M> {
     }
 
     /// Keeps no messages for [`returns`](Self::returns), which nobody will call.
-    #[cfg(feature = "client")]
     pub(crate) fn without_returns(self) -> Self {
         self.core.discard_returns();
         self

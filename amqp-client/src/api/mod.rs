@@ -16,8 +16,6 @@ mod tx;
 pub use channel::{Channel, ConfirmChannel, Confirms, Mode, Plain, Tx, TxChannel};
 pub use confirm::Confirm;
 pub use connection::Connection;
-#[cfg(feature = "client")]
-pub(crate) use consume::DEFAULT_PREFETCH;
 pub use consume::{Consume, Consumer, DIRECT_REPLY_TO};
 pub use delivery::{Acker, Delivery, Got};
 pub use events::Events;

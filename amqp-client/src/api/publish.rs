@@ -140,7 +140,6 @@ impl<M: Mode> Channel<M> {
     }
 }
 
-#[cfg(feature = "client")]
 impl super::ConfirmChannel {
     /// Publishes a message if it can be sent without waiting, and waits for the outcome. Otherwise the message stays in
     /// `unsent`, and the caller tries again unless the reason is final.
@@ -203,7 +202,6 @@ impl<M: Mode> Future for Publish<'_, M> {
 
 impl<M: Mode> Publish<'_, M> {
     /// Says whether the client has just made the message's id.
-    #[cfg(feature = "client")]
     pub(crate) fn with_new_id(mut self, has_new_id: bool) -> Self {
         self.unsent.has_new_id = has_new_id;
         self

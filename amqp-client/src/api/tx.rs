@@ -2,9 +2,7 @@
 
 use amqp_codec::MethodId;
 
-#[cfg(feature = "client")]
-use super::Channel;
-use super::TxChannel;
+use super::{Channel, TxChannel};
 use crate::driver::View;
 use crate::error::{CommitError, Error, UsageError};
 use crate::outcome::Returned;
@@ -89,7 +87,6 @@ impl TxChannel {
     }
 }
 
-#[cfg(feature = "client")]
 impl<M> Channel<M> {
     /// Fails if the channel has ended, or if the message can never be sent. Sends nothing.
     pub(crate) fn check(&self, message: &crate::message::Message) -> Result<(), UsageError> {

@@ -1,8 +1,8 @@
-//! The one table that reads the broker's errors. Publishers, consumers and the topology all ask it.
+//! The one table of what a broker's error means to publishers, consumers and the topology.
 
 use amqp_codec::{MethodId, ReplyCode, ShortStr};
 
-use crate::error::reply_text::begins_with_name;
+use crate::error::reason::{Denial, Reason, Subject};
 use crate::error::{Closed, Error, ErrorKind, Initiator};
 
 /// What an error says about the next attempt.
@@ -20,81 +20,48 @@ pub(super) enum Verdict {
     Refused,
 }
 
-/// What a reply text must have. No variant reads a name that the text quotes.
-#[derive(Clone, Copy)]
-enum Text {
-    Any,
-    /// Follows the name of the code, as in `NOT_FOUND - no queue`.
-    Starts(&'static str),
-    Ends(&'static str),
-    /// Follows the name of the user in a refusal.
-    AfterUser(&'static str),
-    /// Begins the reason that an authorisation backend gives.
-    BackendSays(&'static str),
-    /// Is cut, on a connection whose secret may have expired.
-    MayHideExpiry,
-}
-
-const TRANSIENT_QUEUES: Text = Text::Starts("Feature `transient_nonexcl_queues`");
-const LOW_ON_DISK: Text = Text::Starts("Server low on disk space");
-
-/// The first matching row counts. An error without a row is temporary.
-#[rustfmt::skip]
-const TABLE: &[(ReplyCode, Text, Verdict)] = &[
-    (ReplyCode::NOT_FOUND, Text::Ends("' not found"), Verdict::Gone),
-    // The queue exists, but its node or its process is down.
-    (ReplyCode::NOT_FOUND, Text::Starts("home node '"), Verdict::Unavailable),
-    (ReplyCode::NOT_FOUND, Text::Starts("queue '"), Verdict::Unavailable),
-    (ReplyCode::NOT_FOUND, Text::Starts("failed to perform operation"), Verdict::Unavailable),
-    (ReplyCode::NOT_FOUND, Text::Any, Verdict::Gone),
-    (ReplyCode::RESOURCE_LOCKED, Text::Any, Verdict::Locked),
-    // Before 4.3, a connection outlives its token. The OAuth 2 backend reports no other error for a resource.
-    (ReplyCode::ACCESS_REFUSED, Text::AfterUser(", backend rabbit_auth_backend_oauth2"), Verdict::Expired),
-    (ReplyCode::ACCESS_REFUSED, Text::BackendSays("Provided JWT token has expired"), Verdict::Expired),
-    // A backend that asks a server, such as LDAP, got no answer.
-    (ReplyCode::ACCESS_REFUSED, Text::AfterUser(", backend "), Verdict::Unavailable),
-    // The queue is in exclusive use. No other refusal begins with the queue.
-    (ReplyCode::ACCESS_REFUSED, Text::Starts("queue '"), Verdict::Locked),
-    (ReplyCode::ACCESS_REFUSED, Text::Starts("Queue '"), Verdict::Locked),
-    // The next attempt knows more, because the connection asks with a short name meanwhile.
-    (ReplyCode::ACCESS_REFUSED, Text::MayHideExpiry, Verdict::Unavailable),
-    (ReplyCode::ACCESS_REFUSED, Text::Any, Verdict::Refused),
-    // LavinMQ has no other sign of a full disk.
-    (ReplyCode::PRECONDITION_FAILED, LOW_ON_DISK, Verdict::Unavailable),
-    (ReplyCode::PRECONDITION_FAILED, Text::Any, Verdict::Refused),
-    (ReplyCode::INTERNAL_ERROR, Text::Starts("Feature `"), Verdict::Refused),
-    (ReplyCode::INTERNAL_ERROR, Text::Ends("feature flag is disabled"), Verdict::Refused),
-    (ReplyCode::COMMAND_INVALID, Text::Any, Verdict::Refused),
-    (ReplyCode::NOT_IMPLEMENTED, Text::Any, Verdict::Refused),
-    // These codes say that the call is at fault, whatever the broker.
-    (ReplyCode::CONTENT_TOO_LARGE, Text::Any, Verdict::Refused),
-    (ReplyCode::FRAME_ERROR, Text::Any, Verdict::Refused),
-    (ReplyCode::SYNTAX_ERROR, Text::Any, Verdict::Refused),
-    (ReplyCode::NOT_ALLOWED, Text::Any, Verdict::Refused),
-];
-
-impl Text {
-    fn matches(self, closed: &Closed) -> bool {
-        match self {
-            Text::Any => true,
-            Text::MayHideExpiry => closed.may_hide_expiry,
-            Text::Starts(start) => closed.reason().starts_with(start),
-            Text::Ends(end) => closed.reason().ends_with(end),
-            Text::AfterUser(start) => closed.after_user().is_some_and(|it| it.starts_with(start)),
-            Text::BackendSays(start) => closed.after_user().is_some_and(|it| {
-                (it.split_once(": "))
-                    .is_some_and(|it| it.1.trim_start_matches(['<', '"']).starts_with(start))
-            }),
-        }
-    }
-}
-
 impl Verdict {
     pub(super) fn of_close(closed: &Closed) -> Verdict {
-        let row = TABLE.iter().find(|(code, text, _)| {
-            closed.initiator == Initiator::Server && closed.code == *code && text.matches(closed)
-        });
-        row.map_or(Verdict::Unavailable, |(_, _, verdict)| *verdict)
+        if closed.initiator != Initiator::Server {
+            return Verdict::Unavailable;
+        }
+        match closed.reason {
+            Reason::NoQueue | Reason::NoExchange => Verdict::Gone,
+            Reason::QueueDown | Reason::LowOnDisk => Verdict::Unavailable,
+            Reason::InExclusiveUse => Verdict::Locked,
+            Reason::Denied { cause, .. } => match cause {
+                Denial::NoPermission => Verdict::Refused,
+                // Before 4.3, a connection outlives its token.
+                Denial::TokenExpired => Verdict::Expired,
+                Denial::BackendFailed => Verdict::Unavailable,
+                // The next attempt knows more, because the client sends a probe meanwhile.
+                Denial::Unknown => Verdict::Unavailable,
+            },
+            Reason::ArgumentDiffers(_)
+            | Reason::NoStream
+            | Reason::NoTransientQueues
+            | Reason::FeatureDisabled
+            | Reason::TooManyConnections
+            | Reason::EmptyVirtualHost
+            | Reason::InvisibleInName(_) => Verdict::Refused,
+            Reason::Other => Verdict::of_code(closed.code),
+        }
+    }
+
+    fn of_code(code: ReplyCode) -> Verdict {
+        match code {
+            ReplyCode::NOT_FOUND => Verdict::Gone,
+            ReplyCode::RESOURCE_LOCKED => Verdict::Locked,
+            // These codes say that the call is at fault, whatever the broker.
+            ReplyCode::PRECONDITION_FAILED
+            | ReplyCode::COMMAND_INVALID
+            | ReplyCode::NOT_IMPLEMENTED
+            | ReplyCode::CONTENT_TOO_LARGE
+            | ReplyCode::FRAME_ERROR
+            | ReplyCode::SYNTAX_ERROR
+            | ReplyCode::NOT_ALLOWED => Verdict::Refused,
+            _ => Verdict::Unavailable,
+        }
     }
 
     pub(super) fn of(error: &Error) -> Verdict {
@@ -119,15 +86,10 @@ pub(super) fn may_have_caused(
         // The process of a channel has crashed.
         None => closed.code == ReplyCode::INTERNAL_ERROR,
     };
-    // RabbitMQ removes line breaks from the name of a queue that it declares.
-    let plain = |text: &str| text.replace(['\r', '\n'], "");
-    let reason: String = plain(&closed.reason());
-    let named = queue.zip(reason.split_once("queue '"));
-    let fits_queue = named.is_none_or(|(queue, (_, rest))| {
-        let fits = |rest: &str| begins_with_name(rest, &plain(&queue.to_string_lossy()));
-        // Some texts have the word twice: "Cannot declare a queue 'queue 'q' in vhost '/''".
-        fits(rest) || rest.strip_prefix("queue '").is_some_and(fits)
-    });
+    let fits_queue: bool = match (&closed.subject, queue) {
+        (Subject::Queue(name), Some(queue)) => name.may_be_queue(queue),
+        _ => true,
+    };
     closed.initiator == Initiator::Server
         && closed.code != ReplyCode::CONNECTION_FORCED
         && fits_method
@@ -136,19 +98,19 @@ pub(super) fn may_have_caused(
 
 /// Whether the broker refuses all queues that are neither durable nor exclusive.
 pub(super) fn refuses_transient_queues(closed: &Closed) -> bool {
-    closed.code == ReplyCode::INTERNAL_ERROR && TRANSIENT_QUEUES.matches(closed)
+    closed.reason == Reason::NoTransientQueues
 }
 
 /// Whether the broker refuses all publishes and new queues until it has more disk space.
 pub(super) fn is_low_on_disk(closed: &Closed) -> bool {
-    closed.code == ReplyCode::PRECONDITION_FAILED && LOW_ON_DISK.matches(closed)
+    closed.reason == Reason::LowOnDisk
 }
 
 /// Whether a [`Verdict::Gone`] can be about a queue, and whether it can be about an exchange.
 pub(super) fn gone_kinds(closed: &Closed) -> (bool, bool) {
     (
-        !Text::Starts("no exchange '").matches(closed),
-        !Text::Starts("no queue '").matches(closed),
+        closed.reason != Reason::NoExchange,
+        closed.reason != Reason::NoQueue,
     )
 }
 
@@ -161,10 +123,9 @@ pub(super) fn missed_exchanges(
     if !closed.is_about_a_publish() || closed.code != ReplyCode::NOT_FOUND {
         return Vec::new();
     }
-    let reason: String = closed.reason();
-    let named = (reason.split_once('\'')).filter(|it| it.0.eq_ignore_ascii_case("no exchange "));
-    let fits = |name: &ShortStr<'_>| {
-        named.is_none_or(|(_, rest)| begins_with_name(rest, &name.to_string_lossy()))
+    let fits = |exchange: &ShortStr<'_>| match &closed.subject {
+        Subject::Exchange(name) => name.may_be_exchange(exchange),
+        Subject::Queue(_) | Subject::Topic(_) | Subject::Unknown => true,
     };
     used().into_iter().filter(fits).collect()
 }
@@ -247,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_close_accuses_only_its_method_and_its_queue() {
+    fn a_close_points_only_to_its_method_and_its_queue() {
         let (consume, get) = (MethodId::BASIC_CONSUME, MethodId::BASIC_GET);
         let may_have_caused = |closed: &Closed, method, queue: &str| {
             may_have_caused(closed, method, Some(&queue.try_into().unwrap()))

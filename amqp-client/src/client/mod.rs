@@ -85,7 +85,9 @@
 mod backoff;
 mod broker_errors;
 mod consume;
+mod errors;
 mod event;
+mod expiry;
 mod health;
 mod ids;
 mod metrics;

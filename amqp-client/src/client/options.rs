@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 use self::credentials::Provider;
 use super::backoff::Backoff;
 use super::event::ClientEvent;
-use super::user_code;
+use super::{expiry, user_code};
 use crate::api::Connection;
 use crate::auth::Secret;
 use crate::config::{ConnectOptions, NEVER};
@@ -37,6 +37,8 @@ use crate::uri::{Uri, UriError};
 pub struct ClientOptions {
     connect: ConnectOptions,
     open: Arc<OpenFn>,
+    /// Whether `open` is the application's, which may fetch a secret for each connection.
+    has_own_open: bool,
     provider: Option<Provider>,
     separate_connections: bool,
     in_order: bool,
@@ -67,6 +69,7 @@ impl ClientOptions {
         ClientOptions {
             connect,
             open: Arc::new(|options| Box::pin(Connection::open(options))),
+            has_own_open: false,
             provider: None,
             separate_connections: false,
             in_order: false,
@@ -102,7 +105,7 @@ impl ClientOptions {
         F: Future<Output = Result<Connection, Error>> + Send + 'static,
     {
         self.open = Arc::new(move |options| Box::pin(open(options)));
-        self.connect.has_changing_secret = true;
+        self.has_own_open = true;
         self
     }
 
@@ -215,7 +218,10 @@ impl ClientOptions {
         if let Some(provider) = &self.provider {
             let (secret, until) = provider.fetch(self.call_deadline()).await?;
             (login.credentials.password, expires) = (secret, Some(until));
-            login.has_changing_secret = true;
+        }
+        // With a fixed secret, it makes no difference why the broker refuses it.
+        if self.provider.is_some() || self.has_own_open {
+            login.refiner = Some(expiry::refiner());
         }
         let (open, time_limit) = (
             self.open.clone(),

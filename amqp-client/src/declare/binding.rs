@@ -91,13 +91,12 @@ impl Binding {
 
     argument_setters!();
 
-    /// Whether the destination is a queue, not an exchange.
-    #[cfg(feature = "client")]
+    /// Fails if the builder was given an invalid value.
     pub(crate) fn check(&self) -> Result<(), UsageError> {
         self.first_error.check()
     }
 
-    #[cfg(feature = "client")]
+    /// Whether the destination is a queue, not an exchange.
     pub(crate) fn binds_queue(&self) -> bool {
         matches!(self.destination, Destination::Queue)
     }

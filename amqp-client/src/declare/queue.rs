@@ -44,7 +44,7 @@ use crate::error::UsageError;
 #[must_use]
 pub struct QueueDeclare {
     pub(crate) method: queue::Declare<'static>,
-    first_error: FirstError,
+    pub(crate) first_error: FirstError,
 }
 
 impl QueueDeclare {
@@ -60,15 +60,6 @@ impl QueueDeclare {
             method,
             first_error,
         }
-    }
-
-    /// Clears the queue's name, so that the server chooses the name. `local` is an alias that identifies the queue
-    /// within the client. Returns the alias and the declaration. Records an error if the alias is too long.
-    #[cfg(feature = "client")]
-    pub(crate) fn named_by_server(mut self, local: String) -> (ShortStr<'static>, Self) {
-        self.method.queue = ShortStr::EMPTY;
-        let local = self.first_error.name("local name", local);
-        (local, self)
     }
 
     /// Makes the queue and its [persistent](crate::Message::persistent) messages survive a restart of the broker.

@@ -8,12 +8,9 @@ use tracing::{Instrument, Level};
 use super::call::Call;
 use super::event::Event;
 use super::handle::{ChannelCore, View};
-#[cfg(feature = "client")]
-use super::state::Unread;
-use super::state::{Bounds, ConsumerEnd, DeliveryBatch, State};
+use super::state::{Bounds, ConsumerEnd, DeliveryBatch, State, Unread};
 use super::trace;
 use crate::error::{Error, MessageTooLarge, UsageError};
-#[cfg(feature = "client")]
 use crate::outcome::UnknownReason;
 use crate::proto::{ConsumerId, Delivery, Reply, RequestId};
 
@@ -116,10 +113,7 @@ impl ChannelCore {
     pub(crate) fn drop_consumer(&self, consumer: ConsumerId) {
         self.shared().with(|state| state.drop_consumer(consumer));
     }
-}
 
-#[cfg(feature = "client")]
-impl ChannelCore {
     pub(crate) fn poll_unread(
         &self,
         consumer: ConsumerId,

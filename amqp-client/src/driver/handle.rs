@@ -16,10 +16,9 @@ use crate::config::Deadlines;
 use crate::error::{Closed, Error, NotSent, UsageError};
 use crate::message::Unsent;
 use crate::outcome::{Outcome, Returned};
-#[cfg(feature = "client")]
-use crate::proto::Behaviour;
 use crate::proto::{
-    ChannelId, ChannelView, ConfirmStatus, Delivery, PublishId, PublishSeq, RequestId, ServerInfo,
+    Behaviour, ChannelId, ChannelView, ConfirmStatus, Delivery, PublishId, PublishSeq, RequestId,
+    ServerInfo,
 };
 
 /// Mutable access to one channel of the protocol state machine.
@@ -101,7 +100,6 @@ impl ConnectionCore {
         self.shared.read(|state| state.conn.server().clone())
     }
 
-    #[cfg(feature = "client")]
     pub(crate) fn broker(&self) -> Behaviour {
         self.shared.read(|state| state.conn.broker())
     }
@@ -351,7 +349,6 @@ impl ChannelCore {
         })
     }
 
-    #[cfg(feature = "client")]
     pub(crate) fn discard_returns(&self) {
         self.shared().with(|state| state.discard_returns(self.slot));
     }

@@ -20,16 +20,12 @@ mod state;
 mod task;
 #[cfg_attr(not(feature = "rustls"), path = "no_tls.rs")]
 mod tls;
-mod trace;
+pub(crate) mod trace;
 
 pub(crate) use call::{Call, close_result};
 pub(crate) use connect::{connect, open_over};
 pub use event::Event;
 pub(crate) use handle::{ChannelCore, ConnectionCore, View, Watcher};
 pub use state::Overflow;
-#[cfg(feature = "client")]
-pub(crate) use state::Unread;
-pub(crate) use state::{Bounds, ConsumerEnd, DeliveryBatch};
-#[cfg(feature = "client")]
-pub(crate) use trace::settle_span;
+pub(crate) use state::{Bounds, ConsumerEnd, DeliveryBatch, Unread};
 pub(crate) use trace::{PublishSpan, process_span};

@@ -12,7 +12,6 @@ mod requests;
 mod returns;
 mod unread;
 mod waiting;
-#[cfg(feature = "client")]
 mod watch;
 
 use std::collections::VecDeque;
@@ -32,7 +31,6 @@ pub(crate) use self::publishes::OutcomeWaker;
 use self::requests::RequestSlot;
 use self::returns::{ReturnTotals, ReturnsQueue};
 use self::waiting::{EndWaiters, RoomWaiters, SettleWaiters};
-#[cfg(feature = "client")]
 pub(crate) use self::watch::Unread;
 use super::event::Event;
 use super::ids::IdMap;

@@ -67,7 +67,6 @@ impl PublishSpan {
     }
 
     /// Ends the span of a publish that was not sent, but will be.
-    #[cfg(feature = "client")]
     pub(crate) fn postponed(self) {
         if let Some(enabled) = self.0 {
             enabled.span.record("outcome", "postponed");
@@ -279,7 +278,6 @@ fn delivery_span(delivery: &proto::Delivery, queue: &ShortStr<'_>) -> Span {
 }
 
 /// Creates the span for acking, requeuing or rejecting a delivery.
-#[cfg(feature = "client")]
 pub(crate) fn settle_span(
     delivery: &proto::Delivery,
     queue: &ShortStr<'_>,

@@ -7,7 +7,10 @@ use std::time::Duration;
 use amqp_codec::content::ContentError;
 use amqp_codec::{DecodeError, MethodId, ReplyCode, ShortStr};
 
+use super::reason::{Reason, Subject};
+use super::reply_text;
 use super::text::{OneLine, short_text};
+use crate::message::Publication;
 
 /// A protocol violation by the peer. The client closes the channel with [`Violation::code`]. If the violation is not
 /// confined to a channel, the client closes the connection instead.
@@ -128,10 +131,21 @@ pub struct Closed {
     pub method: Option<MethodId>,
     /// The cause that this library detected, such as a protocol violation, an I/O error or a timeout.
     pub cause: Option<CloseCause>,
-    /// Whether the channel has sent a name that can pass for the end of the text.
-    pub(crate) may_be_imitated: bool,
-    /// Whether this is a refusal whose lost end may say that the secret has expired.
-    pub(crate) may_hide_expiry: bool,
+    pub(crate) reason: Reason,
+    pub(crate) subject: Subject,
+}
+
+/// Lets the owner of a connection replace the reason of a channel error with a better one, before
+/// any call sees it. It runs inside the state machine, so it must not call into the connection.
+#[derive(Clone)]
+pub(crate) struct Refiner(pub(crate) Arc<Refine>);
+
+type Refine = dyn Fn(&Closed) -> Option<Reason> + Send + Sync;
+
+impl fmt::Debug for Refiner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Refiner")
+    }
 }
 
 /// Why a channel or connection ended, as detected by this library rather than reported by the server.
@@ -227,8 +241,8 @@ impl Closed {
             text,
             method: None,
             cause: None,
-            may_be_imitated: false,
-            may_hide_expiry: false,
+            reason: Reason::Other,
+            subject: Subject::Unknown,
         }
     }
 
@@ -241,8 +255,8 @@ impl Closed {
             text,
             method: None,
             cause: Some(cause),
-            may_be_imitated: false,
-            may_hide_expiry: false,
+            reason: Reason::Other,
+            subject: Subject::Unknown,
         }
     }
 
@@ -252,6 +266,7 @@ impl Closed {
 
     pub(crate) fn by_server(code: ReplyCode, text: &ShortStr<'_>, method: MethodId) -> Self {
         let method = (method.class != 0 || method.method != 0).then_some(method);
+        let (reason, subject) = reply_text::read(code, &text.to_string_lossy());
         let text = text.clone().into_owned();
         Closed {
             initiator: Initiator::Server,
@@ -259,8 +274,8 @@ impl Closed {
             text,
             method,
             cause: None,
-            may_be_imitated: false,
-            may_hide_expiry: false,
+            reason,
+            subject,
         }
     }
 
@@ -271,8 +286,8 @@ impl Closed {
             text: ShortStr::default(),
             method: None,
             cause: Some(cause),
-            may_be_imitated: false,
-            may_hide_expiry: false,
+            reason: Reason::Other,
+            subject: Subject::Unknown,
         }
     }
 
@@ -282,6 +297,40 @@ impl Closed {
             cause: Some(CloseCause::Connection(connection.clone())),
             ..Closed::clone(connection)
         }
+    }
+
+    /// The text without the name of the code, to show to people.
+    pub(crate) fn explanation(&self) -> String {
+        reply_text::without_code(&self.text.to_string_lossy()).to_owned()
+    }
+
+    /// Whether basic.publish is the method that failed.
+    pub(crate) fn is_about_a_publish(&self) -> bool {
+        self.initiator == Initiator::Server && self.method == Some(MethodId::BASIC_PUBLISH)
+    }
+
+    /// Whether this is a 403 or 404 that can be about the destination of `sent`.
+    pub(crate) fn may_name(&self, sent: &Publication) -> bool {
+        if ![ReplyCode::NOT_FOUND, ReplyCode::ACCESS_REFUSED].contains(&self.code) {
+            return false;
+        }
+        match &self.subject {
+            Subject::Exchange(name) => name.may_be_exchange(&sent.exchange),
+            Subject::Topic(name) => name.may_be_topic(&sent.exchange, &sent.routing_key),
+            Subject::Queue(_) | Subject::Unknown => false,
+        }
+    }
+
+    /// Whether the error tells which of these publishes have failed. It does not if it fits several
+    /// destinations.
+    pub(crate) fn singles_out<'p>(&self, sent: impl Iterator<Item = &'p Publication>) -> bool {
+        let has_key: bool = matches!(self.subject, Subject::Topic(_));
+        let mut destinations = sent
+            .filter(|publication| self.may_name(publication))
+            .map(|named| (&named.exchange, has_key.then_some(&named.routing_key)));
+        destinations
+            .next()
+            .is_some_and(|first| destinations.all(|other| other == first))
     }
 }
 

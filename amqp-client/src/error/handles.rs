@@ -104,9 +104,6 @@ enum Repr {
         #[source]
         error: ConnectError,
     },
-    #[cfg(feature = "client")]
-    #[error(transparent)]
-    NoConnection(NoConnection),
     #[error("the connection was not opened ({})", label::handshake(.error))]
     Handshake {
         #[source]
@@ -116,9 +113,6 @@ enum Repr {
     },
     #[error("the connection is not open ({})", label::closed(.0))]
     ConnectionClosed(#[source] Arc<Closed>),
-    #[cfg(feature = "client")]
-    #[error("{0}")]
-    ClosedBecause(String, #[source] Arc<Closed>),
     #[error("the channel is not open ({})", label::closed(.0))]
     ChannelClosed(#[source] Arc<Closed>),
     #[error("{operation} took longer than {after:?}")]
@@ -151,32 +145,34 @@ enum Repr {
     #[error("not all messages were acked")]
     NotAcked(#[source] NotAcked),
     #[error(transparent)]
+    Reworded(Arc<Reworded>),
+    #[error(transparent)]
     Other(Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// A client got no connection in time. The text includes that of `last`, so the source skips it.
-#[cfg(feature = "client")]
-#[derive(Debug, Clone)]
-struct NoConnection {
-    after: Duration,
-    last: Arc<Error>,
+/// See [`Error::reworded`].
+#[derive(Debug)]
+struct Reworded {
+    text: String,
+    error: Error,
+    cause: Option<Arc<Error>>,
 }
 
-#[cfg(feature = "client")]
-impl fmt::Display for NoConnection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let NoConnection { after, last } = self;
-        write!(
-            f,
-            "connecting took longer than {after:?}; last attempt: {last}"
-        )
+impl Reworded {
+    fn origin(&self) -> &Error {
+        self.cause.as_deref().unwrap_or(&self.error)
     }
 }
 
-#[cfg(feature = "client")]
-impl std::error::Error for NoConnection {
+impl fmt::Display for Reworded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl std::error::Error for Reworded {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        self.last.source()
+        self.origin().source()
     }
 }
 
@@ -200,30 +196,21 @@ impl Error {
         Repr::Stalled { operation, after }.into()
     }
 
-    /// A client got no connection in time. `last` is the error of its last attempt, if one has failed.
-    #[cfg(feature = "client")]
-    pub(crate) fn no_connection(after: Duration, last: Option<Arc<Error>>) -> Self {
-        match last {
-            Some(last) => Repr::NoConnection(NoConnection { after, last }).into(),
-            None => Error::timeout(Operation::Connect, after),
-        }
-    }
-
-    /// The connection has ended. `text` says which call has caused that, or what was lost with it.
-    #[cfg(feature = "client")]
-    pub(crate) fn closed_because(text: String, closed: &Closed) -> Self {
-        Repr::ClosedBecause(text, Arc::new(closed.clone())).into()
+    /// Replaces the text, and keeps the kind. With a `cause`, the source and the attempts are those
+    /// of that error, so `text` should include its text.
+    pub(crate) fn reworded(self, text: String, cause: Option<Arc<Error>>) -> Self {
+        let error: Error = self;
+        Repr::Reworded(Arc::new(Reworded { text, error, cause })).into()
     }
 
     /// Copies the error for one more caller. Only the errors of calls on an open connection keep their kind.
-    #[cfg(feature = "client")]
     pub(crate) fn duplicate(&self) -> Self {
         match &*self.0 {
             Repr::ConnectionClosed(closed) => Repr::ConnectionClosed(closed.clone()).into(),
             Repr::ChannelClosed(closed) => Repr::ChannelClosed(closed.clone()).into(),
             Repr::Timeout { operation, after } => Error::timeout(*operation, *after),
             Repr::Stalled { operation, after } => Error::stalled(*operation, *after),
-            Repr::NoConnection(error) => Repr::NoConnection(error.clone()).into(),
+            Repr::Reworded(reworded) => Repr::Reworded(reworded.clone()).into(),
             Repr::Usage(error) => Repr::Usage(error.clone()).into(),
             _ => Error::other(format!("{self:#}")),
         }
@@ -261,15 +248,12 @@ impl Error {
             Repr::Connect(_) => ErrorKind::Connect,
             Repr::Handshake { .. } => ErrorKind::Handshake,
             Repr::ConnectionClosed(_) => ErrorKind::ConnectionClosed,
-            #[cfg(feature = "client")]
-            Repr::ClosedBecause(..) => ErrorKind::ConnectionClosed,
             Repr::ChannelClosed(_) => ErrorKind::ChannelClosed,
             Repr::ConnectTimeout { .. } | Repr::Timeout { .. } | Repr::Stalled { .. } => {
                 ErrorKind::Timeout
             }
             Repr::MessageTooLarge(_) => ErrorKind::MessageTooLarge,
-            #[cfg(feature = "client")]
-            Repr::NoConnection(_) => ErrorKind::Timeout,
+            Repr::Reworded(reworded) => reworded.error.kind(),
             Repr::Usage(_) => ErrorKind::Usage,
             Repr::NotSent { .. } => ErrorKind::NotSent,
             #[cfg(feature = "serde")]
@@ -292,8 +276,7 @@ impl Error {
     pub fn operation(&self) -> Option<Operation> {
         match &*self.0 {
             Repr::ConnectTimeout { .. } => Some(Operation::Connect),
-            #[cfg(feature = "client")]
-            Repr::NoConnection(_) => Some(Operation::Connect),
+            Repr::Reworded(reworded) => reworded.error.operation(),
             Repr::Timeout { operation, .. } | Repr::Stalled { operation, .. } => Some(*operation),
             Repr::Commit(CommitError::Unknown(error) | CommitError::NotSent(error)) => {
                 error.operation()
@@ -313,8 +296,7 @@ impl Error {
                     UsageError::ChannelClosed(closed) | UsageError::ConnectionClosed(closed),
                 ),
             ) => Some(closed),
-            #[cfg(feature = "client")]
-            Repr::ClosedBecause(_, closed) => Some(closed),
+            Repr::Reworded(reworded) => reworded.error.closed(),
             Repr::Commit(CommitError::Unknown(error) | CommitError::NotSent(error)) => {
                 error.closed()
             }
@@ -323,8 +305,6 @@ impl Error {
             Repr::Handshake { error, .. } => error.closed(),
             #[cfg(feature = "serde")]
             Repr::Json(_) => None,
-            #[cfg(feature = "client")]
-            Repr::NoConnection(_) => None,
             Repr::Uri(_)
             | Repr::Config(_)
             | Repr::Connect(_)
@@ -352,8 +332,7 @@ impl Error {
         match &*self.0 {
             Repr::Connect(error) | Repr::ConnectTimeout { error, .. } => error.attempts(),
             Repr::Handshake { attempts, .. } => attempts,
-            #[cfg(feature = "client")]
-            Repr::NoConnection(error) => error.last.attempts(),
+            Repr::Reworded(reworded) => reworded.origin().attempts(),
             _ => &[],
         }
     }
@@ -387,8 +366,7 @@ impl fmt::Display for Error {
         }
         Chain(&*self.0).fmt(f)?;
         let last: &Repr = match &*self.0 {
-            #[cfg(feature = "client")]
-            Repr::NoConnection(error) => &error.last.0,
+            Repr::Reworded(reworded) => &reworded.origin().0,
             own => own,
         };
         match last {

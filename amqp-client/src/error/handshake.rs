@@ -7,7 +7,8 @@ use amqp_codec::link::TuneError;
 use amqp_codec::{DecodeError, ProtocolHeader};
 
 use super::Closed;
-use super::text::{Invisible, is_invisible};
+use super::reason::Reason;
+use super::text::Invisible;
 use crate::auth::AuthError;
 use crate::config::ConfigError;
 
@@ -124,10 +125,9 @@ pub enum HandshakeError {
     Config(ConfigError),
 }
 
-/// Explains the empty virtual host, which people name by mistake. The two texts are those of RabbitMQ.
+/// Explains the empty virtual host, which people name by mistake.
 pub(super) fn empty_name_hint(closed: &Closed) -> &'static str {
-    let reason: String = closed.reason();
-    match reason == "vhost  not found" || reason.starts_with("access to vhost '' refused") {
+    match closed.reason == Reason::EmptyVirtualHost {
         true => {
             "; a trailing slash in a URI names the empty virtual host: for `/`, remove the slash or write `/%2f`"
         }
@@ -137,10 +137,10 @@ pub(super) fn empty_name_hint(closed: &Closed) -> &'static str {
 
 /// Names an invisible character in the virtual host, if the broker quotes that name.
 pub(super) fn invisible_hint(closed: &Closed) -> String {
-    let found: Option<char> = closed.reason().chars().find(|it| is_invisible(*it));
-    found.map_or_else(String::new, |it| {
-        format!("; its name contains {}", Invisible(it))
-    })
+    match closed.reason {
+        Reason::InvisibleInName(found) => format!("; its name contains {}", Invisible(found)),
+        _ => String::new(),
+    }
 }
 
 impl HandshakeError {

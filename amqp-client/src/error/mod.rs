@@ -7,12 +7,14 @@
 mod call;
 mod closed;
 mod handshake;
-pub(crate) mod reply_text;
+pub(crate) mod reason;
+mod reply_text;
 mod text;
 mod too_large;
 
 pub(crate) use call::STALLED;
 pub use call::{NotSent, PublishError, RequestError, UsageError};
+pub(crate) use closed::Refiner;
 pub use closed::{CloseCause, Closed, Initiator, IoError, Violation};
 pub use handshake::{HandshakeError, Step};
 #[cfg(feature = "tokio")]

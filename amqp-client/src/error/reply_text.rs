@@ -1,113 +1,171 @@
-//! Reads the reply texts of RabbitMQ and LavinMQ.
+//! Reads the reply texts of RabbitMQ and LavinMQ, once, when a close arrives. All other code
+//! matches on the resulting [`Reason`] and [`Subject`].
 //!
-//! A text quotes names without escaping them, and ends with `...` after 255 bytes. A name can therefore contain any
-//! phrase, and can push out all that follows it. So a reader looks only at the words before the first name or after the
-//! last one, and compares a name with those that the client has sent.
+//! A text quotes names without escaping them, and ends with `...` after 255 bytes. A name can
+//! therefore contain any phrase, and can push out all that follows it. So only the words before the
+//! first name or after the last one count.
 
-use std::borrow::Cow;
+use amqp_codec::{ReplyCode, ShortStr};
 
-use amqp_codec::{MethodId, ReplyCode};
+use super::reason::{Denial, Quoted, Reason, Subject};
+use super::text::is_invisible;
 
-use super::{Closed, Initiator};
-use crate::message::Publication;
+/// Ends a text that was too long.
+const CUT: &str = "...";
 
-/// No queue can have this name, and it leaves room for the end of a refusal.
-pub(crate) const SHORT_QUEUE: &str = "amq.none";
+/// What RabbitMQ calls the exchange with the empty name.
+const DEFAULT_EXCHANGE: &str = "amq.default";
 
-/// Comes before the last name of a refusal.
-const BEFORE_USER: &str = "refused for user";
-
-/// Whether these names can pass for the end of a refusal. Short ones cannot, because the true end stays in the text.
-#[inline]
-pub(crate) fn can_imitate_a_refusal(names: &[&[u8]]) -> bool {
-    let has_phrase = |name: &&[u8]| {
-        let mut parts = name.windows(BEFORE_USER.len());
-        parts.any(|part| part == BEFORE_USER.as_bytes())
-    };
-    names.iter().map(|name| name.len()).sum::<usize>() > 100 && names.iter().any(has_phrase)
+/// Returns `no queue 'q'` for `NOT_FOUND - no queue 'q'`.
+pub(super) fn without_code(text: &str) -> &str {
+    let fits_a_code = |byte: u8| byte.is_ascii_uppercase() || byte == b'_';
+    match text.split_once(" - ") {
+        Some((code, rest)) if code.bytes().all(fits_a_code) => rest,
+        _ => text,
+    }
 }
 
-/// Whether `text` begins with `name` and its closing quote, as far as the text goes.
-pub(crate) fn begins_with_name(text: &str, name: &str) -> bool {
-    let ended = format!("{name}'");
-    // RabbitMQ 3.10 cuts even within a character.
-    let cut = (text.strip_suffix("...")).map(|it| it.trim_end_matches('\u{fffd}'));
-    (text.strip_prefix(&ended)).is_some_and(|rest| !rest.starts_with(char::is_alphanumeric))
-        || cut.is_some_and(|start| ended.starts_with(start))
+pub(super) fn read(code: ReplyCode, text: &str) -> (Reason, Subject) {
+    let text: &str = without_code(text);
+    (reason(code, text), subject(text))
 }
 
-impl Closed {
-    /// The text without the name of the code: `no queue 'q'` for `NOT_FOUND - no queue 'q'`.
-    pub(crate) fn reason(&self) -> String {
-        let text: Cow<'_, str> = self.text.to_string_lossy();
-        let is_code = |it: &str| it.bytes().all(|it| it.is_ascii_uppercase() || it == b'_');
-        match text.split_once(" - ") {
-            Some((code, reason)) if is_code(code) => reason.to_owned(),
-            _ => text.into_owned(),
+fn reason(code: ReplyCode, text: &str) -> Reason {
+    let starts = |start: &str| text.starts_with(start);
+    let ends = |end: &str| text.ends_with(end);
+    match code {
+        ReplyCode::NOT_FOUND if starts("no queue '") => Reason::NoQueue,
+        ReplyCode::NOT_FOUND if starts("no exchange '") => Reason::NoExchange,
+        // GarageMQ says "queue 'q' not found".
+        ReplyCode::NOT_FOUND if ends("' not found") => Reason::Other,
+        ReplyCode::NOT_FOUND if starts("home node '") || starts("queue '") => Reason::QueueDown,
+        ReplyCode::NOT_FOUND if starts("failed to perform operation") => Reason::QueueDown,
+
+        // No other refusal begins with the queue.
+        ReplyCode::ACCESS_REFUSED if starts("queue '") || starts("Queue '") => {
+            Reason::InExclusiveUse
+        }
+        ReplyCode::ACCESS_REFUSED => Reason::Denied {
+            cause: after_user(text).map_or(Denial::NoPermission, denial_by_backend),
+            is_cut: ends(CUT),
+        },
+
+        // LavinMQ has no other sign of a full disk.
+        ReplyCode::PRECONDITION_FAILED if starts("Server low on disk space") => Reason::LowOnDisk,
+        ReplyCode::PRECONDITION_FAILED if starts("invalid arg 'x-stream-offset'") => {
+            Reason::NoStream
+        }
+        ReplyCode::PRECONDITION_FAILED => differing_argument(text).unwrap_or(Reason::Other),
+
+        ReplyCode::INTERNAL_ERROR if starts("Feature `transient_nonexcl_queues`") => {
+            Reason::NoTransientQueues
+        }
+        ReplyCode::INTERNAL_ERROR if starts("Feature `") || ends("feature flag is disabled") => {
+            Reason::FeatureDisabled
+        }
+
+        ReplyCode::NOT_ALLOWED if starts("connection refused") || ends(") is reached") => {
+            Reason::TooManyConnections
+        }
+        ReplyCode::NOT_ALLOWED => refused_virtual_host(text),
+        _ => Reason::Other,
+    }
+}
+
+/// Returns what a refusal says after the name of the user, such as
+/// `, backend ldap returned an error: timeout`.
+fn after_user(text: &str) -> Option<&str> {
+    let (words, _) = text.split_once('\'')?;
+    // A routing key often comes from outside the program, and can spell such an end.
+    let may_end_within_key: bool = words.ends_with("topic ") && text.ends_with(CUT);
+    if !words.contains("access to ") || text.ends_with('\'') || may_end_within_key {
+        return None;
+    }
+    let (_, user) = text.rsplit_once("' refused for user '")?;
+    let ends: [Option<usize>; 2] = ["', backend ", "' by backend "].map(|end| user.find(end));
+    let rest: &str = user.get(ends.into_iter().flatten().min()?..)?;
+    rest.strip_prefix('\'')
+}
+
+fn denial_by_backend(after_user: &str) -> Denial {
+    let (_, detail) = after_user.split_once(": ").unwrap_or_default();
+    let detail: &str = detail.trim_start_matches(['<', '"']);
+    // The OAuth 2 backend reports no other error for a resource.
+    if after_user.starts_with(", backend rabbit_auth_backend_oauth2")
+        || detail.starts_with("Provided JWT token has expired")
+    {
+        Denial::TokenExpired
+    } else if after_user.starts_with(", backend ") {
+        Denial::BackendFailed
+    } else {
+        Denial::NoPermission
+    }
+}
+
+fn differing_argument(text: &str) -> Option<Reason> {
+    let (argument, _) = text.strip_prefix("inequivalent arg '")?.split_once('\'')?;
+    Some(Reason::ArgumentDiffers(argument.into()))
+}
+
+fn refused_virtual_host(text: &str) -> Reason {
+    if text == "vhost  not found" || text.starts_with("access to vhost '' refused") {
+        return Reason::EmptyVirtualHost;
+    }
+    let invisible: Option<char> = text.chars().find(|character| is_invisible(*character));
+    invisible.map_or(Reason::Other, Reason::InvisibleInName)
+}
+
+fn subject(text: &str) -> Subject {
+    let (words, rest) = text.split_once('\'').unwrap_or_default();
+    if words.ends_with("access to topic ") {
+        Subject::Topic(Quoted(rest.into()))
+    } else if words.ends_with("exchange ") || words == "Exchange " {
+        Subject::Exchange(Quoted(rest.into()))
+    } else if words == "User "
+        && let Some((_, exchange)) = rest.split_once("' not allowed to publish to exchange '")
+    {
+        Subject::Exchange(Quoted(exchange.into()))
+    } else if words == "Queue " {
+        Subject::Queue(Quoted(without_line_breaks(rest).into()))
+    } else if let Some((_, queue)) = text.split_once("queue '") {
+        Subject::Queue(Quoted(without_line_breaks(queue).into()))
+    } else {
+        Subject::Unknown
+    }
+}
+
+impl Quoted {
+    pub(crate) fn may_be_queue(&self, queue: &ShortStr<'_>) -> bool {
+        let queue: String = without_line_breaks(&queue.to_string_lossy());
+        // Some texts have the word twice: "Cannot declare a queue 'queue 'q' in vhost '/''".
+        self.begins_with(&queue) || self.begins_with(&format!("queue '{queue}"))
+    }
+
+    pub(crate) fn may_be_exchange(&self, exchange: &ShortStr<'_>) -> bool {
+        match exchange.is_empty() {
+            // LavinMQ ends its text with the empty name.
+            true => self.begins_with(DEFAULT_EXCHANGE) || &*self.0 == "'",
+            false => self.begins_with(&exchange.to_string_lossy()),
         }
     }
 
-    /// What a refusal says after the name of the user, such as `, backend ldap returned an error: timeout`.
-    #[cfg(feature = "client")]
-    pub(crate) fn after_user(&self) -> Option<String> {
-        let reason: String = self.reason();
-        let (words, _) = reason.split_once('\'')?;
-        let is_imitated = self.may_be_imitated && reason.ends_with("...");
-        if !words.contains("access to ") || reason.ends_with('\'') || is_imitated {
-            return None;
-        }
-        let (_, user) = reason.rsplit_once(&format!("' {BEFORE_USER} '"))?;
-        let ends = ["', backend ", "' by backend "].map(|end| user.find(end));
-        let rest: &str = user.get(ends.into_iter().flatten().min()?..)?;
-        rest.strip_prefix('\'').map(str::to_owned)
+    pub(super) fn may_be_topic(&self, exchange: &ShortStr<'_>, key: &ShortStr<'_>) -> bool {
+        let (exchange, key) = (exchange.to_string_lossy(), key.to_string_lossy());
+        self.begins_with(&format!("{key}' in exchange '{exchange}"))
     }
 
-    /// Whether basic.publish is the method that failed.
-    pub(crate) fn is_about_a_publish(&self) -> bool {
-        self.initiator == Initiator::Server && self.method == Some(MethodId::BASIC_PUBLISH)
+    /// Whether the text begins with `name` and its closing quote, as far as the text goes.
+    fn begins_with(&self, name: &str) -> bool {
+        let ended: String = format!("{name}'");
+        let after_name: Option<&str> = self.0.strip_prefix(&ended);
+        let before_cut: Option<&str> = self.0.strip_suffix(CUT);
+        after_name.is_some_and(|rest| !rest.starts_with(char::is_alphanumeric))
+            // RabbitMQ 3.10 cuts even within a character.
+            || before_cut.is_some_and(|start| ended.starts_with(start.trim_end_matches('\u{fffd}')))
     }
+}
 
-    /// Whether this is a 403 or 404 that can be about the destination of `publication`. RabbitMQ names the exchange, as
-    /// in "no exchange 'orders' in vhost '/'", or the key too: "access to topic 'order.new' in exchange 'orders'".
-    /// LavinMQ also says "Exchange 'orders' in vhost '/' is internal".
-    pub(crate) fn may_name(&self, publication: &Publication) -> bool {
-        if ![ReplyCode::NOT_FOUND, ReplyCode::ACCESS_REFUSED].contains(&self.code) {
-            return false;
-        }
-        let exchange = match publication.exchange.is_empty() {
-            true => "amq.default".into(),
-            false => publication.exchange.to_string_lossy(),
-        };
-        match self.reason().split_once('\'') {
-            Some((words, rest)) if words.ends_with("access to topic ") => {
-                let key = publication.routing_key.to_string_lossy();
-                begins_with_name(rest, &format!("{key}' in exchange '{exchange}"))
-            }
-            Some(("User ", rest)) => {
-                let exchange = publication.exchange.to_string_lossy();
-                rest.ends_with(&format!(
-                    "' not allowed to publish to exchange '{exchange}'"
-                ))
-            }
-            Some((words, rest)) => {
-                (words.ends_with("exchange ") || words == "Exchange ")
-                    && begins_with_name(rest, &exchange)
-            }
-            None => false,
-        }
-    }
-
-    /// Whether the text tells which of these publishes have failed. It does not if it fits several destinations.
-    pub(crate) fn singles_out<'p>(&self, sent: impl Iterator<Item = &'p Publication>) -> bool {
-        let reason: String = self.reason();
-        let has_key = reason
-            .split('\'')
-            .next()
-            .is_some_and(|it| it.ends_with("topic "));
-        let mut named = (sent.filter(|it| self.may_name(it)))
-            .map(|it| (&it.exchange, has_key.then_some(&it.routing_key)));
-        named
-            .next()
-            .is_some_and(|first| named.all(|it| it == first))
-    }
+/// RabbitMQ removes line breaks from the name of a queue that it declares.
+fn without_line_breaks(text: &str) -> String {
+    text.replace(['\r', '\n'], "")
 }

@@ -1,7 +1,6 @@
 use std::fmt;
 use std::io;
 
-#[cfg(any(feature = "client", feature = "rustls"))]
 pub(crate) const NO_COMMON_ALGORITHM: &str = "probably no algorithm is in common; a server key on the curve P-521 needs the feature `aws-lc`";
 
 /// TLS failed before the connection was open.
@@ -69,13 +68,11 @@ impl TlsError {
     }
 
     /// For an alert or another error of the protocol: whether it says that the two ends have no algorithm in common.
-    #[cfg(feature = "client")]
     pub(crate) fn lacks_common_algorithm(&self) -> bool {
         self.advice == Some(NO_COMMON_ALGORITHM)
     }
 
     /// Whether the transport has failed or ended. A reason that names the client's certificate is then a guess.
-    #[cfg(feature = "client")]
     pub(crate) fn is_from_transport(&self) -> bool {
         // tokio-rustls gives this kind to all errors of rustls.
         self.source.kind() != io::ErrorKind::InvalidData

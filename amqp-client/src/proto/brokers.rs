@@ -6,10 +6,6 @@ use crate::config::BrokerKind;
 
 /// What the client may rely on, or must allow for, with one broker.
 #[derive(Debug, Clone, Copy)]
-#[cfg_attr(
-    not(feature = "client"),
-    allow(dead_code, reason = "most entries are for `Client`")
-)]
 pub(crate) struct Behaviour {
     /// The basic.return of a message comes before its ack, so an ack alone proves that the message was routed.
     pub(crate) returns_before_ack: bool,

@@ -16,7 +16,6 @@ use super::brokers::Behaviour;
 use super::consumers::Consumers;
 use super::delivery::DeliveryHead;
 use super::event::Events;
-use super::expiry::Expiry;
 use super::ids::{ChannelId, PublishSeq, RequestId};
 use super::publication;
 use super::publishes::{ConfirmStatus, PublishData, Publishes, Report};
@@ -26,9 +25,8 @@ use super::transaction::Transaction;
 use super::unsettled::Unsettled;
 use crate::config::{ConfirmOptions, Deadlines, Limits};
 use crate::counts::Counts;
-use crate::error::reply_text::can_imitate_a_refusal;
-use crate::error::{Closed, UsageError};
-use crate::message::{Publication, Unsent};
+use crate::error::{Closed, Refiner, UsageError};
+use crate::message::Unsent;
 
 mod closing;
 mod consuming;
@@ -58,7 +56,7 @@ pub(super) struct Shared<P> {
     pub(super) has_acks: Vec<u16>,
     pub(super) joins_acks: bool,
     pub(super) broker: Behaviour,
-    pub(super) expiry: Expiry,
+    pub(super) refiner: Option<Refiner>,
 }
 
 impl<P> Shared<P> {
@@ -127,8 +125,6 @@ pub(super) struct Channel<P> {
     /// Whether a message was published outside confirm mode. The client cannot tell whether the broker has handled such
     /// a message yet.
     published_without_confirms: bool,
-    /// Whether a method or an unconfirmed message had a name that can pass for the end of a reply text.
-    has_sent_imitation: bool,
     /// Whether the server can have no late objection but to a publish: it has answered each method, and waits for no ack.
     has_only_published: bool,
 }
@@ -196,7 +192,6 @@ impl<P: PublishData> Channel<P> {
             timer: None,
             needs_deadlines: false,
             published_without_confirms: false,
-            has_sent_imitation: false,
             has_only_published: true,
         };
         channel.call(request, &channel::Open::default(), shared);
@@ -409,7 +404,6 @@ impl<P: PublishData> Channel<P> {
             return Some(publishes.publish(unsent, start, data));
         }
         self.published_without_confirms = true;
-        self.has_sent_imitation |= imitates(publication);
         if let Mode::Tx(transaction) = &mut self.mode {
             transaction.published(&publication.message);
         }
@@ -419,14 +413,6 @@ impl<P: PublishData> Channel<P> {
             .push(unsent.take().message.into_body());
         None
     }
-}
-
-#[inline]
-fn imitates(publication: &Publication) -> bool {
-    can_imitate_a_refusal(&[
-        publication.exchange.as_bytes(),
-        publication.routing_key.as_bytes(),
-    ])
 }
 
 /// Appends a method frame to `buf`. Encoding cannot fail, because it fails only for frames over 4 GiB and every method

@@ -22,7 +22,6 @@ use super::brokers::Behaviour;
 use super::channel::life::Past;
 use super::channel::{Bounds, Channel, Mode, Shared};
 use super::event::Events;
-use super::expiry::Expiry;
 use super::handshake::{self, Handshake, ServerInfo};
 use super::ids::{ChannelId, RequestId};
 use super::publishes::{ConfirmStatus, PublishData, Publishes};
@@ -163,10 +162,7 @@ impl<P: PublishData> Connection<P> {
                 has_acks: Vec::new(),
                 joins_acks: options.joins_acks,
                 broker: Behaviour::default(),
-                expiry: match options.has_changing_secret {
-                    true => Expiry::Unknown,
-                    false => Expiry::Irrelevant,
-                },
+                refiner: options.refiner.clone(),
             },
             channels: Vec::new(),
             free: VecDeque::new(),

@@ -10,9 +10,7 @@ use bytes::Bytes;
 
 use super::ids::{ChannelId, ConsumerId};
 use crate::error::MessageTooLarge;
-use crate::message::Message;
-#[cfg(feature = "client")]
-use crate::message::Publication;
+use crate::message::{Message, Publication};
 
 /// Identifies a delivery in an ack, nack or reject. A tag is valid only on the channel that received the delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -186,14 +184,13 @@ impl Delivery {
     }
 
     /// Returns a copy that is marked as redelivered.
-    #[cfg(feature = "client")]
     pub(crate) fn to_redelivered(&self) -> Self {
         Delivery::new(self.tag(), true, self.content.clone())
     }
 
-    /// Creates a delivery that no channel has received. No channel accepts its tag.
-    #[cfg(feature = "client")]
-    pub(crate) fn made_up(
+    /// Creates a delivery with the route and the message of a publication.
+    pub(crate) fn from_publication(
+        tag: DeliveryTag,
         publication: &Publication,
         redelivered: bool,
     ) -> Result<Self, amqp_codec::EncodeError> {
@@ -204,21 +201,10 @@ impl Delivery {
         } = publication;
         let strings = [exchange.as_bytes(), routing_key.as_bytes()];
         let content = Content::new((), &strings, &message.properties(), message.body().clone())?;
-        let channel = ChannelId {
-            connection: u64::MAX,
-            incarnation: 0,
-            number: 0,
-        };
-        let tag = DeliveryTag {
-            channel,
-            tag: 1,
-            needs_ack: false,
-        };
         Ok(Delivery::new(tag, redelivered, content))
     }
 
     /// Returns a copy that does not keep the body in memory.
-    #[cfg(feature = "client")]
     pub(crate) fn without_body(&self) -> Self {
         let strings = [EXCHANGE, ROUTING_KEY].map(|index| self.content.string(index));
         let content = Content::new((), &strings, &self.properties(), Bytes::new());
@@ -257,7 +243,6 @@ impl Delivery {
     }
 
     /// Replaces the exchange and the routing key.
-    #[cfg(feature = "client")]
     pub(crate) fn set_route(&mut self, exchange: &ShortStr<'_>, routing_key: &ShortStr<'_>) {
         let strings = [exchange.as_bytes(), routing_key.as_bytes()];
         // Encoding fails only for headers of 4 GiB, and these have arrived in one frame.

@@ -8,6 +8,7 @@ use amqp_codec::{LongStr, ReplyCode, Table};
 
 use super::login::Challenge;
 use crate::config::ConnectOptions;
+use crate::error::reason::Reason;
 use crate::error::{CloseCause, Closed, HandshakeError, Step};
 
 /// The largest frame that RabbitMQ 4.1 and later accept before connection.tune. Older versions accept at most
@@ -96,8 +97,7 @@ impl Handshake {
             }
             Handshake::OpenOk { .. } if closed.code == ReplyCode::NOT_ALLOWED => {
                 // RabbitMQ sends 530 both for a connection limit and for a refused virtual host.
-                let reason: String = closed.reason();
-                match reason.ends_with(") is reached") || reason.starts_with("connection refused") {
+                match closed.reason == Reason::TooManyConnections {
                     true => HandshakeError::TooManyConnections(closed),
                     false => HandshakeError::VirtualHostRefused(closed),
                 }

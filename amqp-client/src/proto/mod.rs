@@ -137,7 +137,6 @@ mod connection;
 mod consumers;
 mod delivery;
 mod event;
-mod expiry;
 mod handshake;
 mod ids;
 mod input;
@@ -157,7 +156,7 @@ mod view;
 
 pub use crate::error::RequestError;
 pub use amqp_codec::link::Batch;
-#[cfg(feature = "client")]
+#[cfg(feature = "tokio")]
 pub(crate) use brokers::Behaviour;
 pub use connection::Connection;
 #[cfg(feature = "tokio")]

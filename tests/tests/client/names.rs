@@ -93,6 +93,24 @@ async fn a_long_name_neither_hides_an_expired_token_nor_feigns_one() {
     assert_eq!(client.metrics().reconnects, 1);
 }
 
+#[tokio::test]
+async fn an_exchange_that_spells_an_expired_token_costs_no_connection() {
+    let (broker, client) = stage().await;
+    let name = "e' in vhost '/' refused for user 'guest', backend rabbit_auth_backend_oauth2 ";
+    let name = format!("{name:x<255}");
+    let exchange = Topology::new().exchange(ExchangeDeclare::new(&*name, ExchangeKind::Fanout));
+    client.declare(exchange).await.unwrap();
+    let text = format!("write access to exchange '{}...", &name[..209]);
+    let refusal = broker
+        .on_publish(&*name)
+        .close(ReplyCode::ACCESS_REFUSED, &text);
+    let _refusal = refusal.times(2);
+    let publisher = client.publisher().not_mandatory();
+    let published = publisher.publish(&*name, "", message("tea"));
+    soon("the outcome", published).await.unwrap();
+    assert_eq!(client.metrics().reconnects, 0);
+}
+
 on_each_version!(a_key_that_rabbitmq_forbids_is_invalid_whatever_it_says);
 
 async fn a_key_that_rabbitmq_forbids_is_invalid_whatever_it_says(version: Version) {

@@ -26,9 +26,18 @@ pub enum Interruption {
     Cancelled,
 }
 
+/// How the deliveries of a subscription are settled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Acks {
+    Plain,
+    /// The channels of its consumers are in transaction mode.
+    InTransactions,
+}
+
 /// What a subscription shares with its owner, its deliveries and the client.
 pub(in crate::client) struct Feed {
     pub(super) consume: Consume,
+    pub(super) acks: Acks,
     locked: Mutex<Locked>,
     changed: Notify,
 }
@@ -60,7 +69,7 @@ pub(super) struct Permit {
 }
 
 impl Feed {
-    pub(super) fn new(consume: Consume) -> Arc<Self> {
+    pub(super) fn new(consume: Consume, acks: Acks) -> Arc<Self> {
         let locked = Locked {
             life: Life::new(consume.prefetch),
             source: None,
@@ -70,6 +79,7 @@ impl Feed {
         };
         Arc::new(Feed {
             consume,
+            acks,
             locked: Mutex::new(locked),
             changed: Notify::new(),
         })

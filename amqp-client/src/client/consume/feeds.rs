@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use amqp_codec::ShortStr;
 use parking_lot::Mutex;
 
-use super::feed::Feed;
+use super::feed::{Acks, Feed};
 use super::life::Cause;
 use crate::api::Consume;
 
@@ -24,8 +24,8 @@ pub(in crate::client) struct Feeds {
 }
 
 impl Feeds {
-    pub(super) fn add(&self, consume: Consume) -> Arc<Feed> {
-        let feed: Arc<Feed> = Feed::new(consume);
+    pub(super) fn add(&self, consume: Consume, acks: Acks) -> Arc<Feed> {
+        let feed: Arc<Feed> = Feed::new(consume, acks);
         let mut feeds = self.all.lock();
         feeds.retain(|feed| feed.strong_count() > 0);
         feeds.push(Arc::downgrade(&feed));

@@ -9,7 +9,7 @@ use amqp_codec::{MethodId, ShortStr};
 
 use super::delivery::{Delivery, Taken};
 use super::ending;
-use super::feed::{Feed, Inlet, Source};
+use super::feed::{Acks, Feed, Inlet, Source};
 use super::state::ConsumeState;
 use super::stream::position::Track;
 use crate::api::{Channel, Consume};
@@ -53,7 +53,7 @@ pub(in crate::client) async fn get(
     };
     let (share, channel, broker, got) = shared.read_queue(reading, attempt).await?;
     Ok(got.map(|got| {
-        let feed: Arc<Feed> = Feed::new(consume.clone());
+        let feed: Arc<Feed> = Feed::new(consume.clone(), Acks::Plain);
         let inlet = Inlet {
             consume,
             broker,

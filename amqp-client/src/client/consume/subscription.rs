@@ -10,6 +10,7 @@ use futures_core::Stream;
 use tokio::time::timeout;
 
 use super::delivery::Delivery;
+use super::feed::Acks;
 use super::life::{Cause, Phase, Trigger};
 use super::owner;
 use super::reader::{Item, Reader};
@@ -51,6 +52,15 @@ impl Subscription {
         client: Arc<ConsumeState>,
         consume: Consume,
     ) -> Result<Self, Error> {
+        Subscription::start_with(handle, client, consume, Acks::Plain).await
+    }
+
+    pub(super) async fn start_with(
+        handle: Arc<Handle>,
+        client: Arc<ConsumeState>,
+        consume: Consume,
+        acks: Acks,
+    ) -> Result<Self, Error> {
         let consume = match consume.method.consumer_tag.is_empty() {
             // The client chooses the tag, so that later consumers of this subscription can use the same tag.
             true => consume.tag(client.ids.next()),
@@ -58,7 +68,7 @@ impl Subscription {
         };
         // Registers the subscription first. Otherwise, dropping another subscription to the same auto-delete queue
         // could remove the queue from the topology that the client restores.
-        let feed = client.subscriptions.add(consume);
+        let feed = client.subscriptions.add(consume, acks);
         let subscription = Subscription {
             _handle: handle,
             reader: Reader { client, feed },

@@ -2,10 +2,9 @@
 
 use std::fmt::Display;
 
-use amqp_codec::ReplyCode;
-
 use crate::client::broker_errors::refuses_transient_queues;
 use crate::error::Error;
+use crate::error::reason::Reason;
 
 /// A part of a topology that could not be declared.
 #[derive(Debug, thiserror::Error)]
@@ -32,14 +31,11 @@ impl NotDeclared {
     }
 }
 
-/// Extracts the argument name from RabbitMQ's reply text "inequivalent arg 'durable' for queue ...".
 fn differing_argument(error: &Error) -> Option<String> {
-    let closed = error.closed()?;
-    let reason: String = closed.reason();
-    let (argument, _) = reason
-        .strip_prefix("inequivalent arg '")?
-        .split_once('\'')?;
-    (closed.code == ReplyCode::PRECONDITION_FAILED).then(|| argument.to_owned())
+    match &error.closed()?.reason {
+        Reason::ArgumentDiffers(argument) => Some(argument.to_string()),
+        _ => None,
+    }
 }
 
 fn because(argument: &Option<String>, error: &Error) -> String {

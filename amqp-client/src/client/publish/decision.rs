@@ -223,7 +223,7 @@ impl History {
                         FailureReason::Invalid(UsageError::ChannelClosed(closed))
                     }
                     // Only the cause of this refusal is in doubt, and the next attempt will tell it.
-                    Verdict::Unavailable | Verdict::Expired if closed.may_hide_expiry => {
+                    Verdict::Unavailable | Verdict::Expired if closed.may_hide_expiry() => {
                         FailureReason::Unknown(UnknownReason::ChannelClosed(closed))
                     }
                     Verdict::Unavailable | Verdict::Expired => {

@@ -8,9 +8,9 @@ use tokio::time::sleep;
 
 use crate::client::backoff::Backoff;
 use crate::client::broker_errors::is_low_on_disk;
+use crate::client::expiry::SHORT_QUEUE;
 use crate::client::session::low_disk::{LowDisk, Refusal};
 use crate::client::session::pool::Pool;
-use crate::error::reply_text::SHORT_QUEUE;
 use crate::error::{Error, OneLine};
 use crate::message::Message;
 

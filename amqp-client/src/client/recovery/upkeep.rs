@@ -10,13 +10,15 @@ use tokio::time::{Instant, sleep};
 use super::disk_probe::watch_disk;
 use crate::client::broker_errors::{Verdict, missed_exchanges};
 use crate::client::event::ClientEvent;
+use crate::client::expiry::SHORT_QUEUE;
 use crate::client::parts::Parts;
 use crate::client::session::links::{Phase, Session, Side};
 use crate::client::session::pool::Pool;
 use crate::client::topology::key::Key;
 use crate::config::ConnectOptions;
 use crate::driver::Event;
-use crate::error::reply_text::SHORT_QUEUE;
+use crate::error::Closed;
+use crate::error::reason::{Denial, Reason};
 
 /// The time between two looks for what nobody uses any more. What is used now and then is not opened each time.
 const TIDY: Duration = Duration::from_secs(10);
@@ -63,22 +65,19 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
             for exchange in missed_exchanges(&closed, used) {
                 parts.topology.check(&Key::Exchange(exchange));
             }
-            if Verdict::of_close(&closed) == Verdict::Expired {
-                tracing::warn!(%closed, "closing the connection: its secret has expired");
-                // The connection is closed even if `close` returns an error.
-                let _ = connection.close().await;
-            } else if closed.may_hide_expiry {
-                doubt.notify_one();
+            if let Reason::Denied { cause, is_cut } = closed.reason {
+                match cause {
+                    Denial::TokenExpired if !is_cut => close_as_expired(pool, &closed).await,
+                    Denial::TokenExpired | Denial::Unknown => doubt.notify_one(),
+                    Denial::NoPermission | Denial::BackendFailed => {}
+                }
             }
         }
     };
     let ask = async {
         loop {
             doubt.notified().await;
-            // The answer closes the channel, so `watch` reads it.
-            if let Ok(channel) = pool.channel().await {
-                let _ = channel.get(SHORT_QUEUE).await;
-            }
+            probe_secret(pool).await;
         }
     };
     let leave = async {
@@ -118,6 +117,25 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
     }
     note_blocked();
     parts.connections.note_violation(&connection.closed().await);
+}
+
+/// Provokes an error that no name can falsify, and closes the connection if its secret has expired.
+async fn probe_secret(pool: &Pool) {
+    if let Ok(channel) = pool.channel().await
+        && let Err(error) = channel.get(SHORT_QUEUE).await
+        && let Some(closed) = error.closed()
+        && Verdict::of_close(closed) == Verdict::Expired
+    {
+        close_as_expired(pool, closed).await;
+    }
+}
+
+async fn close_as_expired(pool: &Pool, closed: &Closed) {
+    if pool.connection.is_open() {
+        tracing::warn!(%closed, "closing the connection: its secret has expired");
+        // The connection is closed even if `close` returns an error.
+        let _ = pool.connection.close().await;
+    }
 }
 
 /// Opens the second connection when it is wanted, and keeps it. `connect` leads to the node of the main connection.

@@ -118,8 +118,10 @@ impl Topology {
     /// `reply_to` property of published messages. Everywhere else, including routing keys, use the name that the broker
     /// chose. [`Client::queue_name`](crate::client::Client::queue_name) returns that name. The broker chooses a new name
     /// whenever the client recreates the queue, for example after an exclusive queue was deleted with its connection.
-    pub fn server_named_queue(self, local: impl Into<String>, declare: QueueDeclare) -> Self {
-        let (local, declare) = declare.named_by_server(local.into());
+    pub fn server_named_queue(self, local: impl Into<String>, mut declare: QueueDeclare) -> Self {
+        let local: String = local.into();
+        let local: ShortStr<'static> = declare.first_error.name("local name", local);
+        declare.method.queue = ShortStr::EMPTY;
         self.with(Item::Queue { local, declare })
     }
 

@@ -76,7 +76,6 @@ pub(super) struct ConsumerSlot {
     /// The length of `queue` when the consumer last began to stall the connection.
     pub(super) stalled_at: Option<usize>,
     /// How many deliveries without acks were dropped because nobody would read them.
-    #[cfg(feature = "client")]
     pub(super) discarded: usize,
     pub(super) waker: Option<Waker>,
     /// The task that waits for the end of the consumer, or for `queue` to reach `watched_len`.

@@ -43,7 +43,6 @@ pub(super) enum WhenFull {
     Stall,
     CloseChannel,
     /// Nobody will read the buffer.
-    #[cfg(feature = "client")]
     Empty,
 }
 
@@ -95,9 +94,7 @@ impl State {
                     view.close_because(ReplyCode::RESOURCE_ERROR, cause);
                 }
             }
-            #[cfg(feature = "client")]
             WhenFull::Empty if slot.acks => self.give_back(consumer),
-            #[cfg(feature = "client")]
             WhenFull::Empty => {
                 slot.discarded += slot.queue.drain(..).len();
                 slot.buffered = 0;

@@ -126,7 +126,6 @@ impl State {
         }
     }
 
-    #[cfg(feature = "client")]
     pub(in crate::driver) fn discard_returns(&mut self, slot: usize) {
         self.channels[slot].returns.is_discarding = true;
     }

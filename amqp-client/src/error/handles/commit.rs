@@ -48,11 +48,6 @@ impl CommitError {
     pub(crate) fn unknown(error: impl Into<Error>) -> Self {
         CommitError::Unknown(Arc::new(error.into()))
     }
-
-    #[cfg(feature = "client")]
-    pub(crate) fn not_sent(error: Error) -> Self {
-        CommitError::NotSent(Arc::new(error))
-    }
 }
 
 impl fmt::Display for CommitError {

@@ -7,7 +7,7 @@ use amqp_codec::{Method, MethodId, ReplyCode, ShortStr, channel};
 
 use super::life::{Answer, Life, Past, Sends, Trigger};
 use super::{Channel, Mode, Shared, encode};
-use crate::error::{CloseCause, Closed, Initiator, RequestError, Violation};
+use crate::error::{CloseCause, Closed, Initiator, Refiner, RequestError, Violation};
 use crate::outcome::UnknownReason;
 use crate::proto::after;
 use crate::proto::event::{Event, Reply};
@@ -227,7 +227,7 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
-    fn describe_close(&self, close: &channel::Close<'_>, shared: &mut Shared<P>) -> Closed {
+    fn describe_close(&self, close: &channel::Close<'_>, shared: &Shared<P>) -> Closed {
         let method = MethodId {
             class: close.class_id,
             method: close.method_id,
@@ -241,9 +241,11 @@ impl<P: PublishData> Channel<P> {
         {
             closed.method.get_or_insert(MethodId::BASIC_PUBLISH);
         }
-        closed.may_hide_expiry = shared.expiry.may_be_hidden_in(&closed);
-        closed.may_be_imitated = self.has_sent_imitation
-            || matches!(&self.mode, Mode::Confirm(it) if it.publications().any(super::imitates));
+        if let Some(Refiner(refine)) = &shared.refiner
+            && let Some(reason) = refine(&closed)
+        {
+            closed.reason = reason;
+        }
         closed
     }
 

@@ -15,7 +15,6 @@ use amqp_codec::{MethodFields, MethodId, frame};
 
 use super::{Channel, Mode, Shared, encode};
 use crate::error::Violation;
-use crate::error::reply_text::can_imitate_a_refusal;
 use crate::message::Publication;
 use crate::proto::event::Event;
 use crate::proto::ids::PublishSeq;
@@ -108,11 +107,7 @@ impl<P: PublishData> Channel<P> {
             Mode::Tx(transaction) => transaction.held(),
             Mode::Plain | Mode::Selecting(_) | Mode::Confirm(_) => None,
         };
-        let mut put = |buf: &mut Vec<u8>| {
-            let start: usize = buf.len();
-            encode(number, method, buf);
-            self.has_sent_imitation |= can_imitate_a_refusal(&[buf.split_at(start).1]);
-        };
+        let put = |buf: &mut Vec<u8>| encode(number, method, buf);
         match (held, request) {
             (Some(held), _) => put(held),
             (None, Some(request)) => self.deferred.add_frames(request, put),
@@ -193,7 +188,6 @@ impl<P: PublishData> Channel<P> {
             self.settlements
                 .method_sent(method, self.prefetch.unwrap_or(0));
         }
-        self.has_sent_imitation |= can_imitate_a_refusal(&[&frame]);
         match prefetch {
             Some(count) if method == MethodId::BASIC_QOS => self.shared_prefetch = count,
             None if method == MethodId::BASIC_QOS => self.prefetch = None,

@@ -6,7 +6,18 @@ use super::{Delivery, Fate, Origin, Progress};
 use crate::error::UsageError;
 use crate::message::{Message, Publication};
 use crate::names::owned;
-use crate::proto;
+use crate::proto::{self, ChannelId, DeliveryTag};
+
+/// No channel accepts this tag.
+const MADE_UP_TAG: DeliveryTag = DeliveryTag {
+    channel: ChannelId {
+        connection: u64::MAX,
+        incarnation: 0,
+        number: 0,
+    },
+    tag: 1,
+    needs_ack: false,
+};
 
 /// Builds a [`Delivery`] for the unit test of a handler. Returned by [`Delivery::builder`].
 ///
@@ -76,7 +87,8 @@ impl DeliveryBuilder {
         if let Some(property) = self.publication.message.invalid_property() {
             return Err(UsageError::InvalidProperty(property));
         }
-        let message = proto::Delivery::made_up(&self.publication, self.redelivered)?;
+        let message =
+            proto::Delivery::from_publication(MADE_UP_TAG, &self.publication, self.redelivered)?;
         let progress = Progress::new(Fate::Held { on_drop: None });
         let delivery = Delivery::from_parts(Origin::Builder(message), progress);
         delivery.set_attempt(self.attempt);

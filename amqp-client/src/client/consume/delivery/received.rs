@@ -15,7 +15,7 @@ use crate::client::consume::feed::Source;
 use crate::client::consume::state::ConsumeState;
 use crate::client::metrics::snapshot::Failure;
 use crate::client::topology::description::QueueFacts;
-use crate::driver::settle_span;
+use crate::driver::trace::settle_span;
 use crate::error::OneLine;
 
 /// A delivery that counts as held.

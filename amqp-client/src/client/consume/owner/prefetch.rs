@@ -13,9 +13,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Owner;
-use crate::api::{Consumer, DEFAULT_PREFETCH};
+use crate::api::{Consume, Consumer};
 use crate::client::backoff::Backoff;
-use crate::client::consume::feed::{Feed, Interruption, Source};
+use crate::client::consume::feed::{Acks, Feed, Interruption, Source};
 use crate::client::consume::life::{Life, Trigger};
 use crate::client::consume::state::ConsumeState;
 use crate::client::consume::{delivery_limit, ending};
@@ -77,8 +77,8 @@ pub(super) fn first(shared: &ConsumeState, feed: &Feed) -> u16 {
             feed.change(|life| life.window.begin_care());
         }
         // The answer to a commit would wait behind the whole backlog.
-        if feed.consume.is_transactional {
-            feed.change(|life| life.window.set_fitting(DEFAULT_PREFETCH));
+        if feed.acks == Acks::InTransactions {
+            feed.change(|life| life.window.set_fitting(Consume::DEFAULT_PREFETCH));
         }
     }
     feed.read(|life| life.window.prefetch())
@@ -124,7 +124,8 @@ impl Owner {
         if let Some(consumer) = &ended.consumer
             && let Some(buffered) = consumer.unread().stalled_at
         {
-            let fitting: u16 = DEFAULT_PREFETCH.min(buffered.try_into().unwrap_or(u16::MAX));
+            let fitting: u16 =
+                Consume::DEFAULT_PREFETCH.min(buffered.try_into().unwrap_or(u16::MAX));
             self.feed.change(|life| life.window.set_fitting(fitting));
         }
         if delivery_limit::endangers(ended, self.facts) {
@@ -163,7 +164,7 @@ impl Owner {
         let overlaps: bool = may_be_auto_delete(self.shared.topology.facts(self.feed.queue()));
         // A successor that nobody may read yet must not stall the connection before the cancel-ok.
         if overlaps && self.feed.read(|life| life.window.prefetch()) == 0 {
-            let fitting: u16 = DEFAULT_PREFETCH.max(self.changes.applied);
+            let fitting: u16 = Consume::DEFAULT_PREFETCH.max(self.changes.applied);
             self.feed.change(|life| life.window.set_fitting(fitting));
         }
         if overlaps && !self.start_successor(old).await {

@@ -6,7 +6,7 @@ use amqp_codec::MethodId;
 use tokio::sync::watch;
 
 use crate::api::{Channel, Consume};
-use crate::client::consume::feed::Inlet;
+use crate::client::consume::feed::{Acks, Inlet};
 use crate::client::consume::state::ConsumeState;
 use crate::client::consume::tx::committer::Committer;
 use crate::client::session::pool::Pool;
@@ -17,10 +17,11 @@ pub(in crate::client::consume) async fn open(
     shared: &ConsumeState,
     pool: &Arc<Pool>,
     consume: &Consume,
+    acks: Acks,
 ) -> Result<Inlet, Error> {
-    let (channel, committer) = match consume.is_transactional {
-        true => Committer::open(pool).await.map(|it| (it.0, Some(it.1)))?,
-        false => (pool.channel().await?, None),
+    let (channel, committer) = match acks {
+        Acks::InTransactions => Committer::open(pool).await.map(|it| (it.0, Some(it.1)))?,
+        Acks::Plain => (pool.channel().await?, None),
     };
     consume_on(shared, pool, consume, channel, committer).await
 }
@@ -30,10 +31,11 @@ pub(super) async fn open_after(
     shared: &ConsumeState,
     pool: &Arc<Pool>,
     consume: &Consume,
+    acks: Acks,
     predecessor: Option<&Inlet>,
 ) -> Result<Inlet, Error> {
     let Some(old) = predecessor.filter(|old| old.committer.is_some()) else {
-        return open(shared, pool, consume).await;
+        return open(shared, pool, consume, acks).await;
     };
     // The consumers of a channel need different tags.
     let consume: Consume = consume.clone().tag(shared.ids.next());

@@ -12,11 +12,12 @@ use tokio::time::timeout;
 use super::open::open;
 use super::position::Mark;
 use crate::api::Consume;
-use crate::client::consume::feed::Inlet;
+use crate::client::consume::feed::{Acks, Inlet};
 use crate::client::consume::state::ConsumeState;
 use crate::client::session::pool::Pool;
 use crate::declare::{QueueDeclare, StreamOffset};
 use crate::error::Error;
+use crate::error::reason::Reason;
 
 /// Asks whether a queue is a stream. RabbitMQ logs a channel error if it is none.
 pub(in crate::client) async fn takes_offset(
@@ -35,7 +36,7 @@ pub(super) async fn probe(
     offset: StreamOffset,
 ) -> Result<Option<Inlet>, Error> {
     let consume = Consume::new(queue).prefetch(1);
-    match open(shared, pool, &at(pool, consume, offset)).await {
+    match open(shared, pool, &at(pool, consume, offset), Acks::Plain).await {
         Err(error) if is_no_stream(&error) => Ok(None),
         opened => opened.map(Some),
     }
@@ -85,8 +86,8 @@ pub(super) async fn pin(
     })
 }
 
-/// Reads only the start of the text, because the name of the queue follows.
 pub(super) fn is_no_stream(error: &Error) -> bool {
-    const START: &str = "PRECONDITION_FAILED - invalid arg 'x-stream-offset'";
-    (error.closed()).is_some_and(|it| it.text.to_string_lossy().starts_with(START))
+    error
+        .closed()
+        .is_some_and(|closed| closed.reason == Reason::NoStream)
 }

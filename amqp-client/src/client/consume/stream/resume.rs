@@ -16,7 +16,7 @@ use super::position::{Mark, Start, Track};
 use super::probe::{self, is_no_stream, takes_offset};
 use crate::api::{Consume, Consumer};
 use crate::client::broker_errors::Verdict;
-use crate::client::consume::feed::{Feed, Inlet, Source};
+use crate::client::consume::feed::{Acks, Feed, Inlet, Source};
 use crate::client::consume::life::Trigger;
 use crate::client::consume::state::ConsumeState;
 use crate::client::event::ClientEvent;
@@ -81,7 +81,11 @@ impl Bookmark {
             first = probe::at(pool, first, pinned);
         }
         let track = Track::default();
-        let source = Source::new(feed, open(shared, pool, &first).await?, track.clone());
+        let source = Source::new(
+            feed,
+            open(shared, pool, &first, feed.acks).await?,
+            track.clone(),
+        );
         feed.change(|life| life.is_stream = is_stream);
         let bookmark = Bookmark {
             start: start.unwrap_or(Start::At(StreamOffset::First)),
@@ -148,7 +152,14 @@ impl Bookmark {
         (self.consume.prefetch, self.broker) = (prefetch, pool.connection.broker());
         let inlet: Inlet = match self.is_stream() {
             Some(false) => {
-                open_after(shared, pool, &self.consume, predecessor.map(|old| &**old)).await?
+                open_after(
+                    shared,
+                    pool,
+                    &self.consume,
+                    self.feed.acks,
+                    predecessor.map(|old| &**old),
+                )
+                .await?
             }
             Some(true) | None => self.open_at_position(shared, pool, prefetch).await?,
         };
@@ -165,14 +176,21 @@ impl Bookmark {
         self.has_resumed = true;
         // A stream refuses a consumer without a limit.
         let limit = if prefetch == 0 { u16::MAX } else { prefetch };
+        let acks: Acks = self.feed.acks;
         let consume = self.consume.clone().prefetch(limit);
         let open_at = async |offset: StreamOffset| {
-            open(shared, pool, &probe::at(pool, consume.clone(), offset)).await
+            open(
+                shared,
+                pool,
+                &probe::at(pool, consume.clone(), offset),
+                acks,
+            )
+            .await
         };
         let opened = match self.offset() {
             Start::At(offset) => open_at(offset).await,
             Start::Before(_) if self.broker.starts_at_oldest && self.is_stream().is_none() => {
-                open(shared, pool, &self.consume).await
+                open(shared, pool, &self.consume, acks).await
             }
             Start::Before(age) => match self.open_before(shared, pool, &consume, age).await {
                 // The broker knows no intervals. Only the start of the stream is sure to skip nothing.
@@ -190,7 +208,7 @@ impl Bookmark {
         match &opened {
             Ok(_) if self.broker.refuses_offset_without_stream => self.set_type(true),
             Err(error) if is_no_stream(error) => {
-                let inlet: Inlet = open(shared, pool, &self.consume).await?;
+                let inlet: Inlet = open(shared, pool, &self.consume, acks).await?;
                 self.set_type(false);
                 return Ok(inlet);
             }
@@ -223,7 +241,7 @@ impl Bookmark {
                 .saturating_add((elapsed + transit).as_secs() + 1);
             let interval = format!("{seconds}s");
             let consume = consume.clone().argument(STREAM_OFFSET, interval.as_str());
-            let inlet: Inlet = open(shared, pool, &consume).await?;
+            let inlet: Inlet = open(shared, pool, &consume, self.feed.acks).await?;
             if asked.elapsed() <= transit {
                 return Ok(inlet);
             }

@@ -10,6 +10,7 @@ use futures_core::Stream;
 use super::delivery::TxDelivery;
 use super::precheck::Precheck;
 use crate::api::Consume;
+use crate::client::consume::feed::Acks;
 use crate::client::consume::state::ConsumeState;
 use crate::client::consume::subscription::Subscription;
 use crate::client::publish::state::PublishState;
@@ -38,7 +39,7 @@ impl TxSubscription {
         handle: Arc<Handle>,
         consuming: Arc<ConsumeState>,
         client: Arc<PublishState>,
-        mut consume: Consume,
+        consume: Consume,
     ) -> Result<Self, Error> {
         let method = &consume.method;
         if method.no_ack {
@@ -49,9 +50,14 @@ impl TxSubscription {
         {
             return Err(Error::other(NO_STREAM));
         }
-        consume.is_transactional = true;
         Ok(TxSubscription {
-            subscription: Subscription::start(handle, consuming, consume).await?,
+            subscription: Subscription::start_with(
+                handle,
+                consuming,
+                consume,
+                Acks::InTransactions,
+            )
+            .await?,
             client,
             precheck: Arc::new(Precheck::new()),
         })

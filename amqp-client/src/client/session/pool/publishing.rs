@@ -139,7 +139,7 @@ impl Pool {
             Some(record) if is_low_on_disk(closed) => {
                 let first: Option<ShortStr<'static>> = record.exchanges.lock().first().cloned();
                 self.low_disk.set(Some(Refusal {
-                    reason: short_text(&closed.reason()),
+                    reason: short_text(&closed.explanation()),
                     exchange: first.unwrap_or_default(),
                 }));
             }
