@@ -4,9 +4,10 @@ use amqp_codec::MethodId;
 
 use super::{Channel, TxChannel};
 use crate::driver::View;
-use crate::error::{CommitError, Error, UsageError};
+use crate::error::{CommitError, Error, NotSent, UsageError};
+use crate::message::Publication;
 use crate::outcome::Returned;
-use crate::proto::Reply;
+use crate::proto::{Reply, RoomNeeded};
 
 /// A committed transaction.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -22,6 +23,9 @@ pub struct Committed {
 /// acks since the last commit are rolled back.
 ///
 /// RabbitMQ does not guarantee that a transaction is atomic if it involves several queues, or if a node fails.
+///
+/// LavinMQ mixes up the bodies of a transaction that contains a direct reply, so such a publish
+/// fails there with [`UsageError::WrongFunction`]. The transaction goes on without it.
 ///
 /// **RobustMQ answers these methods, but applies each publish and ack at once.** The client allows for that on every
 /// broker that it does not [know](crate::ConnectOptions::broker): a failed commit is always `Unknown`, and a
@@ -89,10 +93,13 @@ impl TxChannel {
 
 impl<M> Channel<M> {
     /// Fails if the channel has ended, or if the message can never be sent. Sends nothing.
-    pub(crate) fn check(&self, message: &crate::message::Message) -> Result<(), UsageError> {
-        self.core.with(|view| match view.permit(message) {
-            Err(crate::error::NotSent::Usage(error)) => Err(error),
-            Ok(_) | Err(_) => Ok(()),
+    pub(crate) fn check(&self, publication: &Publication) -> Result<(), UsageError> {
+        self.core.with(|view| {
+            view.check_publication(publication)?;
+            match view.room_for(RoomNeeded::from(&publication.message)) {
+                Err(NotSent::Usage(error)) => Err(error),
+                Ok(()) | Err(_) => Ok(()),
+            }
         })
     }
 }

@@ -88,7 +88,8 @@ pub enum UsageError {
     /// The queue is a stream, and streams do not support this method.
     #[error("a stream does not support {0}")]
     NotForStreams(MethodId),
-    /// This function of [`ChannelView`](crate::proto::ChannelView) cannot send the method.
+    /// This function of [`ChannelView`](crate::proto::ChannelView) cannot send the method. Or a
+    /// transaction cannot take a direct reply, because LavinMQ would corrupt the commit.
     #[error("{method} cannot be sent with this function: {advice}")]
     WrongFunction {
         /// The method that was not sent.

@@ -133,6 +133,9 @@ pub struct Closed {
     pub cause: Option<CloseCause>,
     pub(crate) reason: Reason,
     pub(crate) subject: Subject,
+    /// Whether `method` is the request that the channel waited for, or a part of the transaction
+    /// that it was ending. The broker has then discarded all that followed that method.
+    pub(crate) is_answer: bool,
 }
 
 /// Lets the owner of a connection replace the reason of a channel error with a better one, before
@@ -243,6 +246,7 @@ impl Closed {
             cause: None,
             reason: Reason::Other,
             subject: Subject::Unknown,
+            is_answer: false,
         }
     }
 
@@ -257,6 +261,7 @@ impl Closed {
             cause: Some(cause),
             reason: Reason::Other,
             subject: Subject::Unknown,
+            is_answer: false,
         }
     }
 
@@ -276,6 +281,7 @@ impl Closed {
             cause: None,
             reason,
             subject,
+            is_answer: false,
         }
     }
 
@@ -288,6 +294,7 @@ impl Closed {
             cause: Some(cause),
             reason: Reason::Other,
             subject: Subject::Unknown,
+            is_answer: false,
         }
     }
 

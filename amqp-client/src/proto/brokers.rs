@@ -30,6 +30,9 @@ pub(crate) struct Behaviour {
     pub(crate) rolls_back: bool,
     /// A commit fails if a full classic queue rejects one of its messages.
     pub(crate) refuses_commit_when_full: bool,
+    /// A message whose routing key begins with `amq.direct.reply-to.` bypasses its transaction, and
+    /// the messages of that commit get each other's bodies.
+    pub(crate) direct_reply_corrupts_commit: bool,
     /// A rejected message goes to the dead-letter exchange of its queue.
     pub(crate) dead_letters: bool,
     /// A quorum queue can keep a dead letter until a full queue has room for it.
@@ -72,6 +75,7 @@ impl Behaviour {
         recover_skips_streams: true,
         rolls_back: false,
         refuses_commit_when_full: false,
+        direct_reply_corrupts_commit: true,
         dead_letters: false,
         keeps_dead_letters: false,
         changes_prefetch: false,
@@ -97,6 +101,7 @@ impl Behaviour {
                 recover_skips_streams: true,
                 rolls_back: true,
                 refuses_commit_when_full: true,
+                direct_reply_corrupts_commit: false,
                 dead_letters: true,
                 keeps_dead_letters: true,
                 changes_prefetch: false,
@@ -119,6 +124,7 @@ impl Behaviour {
                 recover_skips_streams: false,
                 rolls_back: true,
                 refuses_commit_when_full: false,
+                direct_reply_corrupts_commit: true,
                 dead_letters: true,
                 keeps_dead_letters: false,
                 changes_prefetch: true,

@@ -1,5 +1,7 @@
 //! The open transaction of a channel.
 
+use amqp_codec::MethodId;
+
 use crate::message::Message;
 use crate::outcome::Returned;
 
@@ -22,6 +24,8 @@ pub(super) struct Transaction {
     /// Deliveries that the client requeued in the transaction because the program dropped them. A rollback undoes the
     /// requeues.
     requeued: Vec<u64>,
+    /// The methods without a reply that were sent in the transaction, each once.
+    methods: Vec<MethodId>,
     /// The commit or rollback that has been asked for and not yet answered, if any.
     ending: Option<Ending>,
 }
@@ -32,6 +36,8 @@ struct Ending {
     settled: Vec<u64>,
     /// Deliveries that the client requeued in the transaction that is ending.
     requeued: Vec<u64>,
+    /// The methods without a reply of the transaction that is ending.
+    methods: Vec<MethodId>,
     /// Frames that are held back until commit-ok or rollback-ok arrives. RabbitMQ ends the connection if it receives a
     /// frame on the channel before it has replied.
     held: Vec<u8>,
@@ -56,7 +62,26 @@ pub(super) struct Ended {
 }
 
 impl Transaction {
+    /// Records a method that has no reply.
+    #[inline(never)]
+    pub(super) fn sent(&mut self, method: MethodId) {
+        if !self.methods.contains(&method) {
+            self.methods.push(method);
+        }
+    }
+
+    /// Whether a close that names `method` refuses a part of the transaction that is ending.
+    pub(super) fn is_refused_at(&self, method: MethodId) -> bool {
+        // LavinMQ reports a consumer timeout in the name of basic.consume, and goes on to commit.
+        method != MethodId::BASIC_CONSUME
+            && self
+                .ending
+                .as_ref()
+                .is_some_and(|ending| ending.methods.contains(&method))
+    }
+
     pub(super) fn published(&mut self, message: &Message) {
+        self.sent(MethodId::BASIC_PUBLISH);
         if message.is_mandatory() {
             self.returnable = self.returnable.saturating_add(1);
             self.returnable_bytes = self.returnable_bytes.saturating_add(message.body().len());
@@ -80,6 +105,8 @@ impl Transaction {
 
     #[cold]
     pub(super) fn settled(&mut self, delivery: u64, multiple: bool) {
+        // The channel may join the acks later, and does not report them then.
+        self.sent(MethodId::BASIC_ACK);
         self.settled.push(delivery);
         if multiple && let Some(ending) = &mut self.ending {
             ending.held_through = ending.held_through.max(Some(delivery));
@@ -130,6 +157,7 @@ impl Transaction {
         self.ending = Some(Ending {
             settled: std::mem::take(&mut self.settled),
             requeued: std::mem::take(&mut self.requeued),
+            methods: std::mem::take(&mut self.methods),
             held: Vec::new(),
             held_through: None,
             held_reply_bytes: 0,

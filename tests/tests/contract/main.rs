@@ -36,14 +36,15 @@ macro_rules! cases {
 const CASES: &[(&str, Case)] = cases! {
     outcomes: routed, unroutable, own_ids, batch, wait_for_returns, without_return_numbers, missing_queue,
         missing_exchange, full_queue, wrong_user_id, strict_bodies, lenient_bodies, cut, ordered, deleted_exchange;
-    transactions: commit, rollback, dropped, unroutable, full_queue, with_acks, acks_after_a_cut, acks_with_a_full_queue;
+    transactions: commit, rollback, dropped, unroutable, full_queue, with_acks, acks_after_a_cut, acks_with_a_full_queue,
+        direct_reply;
     consuming: ack, requeue, prefetch, reject, cut, stream_start, stream_empty, stream_cut, stream_early_cut,
         foreign_stream_cut;
     workers: handle, retry, park, replay, full_queue, waiting_retries, stream, foreign_stream, dead_letter_failures;
     requests: reply, failure, no_server;
 };
 
-const LAVINMQ_LACKS: &[&str] = &["transactions::full_queue"];
+const LAVINMQ_LACKS: &[&str] = &["transactions::full_queue", "transactions::direct_reply"];
 
 const ROBUSTMQ_LACKS: &[&str] = &[
     "outcomes::missing_queue",
@@ -51,6 +52,7 @@ const ROBUSTMQ_LACKS: &[&str] = &[
     "outcomes::strict_bodies",
     "transactions::full_queue",
     "transactions::acks_with_a_full_queue",
+    "transactions::direct_reply",
     "consuming::reject",
     "consuming::stream_start",
     "consuming::stream_empty",

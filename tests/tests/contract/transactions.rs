@@ -1,7 +1,7 @@
 //! Only a commit publishes, and it says what it could not publish.
 
 use amqp_client::client::Verdict::{Ack, Reject, Requeue};
-use amqp_client::client::{Transaction, TxDelivery, TxSubscription};
+use amqp_client::client::{FailureReason, Transaction, TxDelivery, TxSubscription};
 use amqp_client::error::CommitError;
 use amqp_client::{Client, Consume, QueueDeclare, Topology};
 use amqp_test_support::wait::soon;
@@ -160,5 +160,60 @@ pub(crate) async fn acks_with_a_full_queue(stage: &Stage) -> Verdict {
     }
     assert!(!matches!(committed, Err(CommitError::NotCommitted(_))));
     assert_eq!(stage.drain(&queue).await, [""; 0], "{committed:?}");
+    Ok(())
+}
+
+/// Each kind of transaction delivers a direct reply, or refuses it and commits the rest.
+pub(crate) async fn direct_reply(stage: &Stage) -> Verdict {
+    let (client, mut subscription, queue, out) = relay(stage, &[], classic).await?;
+    let connection = stage.connection().await;
+    let requester = connection.open_channel().await.unwrap();
+    let no_direct_reply = Lacks("the broker has no direct reply-to");
+    let Ok(mut replies) = requester.consume(Consume::direct_reply_to()).await else {
+        return Err(no_direct_reply);
+    };
+    let request = message("delivery").reply_to(amqp_client::DIRECT_REPLY_TO);
+    requester.publish("", &*queue, request).await.unwrap();
+
+    let mut delivery = forward(&mut subscription, "delivery", &out).await;
+    let key = delivery.properties().reply_to.unwrap().into_owned();
+    if key == amqp_client::DIRECT_REPLY_TO {
+        return Err(no_direct_reply);
+    }
+    let by_delivery = delivery.publish("", &key, message("reply"));
+    drop(delivery.commit(Ack).await.unwrap());
+
+    let mut transaction = client.transaction();
+    let by_transaction = transaction.publish("", &key, message("reply")).await;
+    add(&mut transaction, &out, "transaction").await;
+    drop(transaction.commit().await.unwrap());
+
+    let channel = connection.open_channel().await.unwrap();
+    let mut channel = channel.tx_select().await.unwrap();
+    let by_channel = channel.publish("", &key, message("reply")).await;
+    channel
+        .publish("", &*out, message("channel"))
+        .await
+        .unwrap();
+    drop(channel.commit().await.unwrap());
+
+    assert_eq!(
+        stage.drain(&out).await,
+        ["channel", "delivery", "transaction"]
+    );
+    if by_channel.is_err() {
+        for failure in [by_delivery.unwrap_err(), by_transaction.unwrap_err()] {
+            assert!(matches!(failure.reason, FailureReason::Invalid(_)));
+            assert!(
+                format!("{failure:#}").contains("direct reply"),
+                "{failure:#}"
+            );
+        }
+        return Err(Lacks("the broker cannot commit a direct reply"));
+    }
+    for _ in 0..3 {
+        let reply = soon("a reply", replies.next()).await.unwrap().unwrap();
+        assert_eq!(text(reply.body()), "reply");
+    }
     Ok(())
 }

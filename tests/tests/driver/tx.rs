@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use amqp_client::codec::{MethodId, ReplyCode, channel, short, tx};
+use amqp_client::codec::{MethodId, ReplyCode, basic, channel, queue, short, tx};
 use amqp_client::error::{CommitError, UsageError};
-use amqp_client::{Connection, TxChannel};
+use amqp_client::{Connection, Consume, QueueDeclare, TxChannel};
 
 use super::support::{MemoryPeer, connected, mandatory, no_task_left, settle, timed};
 
@@ -121,6 +121,56 @@ async fn commit_that_is_refused_and_one_that_was_never_reached() {
             Err(CommitError::NotCommitted(_))
         ));
         assert!(connection.is_open());
+    }
+}
+
+/// LavinMQ reports a consumer timeout in the name of basic.consume, and goes on to commit.
+#[tokio::test(start_paused = true)]
+async fn only_the_refusal_of_a_method_in_the_transaction_disproves_a_commit() {
+    use futures_util::FutureExt;
+
+    // What the close names, whether an earlier commit has taken it all, and whether that is proof.
+    for (method, is_earlier, is_proof) in [
+        (MethodId::BASIC_PUBLISH, false, true),
+        (MethodId::BASIC_ACK, false, true),
+        (MethodId::QUEUE_PURGE, false, true),
+        (MethodId::QUEUE_DECLARE, true, true),
+        (MethodId::BASIC_CONSUME, true, false),
+        (MethodId::BASIC_CONSUME, false, false),
+        (MethodId::BASIC_REJECT, false, false),
+        (MethodId::BASIC_PUBLISH, true, false),
+        (MethodId::BASIC_ACK, true, false),
+        (MethodId::QUEUE_PURGE, true, false),
+    ] {
+        let (mut peer, _connection, mut channel, on) = transacting().await;
+        let consume = Consume::new("q").tag("c");
+        let mut consumer = channel.no_wait().consume(consume).unwrap();
+        peer.reply::<basic::Qos>(on, basic::QosOk {}).await;
+        peer.expect::<basic::Consume>(on).await;
+        peer.send_deliver(on, "c", 1, &basic::Properties::EMPTY, b"x")
+            .await;
+        consumer.next().await.unwrap().unwrap().ack().unwrap();
+        peer.expect::<basic::Ack>(on).await;
+        channel.no_wait().queue_purge("q").unwrap();
+        peer.expect::<queue::Purge>(on).await;
+        channel.publish("e", "k", mandatory("x")).await.unwrap();
+        peer.expect_publish().await;
+        if is_earlier {
+            let answer = peer.reply::<tx::Commit>(on, tx::CommitOk {});
+            drop(tokio::join!(channel.commit(), answer).0.unwrap());
+        }
+        if method == MethodId::QUEUE_DECLARE {
+            // The commit waits behind this request.
+            drop(channel.queue_declare(QueueDeclare::new("q")).now_or_never());
+        }
+        let server = async {
+            settle().await;
+            close(&mut peer, on, ReplyCode::PRECONDITION_FAILED, method).await;
+        };
+        match (tokio::join!(channel.commit(), server).0, is_proof) {
+            (Err(CommitError::NotCommitted(_)), true) | (Err(CommitError::Unknown(_)), false) => {}
+            (result, _) => panic!("{method}, {is_earlier}: {result:?}"),
+        }
     }
 }
 

@@ -205,9 +205,7 @@ impl Open {
         warn_of_pretence(self.broker);
         // A channel that has ended need not wait for the disk.
         if !self.broker.rolls_back || self.channel.low_disk.is_low() {
-            self.channel
-                .check(&publication.message)
-                .map_err(NotSent::Usage)?;
+            self.channel.check(publication).map_err(NotSent::Usage)?;
         }
         match self.broker.rolls_back {
             true => client.send_unconfirmed(&self.channel, publication).await?,
@@ -229,7 +227,7 @@ impl Open {
         let held: Held = std::mem::take(&mut self.held);
         if let Some(first) = held.publications().next() {
             self.channel
-                .check(&first.message)
+                .check(first)
                 .map_err(CommitError::NotCommitted)?;
         }
         let sent: Result<(), PublishFailure> = held.send(client, &self.channel).await;
@@ -269,7 +267,7 @@ pub(in crate::client) fn hold_for_ack(
     let record = PublishRecord::new(&client.recorder, &publication);
     let added: Result<(), FailureReason> = check_names(invalid).and_then(|()| {
         warn_of_pretence(broker);
-        let checked = channel.check(&publication.message).map_err(NotSent::Usage);
+        let checked = channel.check(&publication).map_err(NotSent::Usage);
         match checked.map_err(FailureReason::from) {
             Err(reason @ FailureReason::Invalid(_)) => Err(reason),
             // The commit reports a channel that has ended.

@@ -21,8 +21,9 @@ pub enum CommitError {
     /// It is unknown whether the transaction took effect. The commit was sent, but no reply arrived before the deadline
     /// passed or the channel or connection ended.
     Unknown(#[source] Arc<Error>),
-    /// The commit was not sent, because a message that the client had kept for it could not be sent in time, for example
-    /// on a blocked connection. No part of the transaction took effect. Only a `TxDelivery` returns this.
+    /// The commit was not sent: a queue with `reject-publish` has no room for its messages, or a
+    /// message that the client had kept for it could not be sent in time, for example on a blocked
+    /// connection. No part of the transaction took effect. `TxChannel` does not return this.
     NotSent(#[source] Arc<Error>),
 }
 
@@ -34,9 +35,10 @@ impl CommitError {
                 match closed.method {
                     Some(MethodId::TX_COMMIT) => CommitError::Refused(closed),
                     // An earlier method failed, and the broker ignored the commit.
-                    Some(method) if method.name().is_some() => {
+                    Some(_) if closed.is_answer => {
                         CommitError::NotCommitted(UsageError::ChannelClosed(closed))
                     }
+                    // The broker has closed on its own, perhaps while it was committing.
                     Some(_) | None => CommitError::unknown(UsageError::ChannelClosed(closed)),
                 }
             }

@@ -241,6 +241,8 @@ impl<P: PublishData> Channel<P> {
         {
             closed.method.get_or_insert(MethodId::BASIC_PUBLISH);
         }
+        closed.is_answer = self.rpcs.awaited().is_some_and(|rpc| rpc.method == method)
+            || matches!(&self.mode, Mode::Tx(transaction) if transaction.is_refused_at(method));
         if let Some(Refiner(refine)) = &shared.refiner
             && let Some(reason) = refine(&closed)
         {

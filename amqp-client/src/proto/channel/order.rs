@@ -94,17 +94,20 @@ impl<P: PublishData> Channel<P> {
     }
 
     /// Sends a method behind this request, or at once, unless a commit or rollback holds it back.
-    pub(super) fn send_behind(
+    pub(super) fn send_behind<M: MethodFields>(
         &mut self,
         request: Option<Position>,
-        method: &impl MethodFields,
+        method: &M,
         shared: &mut Shared<P>,
     ) {
         self.send_acks(shared);
         self.has_only_published = false;
         let number: u16 = self.id.number;
         let held: Option<&mut Vec<u8>> = match &mut self.mode {
-            Mode::Tx(transaction) => transaction.held(),
+            Mode::Tx(transaction) => {
+                transaction.sent(M::ID);
+                transaction.held()
+            }
             Mode::Plain | Mode::Selecting(_) | Mode::Confirm(_) => None,
         };
         let put = |buf: &mut Vec<u8>| encode(number, method, buf);

@@ -1,8 +1,8 @@
 //! Checks and publishes messages.
 
-use amqp_codec::ReplyCode;
 use amqp_codec::content::Property;
 use amqp_codec::frame::FRAME_OVERHEAD;
+use amqp_codec::{MethodId, ReplyCode};
 
 use super::{ChannelView, Refusal};
 use crate::error::{CloseCause, NotSent, PublishError, UsageError};
@@ -16,6 +16,8 @@ use crate::proto::publishes::{ConfirmStatus, PublishData, RoomNeeded};
 const CONTENT_HEADER_FIXED: usize = 12;
 /// The size of a table's length field.
 const TABLE_PREFIX_LEN: usize = 4;
+/// Makes a message a direct reply on LavinMQ, whatever its exchange.
+const DIRECT_REPLY_PREFIX: &[u8] = b"amq.direct.reply-to.";
 
 impl<P: PublishData> ChannelView<'_, P> {
     /// Publishes a message. In confirm mode, returns its sequence number, and
@@ -45,9 +47,9 @@ impl<P: PublishData> ChannelView<'_, P> {
         unsent: &mut Unsent,
         data: impl FnOnce() -> P,
     ) -> Result<Option<PublishSeq>, NotSent> {
-        let message: &Message = &unsent.publication().message;
-        self.check_message(message)?;
-        self.room_for(message.into())?;
+        let publication: &Publication = unsent.publication();
+        self.check_publication(publication)?;
+        self.room_for(RoomNeeded::from(&publication.message))?;
         Ok(self.channel.publish(unsent, data(), self.shared))
     }
 
@@ -65,6 +67,22 @@ impl<P: PublishData> ChannelView<'_, P> {
             shared: self.shared,
             ..*self
         }))
+    }
+
+    /// Fails if the channel has ended, or if it can never send this publication.
+    #[inline]
+    pub(crate) fn check_publication(&self, publication: &Publication) -> Result<(), UsageError> {
+        self.check_message(&publication.message)?;
+        if matches!(self.channel.mode, Mode::Tx(_))
+            && self.shared.broker.direct_reply_corrupts_commit
+            && publication
+                .routing_key
+                .as_bytes()
+                .starts_with(DIRECT_REPLY_PREFIX)
+        {
+            return Err(direct_reply_error());
+        }
+        Ok(())
     }
 
     #[inline]
@@ -157,6 +175,9 @@ impl<P: PublishData> Permit<'_, P> {
     /// `unsent` should hold the message for which the permit was given. Another message that cannot be sent stays in
     /// `unsent`. This function cannot return that error, so it closes the channel with [`CloseCause::WrongPermit`], and
     /// later calls on the channel fail with a [`UsageError`].
+    ///
+    /// A permit does not cover the routing key, so the same happens to a direct reply in a
+    /// transaction on LavinMQ.
     pub fn publish(self, unsent: &mut Unsent, data: P) -> Option<PublishSeq> {
         let Permit(mut view) = self;
         let message: &Message = &unsent.publication().message;
@@ -165,11 +186,19 @@ impl<P: PublishData> Permit<'_, P> {
             body_len: 0,
             ..message.into()
         };
-        if view.check_message(message).is_err() || view.room_for(need).is_err() {
+        if view.check_publication(unsent.publication()).is_err() || view.room_for(need).is_err() {
             view.close_because(ReplyCode::PRECONDITION_FAILED, CloseCause::WrongPermit);
             return None;
         }
         view.channel.publish(unsent, data, view.shared)
+    }
+}
+
+#[cold]
+fn direct_reply_error() -> UsageError {
+    UsageError::WrongFunction {
+        method: MethodId::BASIC_PUBLISH,
+        advice: "publish a direct reply outside of the transaction, or this broker mixes up the bodies of the commit",
     }
 }
 

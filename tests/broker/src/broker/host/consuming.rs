@@ -29,7 +29,7 @@ impl<S: Subscriber> VirtualHost<S> {
         let (name, arguments) = (&consume.queue, &consume.arguments);
         let node = self.version.rules();
         if node.replies_directly && replies::is_pseudo_queue(name) {
-            self.replies.add(consume, origin, to)?;
+            self.replies.add(consume, origin, to, node.reply_prefix)?;
             return Ok(QueueId::NONE);
         }
         client.check(Right::Read, "queue", name, &self.name)?;

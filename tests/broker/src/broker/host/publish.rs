@@ -90,7 +90,7 @@ impl<S: Subscriber> VirtualHost<S> {
         let keys = std::iter::once(&key)
             .chain(copies)
             .filter(|_| exchange.is_empty());
-        let keys = keys.filter(|key| replies::is_reply_key(key));
+        let keys = keys.filter(|key| replies::is_reply_key(key, self.version.rules().reply_prefix));
         let replies: BTreeSet<Name> = keys.map(|key| key.clone().into_owned()).collect();
         let replies = replies.into_iter().collect();
         if self.version.rules().stores_headers_as_text {

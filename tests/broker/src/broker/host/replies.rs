@@ -10,7 +10,7 @@ use super::letter::Letter;
 use super::name::{Name, unique_name};
 use crate::protocol::Delivered;
 
-/// The queue name of direct reply-to. The routing keys of replies start with it.
+/// The queue name of direct reply-to.
 const PSEUDO_QUEUE: &str = "amq.rabbitmq.reply-to";
 
 /// The consumers of direct reply-to, which get replies without a queue.
@@ -47,8 +47,8 @@ pub(super) fn is_pseudo_queue(name: &ShortStr<'_>) -> bool {
 }
 
 /// Whether this is the routing key of a reply, whether or not its requester is still there.
-pub(super) fn is_reply_key(key: &ShortStr<'_>) -> bool {
-    let unique = key.as_bytes().strip_prefix(b"amq.rabbitmq.reply-to.");
+pub(super) fn is_reply_key(key: &ShortStr<'_>, prefix: &str) -> bool {
+    let unique = key.as_bytes().strip_prefix(prefix.as_bytes());
     unique.is_some_and(|it| it.len() == 32 && it.iter().all(u8::is_ascii_hexdigit))
 }
 
@@ -62,6 +62,7 @@ impl<S: Subscriber> Replies<S> {
         consume: &basic::Consume<'_>,
         origin: Origin,
         consumer: S,
+        prefix: &str,
     ) -> Result<(), Refusal> {
         if !consume.no_ack {
             return Err(Refusal::precondition("reply consumer cannot acknowledge"));
@@ -69,7 +70,7 @@ impl<S: Subscriber> Replies<S> {
         if self.0.iter().any(|requester| requester.origin == origin) {
             return Err(Refusal::precondition("reply consumer already set"));
         }
-        let key = unique_name("amq.rabbitmq.reply-to.");
+        let key = unique_name(prefix);
         self.0.push(Requester {
             consumer,
             origin,

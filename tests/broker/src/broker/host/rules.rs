@@ -93,6 +93,8 @@ pub(crate) struct NodeRules {
     pub(crate) creates_missing_queues: bool,
     /// It has direct reply-to.
     pub(super) replies_directly: bool,
+    /// The start of the routing key of each direct reply.
+    pub(super) reply_prefix: &'static str,
     /// basic.get-ok says how many messages are left. Otherwise it says 0.
     pub(super) counts_in_get: bool,
     /// The types of exchanges that it has besides the four of AMQP.
@@ -149,6 +151,7 @@ const NODE_4_0: NodeRules = NodeRules {
     stores_headers_as_text: false,
     creates_missing_queues: false,
     replies_directly: true,
+    reply_prefix: "amq.rabbitmq.reply-to.",
     counts_in_get: true,
     exchange_types: &["x-local-random"],
 };
@@ -181,6 +184,7 @@ const NODE_LAVINMQ: NodeRules = NodeRules {
     routes_replies: true,
     checks_offset: true,
     default_exchange: "",
+    reply_prefix: "amq.direct.reply-to.",
     returns_refused: true,
     refuses_when_blocked: true,
     hides_refused_method: true,
