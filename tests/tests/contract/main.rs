@@ -44,14 +44,12 @@ const CASES: &[(&str, Case)] = cases! {
     requests: reply, failure, no_server;
 };
 
-const LAVINMQ_LACKS: &[&str] = &["transactions::full_queue", "transactions::direct_reply"];
+const LAVINMQ_LACKS: &[&str] = &["transactions::direct_reply"];
 
 const ROBUSTMQ_LACKS: &[&str] = &[
     "outcomes::missing_queue",
     "outcomes::full_queue",
     "outcomes::strict_bodies",
-    "transactions::full_queue",
-    "transactions::acks_with_a_full_queue",
     "transactions::direct_reply",
     "consuming::reject",
     "consuming::stream_start",

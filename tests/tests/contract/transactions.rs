@@ -5,7 +5,6 @@ use amqp_client::client::{FailureReason, Transaction, TxDelivery, TxSubscription
 use amqp_client::error::CommitError;
 use amqp_client::{Client, Consume, QueueDeclare, Topology};
 use amqp_test_support::wait::soon;
-use amqp_tests::Log;
 
 use crate::outcomes::route;
 use crate::stage::*;
@@ -71,16 +70,12 @@ pub(crate) async fn full_queue(stage: &Stage) -> Verdict {
     stage.has_transactions().await?;
     let (client, queue) = stage.with(short).await;
     put(&client, &queue, &["first"]).await;
-    let log = Log::of_this_thread(tracing::Level::WARN);
     let mut transaction = client.transaction();
     add(&mut transaction, &queue, "second").await;
     let returned = transaction.commit().await.map(|it| it.returned.len());
     match (returned, stage.drain(&queue).await.len()) {
-        (Err(CommitError::Refused(_) | CommitError::Unknown(_)), 1) => Ok(()),
+        (Err(CommitError::Refused(_) | CommitError::NotSent(_)), 1) => Ok(()),
         (Ok(0), 2) => Err(NO_LIMIT),
-        (Ok(0), 1) if log.count("a commit can succeed") > 0 => Err(Lacks(
-            "a commit succeeds although a full queue drops its message, as the client warns",
-        )),
         other => panic!("{other:?}"),
     }
 }
@@ -146,20 +141,21 @@ pub(crate) async fn acks_after_a_cut(stage: &Stage) -> Verdict {
     Ok(())
 }
 
-/// RabbitMQ applies the ack although it refuses the commit, so the client must have warned.
+/// RabbitMQ applies the ack although it refuses the commit, so the client must not send it.
 pub(crate) async fn acks_with_a_full_queue(stage: &Stage) -> Verdict {
     let (client, mut subscription, queue, out) = relay(stage, &["second"], short).await?;
     put(&client, &out, &["first"]).await;
-    let log = Log::of_this_thread(tracing::Level::WARN);
     let delivery = forward(&mut subscription, "second", &out).await;
-    assert_eq!(log.count("a commit can ack a delivery"), 1);
     let committed = delivery.commit(Ack).await;
     client.close().await.unwrap();
     if stage.drain(&out).await.len() == 2 {
         return Err(NO_LIMIT);
     }
-    assert!(!matches!(committed, Err(CommitError::NotCommitted(_))));
-    assert_eq!(stage.drain(&queue).await, [""; 0], "{committed:?}");
+    assert!(
+        matches!(committed, Err(CommitError::NotSent(_))),
+        "{committed:?}"
+    );
+    assert_eq!(stage.drain(&queue).await, ["second"]);
     Ok(())
 }
 
