@@ -48,6 +48,7 @@ const MIN_FREE_NUMBERS: usize = 64;
 pub struct Connection<P = ()> {
     id: u64,
     state: State,
+    writing: output::Writing,
     server: ServerInfo,
     /// The broker that the user has named.
     named_broker: Option<BrokerKind>,
@@ -174,6 +175,7 @@ impl<P: PublishData> Connection<P> {
             received: 0,
             timers: BTreeSet::new(),
             ended: BTreeMap::new(),
+            writing: output::Writing::Idle,
             owner_drops_bodies: AtomicBool::new(false),
         }
     }

@@ -37,8 +37,7 @@
 //!     // 1. Write. Even a connection that has ended can have a last frame to send.
 //!     while connection.poll_transmit(Instant::now(), &mut batch) {
 //!         if let Err(error) = batch.write_to(&mut socket) {
-//!             batch = Batch::new();
-//!             connection.handle_transport_end(u64::MAX, failed(error));
+//!             connection.handle_transport_end(connection.bytes_written(&batch), failed(error));
 //!         }
 //!     }
 //!     // 2. Handle the events. That can give more to write.
@@ -74,11 +73,11 @@
 //!     let left = connection.poll_timeout().map(|at| at.saturating_duration_since(Instant::now()));
 //!     socket.set_read_timeout(left.map(|left| left.max(Duration::from_millis(1))))?;
 //!     match socket.read(&mut bytes) {
-//!         Ok(0) => connection.handle_transport_end(u64::MAX, CloseCause::EndOfStream),
+//!         Ok(0) => connection.handle_transport_end(connection.bytes_written(&batch), CloseCause::EndOfStream),
 //!         Ok(count) => input.buffer().extend_from_slice(&bytes[..count]),
 //!         Err(error) => match error.kind() {
 //!             ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted => {}
-//!             _ => connection.handle_transport_end(u64::MAX, failed(error)),
+//!             _ => connection.handle_transport_end(connection.bytes_written(&batch), failed(error)),
 //!         },
 //!     }
 //!     // 4. Pass in the bytes, and then the time. This also keeps the heartbeats going.
@@ -98,7 +97,7 @@
 //! |---|---|
 //! | the transport takes bytes | [`poll_transmit`](Connection::poll_transmit), and write the [`Batch`] |
 //! | bytes have arrived | append them to the [`Input`], then [`handle_input`](Connection::handle_input) |
-//! | the transport has ended or failed | [`handle_transport_end`](Connection::handle_transport_end) |
+//! | the transport has ended or failed | [`handle_transport_end`](Connection::handle_transport_end), with [`bytes_written`](Connection::bytes_written) |
 //! | the time from [`poll_timeout`](Connection::poll_timeout) has come | [`handle_timeout`](Connection::handle_timeout) |
 //! | after any other call | [`poll_event`](Connection::poll_event), until it returns `None` |
 //!

@@ -3,23 +3,81 @@
 use std::time::Instant;
 
 use amqp_codec::link::Batch;
+use bytes::Buf;
 
 use super::{Connection, State, index};
+use crate::proto::after;
 use crate::proto::channel::{Channel, Mode};
 use crate::proto::event::Event;
 use crate::proto::ids::PublishSeq;
 use crate::proto::publishes::{PublishData, PublishState};
 
+/// What the connection knows about the batch of its owner.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Writing {
+    Idle,
+    /// The last `poll_transmit` has left bytes in it.
+    Busy,
+    /// The connection has ended, and its last frames have until this time.
+    LastFrames(Instant),
+    /// That time has passed, or the transport has ended.
+    GivenUp,
+}
+
 impl<P: PublishData> Connection<P> {
-    /// Fills `batch` with the next bytes to send. Returns `false` if there is nothing to send. A batch that has not been
-    /// written completely stays as it is.
+    /// Fills `batch` with the next bytes to send. Returns `false` if there is nothing to send. A batch
+    /// that has not been written completely stays as it is.
+    ///
+    /// A connection that has ended can still have frames to send. They get the
+    /// [close deadline](crate::ConnectOptions::close_deadline). After that time, or after the end of
+    /// the transport, this call empties the batch and returns `false`.
     pub fn poll_transmit(&mut self, now: Instant, batch: &mut Batch) -> bool {
         self.start_deadlines(now);
+        if self.writing == Writing::GivenUp {
+            batch.advance(batch.remaining());
+        }
         let has_bytes: bool = !batch.is_empty() || self.fill(now, batch);
+        self.writing = match (self.writing, has_bytes) {
+            (Writing::GivenUp, _) | (Writing::LastFrames(_), true) => self.writing,
+            (Writing::Idle | Writing::Busy, true) => Writing::Busy,
+            (_, false) => Writing::Idle,
+        };
         if !*self.owner_drops_bodies.get_mut() {
             self.shared.outgoing.bodies_to_drop().clear();
         }
         has_bytes
+    }
+
+    /// Returns how many bytes the transport has accepted since the connection began, for
+    /// [`handle_transport_end`](Self::handle_transport_end). `batch` is the one that
+    /// [`poll_transmit`](Self::poll_transmit) has filled last.
+    pub fn bytes_written(&self, batch: &Batch) -> u64 {
+        let handed_out: u64 = self.shared.outgoing.handed_out();
+        handed_out.saturating_sub(batch.remaining() as u64)
+    }
+
+    /// The next deadline of a connection that has ended.
+    pub(super) fn last_frames_deadline(&self) -> Option<Instant> {
+        match self.writing {
+            Writing::LastFrames(deadline) => Some(deadline),
+            Writing::GivenUp => None,
+            Writing::Idle if !self.has_final_frames() => None,
+            // The deadline starts with the next `handle_timeout`.
+            Writing::Idle | Writing::Busy => Some(self.shared.now),
+        }
+    }
+
+    pub(super) fn expire_last_frames(&mut self, now: Instant) {
+        match self.writing {
+            Writing::LastFrames(deadline) if now >= deadline => {
+                self.shared.outgoing.discard();
+                self.writing = Writing::GivenUp;
+            }
+            Writing::Idle | Writing::Busy if self.last_frames_deadline().is_some() => {
+                self.writing = Writing::LastFrames(after(now, self.shared.deadlines.close));
+            }
+            Writing::Idle | Writing::Busy | Writing::LastFrames(_) | Writing::GivenUp => {}
+        }
     }
 
     #[inline]

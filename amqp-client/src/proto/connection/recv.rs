@@ -7,6 +7,7 @@ use amqp_codec::link::{InputError, InputFrame};
 use amqp_codec::{Method, MethodId, connection};
 use bytes::Bytes;
 
+use super::output::Writing;
 use super::{Connection, State, index};
 use crate::error::{CloseCause, Closed, HandshakeError, Violation};
 use crate::proto::channel::life::{Life, Past, may_be_late};
@@ -116,9 +117,11 @@ impl<P: PublishData> Connection<P> {
     }
 
     /// Ends the connection because the peer ended the stream or the transport failed. `written` is the total number of
-    /// bytes that the transport accepted. It tells which publishes cannot have reached the broker. An owner that does
-    /// not count passes `u64::MAX`.
+    /// bytes that the transport accepted, which [`bytes_written`](Self::bytes_written) returns. It
+    /// tells which publishes cannot have reached the broker. With `u64::MAX`, every batch counts as
+    /// written.
     pub fn handle_transport_end(&mut self, written: u64, cause: CloseCause) {
+        self.writing = Writing::GivenUp;
         let is_clean =
             cause == CloseCause::EndOfStream && written >= self.shared.outgoing.handed_out();
         let closed = match &self.state {

@@ -44,7 +44,7 @@ impl<P: PublishData> Connection<P> {
             State::Handshake { deadline, .. } | State::Closing { deadline, .. } => Some(*deadline),
             State::Draining { drain_deadline, .. } => Some(*drain_deadline),
             State::Open => None,
-            State::Closed(_) => return None,
+            State::Closed(_) => return self.last_frames_deadline(),
         };
         // New deadlines have to start even if the transport takes nothing, so that `poll_transmit` is not called.
         if !self.shared.needs_deadlines.is_empty() {
@@ -67,7 +67,7 @@ impl<P: PublishData> Connection<P> {
     /// Pass in all input that has arrived first. It may hold a reply or a heartbeat that came in time.
     pub fn handle_timeout(&mut self, now: Instant) {
         if let State::Closed(_) = self.state {
-            return;
+            return self.expire_last_frames(now);
         }
         if let Some(silence) = self.heartbeat.peer_gone(now) {
             return self.terminate(self.closed_by_timeout(CloseCause::HeartbeatTimeout(silence)));

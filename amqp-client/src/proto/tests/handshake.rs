@@ -31,6 +31,7 @@ fn failure(session: &mut Session) -> HandshakeError {
     };
     assert!(events.is_empty());
     assert!(session.conn.closed().is_some());
+    session.transmit();
     assert_eq!(session.conn.poll_timeout(), None);
     failure
 }

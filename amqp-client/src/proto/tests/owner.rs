@@ -186,6 +186,40 @@ fn a_batch_that_is_not_written_is_kept() {
 }
 
 #[test]
+fn a_partial_write_tells_which_publishes_were_not_sent() {
+    let mut session = Session::open();
+    let id = session.confirm_channel(ConfirmOptions::default());
+    let mut batch = Batch::new();
+    session.publish(id, plain("a"));
+    session.publish(id, plain("b"));
+    assert!(session.conn.poll_transmit(session.now, &mut batch));
+    assert!(batch.write_to(&mut [0; 10][..]).is_err());
+    let written = session.conn.bytes_written(&batch);
+    assert_eq!(written, session.written + 10);
+    session
+        .conn
+        .handle_transport_end(written, CloseCause::EndOfStream);
+    // The second one is reported as not sent, so it must stay so.
+    assert!(!session.conn.poll_transmit(session.now, &mut batch) && batch.is_empty());
+}
+
+#[test]
+fn the_last_frames_have_a_deadline() {
+    for is_taken in [false, true] {
+        let (mut session, mut batch) = (Session::open(), Batch::new());
+        session.feed(wire().method(0, connection::Close::default()));
+        let (connection, began) = (&mut session.conn, session.now);
+        assert!(!is_taken || connection.poll_transmit(began, &mut batch));
+        for expected in [began, began + options().deadlines.close] {
+            assert_eq!(connection.poll_timeout(), Some(expected));
+            connection.handle_timeout(expected);
+        }
+        assert!(!connection.poll_transmit(began, &mut batch) && batch.is_empty());
+        assert_eq!(connection.poll_timeout(), None);
+    }
+}
+
+#[test]
 fn plain_types_are_publish_data() {
     let now = Instant::now();
     assert!(!Connection::<()>::new(1, options(), now).is_open());
