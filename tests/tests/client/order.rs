@@ -183,6 +183,22 @@ mod unsent_batch {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_channel_that_opens_too_late_serves_the_next_ordered_publisher() {
+    let (client, mut peer, _servers) = connected().await;
+    let publisher = client.publisher().deadline(Duration::from_secs(1));
+    let (first, second) = (publisher.clone().ordered(), publisher.ordered());
+    assert!(first.publish("", "work", numbered(0)).await.is_err());
+    let channel = peer.open_confirm_channel().await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let server = async {
+        assert_eq!(parse(&peer.expect_publish().await.body), 1);
+        peer.send_ack(channel, 1, false).await;
+    };
+    let (published, ()) = tokio::join!(second.publish("", "work", numbered(1)), server);
+    published.unwrap();
+}
+
 #[tokio::test]
 async fn a_call_that_is_not_polled_holds_up_no_other() {
     for order in [|it| it, Publisher::ordered] {

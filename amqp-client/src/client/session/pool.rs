@@ -15,7 +15,7 @@ use amqp_codec::ShortStr;
 use parking_lot::Mutex;
 use tokio::runtime;
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::timeout;
 
 use self::lease::IdleChannels;
 pub(in crate::client) use self::lease::Lease;
@@ -45,8 +45,8 @@ pub(in crate::client) struct Pool {
     /// The number of quarantined messages that were sent on this connection and have no answer.
     pub(in crate::client) suspects: AtomicUsize,
     pub(in crate::client) low_disk: Arc<LowDisk>,
-    /// How long a caller without a deadline of its own waits for a channel.
-    default_wait: Duration,
+    /// How long a caller waits for a free channel.
+    max_wait: Duration,
     channel_max: u16,
     publishing: Arc<Registry>,
     shared: SharedChannels,
@@ -71,7 +71,7 @@ impl Pool {
     pub(in crate::client) fn new(
         connection: Connection,
         runtime: runtime::Handle,
-        default_wait: Duration,
+        max_wait: Duration,
     ) -> Arc<Self> {
         Arc::new(Pool {
             channel_max: connection.negotiated().map_or(0, |tune| tune.channel_max),
@@ -80,7 +80,7 @@ impl Pool {
             stalled: Notify::new(),
             suspects: AtomicUsize::new(0),
             low_disk: Arc::default(),
-            default_wait,
+            max_wait,
             publishing: Arc::default(),
             shared: SharedChannels::default(),
             idle: IdleChannels::default(),
@@ -102,9 +102,8 @@ impl Pool {
 
     /// Opens a channel for a consumer or for the topology.
     pub(in crate::client) async fn channel(&self) -> Result<Channel, Error> {
-        let until: Instant = Instant::now() + self.default_wait;
         let start = || self.connection.start_channel();
-        self.in_turn(Purpose::Other, until, start).await?.await
+        self.in_turn(Purpose::Other, start).await?.await
     }
 
     /// Returns the channel for the gets from a queue. It is shared for as long as its slot is held.
@@ -143,7 +142,6 @@ impl Pool {
     async fn in_turn<T>(
         &self,
         purpose: Purpose,
-        until: Instant,
         mut find: impl FnMut() -> Result<T, UsageError>,
     ) -> Result<T, Error> {
         let found = async {
@@ -163,7 +161,7 @@ impl Pool {
                 let _ = timeout(RETIRE_NEXT, freed).await;
             }
         };
-        let found = timeout_at(until, found).await;
+        let found = timeout(self.max_wait, found).await;
         Ok(found.unwrap_or_else(|_| Err(self.too_many_channels()))?)
     }
 

@@ -120,7 +120,7 @@ impl Publish {
                 None => pool.shared(&publication.exchange, &options.confirm).await,
                 // The rest of a late batch would open a channel for each message.
                 Some(_) if Instant::now() >= until => Err(pool.timeout_error(options.deadline)),
-                Some(_) => pool.lease(&options.confirm, until).await.map(Opened::new),
+                Some(_) => pool.lease(&options.confirm).await.map(Opened::new),
             }
         };
         let lease: Opened<Lease> = timeout_at(until, lease)

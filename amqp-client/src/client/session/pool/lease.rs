@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::{Pool, PublishChannel, Purpose, SOFT_CHANNEL_LIMIT};
 use crate::api::{Channel, ConfirmChannel};
-use crate::client::session::lazy::Opening;
+use crate::client::session::lazy::{Opening, runtime_ended};
 use crate::config::ConfirmOptions;
 use crate::error::Error;
 
@@ -40,31 +40,31 @@ enum Found<F> {
 }
 
 impl Pool {
-    /// Lends a channel in confirm mode. Waits for a free one up to `until`.
+    /// Lends a channel in confirm mode. If the caller gives up while a new one opens, that one
+    /// becomes idle. Otherwise callers with short deadlines might never get a channel.
     pub(in crate::client) async fn lease(
         self: &Arc<Self>,
         options: &ConfirmOptions,
-        until: Instant,
     ) -> Result<Lease, Error> {
         let find = || match self.reuse(options) {
             Some(channel) => Ok(Found::Idle(channel)),
             None => self.start_for_publishing().map(Found::New),
         };
-        let select = |channel: Channel| channel.confirm_select_with(options.clone());
-        let channel = async {
-            match self.in_turn(Purpose::Publishing, until, find).await? {
-                Found::Idle(channel) => Ok(channel),
-                Found::New(opening) => opening.await?.select(select).await,
+        let (pool, options) = (Arc::downgrade(self), options.clone());
+        let leased: Result<Lease, Error> = match self.in_turn(Purpose::Publishing, find).await {
+            Ok(Found::Idle(channel)) => Ok(Lease::new(channel, options, pool)),
+            Ok(Found::New(opening)) => {
+                let task = self.runtime.spawn(async move {
+                    let select = |channel: Channel| channel.confirm_select_with(options.clone());
+                    let channel = opening.await?.select(select).await?;
+                    Ok(Lease::new(channel, options, pool))
+                });
+                task.await.unwrap_or_else(|_| Err(runtime_ended()))
             }
+            Err(error) => Err(error),
         };
-        let channel: Result<PublishChannel<ConfirmChannel>, Error> = channel.await;
-        self.note_opening(channel.as_ref().err());
-        Ok(Lease {
-            channel: channel?,
-            options: options.clone(),
-            pool: Arc::downgrade(self),
-            is_discarded: AtomicBool::new(false),
-        })
+        self.note_opening(leased.as_ref().err());
+        leased
     }
 
     /// Whether the connection has a channel that is not idle.
@@ -116,6 +116,19 @@ impl IdleChannels {
 }
 
 impl Lease {
+    fn new(
+        channel: PublishChannel<ConfirmChannel>,
+        options: ConfirmOptions,
+        pool: Weak<Pool>,
+    ) -> Self {
+        Lease {
+            channel,
+            options,
+            pool,
+            is_discarded: AtomicBool::new(false),
+        }
+    }
+
     /// Keeps later publishes from using the channel. It closes when its last user is done.
     pub(in crate::client) fn discard(&self) {
         if !self.is_discarded.swap(true, Ordering::Relaxed)

@@ -118,9 +118,8 @@ impl Pool {
     pub(in crate::client) async fn publishing_channel(
         &self,
     ) -> Result<PublishChannel<Channel>, Error> {
-        let until: Instant = Instant::now() + self.default_wait;
         let start = || self.start_for_publishing();
-        let opened = async { self.in_turn(Purpose::Publishing, until, start).await?.await };
+        let opened = async { self.in_turn(Purpose::Publishing, start).await?.await };
         let opened: Result<PublishChannel<Channel>, Error> = opened.await;
         self.note_opening(opened.as_ref().err());
         opened

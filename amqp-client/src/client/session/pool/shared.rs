@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use amqp_codec::{ReplyCode, ShortStr};
 use parking_lot::Mutex;
-use tokio::time::Instant;
 
 use super::{Lease, Pool};
 use crate::client::session::lazy::{Opened, Opening};
@@ -57,8 +56,7 @@ impl Pool {
         if is_new {
             let (pool, options, this) = (self.clone(), options.clone(), channel.clone());
             channel.start(&self.runtime, async move {
-                let until: Instant = Instant::now() + pool.default_wait;
-                let leased: Result<Lease, Error> = pool.lease(&options, until).await;
+                let leased: Result<Lease, Error> = pool.lease(&options).await;
                 if leased.is_err() {
                     drop(pool.shared.retire(|channel| channel.is(&this)));
                 }
