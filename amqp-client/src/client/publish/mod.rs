@@ -6,6 +6,7 @@
 
 pub(super) mod attempts;
 pub(super) mod commit;
+mod deadline;
 pub(super) mod decision;
 pub(super) mod failure;
 pub(super) mod fire_and_forget;

@@ -4,6 +4,7 @@ mod batch;
 mod options;
 mod publish;
 mod queue;
+mod reply;
 mod round;
 mod sender;
 mod sink;
@@ -179,14 +180,14 @@ impl Publisher {
 
     /// Takes a publish to its end if the fast path has not. A sent message comes back with its
     /// outcome, and any other is still in `unsent`.
-    async fn finish(
+    fn finish(
         &self,
         mut unsent: Unsent,
         invalid: Invalid,
         number: u64,
         began: Instant,
         first: Option<DirectAttempt>,
-    ) -> Result<(), PublishFailure> {
+    ) -> impl Future<Output = Result<(), PublishFailure>> {
         let sent: Option<Publication> = match &first {
             Some((_, Ok(outcome))) => outcome.clone().into_publication(),
             Some((_, Err(_))) | None => None,
@@ -207,16 +208,19 @@ impl Publisher {
                 _ => None,
             },
         });
-        let result = async {
-            let ticket: Ticket<'_> = match next {
-                Some(Next::End(result)) => return result,
-                Some(Next::SendAgain) => Ticket::for_retry(self, publish).await?,
-                None => Ticket::if_valid(self, publish, invalid)?,
+        // Thousands of these futures can wait, so they hold no more than this.
+        async move {
+            let failure = |reason| PublishFailure::new(reason, Arc::unwrap_or_clone(original));
+            let ticket: Result<Ticket<'_>, FailureReason> = match next {
+                Some(Next::End(result)) => return result.map_err(failure),
+                Some(Next::SendAgain) => Ticket::for_retry(self, publish).await,
+                None => Ticket::if_valid(self, publish, invalid),
             };
-            ticket.result().await
-        };
-        let result: Result<(), FailureReason> = result.await;
-        result.map_err(|reason| PublishFailure::new(reason, Arc::unwrap_or_clone(original)))
+            match ticket {
+                Ok(mut ticket) => ticket.result().await.map_err(failure),
+                Err(reason) => Err(failure(reason)),
+            }
+        }
     }
 
     /// Returns the cached channel for the message's exchange. Returns `None` if the publish cannot

@@ -1,16 +1,18 @@
 //! One message of a publisher, and the steps of each attempt: get a connection, get a channel, send,
 //! settle.
 
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use super::Publisher;
 use super::options::Options;
 use super::unroutable::reroute;
 use crate::api::Confirm;
 use crate::client::publish::attempts::{Attempts, Next};
+use crate::client::publish::deadline::before;
 use crate::client::publish::decision::{Neighbours, Phase};
 use crate::client::publish::failure::{FailureReason, NotSentReason, needs_new_channel};
 use crate::client::session::connections::{Connections, Route};
@@ -100,10 +102,8 @@ impl Publish {
         if !options.policy.waits_for_connection && connections.pool_now().is_none() {
             return Err(client.why_no_connection());
         }
-        match timeout_at(self.attempts.until, connections.pool(route)).await {
-            Ok(Some(pool)) => Ok(pool),
-            Ok(None) | Err(_) => Err(client.why_no_connection()),
-        }
+        let pool = before(self.attempts.until, pin!(connections.pool(route))).await;
+        pool.flatten().ok_or_else(|| client.why_no_connection())
     }
 
     pub(super) async fn channel(
@@ -123,9 +123,9 @@ impl Publish {
                 Some(_) => pool.lease(&options.confirm).await.map(Opened::new),
             }
         };
-        let lease: Opened<Lease> = timeout_at(until, lease)
+        let lease: Opened<Lease> = before(until, pin!(lease))
             .await
-            .unwrap_or_else(|_| Err(pool.timeout_error(options.deadline)))
+            .unwrap_or_else(|| Err(pool.timeout_error(options.deadline)))
             .map_err(|error: Error| NotSentReason::no_channel(&pool.connection, error))?;
         let spare: Option<Arc<Pool>> =
             (placement.route == Route::SpareConnection).then(|| pool.clone());
@@ -146,8 +146,8 @@ impl Publish {
         if options.mark_duplicates && self.attempts.history.may_have_left_a_copy() {
             copy.message = copy.message.header(POSSIBLE_DUPLICATE, true);
         }
-        let sent = lease.publish_again(copy).with_new_id(self.has_new_id);
-        match timeout_at(until, sent).await.map_err(|_| no_room())? {
+        let sent = pin!(lease.publish_again(copy).with_new_id(self.has_new_id));
+        match before(until, sent).await.ok_or_else(no_room)? {
             Ok(confirm) => {
                 if let Some(pool) = &channel.spare {
                     pool.suspects.fetch_add(1, Ordering::Relaxed);
@@ -164,9 +164,9 @@ impl Publish {
         channel: &AttemptChannel,
         confirm: &mut Confirm,
     ) -> Result<(), FailureReason> {
-        match timeout_at(self.attempts.until, confirm).await {
-            Ok(outcome) => FailureReason::check(&outcome),
-            Err(_) => Err(FailureReason::Unknown(channel.lease.why_unconfirmed())),
+        match before(self.attempts.until, Pin::new(confirm)).await {
+            Some(outcome) => FailureReason::check(&outcome),
+            None => Err(FailureReason::Unknown(channel.lease.why_unconfirmed())),
         }
     }
 

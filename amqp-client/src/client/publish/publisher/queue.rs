@@ -7,7 +7,7 @@
 //! A lane exists while its [task](super::sender) runs. If the callers took turns themselves, one
 //! future that is not polled would hold up all the others.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -50,23 +50,17 @@ pub(super) struct OwnLane {
 
 #[derive(Default)]
 pub(super) struct Queue {
-    state: Mutex<State>,
+    /// Entries are answered and dropped outside of the lock.
+    lanes: Mutex<BTreeMap<LaneKey, Lane>>,
     next_number: AtomicU64,
     /// The number of lanes that the fast path could overtake. With 0, it needs no lock.
     lanes_to_mind: AtomicUsize,
 }
 
-/// Entries are answered and dropped outside of the lock.
-#[derive(Default)]
-struct State {
-    /// The waiting publishes by their numbers.
-    waiting: BTreeMap<u64, (LaneKey, Entry)>,
-    lanes: BTreeMap<LaneKey, Lane>,
-}
-
 #[derive(Default)]
 struct Lane {
-    numbers: BTreeSet<u64>,
+    /// The publishes by their numbers.
+    waiting: BTreeMap<u64, Entry>,
     /// Wakes the task when the lane has a new first publish, or stops.
     changed: Arc<Notify>,
 }
@@ -133,7 +127,7 @@ impl Queue {
     }
 
     fn has_lane(&self, key: &LaneKey) -> bool {
-        self.state.lock().lanes.contains_key(key)
+        self.lanes.lock().contains_key(key)
     }
 
     /// Returns the lane to which the first publish of `current` has to move, if any.
@@ -153,13 +147,13 @@ impl Queue {
     /// Puts a publish in its place, and starts the task of a new lane.
     pub(super) fn add(self: &Arc<Self>, key: LaneKey, entry: Entry) {
         let number: u64 = entry.publish.number;
-        let mut state = self.state.lock();
-        if entry.publish.is_stopped() || entry.is_abandoned() {
-            drop(state);
+        let mut lanes = self.lanes.lock();
+        if entry.is_withdrawn() {
+            drop(lanes);
             return entry.give_up(NotSentReason::EarlierFailed);
         }
         let mut new_task = None;
-        let lane: &mut Lane = state.lanes.entry(key.clone()).or_insert_with(|| {
+        let lane: &mut Lane = lanes.entry(key.clone()).or_insert_with(|| {
             let lane: Lane = Lane::default();
             let runtime = entry.publish.publisher.client.connections.runtime.clone();
             let sender: Sender = Sender::new(self.clone(), key.clone(), lane.changed.clone());
@@ -168,11 +162,10 @@ impl Queue {
                 .fetch_add(key.can_be_overtaken().into(), Ordering::Release);
             lane
         });
-        lane.numbers.insert(number);
+        lane.waiting.insert(number, entry);
         let changed: Option<Arc<Notify>> =
-            (lane.numbers.first() == Some(&number)).then(|| lane.changed.clone());
-        state.waiting.insert(number, (key, entry));
-        drop(state);
+            (lane.first() == Some(number)).then(|| lane.changed.clone());
+        drop(lanes);
         if let Some((runtime, sender)) = new_task {
             runtime.spawn(sender.run());
         } else if let Some(changed) = changed {
@@ -182,48 +175,49 @@ impl Queue {
 
     /// Takes the first publish of a lane. If there is none, the lane ends, and so must its task.
     pub(super) fn take_or_end(&self, key: &LaneKey) -> Option<Entry> {
-        let mut state = self.state.lock();
-        let Some(number) = state.first(key) else {
-            state.lanes.remove(key);
+        let mut lanes = self.lanes.lock();
+        let first: Option<Entry> = lanes.get_mut(key)?.take_first();
+        if first.is_none() {
+            lanes.remove(key);
             self.lanes_to_mind
                 .fetch_sub(key.can_be_overtaken().into(), Ordering::Release);
-            return None;
-        };
-        state.remove(number)
+        }
+        first
     }
 
     /// Takes the first publish of a lane.
     pub(super) fn take(&self, key: &LaneKey) -> Option<Entry> {
-        let mut state = self.state.lock();
-        let number: u64 = state.first(key)?;
-        state.remove(number)
+        self.lanes.lock().get_mut(key)?.take_first()
     }
 
     /// Whether a publish with a lower number waits in the lane.
     pub(super) fn has_earlier(&self, key: &LaneKey, number: u64) -> bool {
-        let first: Option<u64> = self.state.lock().first(key);
+        let first: Option<u64> = self.lanes.lock().get(key).and_then(Lane::first);
         first.is_some_and(|first| first < number)
     }
 
-    /// Removes a publish, unless a task has taken it.
-    pub(super) fn remove(&self, number: u64) -> Option<Entry> {
-        self.state.lock().remove(number)
+    /// Removes a publish that has joined this lane, unless a task has taken it.
+    pub(super) fn remove(&self, key: &LaneKey, number: u64) -> Option<Entry> {
+        let mut lanes = self.lanes.lock();
+        let remove = |lane: &mut Lane| lane.waiting.remove(&number);
+        let found: Option<Entry> = lanes.get_mut(key).and_then(remove);
+        // It may have moved to the lane of its destination.
+        found.or_else(|| lanes.values_mut().find_map(remove))
     }
 
     /// Fails the waiting publishes of a lane from `number` on, and all that are added later. The one
     /// with that very number fails with `obstacle`.
     pub(super) fn stop(&self, own: &OwnLane, number: u64, obstacle: NotSentReason) {
-        let mut state = self.state.lock();
+        let mut lanes = self.lanes.lock();
         own.stopped_at.fetch_min(number, Ordering::Release);
-        let Some(lane) = state.lanes.get_mut(&LaneKey::Own(own.id)) else {
+        let Some(lane) = lanes.get_mut(&LaneKey::Own(own.id)) else {
             return;
         };
-        let (numbers, changed) = (lane.numbers.split_off(&number), lane.changed.clone());
-        let stopped = numbers.into_iter().filter_map(|later| state.remove(later));
-        let stopped: Vec<Entry> = stopped.collect();
-        drop(state);
+        let stopped: BTreeMap<u64, Entry> = lane.waiting.split_off(&number);
+        let changed: Arc<Notify> = lane.changed.clone();
+        drop(lanes);
         changed.notify_one();
-        for entry in stopped {
+        for entry in stopped.into_values() {
             match entry.publish.number == number {
                 true => entry.give_up(obstacle.clone()),
                 false => entry.give_up(NotSentReason::EarlierFailed),
@@ -232,21 +226,18 @@ impl Queue {
     }
 
     /// Whether a publish waits in a lane, and no task has taken it.
-    pub(super) fn contains(&self, number: u64) -> bool {
-        self.state.lock().waiting.contains_key(&number)
+    pub(super) fn contains(&self, key: &LaneKey, number: u64) -> bool {
+        let has_it = |lane: &Lane| lane.waiting.contains_key(&number);
+        self.lanes.lock().get(key).is_some_and(has_it)
     }
 }
 
-impl State {
-    fn first(&self, key: &LaneKey) -> Option<u64> {
-        self.lanes.get(key)?.numbers.first().copied()
+impl Lane {
+    fn first(&self) -> Option<u64> {
+        self.waiting.first_key_value().map(|(number, _)| *number)
     }
 
-    fn remove(&mut self, number: u64) -> Option<Entry> {
-        let (key, entry) = self.waiting.remove(&number)?;
-        if let Some(lane) = self.lanes.get_mut(&key) {
-            lane.numbers.remove(&number);
-        }
-        Some(entry)
+    fn take_first(&mut self) -> Option<Entry> {
+        self.waiting.pop_first().map(|(_, entry)| entry)
     }
 }

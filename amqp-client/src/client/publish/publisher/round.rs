@@ -7,18 +7,21 @@
 use std::collections::VecDeque;
 use std::future::pending;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::Poll;
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::sleep_until;
 
 use super::options::Options;
 use super::publish::{AttemptChannel, Placement, Publish};
 use super::queue::LaneKey;
+use super::reply::{Progress, Reply};
 use super::sender::{Sender, Setback};
-use super::ticket::{Entry, Reply};
+use super::ticket::Entry;
 use crate::api::Confirm;
 use crate::client::publish::attempts::Next;
+use crate::client::publish::deadline::poll_once;
 use crate::client::publish::decision::Neighbours;
 use crate::client::publish::failure::{FailureReason, NotSentReason};
 
@@ -53,6 +56,7 @@ impl Round<'_> {
         loop {
             if let Some(entry) = round.next_entry() {
                 round.send(entry).await;
+                tokio::task::consume_budget().await;
             } else if round.in_flight.is_empty() {
                 return;
             } else {
@@ -82,32 +86,43 @@ impl Round<'_> {
         None
     }
 
-    /// Sends a message when there is room, unless an outcome that comes first ends the round.
     async fn send(&mut self, mut entry: Entry) {
         let size: usize = entry.publish.publication().message.body().len();
-        let until: Instant = entry.publish.attempts.until;
-        let sent: Result<Confirm, Setback> = {
-            let mut send = pin!(self.sender.send(self.channel, &mut entry));
-            loop {
-                let has_room: bool = self.has_room(size);
-                tokio::select! {
-                    biased;
-                    () = self.settle_oldest() => if !self.takes_more {
-                        break Err(Setback::NotItsTurn);
-                    },
-                    sent = &mut send, if has_room => break sent,
-                    () = sleep_until(until), if !has_room => break Err(Setback::NotItsTurn),
-                }
-            }
-        };
-        match sent {
+        match self.send_in_window(&entry, size).await {
             Ok(confirm) => {
-                entry.note_sent();
+                entry.reply.progress = Progress::MayBeAtBroker;
                 self.bytes += size;
                 self.in_flight.push_back((entry, confirm));
             }
             Err(setback) => self.takes_more &= !self.sender.set_back(entry, setback),
         }
+    }
+
+    /// Sends a message when there is room, unless an outcome that comes first ends the round.
+    async fn send_in_window(&mut self, entry: &Entry, size: usize) -> Result<Confirm, Setback> {
+        let mut send = pin!(self.sender.send(self.channel, entry));
+        // Most messages need not wait, and then no timer is set for the oldest one.
+        while let Some((_, confirm)) = self.in_flight.front_mut()
+            && let Poll::Ready(outcome) = poll_once(Pin::new(confirm)).await
+        {
+            self.settle(FailureReason::check(&outcome));
+        }
+        if self.takes_more
+            && self.has_room(size)
+            && let Poll::Ready(sent) = poll_once(send.as_mut()).await
+        {
+            return sent;
+        }
+        while self.takes_more {
+            let has_room: bool = self.has_room(size);
+            tokio::select! {
+                biased;
+                () = self.settle_oldest() => {}
+                sent = &mut send, if has_room => return sent,
+                () = sleep_until(entry.publish.attempts.until), if !has_room => break,
+            }
+        }
+        Err(Setback::NotItsTurn)
     }
 
     fn has_room(&self, size: usize) -> bool {
@@ -127,15 +142,19 @@ impl Round<'_> {
         let outcome: Result<(), FailureReason> = tokio::select! {
             biased;
             outcome = entry.publish.outcome(self.channel, confirm) => outcome,
-            () = entry.reply.closed() => Err(FailureReason::NotSent(NotSentReason::EarlierFailed)),
+            () = entry.reply.mailbox.abandoned() => {
+                Err(FailureReason::NotSent(NotSentReason::EarlierFailed))
+            }
         };
-        if let Some((entry, _)) = self.in_flight.pop_front() {
-            self.bytes -= entry.publish.publication().message.body().len();
-            self.settle(entry, outcome);
-        }
+        self.settle(outcome);
     }
 
-    fn settle(&mut self, mut entry: Entry, outcome: Result<(), FailureReason>) {
+    /// Acts on the outcome of the oldest message in flight.
+    fn settle(&mut self, outcome: Result<(), FailureReason>) {
+        let Some((mut entry, _)) = self.in_flight.pop_front() else {
+            return;
+        };
+        self.bytes -= entry.publish.publication().message.body().len();
         let neighbours = Neighbours {
             has_successor: !self.in_flight.is_empty(),
             ..Neighbours::default()
@@ -150,13 +169,13 @@ impl Round<'_> {
                 self.takes_more = false;
                 match self.sender.key {
                     LaneKey::Own(_) => self.sender.put_back(entry),
-                    _ => drop(entry.reply.send(Reply::SendAgain(entry.publish))),
+                    _ => entry.reply.send(Reply::SendAgain(entry.publish)),
                 }
             }
             Err(panic) => {
                 let publish: &Publish = &entry.publish;
                 publish.publisher.stop_if_ordered(publish.number);
-                drop(entry.reply.send(Reply::Panic(panic)));
+                entry.reply.send(Reply::Panic(panic));
             }
         }
     }

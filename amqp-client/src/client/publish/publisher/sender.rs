@@ -3,16 +3,18 @@
 //! On a shared channel, it sends a message and hands the confirm to the caller. On a channel of its
 //! own, it sends in [rounds](super::round).
 
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::Poll;
 
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::Notify;
 use tokio::time::Instant;
-use tracing::Instrument;
 
 use super::publish::{AttemptChannel, Placement, Publish};
 use super::queue::{LaneKey, Queue};
 use super::round::Round;
-use super::ticket::{Entry, Reply};
+use super::ticket::Entry;
 use crate::api::Confirm;
 use crate::client::publish::attempts::Next;
 use crate::client::publish::failure::{FailureReason, NotSentReason};
@@ -46,15 +48,17 @@ impl Sender {
     }
 
     pub(super) async fn run(mut self) {
-        while let Some(mut entry) = self.queue.take_or_end(&self.key) {
-            let (publish, placement) = (&*entry.publish, entry.publish.placement());
-            let open = self.open(publish, placement);
-            match self.in_turn(publish, &mut entry.reply, open).await {
+        while let Some(entry) = self.queue.take_or_end(&self.key) {
+            let placement: Placement = entry.publish.placement();
+            let opened: Result<AttemptChannel, Setback> = self
+                .in_turn(&entry, pin!(self.open(&entry.publish, placement)))
+                .await;
+            match opened {
                 Ok(channel) if placement.window.is_some() => {
                     Round::run(&self, &channel, placement, entry).await;
                 }
-                Ok(channel) => match self.send(&channel, &mut entry).await {
-                    Ok(confirm) => entry.hand_over(channel, confirm),
+                Ok(channel) => match self.send(&channel, &entry).await {
+                    Ok(confirm) => entry.reply.hand_over(entry.publish, channel, confirm),
                     Err(setback) => _ = self.set_back(entry, setback),
                 },
                 Err(setback) => _ = self.set_back(entry, setback),
@@ -90,30 +94,31 @@ impl Sender {
     pub(super) async fn send(
         &self,
         channel: &AttemptChannel,
-        entry: &mut Entry,
+        entry: &Entry,
     ) -> Result<Confirm, Setback> {
-        let send = async { entry.publish.send(channel).await.map_err(Setback::NotSent) };
-        let send = send.instrument(entry.span.clone());
-        self.in_turn(&entry.publish, &mut entry.reply, send).await
+        let send = pin!(async { entry.publish.send(channel).await.map_err(Setback::NotSent) });
+        self.in_turn(entry, send).await
     }
 
     /// Runs `step` for as long as the publish is the first of its lane, and its caller waits.
     async fn in_turn<T>(
         &self,
-        publish: &Publish,
-        reply: &mut oneshot::Sender<Reply>,
-        step: impl Future<Output = Result<T, Setback>>,
+        entry: &Entry,
+        mut step: Pin<&mut impl Future<Output = Result<T, Setback>>>,
     ) -> Result<T, Setback> {
-        let displaced = async {
-            while !publish.is_stopped() && !self.queue.has_earlier(&self.key, publish.number) {
-                self.changed.notified().await;
+        let mut checked = poll_fn(|cx| {
+            if entry.is_withdrawn() || self.queue.has_earlier(&self.key, entry.publish.number) {
+                return Poll::Ready(Err(Setback::NotItsTurn));
             }
-        };
-        tokio::select! {
-            biased;
-            () = reply.closed() => Err(Setback::NotItsTurn),
-            () = displaced => Err(Setback::NotItsTurn),
-            result = step => result,
+            entry.span.in_scope(|| step.as_mut().poll(cx))
+        });
+        loop {
+            tokio::select! {
+                biased;
+                result = &mut checked => return result,
+                () = entry.reply.mailbox.abandoned() => {}
+                () = self.changed.notified() => {}
+            }
         }
     }
 
