@@ -683,6 +683,40 @@ async fn rule_07_bindings_and_consumers_wait_until_a_server_named_queue_is_resto
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_message_that_waits_for_its_reply_queue_holds_up_no_other() {
+    let (client, mut peer, mut servers) = connected().await;
+    let topology = Topology::new().server_named_queue("mine", QueueDeclare::new("").exclusive());
+    let server = async {
+        let (channel, _) = next_declare(&mut peer).await.unwrap();
+        let queue = short!("amq.gen-1");
+        peer.send(
+            channel,
+            queue::DeclareOk {
+                queue,
+                ..Default::default()
+            },
+        )
+        .await;
+    };
+    tokio::join!(client.declare(topology), server).0.unwrap();
+    drop(peer);
+    let mut peer = servers.accept().await;
+    refuse_declare(&mut peer).await;
+    // The second attempt gets no answer, so the queue stays missing.
+    next_declare(&mut peer).await.unwrap();
+    let publisher = client.publisher().deadline(Duration::from_secs(1));
+    let mut request = Box::pin(publisher.publish("", "work", message("").reply_to("mine")));
+    assert!(futures_util::poll!(&mut request).is_pending());
+    let server = async {
+        let channel = peer.open_confirm_channel().await;
+        assert_eq!(&peer.expect_publish().await.body[..], b"tea");
+        peer.send_ack(channel, 1, false).await;
+    };
+    let (published, ()) = tokio::join!(publisher.publish("", "work", message("tea")), server);
+    published.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn queues_without_an_answer_do_not_prevent_the_repair_of_a_later_queue() {
     let (client, mut peer, mut servers) = connected().await;
     let names = ["a", "b", "c", "slow"];

@@ -18,8 +18,8 @@ use crate::error::Closed;
 use crate::message::Publication;
 use crate::outcome::UnknownReason;
 
-/// A transaction forgets its further destinations. They miss only the quarantine, in which the first
-/// one is enough to send a repeat of the transaction to the spare connection.
+/// A transaction forgets its further destinations. They miss only the quarantine, in which the
+/// first one is enough to send a repeat of the transaction to the spare connection.
 const MAX_DESTINATIONS: usize = 256;
 
 /// The exchanges and routing keys of the messages since the last commit.

@@ -27,15 +27,15 @@ use crate::client::broker_errors::{Verdict, is_low_on_disk, may_have_caused};
 use crate::error::{Closed, UsageError};
 use crate::outcome::UnknownReason;
 
-/// Each step of the search for a bad message divides the suspects by this number. Halving would take
-/// fewer round trips, but each step can leave a copy of the messages just before the bad one.
+/// Each step of the search for a bad message divides the suspects by this number. Halving would
+/// take fewer round trips, but each step can leave a copy of the messages just before the bad one.
 pub(super) const SEARCH_FACTOR: usize = 8;
 
 /// What a way to publish allows.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::client) struct Policy {
-    /// How many attempts may leave a copy in a queue. With 0, not even a message that was never sent
-    /// gets another attempt.
+    /// How many attempts may leave a copy in a queue. With 0, not even a message that was never
+    /// sent gets another attempt.
     pub(super) attempts: u32,
     /// Whether a message is sent again although the broker may have stored it.
     pub(super) repeats_unknown: bool,
@@ -97,7 +97,8 @@ pub(super) enum Decision {
     SendAgain,
     /// Declare a part of the topology again.
     Repair(Missing, Then),
-    /// Keep the message away from the others, because it may have closed their channel or connection.
+    /// Keep the message away from the others, because it may have closed their channel or
+    /// connection.
     Isolate(Scope, Then),
 }
 
@@ -140,8 +141,8 @@ pub(super) struct History {
     attempts: u32,
     /// How many of them were nacked. If the message has several queues, some may still have it.
     nacks: u32,
-    /// The most recent unknown outcome. A later nack does not prove that this attempt has failed: the
-    /// deduplication plugin nacks a message that the broker already has.
+    /// The most recent unknown outcome. A later nack does not prove that this attempt has failed:
+    /// the deduplication plugin nacks a message that the broker already has.
     unknown: Option<UnknownReason>,
     /// Why the last attempt has failed.
     pub(super) last: Option<FailureReason>,
@@ -222,7 +223,8 @@ impl History {
                         }
                         FailureReason::Invalid(UsageError::ChannelClosed(closed))
                     }
-                    // Only the cause of this refusal is in doubt, and the next attempt will tell it.
+                    // Only the cause of this refusal is in doubt, and the next attempt will tell
+                    // it.
                     Verdict::Unavailable | Verdict::Expired if closed.may_hide_expiry() => {
                         FailureReason::Unknown(UnknownReason::ChannelClosed(closed))
                     }

@@ -32,7 +32,8 @@ pub(super) struct RequestChannel {
     _reader: JoinSet<()>,
 }
 
-/// The requests that wait for a reply, keyed by correlation id. `None` once the consumer of the replies has ended.
+/// The requests that wait for a reply, keyed by correlation id. `None` once the consumer of the
+/// replies has ended.
 type PendingRequests = Mutex<Option<HashMap<ShortStr<'static>, oneshot::Sender<api::Delivery>>>>;
 
 impl RequestChannel {

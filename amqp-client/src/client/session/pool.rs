@@ -27,8 +27,8 @@ use super::low_disk::LowDisk;
 use crate::api::{Channel, Connection};
 use crate::error::{Error, UsageError};
 
-/// The pool keeps this many channels for publishing open, even if nobody uses them. From this number
-/// on, it reuses the channel of another exchange before it opens a new one.
+/// The pool keeps this many channels for publishing open, even if nobody uses them. From this
+/// number on, it reuses the channel of another exchange before it opens a new one.
 const SOFT_CHANNEL_LIMIT: usize = 64;
 
 /// A retired channel may wait long for its confirms. After this time, a waiting caller retires
@@ -138,7 +138,8 @@ impl Pool {
         slot
     }
 
-    /// Calls `find` when it is the caller's turn, and again until the connection has a free channel.
+    /// Calls `find` when it is the caller's turn, and again until the connection has a free
+    /// channel.
     async fn in_turn<T>(
         &self,
         purpose: Purpose,

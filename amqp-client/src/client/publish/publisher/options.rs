@@ -51,8 +51,8 @@ impl Options {
         }
     }
 
-    /// Returns a key that is the same for the publishes that share a channel, and wait for it in the
-    /// same way.
+    /// Returns a key that is the same for the publishes that share a channel, and wait for it in
+    /// the same way.
     pub(super) fn channel_key(&self, exchange: &ShortStr<'_>) -> u64 {
         let ConfirmOptions {
             max_in_flight,
@@ -89,19 +89,22 @@ impl Publisher {
         })
     }
 
-    /// Keeps the order of the messages, also through retries and across exchanges, while many are in flight. The order
-    /// is that in which the futures of [`publish`](Self::publish) are first polled, or in which the messages enter a
-    /// [sink](Self::sink) or a [batch](Self::batch). Clones share it.
+    /// Keeps the order of the messages, also through retries and across exchanges, while many are
+    /// in flight. The order is that in which the futures of [`publish`](Self::publish) are first
+    /// polled, or in which the messages enter a [sink](Self::sink) or a [batch](Self::batch).
+    /// Clones share it.
     ///
-    /// After a lost connection or channel, the unconfirmed messages are sent again in their order, before any new one.
-    /// Some may then arrive twice. Ignoring duplicates, each queue gets the messages in order, unless one is rejected or
-    /// unroutable.
+    /// After a lost connection or channel, the unconfirmed messages are sent again in their order,
+    /// before any new one. Some may then arrive twice. Ignoring duplicates, each queue gets the
+    /// messages in order, unless one is rejected or unroutable.
     ///
-    /// **The first call that returns an error stops the publisher for good**, and so does a call that is
-    /// dropped after its first poll. The messages that were already sent get their own outcomes, and the others fail with
-    /// [`EarlierFailed`](crate::client::NotSentReason::EarlierFailed). To continue, call `ordered` again, which returns a
-    /// new publisher, and publish from the first failure on. [The guide](crate::guide::publishing#order) has an example, and the
-    /// [limits for queues that reject messages](crate::guide::symptoms#an-ordered-publisher-stops).
+    /// **The first call that returns an error stops the publisher for good**, and so does a call
+    /// that is dropped after its first poll. The messages that were already sent get their own
+    /// outcomes, and the others fail with
+    /// [`EarlierFailed`](crate::client::NotSentReason::EarlierFailed). To continue, call `ordered`
+    /// again, which returns a new publisher, and publish from the first failure on. [The
+    /// guide](crate::guide::publishing#order) has an example, and the [limits for queues that
+    /// reject messages](crate::guide::symptoms#an-ordered-publisher-stops).
     #[must_use]
     pub fn ordered(self) -> Self {
         self.with(|options| {
@@ -110,11 +113,11 @@ impl Publisher {
         })
     }
 
-    /// Sets how long [`publish`](Self::publish) may take, including all attempts and the wait for a connection.
-    /// Default: 30 seconds.
+    /// Sets how long [`publish`](Self::publish) may take, including all attempts and the wait for a
+    /// connection. Default: 30 seconds.
     ///
-    /// Publishers with different deadlines use separate channels, so use a few fixed deadlines instead of computing a
-    /// deadline for each message.
+    /// Publishers with different deadlines use separate channels, so use a few fixed deadlines
+    /// instead of computing a deadline for each message.
     #[must_use]
     pub fn deadline(self, deadline: Duration) -> Self {
         let deadline = deadline.min(NEVER);
@@ -124,25 +127,28 @@ impl Publisher {
         })
     }
 
-    /// Limits how often a message is sent to the broker. The lowest limit is 1. By default only the deadline limits the
-    /// attempts.
+    /// Limits how often a message is sent to the broker. The lowest limit is 1. By default only the
+    /// deadline limits the attempts.
     ///
-    /// Each attempt can leave a copy. If one queue of an exchange is full, the broker nacks the message although the
-    /// other queues have it. With one attempt, no queue gets the message twice.
+    /// Each attempt can leave a copy. If one queue of an exchange is full, the broker nacks the
+    /// message although the other queues have it. With one attempt, no queue gets the message
+    /// twice.
     ///
-    /// An attempt does not count if the message was not sent, or if it was [rerouted](Self::on_unroutable).
+    /// An attempt does not count if the message was not sent, or if it was
+    /// [rerouted](Self::on_unroutable).
     #[must_use]
     pub fn attempts(self, attempts: u32) -> Self {
         self.with(|options| options.policy.attempts = attempts.max(1))
     }
 
-    /// Limits the number and the total body size of the messages in flight to each exchange. When a limit is reached,
-    /// further publishes wait. Default: 1,024 messages and 64 MiB.
+    /// Limits the number and the total body size of the messages in flight to each exchange. When a
+    /// limit is reached, further publishes wait. Default: 1,024 messages and 64 MiB.
     ///
-    /// Each exchange has its own channel and its own limits, so that reaching a limit for one exchange does not delay
-    /// messages to other exchanges. A publisher that uses three exchanges may have three times as much in flight.
-    /// Publishers that share their channels also share the limits. An [`ordered`](Self::ordered) publisher has one
-    /// channel of its own, so its limits are for all exchanges together.
+    /// Each exchange has its own channel and its own limits, so that reaching a limit for one
+    /// exchange does not delay messages to other exchanges. A publisher that uses three exchanges
+    /// may have three times as much in flight. Publishers that share their channels also share the
+    /// limits. An [`ordered`](Self::ordered) publisher has one channel of its own, so its limits
+    /// are for all exchanges together.
     #[must_use]
     pub fn in_flight(self, messages: usize, bytes: usize) -> Self {
         self.with(|options| {
@@ -151,64 +157,70 @@ impl Publisher {
         })
     }
 
-    /// Sets how long to wait for a basic.return after the ack has arrived. Default: no wait. Only a broker that
-    /// returns a message even after its reply to a later method needs one; no [known broker](crate::guide::brokers) does.
-    /// See [`ConfirmOptions::wait_for_returns`].
+    /// Sets how long to wait for a basic.return after the ack has arrived. Default: no wait. Only a
+    /// broker that returns a message even after its reply to a later method needs one; no [known
+    /// broker](crate::guide::brokers) does. See [`ConfirmOptions::wait_for_returns`].
     #[must_use]
     pub fn wait_for_returns(self, wait: Duration) -> Self {
         self.with(|options| options.confirm = options.confirm.clone().wait_for_returns(wait))
     }
 
-    /// Omits the [`RETURN_NUMBER`](crate::RETURN_NUMBER) header, which the client uses to match a returned message to
-    /// its publish. Without the header, only one mandatory message can be in flight to each exchange at a time. See
-    /// [`ConfirmOptions::without_return_numbers`].
+    /// Omits the [`RETURN_NUMBER`](crate::RETURN_NUMBER) header, which the client uses to match a
+    /// returned message to its publish. Without the header, only one mandatory message can be in
+    /// flight to each exchange at a time. See [`ConfirmOptions::without_return_numbers`].
     #[must_use]
     pub fn without_return_numbers(self) -> Self {
         self.with(|options| options.confirm = options.confirm.clone().without_return_numbers())
     }
 
-    /// Publishes without the mandatory flag, so the broker drops unroutable messages. You can still set the flag on
-    /// individual messages with [`Message::mandatory`](crate::Message::mandatory).
+    /// Publishes without the mandatory flag, so the broker drops unroutable messages. You can still
+    /// set the flag on individual messages with [`Message::mandatory`](crate::Message::mandatory).
     #[must_use]
     pub fn not_mandatory(self) -> Self {
         self.with(|options| options.defaults.mandatory = false)
     }
 
-    /// Makes publishes fail immediately with [`NotSentReason::Disconnected`](crate::client::NotSentReason::Disconnected) while
-    /// the client is not connected, or with [`CannotConnect`](crate::client::NotSentReason::CannotConnect) if the
-    /// broker refuses it. By default a publish waits for a connection until the deadline passes.
+    /// Makes publishes fail immediately with
+    /// [`NotSentReason::Disconnected`](crate::client::NotSentReason::Disconnected) while the client
+    /// is not connected, or with [`CannotConnect`](crate::client::NotSentReason::CannotConnect) if
+    /// the broker refuses it. By default a publish waits for a connection until the deadline
+    /// passes.
     #[must_use]
     pub fn fail_while_disconnected(self) -> Self {
         self.with(|options| options.policy.waits_for_connection = false)
     }
 
-    /// Makes a publish fail immediately if its outcome is unknown. By default the message is published again with the
-    /// same id, and may arrive twice. A nacked message is still repeated, unless you limit the
-    /// [`attempts`](Self::attempts).
+    /// Makes a publish fail immediately if its outcome is unknown. By default the message is
+    /// published again with the same id, and may arrive twice. A nacked message is still repeated,
+    /// unless you limit the [`attempts`](Self::attempts).
     ///
-    /// One invalid message can cause unknown outcomes for other messages. If a message has an invalid property, such as
-    /// the `user_id` of another user, the broker closes the channel (reply code 406). All other messages in flight to
-    /// the same exchange use that channel, so their confirms never arrive.
+    /// One invalid message can cause unknown outcomes for other messages. If a message has an
+    /// invalid property, such as the `user_id` of another user, the broker closes the channel
+    /// (reply code 406). All other messages in flight to the same exchange use that channel, so
+    /// their confirms never arrive.
     #[must_use]
     pub fn report_unknown(self) -> Self {
         self.with(|options| options.policy.repeats_unknown = false)
     }
 
-    /// Sets the header [`POSSIBLE_DUPLICATE`](crate::client::POSSIBLE_DUPLICATE) to true when the publisher retries a message
-    /// after an unknown outcome or a [nack](crate::client::FailureReason::Rejected). [`publish_again`](Self::publish_again) does not
-    /// know the earlier outcome, so set the header yourself before you call that method.
+    /// Sets the header [`POSSIBLE_DUPLICATE`](crate::client::POSSIBLE_DUPLICATE) to true when the
+    /// publisher retries a message after an unknown outcome or a
+    /// [nack](crate::client::FailureReason::Rejected). [`publish_again`](Self::publish_again) does
+    /// not know the earlier outcome, so set the header yourself before you call that method.
     #[must_use]
     pub fn mark_duplicates(self) -> Self {
         self.with(|options| options.mark_duplicates = true)
     }
 
-    /// Opens a new channel after each nack. Some brokers nack everything on a channel after an internal error.
+    /// Opens a new channel after each nack. Some brokers nack everything on a channel after an
+    /// internal error.
     #[must_use]
     pub fn new_channel_after_nack(self) -> Self {
         self.with(|options| options.new_channel_after_nack = true)
     }
 
-    /// Sets a callback that decides what to do with an unroutable message. By default the publish fails.
+    /// Sets a callback that decides what to do with an unroutable message. By default the publish
+    /// fails.
     ///
     /// ```no_run
     /// use amqp_client::client::{Client, Unroutable};
@@ -243,15 +255,16 @@ impl Publisher {
         self.with(|options| options.defaults.content_type = Some(content_type.into()))
     }
 
-    /// Adds this header to each message that has no header with this name. If the header is invalid, publishing those
-    /// messages fails.
+    /// Adds this header to each message that has no header with this name. If the header is
+    /// invalid, publishing those messages fails.
     #[must_use]
     pub fn header<'v>(self, name: impl Into<String>, value: impl Into<Value<'v>>) -> Self {
         let header = (name.into(), value.into().into_owned());
         self.with(|options| options.defaults.headers.push(header))
     }
 
-    /// Uses the time of the publish call as the default [timestamp](crate::Message::timestamp) of messages.
+    /// Uses the time of the publish call as the default [timestamp](crate::Message::timestamp) of
+    /// messages.
     #[must_use]
     pub fn timestamp(self) -> Self {
         self.with(|options| options.defaults.timestamp = true)

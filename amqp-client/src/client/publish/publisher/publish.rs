@@ -1,5 +1,5 @@
-//! One message of a publisher, and the steps of each attempt: get a connection, get a channel, send,
-//! settle.
+//! One message of a publisher, and the steps of each attempt: get a connection, get a channel,
+//! send, settle.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -41,8 +41,8 @@ pub(super) struct Publish {
 #[derive(Clone, Copy, PartialEq)]
 pub(super) struct Placement {
     pub(super) route: Route<'static>,
-    /// The number of messages in flight on a channel that other publishers do not use. `None` stands
-    /// for the shared channel of the exchange.
+    /// The number of messages in flight on a channel that other publishers do not use. `None`
+    /// stands for the shared channel of the exchange.
     pub(super) window: Option<usize>,
 }
 
@@ -170,7 +170,8 @@ impl Publish {
         }
     }
 
-    /// Ends an attempt that was sent on `channel`. This may run the callback for unroutable messages.
+    /// Ends an attempt that was sent on `channel`. This may run the callback for unroutable
+    /// messages.
     pub(super) fn settle_sent(
         &mut self,
         channel: &AttemptChannel,
@@ -231,6 +232,14 @@ impl Publish {
             }
             Err(error) => self.settle_unsent(FailureReason::Invalid(error)),
         })
+    }
+
+    /// Whether the publish waits for its next attempt in its lane, so that it is not overtaken. One
+    /// that the broker never got does, unless it lacks something that the others do not need.
+    pub(super) fn keeps_its_place(&self) -> bool {
+        let Publisher { client, options } = &self.publisher;
+        let has_reply_queue = || client.topology.rename(self.publication().clone()).is_some();
+        options.own_lane.is_some() || !self.attempts.was_sent() && has_reply_queue()
     }
 
     /// Whether an ordered publisher or a batch has stopped before this message.

@@ -2,7 +2,8 @@
 //! turn.
 //!
 //! The queue has a *lane* for each group of publishes whose order matters. The one rule of order is
-//! that the lowest number in a lane goes first. A publish keeps its number through all its attempts.
+//! that the lowest number in a lane goes first. A publish keeps its number through all its
+//! attempts.
 //!
 //! A lane exists while its [task](super::sender) runs. If the callers took turns themselves, one
 //! future that is not polled would hold up all the others.
@@ -205,8 +206,8 @@ impl Queue {
         found.or_else(|| lanes.values_mut().find_map(remove))
     }
 
-    /// Fails the waiting publishes of a lane from `number` on, and all that are added later. The one
-    /// with that very number fails with `obstacle`.
+    /// Fails the waiting publishes of a lane from `number` on, and all that are added later. The
+    /// one with that very number fails with `obstacle`.
     pub(super) fn stop(&self, own: &OwnLane, number: u64, obstacle: NotSentReason) {
         let mut lanes = self.lanes.lock();
         own.stopped_at.fetch_min(number, Ordering::Release);

@@ -15,7 +15,6 @@ use tokio::time::sleep_until;
 
 use super::options::Options;
 use super::publish::{AttemptChannel, Placement, Publish};
-use super::queue::LaneKey;
 use super::reply::{Progress, Reply};
 use super::sender::{Sender, Setback};
 use super::ticket::Entry;
@@ -167,10 +166,7 @@ impl Round<'_> {
             }
             Ok(Next::SendAgain) => {
                 self.takes_more = false;
-                match self.sender.key {
-                    LaneKey::Own(_) => self.sender.put_back(entry),
-                    _ => entry.reply.send(Reply::SendAgain(entry.publish)),
-                }
+                self.sender.retry(entry);
             }
             Err(panic) => {
                 let publish: &Publish = &entry.publish;

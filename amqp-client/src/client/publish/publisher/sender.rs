@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::publish::{AttemptChannel, Placement, Publish};
 use super::queue::{LaneKey, Queue};
+use super::reply::Reply;
 use super::round::Round;
 use super::ticket::Entry;
 use crate::api::Confirm;
@@ -125,16 +126,26 @@ impl Sender {
     /// Returns whether the publish waits again.
     pub(super) fn set_back(&self, mut entry: Entry, setback: Setback) -> bool {
         let next: Next = match setback {
-            Setback::NotItsTurn => Next::SendAgain,
+            Setback::NotItsTurn => {
+                self.put_back(entry);
+                return true;
+            }
             Setback::NotSent(reason) => entry.publish.settle_unsent(reason),
             Setback::Expired(reason) => Next::End(Err(reason)),
         };
         let waits_again: bool = matches!(next, Next::SendAgain);
         match next {
             Next::End(result) => entry.end(result),
-            Next::SendAgain => self.put_back(entry),
+            Next::SendAgain => self.retry(entry),
         }
         waits_again
+    }
+
+    pub(super) fn retry(&self, entry: Entry) {
+        match entry.publish.keeps_its_place() {
+            true => self.put_back(entry),
+            false => entry.reply.send(Reply::SendAgain(entry.publish)),
+        }
     }
 
     pub(super) fn put_back(&self, entry: Entry) {

@@ -43,8 +43,8 @@ impl Entry {
         self.reply.mailbox.is_abandoned() || self.publish.is_stopped()
     }
 
-    /// Tells the caller the result. An ordered publisher stops before the caller hears of a failure,
-    /// so that it cannot send one more message.
+    /// Tells the caller the result. An ordered publisher stops before the caller hears of a
+    /// failure, so that it cannot send one more message.
     pub(super) fn end(self, result: Result<(), FailureReason>) {
         if result.is_err() {
             self.publish.publisher.stop_if_ordered(self.publish.number);
@@ -96,19 +96,19 @@ impl<'p> Ticket<'p> {
         ticket
     }
 
-    /// Adds a publish whose last attempt has failed. One that the broker never got goes back to its
-    /// place at once, so that it is not overtaken.
+    /// Adds a publish whose last attempt has failed.
     pub(super) async fn for_retry(
         publisher: &'p Publisher,
         publish: Box<Publish>,
     ) -> Result<Self, FailureReason> {
-        if publish.attempts.was_sent() {
+        if !publish.keeps_its_place() {
             publish.attempts.wait().await?;
         }
         Ok(Ticket::new(publisher, publish))
     }
 
-    /// Waits until the message is confirmed, the deadline passes, or another attempt would not help.
+    /// Waits until the message is confirmed, the deadline passes, or another attempt would not
+    /// help.
     pub(super) async fn result(&mut self) -> Result<(), FailureReason> {
         loop {
             let publish: Box<Publish> = match self.reply().await {
@@ -146,8 +146,8 @@ impl<'p> Ticket<'p> {
         reply
     }
 
-    /// Ends the wait behind publishes that may have later deadlines. In any other lane, the task gets
-    /// to each publish in time, and knows best what it has waited for.
+    /// Ends the wait behind publishes that may have later deadlines. In any other lane, the task
+    /// gets to each publish in time, and knows best what it has waited for.
     fn expire(&self) {
         let Publisher { client, options } = self.publisher;
         let is_mixed: bool =

@@ -15,10 +15,11 @@ pub(super) type OnUnroutable = dyn Fn(&Publication) -> Unroutable + Send + Sync;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Unroutable {
-    /// The publish fails with [`FailureReason::Unroutable`](crate::client::FailureReason::Unroutable).
+    /// The publish fails with
+    /// [`FailureReason::Unroutable`](crate::client::FailureReason::Unroutable).
     Fail,
-    /// The message is published with this exchange and routing key instead. If the message is still unroutable, the
-    /// publish fails.
+    /// The message is published with this exchange and routing key instead. If the message is still
+    /// unroutable, the publish fails.
     Reroute {
         /// The exchange.
         exchange: ShortStr<'static>,

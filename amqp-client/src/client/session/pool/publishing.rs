@@ -1,5 +1,5 @@
-//! The channels for publishing: how many there are, which exchanges each has used, and what `Health`
-//! reports about them.
+//! The channels for publishing: how many there are, which exchanges each has used, and what
+//! `Health` reports about them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -20,8 +20,8 @@ use crate::proto::ChannelId;
 /// The number of exchanges that a channel remembers.
 const MAX_EXCHANGES: usize = 256;
 
-/// How long `Health` reports that a publisher got no channel, or lost it. Only another publish could
-/// show that the fault is over, and a service that is not ready may get no work to publish.
+/// How long `Health` reports that a publisher got no channel, or lost it. Only another publish
+/// could show that the fault is over, and a service that is not ready may get no work to publish.
 const ERROR_REPORT_TIME: Duration = Duration::from_secs(10);
 
 /// A channel for publishing. `C` is its handle, whose type tells the mode.
@@ -168,8 +168,8 @@ impl Pool {
             .unwrap_or_else(|| self.connection.timed_out(operation, after))
     }
 
-    /// Sends channel.open, and returns the future of the channel. Publishers leave a few channels to
-    /// consumers and repairs, unless they have none at all.
+    /// Sends channel.open, and returns the future of the channel. Publishers leave a few channels
+    /// to consumers and repairs, unless they have none at all.
     pub(super) fn start_for_publishing(
         &self,
     ) -> Result<impl Future<Output = Result<PublishChannel<Channel>, Error>> + use<>, UsageError>
@@ -204,8 +204,8 @@ impl Pool {
         Arc::strong_count(&self.publishing) - 1
     }
 
-    /// Records for `Health` whether a publisher got its channel. A blocked or lost connection has its
-    /// own report.
+    /// Records for `Health` whether a publisher got its channel. A blocked or lost connection has
+    /// its own report.
     pub(super) fn note_opening(&self, error: Option<&Error>) {
         let error: Option<(Instant, Error)> = error
             .filter(|_| self.connection.is_open() && self.connection.blocked().is_none())

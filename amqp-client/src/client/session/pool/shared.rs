@@ -31,8 +31,8 @@ struct Shared {
 }
 
 impl Pool {
-    /// Returns the shared channel for this exchange, without checking that it is still open. Returns
-    /// `None` while publishes wait for the broker's disk.
+    /// Returns the shared channel for this exchange, without checking that it is still open.
+    /// Returns `None` while publishes wait for the broker's disk.
     #[inline]
     pub(in crate::client) fn cached(
         &self,
@@ -66,8 +66,8 @@ impl Pool {
         channel.wait().await
     }
 
-    /// Closes the shared channels, so that the publishes whose confirms wait behind a stall are sent
-    /// again. These channels have no deliveries.
+    /// Closes the shared channels, so that the publishes whose confirms wait behind a stall are
+    /// sent again. These channels have no deliveries.
     pub(in crate::client) fn leave_after_stall(&self) {
         self.stalled.notify_waiters();
         let state: State = std::mem::take(&mut self.shared.0.lock());
