@@ -35,7 +35,7 @@
 //! - **A proxy**: [`link::handshake`] opens the connection to each side. [`Assembler::receive`] collects the frames of a
 //!   channel, and [`content::Received::encode`] writes them again. [`Frame`] and [`Method`] display as log lines without
 //!   secrets. `examples/proxy.rs` is a whole proxy that pools channels.
-//! - **A broker**: `amqp_broker::protocol` is the whole server side of a connection, built on this crate. To write that
+//! - **A broker**: the module `server` is the whole server side of a connection. To write that
 //!   part yourself, use the same pieces as a proxy.
 //! - **A fuzzer**: the module `conversation` generates what a client or a server sends, either valid or with one
 //!   violation. It needs the feature `arbitrary`.
@@ -44,6 +44,9 @@
 //!
 //! The feature `serde`, off by default, converts tables and message properties to and from the formats of serde, and
 //! tables also to and from Rust types. It needs no `std`.
+//!
+//! The feature `server`, off by default, adds the module `server`. It needs `std`, and no other
+//! crate.
 //!
 //! The feature `tokio-util`, off by default, adds the module `framed`, with codecs for `tokio_util::codec::Framed`.
 //!
@@ -97,6 +100,8 @@ pub mod link;
 mod log_field;
 mod method;
 mod primitive;
+#[cfg(feature = "server")]
+pub mod server;
 mod string;
 
 pub use codes::{MethodId, ReplyCode};

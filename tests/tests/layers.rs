@@ -322,7 +322,7 @@ fn folders_of_the_client_layer() {
 
 #[test]
 fn codec() {
-    check(&files_of("amqp-codec"), &[], &["link"]);
+    check(&files_of("amqp-codec"), &[], &["server", "link"]);
 }
 
 #[test]

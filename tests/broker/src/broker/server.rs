@@ -133,14 +133,13 @@ impl Shared {
             .and_then(|all| all.get(&origin.connection).cloned());
         if let Some(link) = link {
             link.tell(|protocol| {
-                protocol.fail_by_itself(origin.channel, ReplyCode::PRECONDITION_FAILED, &text)
+                protocol.fail_without_method(origin.channel, ReplyCode::PRECONDITION_FAILED, &text)
             });
         }
     }
 
     /// Registers a connection that was just accepted. `None` if the broker has ended.
-    pub(crate) fn connect(&self, mut protocol: Connection<Held>) -> Option<Arc<Link>> {
-        protocol.speak(self.version.rules().dialect);
+    pub(crate) fn connect(&self, protocol: Connection<Held>) -> Option<Arc<Link>> {
         let id = ConnectionId(self.last_connection.fetch_add(1, Ordering::Relaxed) + 1);
         let link = Link::new(id, &self.faults, protocol);
         lock(&self.connections)
@@ -258,6 +257,8 @@ impl Shared {
 
 /// Tells clients which broker to expect, unless the test has given the broker another product name.
 fn with_compatibility(mut config: Config, version: Version) -> Config {
+    config.quirks.extend(version.rules().quirks);
+    config.frame_min = config.frame_min.max(version.rules().frame_min);
     let properties = &mut config.server_properties;
     if properties.get_str("product") == Some(env!("CARGO_PKG_NAME")) {
         match version.rules().behaves_like {

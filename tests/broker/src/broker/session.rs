@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use amqp_codec::{Method, MethodId, basic, connection, exchange, queue, tx};
 
-use super::host::{Client, Got, Held, Origin, QueueId, Settlement};
+use super::host::{Client, Got, Held, Origin, Prefetch, QueueId, Settlement};
 use super::link::{Host, Link, Remote};
 use super::refusal::Refusal;
 use super::server::Shared;
@@ -164,7 +164,7 @@ impl Session {
         match text.is_empty() {
             true => self
                 .link
-                .tell(|protocol| protocol.fail_by_itself(channel, *code, text)),
+                .tell(|protocol| protocol.fail_without_method(channel, *code, text)),
             false => self.link.fail(channel, *code, text),
         }
     }
@@ -294,7 +294,14 @@ impl Session {
         consume: &basic::Consume<'_>,
     ) -> Result<(), Refusal> {
         let (origin, remote) = (self.origin(consumer.channel()), self.remote(consumer));
-        let asked = (consume, self.link.protocol().prefetch(origin.channel));
+        let prefetch: Prefetch = {
+            let protocol = self.link.protocol();
+            Prefetch {
+                consumer: protocol.consumer_prefetch(origin.channel),
+                channel: protocol.channel_prefetch(origin.channel),
+            }
+        };
+        let asked = (consume, prefetch);
         let queue =
             host.with(|host, now| host.consume(client, origin, asked, remote.clone(), now))?;
         self.consumers.insert(consumer, queue);

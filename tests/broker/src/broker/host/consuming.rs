@@ -11,7 +11,14 @@ use super::consumers::{Consumer, Load, Tag};
 use super::queue::{Got, Queue};
 use super::rules::{Offsets, Turns};
 use super::{Client, Held, Origin, QueueId, Settlement, Subscriber, VirtualHost, replies};
-use crate::protocol::{Delivered, Prefetch};
+use crate::protocol::{Delivered, Quirk};
+
+/// The limits that a new consumer of a channel gets; 0 for none.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Prefetch {
+    pub(crate) consumer: u16,
+    pub(crate) channel: u16,
+}
 
 /// What a quorum queue gives to a consumer without a prefetch.
 const QUORUM_PREFETCH: usize = 2000;
@@ -56,7 +63,7 @@ impl<S: Subscriber> VirtualHost<S> {
                 exclusive: consume.exclusive && !rules.is_replicated,
                 prefetch: match (prefetch.consumer, rules.turns) {
                     // Only the connection knows the current limit.
-                    _ if node.dialect.changes_running_consumers => usize::MAX,
+                    _ if node.quirks.contains(&Quirk::QosChangesConsumers) => usize::MAX,
                     (0, Turns::Classic) => usize::MAX,
                     (0, Turns::Quorum { .. }) => QUORUM_PREFETCH,
                     (limit, _) => limit.into(),

@@ -37,6 +37,7 @@ use super::refusal::Refusal;
 use crate::protocol::Message;
 use arguments::Subject;
 pub(crate) use client::{Client, ConnectionId, Origin, Subscriber};
+pub(crate) use consuming::Prefetch;
 use exchange::{Exchange, Kind};
 pub(crate) use gauge::Gauge;
 pub(crate) use held::{Held, QueueId, Settlement};

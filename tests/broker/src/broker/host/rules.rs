@@ -4,7 +4,7 @@ use std::fmt::{self, Display};
 use std::str::FromStr;
 
 use super::held::Settlement;
-use crate::protocol::{Dialect, GlobalPrefetch};
+use crate::protocol::Quirk;
 
 /// The broker to behave like. The text form is `4.0`, `4.3`, `lavinmq` or `robustmq`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -56,7 +56,9 @@ impl Display for Version {
 pub(crate) struct NodeRules {
     /// The server property of this name. `None` for a broker that has no properties, and no mechanism but `PLAIN`.
     pub(crate) behaves_like: Option<&'static str>,
-    pub(crate) dialect: Dialect,
+    pub(crate) quirks: &'static [Quirk],
+    /// A client that asks for smaller frames is disconnected.
+    pub(crate) frame_min: u32,
     /// Refuses transient queues that are not exclusive, and `x-queue-master-locator`.
     pub(super) refuses_deprecated: bool,
     /// A passive declaration needs one of the three rights.
@@ -124,15 +126,8 @@ impl Version {
 
 const NODE_4_0: NodeRules = NodeRules {
     behaves_like: Some("RabbitMQ 4.0"),
-    dialect: Dialect {
-        global_prefetch: GlobalPrefetch::UntilNextQos,
-        frame_min: 4096,
-        tells_nack_from_reject: false,
-        sends_one_body_frame: false,
-        changes_running_consumers: false,
-        ignores_transactions: false,
-        drops_confirms_at_close: false,
-    },
+    quirks: &[Quirk::QosEndsChannelPrefetch],
+    frame_min: 4096,
     refuses_deprecated: false,
     guards_passive: false,
     closes_when_expired: false,
@@ -158,12 +153,8 @@ const NODE_4_0: NodeRules = NodeRules {
 
 const NODE_4_3: NodeRules = NodeRules {
     behaves_like: Some("RabbitMQ 4.3"),
-    dialect: Dialect {
-        global_prefetch: GlobalPrefetch::PerConsumer,
-        frame_min: 8192,
-        tells_nack_from_reject: true,
-        ..NODE_4_0.dialect
-    },
+    quirks: &[Quirk::QosIgnoresGlobal, Quirk::TellsNackFromReject],
+    frame_min: 8192,
     refuses_deprecated: true,
     guards_passive: true,
     closes_when_expired: true,
@@ -180,7 +171,7 @@ const NODE_4_3: NodeRules = NodeRules {
 #[rustfmt::skip]
 const NODE_LAVINMQ: NodeRules = NodeRules {
     behaves_like: Some("LavinMQ 2.9.1"),
-    dialect: Dialect { changes_running_consumers: true, drops_confirms_at_close: true, ..NODE_4_0.dialect },
+    quirks: &[Quirk::QosChangesConsumers, Quirk::DropsConfirmsAtClose],
     routes_replies: true,
     checks_offset: true,
     default_exchange: "",
@@ -200,12 +191,11 @@ const NODE_LAVINMQ: NodeRules = NodeRules {
 
 const NODE_ROBUSTMQ: NodeRules = NodeRules {
     behaves_like: None,
-    dialect: Dialect {
-        sends_one_body_frame: true,
-        changes_running_consumers: true,
-        ignores_transactions: true,
-        ..NODE_4_0.dialect
-    },
+    quirks: &[
+        Quirk::OneBodyFrame,
+        Quirk::QosChangesConsumers,
+        Quirk::IgnoresTransactions,
+    ],
     acks_before_return: true,
     stores_headers_as_text: true,
     creates_missing_queues: true,

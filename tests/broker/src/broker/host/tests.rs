@@ -157,7 +157,7 @@ impl World {
             CHANNEL,
             (
                 &consume,
-                crate::protocol::Prefetch {
+                super::Prefetch {
                     consumer: 1000,
                     channel: 0,
                 },

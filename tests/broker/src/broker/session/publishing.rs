@@ -65,7 +65,7 @@ impl Session {
         let hides_method: bool =
             rules.hides_refused_method && code == ReplyCode::PRECONDITION_FAILED;
         self.link.tell(|protocol| match hides_method {
-            true => protocol.fail_by_itself(channel, code, &text),
+            true => protocol.fail_without_method(channel, code, &text),
             false => protocol.fail(channel, code, &text),
         });
     }

@@ -62,6 +62,8 @@ impl Confirms {
 
 #[cfg(test)]
 mod tests {
+    use std::vec::Vec;
+
     use super::*;
 
     fn flushed(confirms: &mut Confirms) -> Vec<(&'static str, u64, bool)> {

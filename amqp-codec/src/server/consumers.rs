@@ -1,8 +1,9 @@
 //! The consumers of a channel, and their prefetch.
 
 use std::collections::BTreeMap;
+use std::vec::Vec;
 
-use amqp_codec::ShortStr;
+use crate::ShortStr;
 
 /// The consumers of a channel.
 #[derive(Debug, Default)]
@@ -80,7 +81,6 @@ impl Consumers {
     }
 
     /// Notes that the client gets basic.cancel, and returns the tag.
-    #[cfg(feature = "broker")]
     pub(super) fn announce_cancel(&mut self, serial: u64) -> Option<ShortStr<'static>> {
         let consumer = self.by_serial.get_mut(&serial)?;
         consumer.is_cancel_announced = true;

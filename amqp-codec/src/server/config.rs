@@ -1,9 +1,13 @@
+use std::borrow::ToOwned;
+use std::string::String;
 use std::time::Duration;
+use std::vec::Vec;
 
-use amqp_codec::connection::Tune;
-use amqp_codec::frame::FRAME_MIN_SIZE;
-use amqp_codec::link::handshake::ServerHandshake;
-use amqp_codec::{Limits, Table, Value};
+use super::Quirk;
+use crate::connection::Tune;
+use crate::frame::FRAME_MIN_SIZE;
+use crate::link::handshake::ServerHandshake;
+use crate::{Limits, Table, Value};
 
 /// Declares the settings. Each has a field, a default and a setter.
 macro_rules! settings {
@@ -48,6 +52,9 @@ settings! {
         channel_max: u16 = 2047,
         /// The largest frame in bytes: at least 4,096, or 0 for no limit. Default: 131,072.
         frame_max: u32 = 131_072,
+        /// A client that asks for a `frame_max` below this many bytes is disconnected. Values below
+        /// 4,096, the minimum of the protocol, have no effect. Default: 0.
+        frame_min: u32 = 0,
         /// The proposed heartbeat interval in seconds; 0 for none. The client decides. Default: 60.
         heartbeat: u16 = 60,
         /// How long a client may take until the connection is open. Default: 10 seconds.
@@ -67,6 +74,8 @@ settings! {
         /// How many bytes may wait to be written. Above it, [`deliver`](super::Connection::deliver) finds no room, and
         /// the connection stops reading from a client that does not read replies. Default: 1 MiB.
         output_max: usize = 1 << 20,
+        /// The habits of other brokers to imitate. Default: [`Quirk::AnyChannelNumber`].
+        quirks: Vec<Quirk> = Vec::from([Quirk::AnyChannelNumber]),
     }
 }
 
@@ -105,6 +114,10 @@ fn server_properties() -> Table<'static> {
 }
 
 impl Config {
+    pub(super) fn imitates(&self, quirk: Quirk) -> bool {
+        self.quirks.contains(&quirk)
+    }
+
     pub(super) fn handshake(&self) -> ServerHandshake {
         ServerHandshake::new()
             .properties(self.server_properties.as_borrowed())

@@ -1,11 +1,13 @@
+use std::borrow::ToOwned;
 use std::fmt;
+use std::string::String;
 use std::time::Duration;
-
-use amqp_codec::basic;
-use amqp_codec::connection::StartOk;
-use amqp_codec::{LongStr, Method, ReplyCode, ShortStr, Table};
+use std::vec::Vec;
 
 use super::Message;
+use crate::basic;
+use crate::connection::StartOk;
+use crate::{LongStr, Method, ReplyCode, ShortStr, Table};
 
 /// What a connection tells its broker. `D` is what the broker keeps for a delivery until the client settles it.
 #[derive(Debug)]

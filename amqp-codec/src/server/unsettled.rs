@@ -1,6 +1,7 @@
 //! Deliveries that the client has to settle.
 
 use std::collections::BTreeMap;
+use std::vec::Vec;
 
 /// The unsettled deliveries of a channel by their tags. All operations take logarithmic time, whatever order a client
 /// settles in.

@@ -1,13 +1,13 @@
 //! Published messages, from their frames to the event.
 
-use amqp_codec::content::{Announced, SmallContent};
-use amqp_codec::{Content, ReplyCode, basic};
 use bytes::Bytes;
 
 use super::{Connection, open};
-use crate::protocol::channel::{Channel, Mode};
-use crate::protocol::fault::Fault;
-use crate::protocol::{Event, Message, Publish, PublishId};
+use crate::content::{Announced, SmallContent};
+use crate::server::channel::{Channel, Mode};
+use crate::server::fault::Fault;
+use crate::server::{Event, Message, Publish, PublishId};
+use crate::{Content, ReplyCode, basic};
 
 impl<D> Connection<D> {
     /// Starts a message whose other frames follow.

@@ -2,13 +2,16 @@
 //!
 //! If a client breaks the protocol here, the connection ends without connection.close, as the specification requires.
 
-use amqp_codec::link::handshake::{Negotiated, ServerStep};
-use amqp_codec::link::{Input, InputFrame};
-use amqp_codec::{Frame, Method, ProtocolHeader, connection};
+use std::borrow::ToOwned;
+use std::format;
+use std::string::ToString;
 
 use super::commands::put_any;
 use super::{Connection, Phase, put};
-use crate::protocol::{Ended, Event, Login};
+use crate::link::handshake::{Negotiated, ServerStep};
+use crate::link::{Input, InputFrame};
+use crate::server::{Ended, Event, Login, Quirk};
+use crate::{Frame, Method, ProtocolHeader, connection};
 
 impl<D> Connection<D> {
     /// Answers the client's protocol header. False if it has not arrived.
@@ -79,11 +82,11 @@ impl<D> Connection<D> {
     }
 
     fn apply(&mut self, tune_ok: connection::TuneOk) {
-        if (1..self.dialect.frame_min).contains(&tune_ok.frame_max) {
-            let fault = format!("frame_max is below {}", self.dialect.frame_min);
+        if (1..self.config.frame_min).contains(&tune_ok.frame_max) {
+            let fault = format!("frame_max is below {}", self.config.frame_min);
             return self.end(Ended::InvalidHandshake(fault));
         }
-        let frame_max: u32 = match self.dialect.sends_one_body_frame {
+        let frame_max: u32 = match self.config.imitates(Quirk::OneBodyFrame) {
             true => u32::MAX,
             false => self.frame_max(),
         };
@@ -146,7 +149,7 @@ impl<D> Connection<D> {
             self.ending = Some(ended);
             self.fail(
                 super::ChannelId::CONNECTION,
-                amqp_codec::ReplyCode::ACCESS_REFUSED,
+                crate::ReplyCode::ACCESS_REFUSED,
                 reason,
             );
         } else {

@@ -1,14 +1,18 @@
 //! Handles the client's methods on an open connection: answers them, or passes requests to the broker.
 
-use amqp_codec::link::InputFrame;
-use amqp_codec::{Method, MethodId, ReplyCode, ShortStr, access, basic, channel, confirm, tx};
+use std::boxed::Box;
+use std::format;
+use std::string::{String, ToString};
+use std::vec::Vec;
 
 use super::{Connection, Slot, open, put};
-use crate::protocol::channel::{Channel, Mode, Request};
-use crate::protocol::confirms::Confirms;
-use crate::protocol::fault::Fault;
-use crate::protocol::unsettled::Taken;
-use crate::protocol::{ChannelEnded, ChannelId, ConsumerId, Event, GlobalPrefetch, Outcome};
+use crate::link::InputFrame;
+use crate::server::channel::{Channel, Mode, Request};
+use crate::server::confirms::Confirms;
+use crate::server::fault::Fault;
+use crate::server::unsettled::Taken;
+use crate::server::{ChannelEnded, ChannelId, ConsumerId, Event, Outcome, Quirk};
+use crate::{Method, MethodId, ReplyCode, ShortStr, access, basic, channel, confirm, tx};
 
 impl<D> Connection<D> {
     /// Handles a frame on channel 0.
@@ -120,6 +124,11 @@ impl<D> Connection<D> {
                 ),
             ));
         }
+        if max != 0 && number > max && !self.config.imitates(Quirk::AnyChannelNumber) {
+            let text: String =
+                format!("channel {number} is above the negotiated channel_max ({max})");
+            return Err(Fault::new(ReplyCode::NOT_ALLOWED, text));
+        }
         self.counts.channels = count.saturating_add(1);
         let serial = self.next_serial();
         let mut channel = Channel::new(ChannelId { number, serial });
@@ -218,7 +227,7 @@ impl<D> Connection<D> {
             }
             Method::TxSelect(_) => {
                 match channel.mode {
-                    _ if self.dialect.ignores_transactions => {}
+                    _ if self.config.imitates(Quirk::IgnoresTransactions) => {}
                     Mode::Plain => channel.mode = Mode::Transaction(Vec::new()),
                     Mode::Transaction(_) => {}
                     Mode::Confirm(_) => return Err(no_switch("confirm", "tx")),
@@ -227,7 +236,7 @@ impl<D> Connection<D> {
             }
             Method::TxCommit(_) | Method::TxRollback(_)
                 if !matches!(channel.mode, Mode::Transaction(_))
-                    && !self.dialect.ignores_transactions =>
+                    && !self.config.imitates(Quirk::IgnoresTransactions) =>
             {
                 return Err(Fault::new(
                     ReplyCode::PRECONDITION_FAILED,
@@ -271,14 +280,13 @@ impl<D> Connection<D> {
             ));
         }
         channel.send(&mut self.outgoing, &basic::QosOk {});
-        let global = self.dialect.global_prefetch;
-        if qos.global && global != GlobalPrefetch::PerConsumer {
+        if qos.global && !self.config.imitates(Quirk::QosIgnoresGlobal) {
             channel.consumers.channel_prefetch = qos.prefetch_count;
         } else {
             channel.consumers.prefetch = qos.prefetch_count;
-            if self.dialect.changes_running_consumers {
+            if self.config.imitates(Quirk::QosChangesConsumers) {
                 channel.consumers.apply_prefetch();
-            } else if global == GlobalPrefetch::UntilNextQos
+            } else if self.config.imitates(Quirk::QosEndsChannelPrefetch)
                 && channel.consumers.channel_prefetch != 0
             {
                 channel.consumers.channel_prefetch = 0;
@@ -375,7 +383,9 @@ impl<D> Connection<D> {
         };
         let method = channel.method;
         if let Mode::Transaction(settled) = &mut channel.mode {
-            let is_like = |last: MethodId| last == method || !self.dialect.tells_nack_from_reject;
+            let is_like = |last: MethodId| {
+                last == method || !self.config.imitates(Quirk::TellsNackFromReject)
+            };
             match settled
                 .last_mut()
                 .filter(|last| last.1 == outcome && is_like(last.0))

@@ -1,17 +1,20 @@
 //! The commands of the broker to the connection.
 
-use amqp_codec::link::Outgoing;
-use amqp_codec::{
-    Method, MethodFields, MethodId, ReplyCode, ShortStr, Table, basic, channel, connection,
-    content, frame,
-};
+use std::borrow::ToOwned;
+use std::format;
+use std::vec::Vec;
 
 use super::{Blocked, Connection, by_id, put};
-use crate::protocol::channel::{Channel, Mode, Request, Slot};
-use crate::protocol::fault::Fault;
-use crate::protocol::unsettled::Delivery;
-use crate::protocol::{
-    ChannelId, ConsumerId, Delivered, Dialect, Event, Message, PublishId, Redelivered,
+use crate::link::Outgoing;
+use crate::server::channel::{Channel, Mode, Request, Slot};
+use crate::server::fault::Fault;
+use crate::server::unsettled::Delivery;
+use crate::server::{
+    ChannelId, Config, ConsumerId, Delivered, Event, Message, PublishId, Quirk, Redelivered,
+};
+use crate::{
+    Method, MethodFields, MethodId, ReplyCode, ShortStr, Table, basic, channel, connection,
+    content, frame,
 };
 
 /// The broker's commands. Those for a channel, consumer or publish that has ended do nothing.
@@ -63,7 +66,7 @@ impl<D> Connection<D> {
     }
 
     /// Settles the deliveries that the client has settled in the transaction.
-    pub(crate) fn commit(&mut self, channel: ChannelId) {
+    pub fn commit(&mut self, channel: ChannelId) {
         let open = by_id(&mut self.channels, channel);
         if let Some(Mode::Transaction(settled)) = open.map(|open| &mut open.mode) {
             for (method, outcome, mut taken) in std::mem::take(settled) {
@@ -78,7 +81,7 @@ impl<D> Connection<D> {
     ///
     /// ```
     /// use std::collections::VecDeque;
-    /// use amqp_broker::protocol::{ChannelId, Connection, Delivered, Message, Redelivered};
+    /// use amqp_codec::server::{ChannelId, Connection, Delivered, Message, Redelivered};
     /// use amqp_codec::basic;
     ///
     /// fn get(connection: &mut Connection<Message>, channel: ChannelId, queue: &mut VecDeque<(Message, Redelivered)>) {
@@ -115,7 +118,7 @@ impl<D> Connection<D> {
             message_count: ready,
             ..Default::default()
         };
-        send_owed(&mut self.outgoing, self.dialect, channel, &get_ok, message);
+        send_owed(&mut self.outgoing, &self.config, channel, &get_ok, message);
         if request.no_ack {
             return Delivered::Settled(keep);
         }
@@ -201,7 +204,7 @@ impl<D> Connection<D> {
         };
         send_owed(
             &mut self.outgoing,
-            self.dialect,
+            &self.config,
             channel,
             &returned,
             message,
@@ -256,7 +259,7 @@ impl<D> Connection<D> {
         let number = consumer.channel.number;
         send(
             &mut self.outgoing,
-            self.dialect,
+            &self.config,
             &mut channel.backlog,
             number,
             &deliver,
@@ -353,10 +356,7 @@ impl<D> Connection<D> {
     /// Whether the client has limited the unacknowledged messages of the whole channel (basic.qos with `global`). Some
     /// kinds of queues do not support this.
     pub fn has_channel_prefetch(&self, channel: ChannelId) -> bool {
-        match self.channels.get(&channel.number) {
-            Some(Slot::Open(open)) => open.id == channel && open.consumers.channel_prefetch != 0,
-            _ => false,
-        }
+        self.channel_prefetch(channel) != 0
     }
 
     /// The id of the open channel with this number.
@@ -376,7 +376,7 @@ impl<D> Connection<D> {
 /// Sends a message that counts as a reply, see [`Outgoing::has_too_many_replies`].
 fn send_owed<D>(
     outgoing: &mut Outgoing,
-    dialect: Dialect,
+    config: &Config,
     channel: &mut Channel<D>,
     method: &impl MethodFields,
     message: &Message,
@@ -385,7 +385,7 @@ fn send_owed<D>(
     let before = outgoing.waiting();
     send(
         outgoing,
-        dialect,
+        config,
         backlog,
         channel.id.number,
         method,
@@ -398,8 +398,8 @@ fn send_owed<D>(
 /// on RabbitMQ.
 fn send(
     outgoing: &mut Outgoing,
-    dialect: Dialect,
-    backlog: &mut amqp_codec::link::Backlog,
+    config: &Config,
+    backlog: &mut crate::link::Backlog,
     number: u16,
     method: &impl MethodFields,
     message: &Message,
@@ -413,7 +413,7 @@ fn send(
         let properties = message.raw_properties();
         content::relay_head(number, method, properties, body.len() as u64, buf)
             .expect("a vector has room");
-        if dialect.sends_one_body_frame && body.is_empty() {
+        if body.is_empty() && config.imitates(Quirk::OneBodyFrame) {
             frame::encode_body(number, &[], buf).expect("a vector has room");
         }
     };

@@ -1,6 +1,10 @@
 //! Errors of a client.
 
-use amqp_codec::{ContentError, DecodeError, ReplyCode, ShortStr};
+use std::borrow::ToOwned;
+use std::format;
+use std::string::{String, ToString};
+
+use crate::{ContentError, DecodeError, ReplyCode, ShortStr};
 
 /// An error that closes the channel or, by its reply code, the connection.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,12 +1,14 @@
 //! The state of one open channel.
 
-use amqp_codec::link::{Backlog, Outgoing};
-use amqp_codec::{Assembler, Method, MethodFields, MethodId, ShortStr, basic, frame};
+use std::boxed::Box;
+use std::vec::Vec;
 
 use super::confirms::Confirms;
 use super::consumers::Consumers;
 use super::unsettled::{Taken, Unsettled};
 use super::{ChannelEnded, ChannelId, Event, Outcome};
+use crate::link::{Backlog, Outgoing};
+use crate::{Assembler, Method, MethodFields, MethodId, ShortStr, basic, frame};
 
 /// The state of a channel number that is in use.
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 //! heartbeats and closes. A broker adds queues, exchanges and the socket.
 //!
 //! A proxy must pass most methods on, and this module answers many of them itself. To write a proxy, use
-//! [`amqp_codec::link::handshake`], and start from `amqp-codec/examples/proxy.rs`.
+//! [`crate::link::handshake`], and start from `amqp-codec/examples/proxy.rs`.
 //!
 //! [`Connection::poll`] turns received bytes into [`Event`]s. The broker answers them with commands:
 //!
@@ -55,38 +55,24 @@
 //! Do not keep a connection locked while you handle its events: release the lock, change queues, and lock again for the
 //! answer. Commands for a channel, consumer or publish that has ended in the meantime do nothing.
 
-// Bytes from a client must not cause a panic or an overflow. Every exception is an `expect` with its reason.
-#![warn(
-    clippy::arithmetic_side_effects,
-    clippy::cast_possible_truncation,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    clippy::string_slice,
-    clippy::todo,
-    clippy::unreachable
-)]
-
 mod channel;
 mod config;
 mod confirms;
 mod connection;
 mod consumers;
-mod dialect;
 mod event;
 mod fault;
 mod message;
+mod quirk;
 mod unsettled;
 
-pub use amqp_codec::link::handshake::Negotiated;
-pub use amqp_codec::link::{Batch, Input};
+pub use crate::link::handshake::Negotiated;
+pub use crate::link::{Batch, Input};
 pub use config::Config;
 pub use connection::Connection;
-#[cfg(feature = "broker")]
-pub(crate) use dialect::Prefetch;
-pub(crate) use dialect::{Dialect, GlobalPrefetch};
 pub use event::{
     ChannelEnded, ChannelId, ConsumerId, Delivered, Ended, Event, Login, Outcome, Publish,
     PublishId, Redelivered,
 };
 pub use message::Message;
+pub use quirk::Quirk;

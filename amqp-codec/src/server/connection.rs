@@ -1,30 +1,30 @@
 //! The connection: the functions that drive it, its end, and the state that its parts share.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::string::{String, ToString};
 use std::sync::Arc;
 use std::time::Instant;
 
-use amqp_codec::link::handshake::ServerHandshake;
-use amqp_codec::link::{Batch, Heartbeat, Input, InputError, InputFrame, Outgoing};
-use amqp_codec::{MethodId, ReplyCode, connection, frame};
 use bytes::Buf;
 
 use super::channel::{Channel, Request, Slot, put};
 use super::fault::Fault;
-use super::{ChannelEnded, ChannelId, Config, ConsumerId, Ended, Event};
+use super::{ChannelEnded, ChannelId, Config, ConsumerId, Ended, Event, Quirk};
+use crate::link::handshake::ServerHandshake;
+use crate::link::{Batch, Heartbeat, Input, InputError, InputFrame, Outgoing};
+use crate::{MethodId, ReplyCode, connection, frame};
 
 mod commands;
 mod contents;
-#[cfg(feature = "broker")]
-mod dialect;
 mod handshake;
+mod imitation;
 mod methods;
 
 /// The server side of one connection. `D` is what the broker keeps for a delivery until the client settles it.
 ///
 /// ```
 /// use std::{sync::Arc, time::Instant};
-/// use amqp_broker::protocol::{Batch, Config, Connection};
+/// use amqp_codec::server::{Batch, Config, Connection};
 ///
 /// let now = Instant::now();
 /// let (mut connection, mut input) = Connection::<()>::accept(Arc::new(Config::default()), now);
@@ -39,7 +39,6 @@ mod methods;
 #[derive(Debug)]
 pub struct Connection<D> {
     config: Arc<Config>,
-    dialect: super::Dialect,
     phase: Phase,
     /// When the current phase must have ended.
     deadline: Option<Instant>,
@@ -145,7 +144,6 @@ impl<D> Connection<D> {
             events: VecDeque::new(),
             settling_methods: VecDeque::new(),
             settling_method: MethodId::default(),
-            dialect: super::Dialect::default(),
             stalled: None,
             to_poll: false,
             told_of_output: false,
@@ -349,7 +347,7 @@ impl<D> Connection<D> {
     fn tell_of_block(&mut self) {
         if let Some(blocked @ Blocked { told: false, .. }) = &mut self.blocked {
             blocked.told = true;
-            let reason = amqp_codec::ShortStr::cut(&blocked.reason).into_owned();
+            let reason = crate::ShortStr::cut(&blocked.reason).into_owned();
             if self.client_has("connection.blocked") {
                 let blocked = connection::Blocked { reason };
                 self.outgoing.write(|buf| put(0, &blocked, buf));
@@ -397,12 +395,12 @@ impl<D> Connection<D> {
             return;
         };
         match method {
-            amqp_codec::Method::ConnectionClose(_) => {
+            crate::Method::ConnectionClose(_) => {
                 self.outgoing
                     .write_even_if_sealed(|buf| put(0, &connection::CloseOk {}, buf));
                 self.finish();
             }
-            amqp_codec::Method::ConnectionCloseOk(_) => self.finish(),
+            crate::Method::ConnectionCloseOk(_) => self.finish(),
             _ => {}
         }
     }
@@ -419,7 +417,7 @@ impl<D> Connection<D> {
         };
         self.end_channel(number, ended);
         self.channels.insert(number, Slot::Closing);
-        let close = amqp_codec::channel::Close {
+        let close = crate::channel::Close {
             reply_code: fault.code,
             reply_text,
             class_id: method.class,
@@ -480,7 +478,7 @@ impl<D> Connection<D> {
         let Some(Slot::Open(mut channel)) = self.channels.remove(&number) else {
             return;
         };
-        if !self.dialect.drops_confirms_at_close {
+        if !self.config.imitates(Quirk::DropsConfirmsAtClose) {
             channel.flush_confirms(&mut self.outgoing);
         }
         // No method may follow a part of a message.
@@ -503,6 +501,14 @@ impl<D> Connection<D> {
         if channel.is_some_and(|channel| channel.consumers.gains_room(consumer.serial)) {
             self.events.push_back(Event::Room { consumer });
             self.to_poll = true;
+        }
+    }
+
+    /// The channel with this id, if it is still open.
+    fn find(&self, id: ChannelId) -> Option<&Channel<D>> {
+        match self.channels.get(&id.number)? {
+            Slot::Open(channel) => (channel.id == id).then_some(channel),
+            Slot::Closing => None,
         }
     }
 

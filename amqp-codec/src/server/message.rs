@@ -1,7 +1,8 @@
-use amqp_codec::basic::Properties;
-use amqp_codec::content::RawProperties;
-use amqp_codec::{Content, DecodeError, Limits, ShortStr, Table};
 use bytes::Bytes;
+
+use crate::basic::Properties;
+use crate::content::RawProperties;
+use crate::{Content, DecodeError, Limits, ShortStr, Table};
 
 /// A published message: its exchange, routing key, properties and body. Cheap to clone.
 ///

@@ -1,0 +1,23 @@
+//! Where existing brokers depart from the usual rules of a connection.
+
+/// A habit of an existing broker, for a server that imitates it in tests. A new broker needs none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Quirk {
+    /// `channel_max` limits how many channels are open, but not their numbers.
+    AnyChannelNumber,
+    /// basic.qos without `global` removes the prefetch of the whole channel.
+    QosEndsChannelPrefetch,
+    /// The flag `global` of basic.qos is ignored.
+    QosIgnoresGlobal,
+    /// basic.qos also changes the prefetch of the consumers that the channel has already.
+    QosChangesConsumers,
+    /// A transaction reports basic.nack and basic.reject apart, even if their outcome is the same.
+    TellsNackFromReject,
+    /// Each body is sent in exactly one frame, even if it is empty or exceeds `frame_max`.
+    OneBodyFrame,
+    /// tx.select is answered, and has no effect. tx.commit and tx.rollback are always passed on.
+    IgnoresTransactions,
+    /// Confirms that have not been sent yet end with their channel.
+    DropsConfirmsAtClose,
+}
