@@ -34,6 +34,15 @@ impl<'a> SmallContent<'a> {
         self.properties
     }
 
+    /// The payload of a header frame for this content.
+    #[cfg(feature = "server")]
+    pub(crate) fn to_header(self) -> alloc::vec::Vec<u8> {
+        let class: [u8; 2] = MethodId::BASIC_PUBLISH.class.to_be_bytes();
+        let weight: [u8; 2] = [0, 0];
+        let body_size: [u8; 8] = (self.body.len() as u64).to_be_bytes();
+        [&class[..], &weight, &body_size, self.properties].concat()
+    }
+
     /// The length of the header frame's payload in bytes.
     #[expect(
         clippy::arithmetic_side_effects,

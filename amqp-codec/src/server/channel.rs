@@ -6,7 +6,7 @@ use std::vec::Vec;
 use super::confirms::Confirms;
 use super::consumers::Consumers;
 use super::unsettled::{Taken, Unsettled};
-use super::{ChannelEnded, ChannelId, Event, Outcome};
+use super::{ChannelEnded, ChannelId, Event, Outcome, Publish};
 use crate::link::{Backlog, Outgoing};
 use crate::{Assembler, Method, MethodFields, MethodId, ShortStr, basic, frame};
 
@@ -28,7 +28,7 @@ pub(super) struct Channel<D> {
     pub(super) mode: Mode<D>,
     pub(super) consumers: Consumers,
     pub(super) unsettled: Unsettled<D>,
-    /// The request that the broker has to answer.
+    /// The request that waits for the broker. The later frames of the channel wait with it.
     pub(super) request: Option<Request>,
     /// The last declared queue, which an empty queue name stands for.
     pub(super) last_queue: ShortStr<'static>,
@@ -41,8 +41,26 @@ pub(super) struct Channel<D> {
 pub(super) enum Mode<D> {
     Plain,
     Confirm(Confirms),
-    /// Keeps the deliveries that the client has settled since the last commit.
-    Transaction(Vec<(MethodId, Outcome, Taken<D>)>),
+    Transaction(Transaction<D>),
+}
+
+/// What the client has done since the last commit.
+#[derive(Debug)]
+pub(super) struct Transaction<D> {
+    pub(super) settled: Vec<(MethodId, Outcome, Taken<D>)>,
+    pub(super) publishes: Vec<Publish>,
+    /// What the publishes count for.
+    pub(super) bytes: usize,
+}
+
+impl<D> Default for Transaction<D> {
+    fn default() -> Self {
+        Transaction {
+            settled: Vec::new(),
+            publishes: Vec::new(),
+            bytes: 0,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -86,9 +104,13 @@ impl<D> Channel<D> {
 
     /// Sends the confirms that have been gathered.
     pub(super) fn flush_confirms(&mut self, outgoing: &mut Outgoing) {
+        self.flush_confirms_below(None, outgoing);
+    }
+
+    fn flush_confirms_below(&mut self, end: Option<u64>, outgoing: &mut Outgoing) {
         let (number, backlog) = (self.id.number, &mut self.backlog);
         if let Mode::Confirm(confirms) = &mut self.mode {
-            confirms.flush(|is_ack, delivery_tag, multiple| {
+            confirms.flush_below(end, |is_ack, delivery_tag, multiple| {
                 let ack = basic::Ack {
                     delivery_tag,
                     multiple,
@@ -109,6 +131,20 @@ impl<D> Channel<D> {
         }
     }
 
+    /// Sends the confirms that may go before the return of this publish.
+    pub(super) fn flush_confirms_before(&mut self, number: u64, outgoing: &mut Outgoing) {
+        let Mode::Confirm(confirms) = &mut self.mode else {
+            return;
+        };
+        let end: Option<u64> = confirms.is_gathered(number).then_some(number);
+        self.flush_confirms_below(end, outgoing);
+    }
+
+    /// Whether the channel waits for the answer to this method.
+    pub(super) fn awaits(&self, method: MethodId) -> bool {
+        self.request.is_some_and(|request| request.method == method)
+    }
+
     /// How many publishes wait for their confirm.
     pub(super) fn unconfirmed(&self) -> usize {
         match &self.mode {
@@ -117,18 +153,24 @@ impl<D> Channel<D> {
         }
     }
 
-    /// Makes the deliveries unsettled again that were settled in the current transaction.
-    pub(super) fn rollback(&mut self) {
-        if let Mode::Transaction(settled) = &mut self.mode {
-            for (.., taken) in settled.drain(..) {
-                self.unsettled.put_back(taken);
-            }
+    /// Ends the current transaction, and takes its bytes off the connection's `uncommitted`.
+    pub(super) fn take_transaction(&mut self, uncommitted: &mut usize) -> Transaction<D> {
+        let Mode::Transaction(transaction) = &mut self.mode else {
+            return Transaction::default();
+        };
+        *uncommitted = uncommitted.saturating_sub(transaction.bytes);
+        std::mem::take(transaction)
+    }
+
+    /// Drops the publishes of the current transaction, and makes its deliveries unsettled again.
+    pub(super) fn rollback(&mut self, uncommitted: &mut usize) {
+        for (.., taken) in self.take_transaction(uncommitted).settled {
+            self.unsettled.put_back(taken);
         }
     }
 
-    /// The event that ends the channel.
+    /// The event that ends the channel, after its transaction was rolled back.
     pub(super) fn ended(mut self, ended: ChannelEnded) -> Event<D> {
-        self.rollback();
         let consumer = |serial| super::ConsumerId {
             channel: self.id,
             serial,

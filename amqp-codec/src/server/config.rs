@@ -3,7 +3,8 @@ use std::string::String;
 use std::time::Duration;
 use std::vec::Vec;
 
-use super::Quirk;
+use super::feature::capabilities;
+use super::{Feature, Quirk};
 use crate::connection::Tune;
 use crate::frame::FRAME_MIN_SIZE;
 use crate::link::handshake::ServerHandshake;
@@ -17,11 +18,12 @@ macro_rules! settings {
         #[non_exhaustive]
         pub struct Config {
             $($(#[$doc])* pub $name: $type,)*
+            features: Vec<Feature>,
         }
 
         impl Default for Config {
             fn default() -> Self {
-                Config { $($name: $default,)* }
+                Config { $($name: $default,)* features: DEFAULT_FEATURES.to_vec() }
             }
         }
 
@@ -41,11 +43,16 @@ macro_rules! settings {
 settings! {
     /// The settings of the server side: properties and limits.
     ///
-    /// The defaults are those of RabbitMQ 4.0, if it has the setting.
+    /// Start from [`Config::new`]. `Config::default()` suits only a broker that answers each event
+    /// at once and has all the features of RabbitMQ.
+    ///
+    /// Each limit is for one connection. The defaults are those of RabbitMQ 4.0, if it has the
+    /// setting.
     pub struct Config {
         /// Sent in connection.start: product, version and capabilities. By default those of this package, with the
-        /// capabilities that [`Connection`](super::Connection) has.
-        server_properties: Table<'static> = server_properties(),
+        /// capabilities of the chosen features. Insert your own `product` and `version`; a new table
+        /// would also replace the capabilities.
+        server_properties: Table<'static> = server_properties(DEFAULT_FEATURES),
         /// The login mechanisms, separated by spaces. Default: `PLAIN AMQPLAIN`.
         mechanisms: String = "PLAIN AMQPLAIN".to_owned(),
         /// How many channels a connection may have open; 0 for no limit. Default: 2,047.
@@ -74,29 +81,45 @@ settings! {
         /// How many bytes may wait to be written. Above it, [`deliver`](super::Connection::deliver) finds no room, and
         /// the connection stops reading from a client that does not read replies. Default: 1 MiB.
         output_max: usize = 1 << 20,
-        /// The habits of other brokers to imitate. Default: [`Quirk::AnyChannelNumber`].
-        quirks: Vec<Quirk> = Vec::from([Quirk::AnyChannelNumber]),
+        /// How many bytes of publishes and commits may wait for the broker's answer. At this size,
+        /// the connection stops reading at the client's next publish. A message counts with its
+        /// [`size`](super::Message::size) and 256 bytes more.
+        ///
+        /// With a limit, the broker must answer every [`Event::Publish`](super::Event::Publish),
+        /// even without confirms and after the end of its channel. Default: none; 8 MiB with
+        /// [`new`](Self::new).
+        unanswered_max: Option<usize> = None,
+        /// How many bytes of uncommitted publishes the connection keeps for
+        /// [`take_commit`](super::Connection::take_commit). A publish above that closes its channel
+        /// with 406.
+        ///
+        /// With `None` it keeps none: the broker gets each as an event with
+        /// [`in_transaction`](super::Publish::in_transaction), and must answer tx.rollback too.
+        /// Default: `None`; 32 MiB with [`new`](Self::new).
+        transaction_max: Option<usize> = None,
+        /// How many bytes of frames are set aside while their channels wait for the answer to a
+        /// request. Up to this size, the other channels go on. Default: 0; 1 MiB with
+        /// [`new`](Self::new).
+        read_ahead_max: usize = 0,
+        /// The habits of other brokers to imitate. Default: [`Quirk::AnyChannelNumber`] and
+        /// [`Quirk::ConfirmsBeforeReturn`]; none with [`new`](Self::new).
+        quirks: Vec<Quirk> = Vec::from([Quirk::AnyChannelNumber, Quirk::ConfirmsBeforeReturn]),
     }
 }
 
 /// The largest frame before tune. Logins with a token need more than the 4,096 bytes of the specification.
 const HANDSHAKE_FRAME_MAX: u32 = 8192;
 
-/// The supported extensions of the specification, by RabbitMQ's names.
-const CAPABILITIES: [&str; 9] = [
-    "publisher_confirms",
-    "exchange_exchange_bindings",
-    "basic.nack",
-    "consumer_cancel_notify",
-    "connection.blocked",
-    "consumer_priorities",
-    "authentication_failure_close",
-    "per_consumer_qos",
-    "direct_reply_to",
+/// The features of the default settings: those of RabbitMQ.
+const DEFAULT_FEATURES: &[Feature] = &[
+    Feature::Transactions,
+    Feature::ExchangeBindings,
+    Feature::ConsumerPriorities,
+    Feature::DirectReplyTo,
 ];
 
-fn server_properties() -> Table<'static> {
-    let capabilities = CAPABILITIES.map(|name| (name, Value::from(true)));
+fn server_properties(features: &[Feature]) -> Table<'static> {
+    let capabilities = capabilities(features).map(|name| (name, Value::from(true)));
     let capabilities = Table::try_from_iter(capabilities).unwrap_or_default();
     let about = [
         ("capabilities", Value::from(capabilities)),
@@ -114,6 +137,26 @@ fn server_properties() -> Table<'static> {
 }
 
 impl Config {
+    /// The settings for a broker that has these features, and may answer any event late.
+    ///
+    /// They differ from the defaults in `unanswered_max`, `transaction_max`, `read_ahead_max` and
+    /// `quirks`.
+    pub fn new(features: &[Feature]) -> Self {
+        Config {
+            server_properties: server_properties(features),
+            unanswered_max: Some(8 << 20),
+            transaction_max: Some(32 << 20),
+            read_ahead_max: 1 << 20,
+            quirks: Vec::new(),
+            features: features.to_vec(),
+            ..Config::default()
+        }
+    }
+
+    pub(super) fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+
     pub(super) fn imitates(&self, quirk: Quirk) -> bool {
         self.quirks.contains(&quirk)
     }

@@ -37,11 +37,31 @@ impl Confirms {
         open
     }
 
+    /// How many acks and nacks were not sent yet.
+    pub(super) fn gathered(&self) -> usize {
+        self.acked.len().saturating_add(self.nacked.len())
+    }
+
+    pub(super) fn is_gathered(&self, number: u64) -> bool {
+        self.acked.contains(&number) || self.nacked.contains(&number)
+    }
+
+    /// Like [`flush`](Self::flush), but keeps the publishes from `end` on.
+    pub(super) fn flush_below(&mut self, end: Option<u64>, send: impl FnMut(bool, u64, bool)) {
+        let Some(end) = end else {
+            return self.flush(send);
+        };
+        let acked: BTreeSet<u64> = self.acked.split_off(&end);
+        let nacked: BTreeSet<u64> = self.nacked.split_off(&end);
+        self.flush(send);
+        (self.acked, self.nacked) = (acked, nacked);
+    }
+
     /// Calls `send` with `is_ack`, tag and `multiple` for each ack or nack that settles the collected publishes.
     ///
     /// One method settles all publishes before the first that is open or has the other outcome. `multiple` also covers
     /// publishes that were settled earlier, but clients ignore them.
-    pub(super) fn flush(&mut self, mut send: impl FnMut(bool, u64, bool)) {
+    fn flush(&mut self, mut send: impl FnMut(bool, u64, bool)) {
         let first_acked = self.acked.first().copied();
         let mut flush = |is_ack, settled: &mut BTreeSet<u64>, other: Option<u64>| {
             let end = self.open.first().copied().into_iter().chain(other).min();

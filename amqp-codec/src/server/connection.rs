@@ -3,22 +3,31 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::string::{String, ToString};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use bytes::Buf;
 
 use super::channel::{Channel, Request, Slot, put};
 use super::fault::Fault;
+use super::ledger::Ledger;
+use super::read_ahead::ReadAhead;
 use super::{ChannelEnded, ChannelId, Config, ConsumerId, Ended, Event, Quirk};
 use crate::link::handshake::ServerHandshake;
-use crate::link::{Batch, Heartbeat, Input, InputError, InputFrame, Outgoing};
-use crate::{MethodId, ReplyCode, connection, frame};
+use crate::link::{Batch, Heartbeat, Input, Outgoing};
+use crate::{MethodId, connection, frame};
 
 mod commands;
+mod consuming;
 mod contents;
+mod deliveries;
 mod handshake;
 mod imitation;
 mod methods;
+mod outcomes;
+mod reading;
+mod sending;
+mod transactions;
 
 /// The server side of one connection. `D` is what the broker keeps for a delivery until the client settles it.
 ///
@@ -27,7 +36,7 @@ mod methods;
 /// use amqp_codec::server::{Batch, Config, Connection};
 ///
 /// let now = Instant::now();
-/// let (mut connection, mut input) = Connection::<()>::accept(Arc::new(Config::default()), now);
+/// let (mut connection, mut input) = Connection::<()>::accept(Arc::new(Config::new(&[])), now);
 ///
 /// // A client sends its protocol header. The connection answers without the broker.
 /// input.buffer().extend_from_slice(b"AMQP\x00\x00\x09\x01");
@@ -40,6 +49,8 @@ mod methods;
 pub struct Connection<D> {
     config: Arc<Config>,
     phase: Phase,
+    /// The phase when the connection was last told the time.
+    polled_phase: Phase,
     /// When the current phase must have ended.
     deadline: Option<Instant>,
     /// The reason for the end, if the connection is closing.
@@ -62,8 +73,14 @@ pub struct Connection<D> {
     outgoing: Outgoing,
     /// Channels with confirms that were not sent yet.
     confirming: BTreeSet<u16>,
-    /// Consumers that wait for room in the output.
-    starved: BTreeSet<ConsumerId>,
+    /// A consumer waits for room in the output. Atomic, because [`has_room`](Self::has_room) sets
+    /// it through a shared reference.
+    is_starved: AtomicBool,
+    /// The room in the output that is promised to deliveries.
+    reserved: Ledger<ConsumerId>,
+    /// The publishes and commits that the broker works on, also those of ended channels.
+    unanswered: Ledger<ChannelId>,
+    read_ahead: ReadAhead,
     events: VecDeque<Event<D>>,
     /// The client's method behind each [`Event::Settled`] in `events`.
     settling_methods: VecDeque<MethodId>,
@@ -108,6 +125,8 @@ struct Counts {
     unconfirmed: usize,
     /// Bytes of incomplete messages.
     assembling: usize,
+    /// Bytes of the publishes that open transactions keep.
+    uncommitted: usize,
 }
 
 /// Why nothing more is read from the client.
@@ -140,7 +159,11 @@ impl<D> Connection<D> {
             counts: Counts::default(),
             outgoing: Outgoing::new(config.output_max, config.output_max),
             confirming: BTreeSet::new(),
-            starved: BTreeSet::new(),
+            is_starved: AtomicBool::new(false),
+            reserved: Ledger::new(),
+            unanswered: Ledger::new(),
+            read_ahead: ReadAhead::default(),
+            polled_phase: Phase::ProtocolHeader,
             events: VecDeque::new(),
             settling_methods: VecDeque::new(),
             settling_method: MethodId::default(),
@@ -155,11 +178,27 @@ impl<D> Connection<D> {
     /// Handles received bytes, deadlines and heartbeats, and returns the next event for the broker. After each read,
     /// write, wake and deadline, call it until it returns `None`.
     ///
-    /// Answer an event before the next call: frames of a channel wait until its request is answered.
+    /// An event may be answered later. The frames of a channel wait until its request is answered.
     pub fn poll(&mut self, input: &mut Input, now: Instant) -> Option<Event<D>> {
         self.now = now;
         self.to_poll = false;
+        self.time_late_close(now);
         self.watch_clock(input);
+        let event: Option<Event<D>> = self.next_event(input);
+        self.polled_phase = self.phase;
+        event
+    }
+
+    /// Starts the time for a close that a command has begun. Commands are not told the time, and
+    /// the last poll may be long ago.
+    fn time_late_close(&mut self, now: Instant) {
+        if self.phase == Phase::Closing && self.polled_phase != Phase::Closing {
+            self.deadline = now.checked_add(self.config.close_timeout);
+        }
+        self.polled_phase = self.phase;
+    }
+
+    fn next_event(&mut self, input: &mut Input) -> Option<Event<D>> {
         loop {
             if let Some(event) = self.events.pop_front() {
                 if matches!(event, Event::Settled { .. }) {
@@ -177,6 +216,7 @@ impl<D> Connection<D> {
     /// nothing while the batch still has bytes to write. If the connection has ended and they are not written in time,
     /// drops them.
     pub fn take_output(&mut self, written: &mut Batch, now: Instant) {
+        self.time_late_close(now);
         if written.has_remaining() {
             let is_late = self.deadline.is_some_and(|deadline| now >= deadline);
             if self.phase != Phase::Ended || !is_late {
@@ -206,9 +246,7 @@ impl<D> Connection<D> {
                 self.heartbeat.received(now);
             }
         }
-        for consumer in std::mem::take(&mut self.starved) {
-            self.tell_of_room(consumer);
-        }
+        self.wake_starved();
     }
 
     /// Whether to read from the transport. False while the client is blocked, does not read replies, or sends frames
@@ -291,120 +329,6 @@ impl<D> Connection<D> {
         }
     }
 
-    /// Handles the next frame. False if there is none, or if it has to wait.
-    fn advance(&mut self, input: &mut Input) -> bool {
-        self.stalled = self.stall(input);
-        if self.stalled.is_some() || self.phase == Phase::Ended {
-            return false;
-        }
-        if self.phase == Phase::ProtocolHeader {
-            return self.protocol_header(input);
-        }
-        let phase = self.phase;
-        let decoded = input.decode(1, |frame, source| match self.phase {
-            Phase::Running => self.running(frame, source),
-            Phase::Closing => self.closing(frame),
-            _ => self.handshake(frame),
-        });
-        if phase == Phase::Handshake && self.phase == Phase::ConnectionOpen {
-            input.set_limits(self.config.limits(self.frame_max()));
-        }
-        decoded.unwrap_or_else(|error| {
-            self.undecodable(error, input.failed_method());
-            if !input.resume() {
-                // The client's answer to connection.close could not be understood.
-                self.finish();
-            }
-            true
-        })
-    }
-
-    /// Why the next frame has to wait.
-    fn stall(&mut self, input: &Input) -> Option<Stall> {
-        let running = self.phase == Phase::Running;
-        if matches!(self.phase, Phase::LoginDecision | Phase::OpenDecision) {
-            return Some(Stall::Broker);
-        }
-        if self.outgoing.has_too_many_replies() {
-            return Some(Stall::Client);
-        }
-        let next = input.next_channel()?;
-        let request = match next {
-            0 => self.request,
-            next => open(&mut self.channels, next).and_then(|channel| channel.request),
-        };
-        let unconfirmed = self.counts.unconfirmed >= self.config.unconfirmed_max;
-        let publishes = input.next_method() == Some(MethodId::BASIC_PUBLISH);
-        let waits =
-            request.is_some() || publishes && (unconfirmed || self.blocked.is_some() && running);
-        if publishes && waits && request.is_none() {
-            self.tell_of_block();
-        }
-        waits.then_some(Stall::Broker)
-    }
-
-    /// Sends connection.blocked to a client that publishes.
-    fn tell_of_block(&mut self) {
-        if let Some(blocked @ Blocked { told: false, .. }) = &mut self.blocked {
-            blocked.told = true;
-            let reason = crate::ShortStr::cut(&blocked.reason).into_owned();
-            if self.client_has("connection.blocked") {
-                let blocked = connection::Blocked { reason };
-                self.outgoing.write(|buf| put(0, &blocked, buf));
-            }
-        }
-    }
-
-    /// Handles bytes that cannot be decoded. Closes an open connection with the reason. During the handshake, ends the
-    /// connection without connection.close.
-    fn undecodable(&mut self, error: InputError, method: Option<MethodId>) {
-        let fault = match error {
-            InputError::Decode(error) => Fault::from(error),
-            error => Fault::new(ReplyCode::FRAME_ERROR, error.to_string()),
-        };
-        match self.phase {
-            Phase::Running => self.close(method.unwrap_or_default(), &fault),
-            Phase::Closing => self.finish(),
-            _ => self.end(Ended::InvalidHandshake(fault.text)),
-        }
-    }
-
-    /// A frame on an open connection.
-    fn running(&mut self, frame: InputFrame<'_>, source: Option<&bytes::Bytes>) {
-        let number = frame.channel();
-        let method = match frame {
-            InputFrame::Method { method, .. } | InputFrame::Content { method, .. } => method.id(),
-            InputFrame::Ack { .. } => MethodId::BASIC_ACK,
-            InputFrame::Header { .. } | InputFrame::Body { .. } | InputFrame::Heartbeat => {
-                MethodId::default()
-            }
-        };
-        let handled = match frame {
-            InputFrame::Heartbeat => Ok(()),
-            frame if number == 0 => self.connection_frame(frame),
-            frame => self.channel_frame(number, frame, source),
-        };
-        if let Err(fault) = handled {
-            self.raise(number, method, &fault);
-        }
-    }
-
-    /// Handles a frame after connection.close was sent. Ignores all frames but the answer, and a close by the client.
-    fn closing(&mut self, frame: InputFrame<'_>) {
-        let InputFrame::Method { channel: 0, method } = frame else {
-            return;
-        };
-        match method {
-            crate::Method::ConnectionClose(_) => {
-                self.outgoing
-                    .write_even_if_sealed(|buf| put(0, &connection::CloseOk {}, buf));
-                self.finish();
-            }
-            crate::Method::ConnectionCloseOk(_) => self.finish(),
-            _ => {}
-        }
-    }
-
     /// Closes the channel or the connection, depending on the reply code.
     fn raise(&mut self, number: u16, method: MethodId, fault: &Fault) {
         if number == 0 || fault.code.is_hard() || open(&mut self.channels, number).is_none() {
@@ -432,7 +356,6 @@ impl<D> Connection<D> {
             return;
         }
         self.end_channels();
-        self.request = None;
         let reply_text = fault.reply_text();
         self.ending.get_or_insert_with(|| Ended::ByServer {
             code: fault.code,
@@ -468,6 +391,8 @@ impl<D> Connection<D> {
     }
 
     fn end_channels(&mut self) {
+        self.request = None;
+        self.read_ahead = ReadAhead::default();
         while let Some((&number, _)) = self.channels.first_key_value() {
             self.end_channel(number, ChannelEnded::WithConnection);
         }
@@ -491,17 +416,17 @@ impl<D> Connection<D> {
         counts.consumers = counts.consumers.saturating_sub(channel.consumers.len());
         counts.unconfirmed = counts.unconfirmed.saturating_sub(channel.unconfirmed());
         counts.assembling = counts.assembling.saturating_sub(channel.assembling);
-        self.events.push_back(channel.ended(ended));
-        self.to_poll = true;
-    }
-
-    /// Tells the broker that a consumer has room again, if the broker waits for this.
-    fn tell_of_room(&mut self, consumer: ConsumerId) {
-        let channel = by_id(&mut self.channels, consumer.channel);
-        if channel.is_some_and(|channel| channel.consumers.gains_room(consumer.serial)) {
-            self.events.push_back(Event::Room { consumer });
-            self.to_poll = true;
+        channel.rollback(&mut counts.uncommitted);
+        for serial in channel.consumers.serials() {
+            let consumer = ConsumerId {
+                channel: channel.id,
+                serial,
+            };
+            self.reserved.remove_all(consumer);
         }
+        self.events.push_back(channel.ended(ended));
+        self.read_ahead.resume(number);
+        self.to_poll = true;
     }
 
     /// The channel with this id, if it is still open.

@@ -1,6 +1,7 @@
 //! The consumers of a channel, and their prefetch.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::vec::Vec;
 
 use crate::ShortStr;
@@ -14,6 +15,8 @@ pub(super) struct Consumers {
     pub(super) prefetch: u16,
     /// The prefetch of all consumers together; 0 for no limit.
     pub(super) channel_prefetch: u16,
+    /// The client has stopped the deliveries with channel.flow.
+    pub(super) is_paused: bool,
     /// Unsettled deliveries of all consumers together.
     unsettled: usize,
 }
@@ -25,11 +28,19 @@ pub(super) struct Consumer {
     prefetch: u16,
     unsettled: usize,
     /// The broker has accepted the consumer.
-    accepted: bool,
+    pub(super) accepted: bool,
     /// A delivery found no room, and the broker expects [`Event::Room`](super::Event::Room).
-    waits: bool,
+    /// Atomic, because `Connection::has_room` sets it through a shared reference.
+    waits: AtomicBool,
     /// The client has got basic.cancel, but the consumer goes on.
     is_cancel_announced: bool,
+}
+
+impl Consumer {
+    /// Notes that the broker was told that there is no room.
+    pub(super) fn wait(&self) {
+        self.waits.store(true, Ordering::Relaxed);
+    }
 }
 
 impl Consumers {
@@ -50,7 +61,7 @@ impl Consumers {
             prefetch: self.prefetch,
             unsettled: 0,
             accepted: false,
-            waits: false,
+            waits: AtomicBool::new(false),
             is_cancel_announced: false,
         };
         self.by_serial.insert(serial, consumer);
@@ -73,11 +84,8 @@ impl Consumers {
         Some(consumer)
     }
 
-    /// Removes the consumer with this tag and returns its serial number.
-    pub(super) fn remove_tag(&mut self, tag: &[u8]) -> Option<u64> {
-        let serial = self.by_tag.remove(tag)?;
-        self.by_serial.remove(&serial);
-        Some(serial)
+    pub(super) fn serial_of(&self, tag: &[u8]) -> Option<u64> {
+        self.by_tag.get(tag).copied()
     }
 
     /// Notes that the client gets basic.cancel, and returns the tag.
@@ -96,27 +104,22 @@ impl Consumers {
         self.by_serial.keys().copied()
     }
 
-    /// Accepts a consumer. True if the broker waits for the consumer to have room.
-    pub(super) fn accept(&mut self, serial: u64) -> bool {
-        if let Some(consumer) = self.by_serial.get_mut(&serial) {
-            consumer.accepted = true;
-        }
-        self.gains_room(serial)
+    /// Accepts the consumer whose basic.consume waits, which is the newest. Returns it if the
+    /// broker waits for it to have room.
+    pub(super) fn accept(&mut self) -> Option<u64> {
+        let (&serial, consumer) = self.by_serial.iter_mut().next_back()?;
+        consumer.accepted = true;
+        self.gains_room(serial).then_some(serial)
     }
 
     /// Whether prefetch allows another delivery.
     pub(super) fn has_room(&self, consumer: &Consumer) -> bool {
         let below = |count: usize, limit: u16| limit == 0 || count < limit.into();
         consumer.accepted
+            && !self.is_paused
             && (consumer.no_ack
                 || below(consumer.unsettled, consumer.prefetch)
                     && below(self.unsettled, self.channel_prefetch))
-    }
-
-    /// Notes that a delivery found no room. False if it was noted already.
-    pub(super) fn wait(&mut self, serial: u64) -> bool {
-        let consumer = self.by_serial.get_mut(&serial);
-        consumer.is_some_and(|consumer| !std::mem::replace(&mut consumer.waits, true))
     }
 
     /// Counts a delivery that the client must settle.
@@ -154,12 +157,12 @@ impl Consumers {
     }
 
     /// Whether the consumer has room again and the broker waits for it. Ends the wait.
-    pub(super) fn gains_room(&mut self, serial: u64) -> bool {
-        let gains = self
-            .get(serial)
-            .is_some_and(|consumer| consumer.waits && self.has_room(consumer));
+    fn gains_room(&mut self, serial: u64) -> bool {
+        let gains = self.get(serial).is_some_and(|consumer| {
+            consumer.waits.load(Ordering::Relaxed) && self.has_room(consumer)
+        });
         if gains && let Some(consumer) = self.by_serial.get_mut(&serial) {
-            consumer.waits = false;
+            *consumer.waits.get_mut() = false;
         }
         gains
     }

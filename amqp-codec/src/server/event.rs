@@ -7,7 +7,7 @@ use std::vec::Vec;
 use super::Message;
 use crate::basic;
 use crate::connection::StartOk;
-use crate::{LongStr, Method, ReplyCode, ShortStr, Table};
+use crate::{LongStr, Method, MethodId, ReplyCode, ShortStr, Table};
 
 /// What a connection tells its broker. `D` is what the broker keeps for a delivery until the client settles it.
 #[derive(Debug)]
@@ -23,7 +23,8 @@ pub enum Event<D> {
     /// unbind, purge and delete; basic.get; tx.commit and rollback; connection.update-secret (on [`ChannelId::CONNECTION`]).
     ///
     /// An empty queue name has been replaced by the channel's last declared queue. The channel's next frames wait until
-    /// the request is answered.
+    /// the request is answered. With [`Config::new`](super::Config::new), the connection answers
+    /// tx.rollback itself.
     Request {
         /// The channel.
         channel: ChannelId,
@@ -48,7 +49,7 @@ pub enum Event<D> {
         /// What the broker kept for each delivery, in the order of the deliveries.
         deliveries: Vec<D>,
     },
-    /// The consumer can take deliveries again after [`Delivered::NoRoom`].
+    /// The consumer can take deliveries again after it had no room, whichever call said so.
     Room {
         /// The consumer.
         consumer: ConsumerId,
@@ -119,8 +120,49 @@ pub struct Publish {
     /// The client wants the message returned if no queue takes it.
     pub mandatory: bool,
     /// The channel is transactional: the message counts when the broker answers tx.commit, and is dropped when it answers
-    /// tx.rollback or the channel closes.
+    /// tx.rollback or the channel closes. With [`Config::new`](super::Config::new), such a publish
+    /// comes only as a part of a [`Commit`].
     pub in_transaction: bool,
+}
+
+/// All that a transaction does, from [`take_commit`](super::Connection::take_commit). The broker
+/// stores all of it or nothing.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Commit<D> {
+    /// The publishes, in their order. The answer to the commit stands for their confirms. Empty if
+    /// `transaction_max` is `None`, because the broker has got them as events then.
+    pub publishes: Vec<Publish>,
+    /// The acks, nacks and rejects, in their order.
+    pub settlements: Vec<Settlement<D>>,
+}
+
+/// Deliveries that a client has settled in the same way, in a transaction.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Settlement<D> {
+    /// What the client wants to happen with the messages.
+    pub outcome: Outcome,
+    /// The first method that it used for them: basic.ack, nack or reject.
+    pub method: MethodId,
+    /// What the broker kept for each delivery, in the order of the deliveries.
+    pub deliveries: Vec<D>,
+}
+
+/// Room for one delivery, from [`try_reserve`](super::Connection::try_reserve). Give it back to the
+/// same connection. If it is dropped instead, the room stays taken until the consumer ends.
+#[derive(Debug)]
+#[must_use = "pass it to `deliver_reserved` or `cancel_reservation`"]
+pub struct Reservation {
+    pub(super) consumer: ConsumerId,
+    pub(super) serial: u64,
+}
+
+impl Reservation {
+    /// The consumer that has the room.
+    pub fn consumer(&self) -> ConsumerId {
+        self.consumer
+    }
 }
 
 /// What a client wants to happen with the messages it settles.
@@ -194,6 +236,8 @@ impl ConsumerId {
 pub struct PublishId {
     pub(super) channel: ChannelId,
     pub(super) number: u64,
+    /// Its entry among the unanswered publishes; 0 if it has none.
+    pub(super) serial: u64,
 }
 
 impl PublishId {

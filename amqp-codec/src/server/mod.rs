@@ -62,8 +62,11 @@ mod connection;
 mod consumers;
 mod event;
 mod fault;
+mod feature;
+mod ledger;
 mod message;
 mod quirk;
+mod read_ahead;
 mod unsettled;
 
 pub use crate::link::handshake::Negotiated;
@@ -71,8 +74,9 @@ pub use crate::link::{Batch, Input};
 pub use config::Config;
 pub use connection::Connection;
 pub use event::{
-    ChannelEnded, ChannelId, ConsumerId, Delivered, Ended, Event, Login, Outcome, Publish,
-    PublishId, Redelivered,
+    ChannelEnded, ChannelId, Commit, ConsumerId, Delivered, Ended, Event, Login, Outcome, Publish,
+    PublishId, Redelivered, Reservation, Settlement,
 };
+pub use feature::Feature;
 pub use message::Message;
 pub use quirk::Quirk;

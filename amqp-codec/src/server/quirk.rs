@@ -6,6 +6,8 @@
 pub enum Quirk {
     /// `channel_max` limits how many channels are open, but not their numbers.
     AnyChannelNumber,
+    /// A confirm that the broker gives before the return of its message is also sent before it.
+    ConfirmsBeforeReturn,
     /// basic.qos without `global` removes the prefetch of the whole channel.
     QosEndsChannelPrefetch,
     /// The flag `global` of basic.qos is ignored.

@@ -7,8 +7,8 @@ use std::io::Result;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use amqp_broker::protocol::{Batch, Config, Connection, ConsumerId, Event, Message};
-use amqp_broker::protocol::{Delivered, Outcome, Redelivered};
+use amqp_codec::server::{Batch, Config, Connection, ConsumerId, Event, Message};
+use amqp_codec::server::{Delivered, Outcome, Redelivered};
 use amqp_codec::{Method, ReplyCode, ShortStr, queue};
 use bytes::Buf;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -6,6 +6,7 @@ use super::{Connection, open};
 use crate::content::{Announced, SmallContent};
 use crate::server::channel::{Channel, Mode};
 use crate::server::fault::Fault;
+use crate::server::ledger::cost;
 use crate::server::{Event, Message, Publish, PublishId};
 use crate::{Content, ReplyCode, basic};
 
@@ -102,16 +103,32 @@ impl<D> Connection<D> {
                 (confirms.publish(), false)
             }
         };
-        self.events.push_back(Event::Publish(Publish {
-            id: PublishId {
-                channel: channel.id,
-                number,
-            },
+        let id = PublishId {
+            channel: channel.id,
+            number,
+            serial: 0,
+        };
+        let publish = Publish {
+            id,
             message,
             mandatory,
             in_transaction,
-        }));
+        };
+        match self.config.transaction_max {
+            Some(max) if in_transaction => self.keep_uncommitted(publish, max),
+            _ => self.pass_on(publish),
+        }
         Ok(())
+    }
+
+    fn pass_on(&mut self, mut publish: Publish) {
+        if self.config.unanswered_max.is_some() {
+            publish.id.serial = self.next_serial();
+            let bytes: usize = cost(publish.message.size());
+            self.unanswered
+                .add(publish.id.channel, publish.id.serial, bytes);
+        }
+        self.events.push_back(Event::Publish(publish));
     }
 }
 

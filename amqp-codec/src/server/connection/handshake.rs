@@ -6,7 +6,7 @@ use std::borrow::ToOwned;
 use std::format;
 use std::string::ToString;
 
-use super::commands::put_any;
+use super::sending::put_any;
 use super::{Connection, Phase, put};
 use crate::link::handshake::{Negotiated, ServerStep};
 use crate::link::{Input, InputFrame};

@@ -33,6 +33,7 @@ impl<D> Connection<D> {
     /// Sends basic.cancel, but keeps the consumer until the client cancels it or answers. Returns false if the client
     /// would not understand.
     pub fn announce_cancel(&mut self, consumer: ConsumerId) -> bool {
+        self.accept_consumer(consumer);
         let understands = self.client_has("consumer_cancel_notify");
         if let Some(channel) = by_id(&mut self.channels, consumer.channel).filter(|_| understands)
             && let Some(consumer_tag) = channel.consumers.announce_cancel(consumer.serial)

@@ -3,15 +3,13 @@
 use std::boxed::Box;
 use std::format;
 use std::string::{String, ToString};
-use std::vec::Vec;
 
 use super::{Connection, Slot, open, put};
 use crate::link::InputFrame;
-use crate::server::channel::{Channel, Mode, Request};
+use crate::server::channel::{Channel, Mode, Request, Transaction};
 use crate::server::confirms::Confirms;
 use crate::server::fault::Fault;
-use crate::server::unsettled::Taken;
-use crate::server::{ChannelEnded, ChannelId, ConsumerId, Event, Outcome, Quirk};
+use crate::server::{ChannelEnded, ChannelId, Event, Feature, Outcome, Quirk};
 use crate::{Method, MethodId, ReplyCode, ShortStr, access, basic, channel, confirm, tx};
 
 impl<D> Connection<D> {
@@ -158,16 +156,7 @@ impl<D> Connection<D> {
                 self.outgoing
                     .write(|buf| put(number, &channel::CloseOk {}, buf));
             }
-            Method::ChannelFlow(flow) if flow.active => {
-                let flow_ok = channel::FlowOk {
-                    active: true,
-                    ..Default::default()
-                };
-                channel.send(&mut self.outgoing, &flow_ok);
-            }
-            Method::ChannelFlow(_) => {
-                return Err(Fault::new(ReplyCode::NOT_IMPLEMENTED, "active=false"));
-            }
+            Method::ChannelFlow(flow) => return self.flow(number, flow),
             Method::ChannelFlowOk(_) => {}
             Method::BasicPublish(publish) => return Self::publish(channel, publish),
             Method::BasicAck(ack) => {
@@ -225,10 +214,18 @@ impl<D> Connection<D> {
                     channel.send(&mut self.outgoing, &confirm::SelectOk {});
                 }
             }
+            Method::TxSelect(_) if !self.config.has(Feature::Transactions) => {
+                return Err(not_implemented(method));
+            }
+            Method::ExchangeBind(_) | Method::ExchangeUnbind(_)
+                if !self.config.has(Feature::ExchangeBindings) =>
+            {
+                return Err(not_implemented(method));
+            }
             Method::TxSelect(_) => {
                 match channel.mode {
                     _ if self.config.imitates(Quirk::IgnoresTransactions) => {}
-                    Mode::Plain => channel.mode = Mode::Transaction(Vec::new()),
+                    Mode::Plain => channel.mode = Mode::Transaction(Transaction::default()),
                     Mode::Transaction(_) => {}
                     Mode::Confirm(_) => return Err(no_switch("confirm", "tx")),
                 }
@@ -242,6 +239,10 @@ impl<D> Connection<D> {
                     ReplyCode::PRECONDITION_FAILED,
                     "channel is not transactional",
                 ));
+            }
+            Method::TxRollback(_) if self.config.transaction_max.is_some() => {
+                channel.rollback(&mut self.counts.uncommitted);
+                channel.send(&mut self.outgoing, &tx::RollbackOk {});
             }
             Method::TxCommit(_)
             | Method::TxRollback(_)
@@ -267,173 +268,14 @@ impl<D> Connection<D> {
         }
         Ok(())
     }
-
-    fn qos(&mut self, number: u16, qos: &basic::Qos) -> Result<(), Fault> {
-        let Some(channel) = open(&mut self.channels, number) else {
-            return Ok(());
-        };
-        if qos.prefetch_size != 0 {
-            let size = qos.prefetch_size;
-            return Err(Fault::new(
-                ReplyCode::NOT_IMPLEMENTED,
-                format!("prefetch_size!=0 ({size})"),
-            ));
-        }
-        channel.send(&mut self.outgoing, &basic::QosOk {});
-        if qos.global && !self.config.imitates(Quirk::QosIgnoresGlobal) {
-            channel.consumers.channel_prefetch = qos.prefetch_count;
-        } else {
-            channel.consumers.prefetch = qos.prefetch_count;
-            if self.config.imitates(Quirk::QosChangesConsumers) {
-                channel.consumers.apply_prefetch();
-            } else if self.config.imitates(Quirk::QosEndsChannelPrefetch)
-                && channel.consumers.channel_prefetch != 0
-            {
-                channel.consumers.channel_prefetch = 0;
-            } else {
-                return Ok(());
-            }
-        }
-        let gained = channel.consumers.all_that_gain_room();
-        let channel = channel.id;
-        self.have_room(channel, gained);
-        Ok(())
-    }
-
-    fn consume(&mut self, number: u16, consume: &basic::Consume<'_>) -> Result<(), Fault> {
-        let serial = self.next_serial();
-        let Some(channel) = open(&mut self.channels, number) else {
-            return Ok(());
-        };
-        let mut method = Method::from(consume.clone().into_owned());
-        name_queue(&mut method, &channel.last_queue)?;
-        let request = Request::new(&method);
-        let Method::BasicConsume(mut consume) = method else {
-            return Ok(());
-        };
-        let tag = &mut consume.consumer_tag;
-        if tag.is_empty() {
-            let tags = (serial..).map(|number| format!("amq.ctag-{number}"));
-            let mut free = tags.filter(|tag| !channel.consumers.has_tag(tag.as_bytes()));
-            *tag = ShortStr::cut(&free.next().unwrap_or_default()).into_owned();
-        } else if channel.consumers.has_tag(tag.as_bytes()) {
-            return Err(Fault::new(
-                ReplyCode::NOT_ALLOWED,
-                format!("attempt to reuse consumer tag '{tag}'"),
-            ));
-        }
-        if self.counts.consumers >= self.config.consumer_max {
-            return Err(Fault::new(ReplyCode::NOT_ALLOWED, "too many consumers"));
-        }
-        self.counts.consumers = self.counts.consumers.saturating_add(1);
-        let (tag, no_ack) = (tag.clone(), consume.no_ack);
-        channel.consumers.insert(serial, tag, no_ack);
-        channel.request = Some(request);
-        let consumer = ConsumerId {
-            channel: channel.id,
-            serial,
-        };
-        self.events.push_back(Event::Consume { consumer, consume });
-        Ok(())
-    }
-
-    fn cancelled(&mut self, number: u16, cancel: &basic::Cancel<'_>) {
-        let Some(channel) = open(&mut self.channels, number) else {
-            return;
-        };
-        let tag = cancel.consumer_tag.as_borrowed();
-        if let Some(serial) = channel.consumers.remove_tag(tag.as_bytes()) {
-            self.counts.consumers = self.counts.consumers.saturating_sub(1);
-            let consumer = ConsumerId {
-                channel: channel.id,
-                serial,
-            };
-            self.events.push_back(Event::Cancelled { consumer });
-        }
-        if !cancel.no_wait {
-            let consumer_tag = tag;
-            channel.send(&mut self.outgoing, &basic::CancelOk { consumer_tag });
-        }
-    }
-
-    /// Requeues all unsettled deliveries, also in a transaction.
-    fn recover(&mut self, number: u16) {
-        if let Some(channel) = open(&mut self.channels, number) {
-            let taken = channel.unsettled.take_all();
-            self.settled(number, MethodId::BASIC_RECOVER, Outcome::Requeued, taken);
-        }
-    }
-
-    /// Settles deliveries. In a transaction, they stay unsettled for the broker until the commit.
-    fn settle(
-        &mut self,
-        number: u16,
-        tag: u64,
-        multiple: bool,
-        outcome: Outcome,
-    ) -> Result<(), Fault> {
-        let Some(channel) = open(&mut self.channels, number) else {
-            return Ok(());
-        };
-        let Some(taken) = channel.unsettled.take(tag, multiple) else {
-            return Err(Fault::new(
-                ReplyCode::PRECONDITION_FAILED,
-                format!("unknown delivery tag {tag}"),
-            ));
-        };
-        let method = channel.method;
-        if let Mode::Transaction(settled) = &mut channel.mode {
-            let is_like = |last: MethodId| {
-                last == method || !self.config.imitates(Quirk::TellsNackFromReject)
-            };
-            match settled
-                .last_mut()
-                .filter(|last| last.1 == outcome && is_like(last.0))
-            {
-                Some((.., before)) => before.extend(taken),
-                None => settled.push((method, outcome, taken)),
-            }
-        } else {
-            self.settled(number, method, outcome, taken);
-        }
-        Ok(())
-    }
-
-    /// Tells the broker about settled deliveries, and about consumers that have room again.
-    pub(super) fn settled(
-        &mut self,
-        number: u16,
-        method: MethodId,
-        outcome: Outcome,
-        taken: Taken<D>,
-    ) {
-        let Some(channel) = open(&mut self.channels, number).filter(|_| !taken.is_empty()) else {
-            return;
-        };
-        let consumers = taken.iter().filter_map(|(_, delivery)| delivery.consumer);
-        let gained = channel.consumers.settled(consumers);
-        let channel = channel.id;
-        self.settling_methods.push_back(method);
-        self.events.push_back(Event::Settled {
-            channel,
-            outcome,
-            deliveries: taken.into_iter().map(|(_, it)| it.kept).collect(),
-        });
-        self.have_room(channel, gained);
-    }
-
-    pub(super) fn have_room(&mut self, channel: ChannelId, serials: Vec<u64>) {
-        let consumers = serials
-            .into_iter()
-            .map(|serial| ConsumerId { channel, serial });
-        self.events
-            .extend(consumers.map(|consumer| Event::Room { consumer }));
-    }
 }
 
 /// Replaces an empty queue name by the last declared queue. An empty routing key of a binding is then replaced by the
 /// name of the queue, too.
-fn name_queue(method: &mut Method<'static>, last: &ShortStr<'static>) -> Result<(), Fault> {
+pub(super) fn name_queue(
+    method: &mut Method<'static>,
+    last: &ShortStr<'static>,
+) -> Result<(), Fault> {
     let (queue, key) = match method {
         Method::QueueBind(bind) => (&mut bind.queue, Some(&mut bind.routing_key)),
         Method::QueueUnbind(unbind) => (&mut unbind.queue, Some(&mut unbind.routing_key)),
@@ -471,6 +313,10 @@ fn no_switch(from: &str, to: &str) -> Fault {
         ReplyCode::PRECONDITION_FAILED,
         format!("cannot switch from {from} to {to} mode"),
     )
+}
+
+fn not_implemented(method: &Method<'_>) -> Fault {
+    Fault::new(ReplyCode::NOT_IMPLEMENTED, method.id().to_string())
 }
 
 fn unexpected(method: &Method<'_>) -> Fault {

@@ -189,6 +189,7 @@ impl Subscriber for Remote {
                     deliver(protocol, held)
                 }
                 Some(DeliverFault::Delay(time)) => {
+                    #[expect(deprecated, reason = "delayed messages must not fill the output")]
                     protocol.reserve(self.id);
                     let (remote, message) = (self.clone(), message.clone());
                     let deliver = move || remote.deliver_late(&message, redelivered, held);
@@ -231,6 +232,7 @@ impl Remote {
     fn deliver_late(&self, message: &Message, redelivered: bool, mut held: Held) {
         held.was_delayed = true;
         let delivered = self.link.tell(|protocol| {
+            #[expect(deprecated, reason = "it belongs to `reserve`")]
             protocol.release(self.id);
             if self.link.wire().is_ending {
                 return Delivered::Gone(held);

@@ -12,7 +12,7 @@ use super::host::{ConnectionId, Gauge, Held, Overdue, Version, VirtualHost};
 use super::link::{Host, Link, Remote};
 use super::passwords::{Passwords, Secret, Validity};
 use super::sync::{lock, now};
-use crate::protocol::{ChannelId, Config, Connection};
+use crate::protocol::{ChannelId, Config, Connection, Quirk};
 
 /// What the tasks of a broker share.
 #[derive(Debug)]
@@ -257,6 +257,11 @@ impl Shared {
 
 /// Tells clients which broker to expect, unless the test has given the broker another product name.
 fn with_compatibility(mut config: Config, version: Version) -> Config {
+    // The sessions keep transactions themselves, to route each publish when it arrives, and a fault
+    // may leave a publish without an answer.
+    (config.transaction_max, config.unanswered_max) = (None, None);
+    // Some faults and versions confirm before they return.
+    config.quirks.push(Quirk::ConfirmsBeforeReturn);
     config.quirks.extend(version.rules().quirks);
     config.frame_min = config.frame_min.max(version.rules().frame_min);
     let properties = &mut config.server_properties;

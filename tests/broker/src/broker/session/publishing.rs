@@ -8,7 +8,7 @@ use super::super::faults::{Fault, PublishFault};
 use super::super::host::{Client, Route, Sender};
 use super::super::link::Host;
 use super::super::refusal::Refusal;
-use super::Session;
+use super::{Session, settlement};
 use crate::protocol::{ChannelId, Message, Publish, PublishId};
 
 /// How much memory the messages may take that a connection publishes in transactions and has not committed, in bytes.
@@ -90,8 +90,17 @@ impl Session {
             return Ok(());
         }
         // RabbitMQ has applied the acks by the time that it learns of a rejected message.
-        self.link.tell(|protocol| protocol.commit(channel));
-        Err(Refusal::precondition("partial tx completion"))
+        let commit = self.link.tell(|protocol| protocol.take_commit(channel));
+        // The channel closes first, so that its own consumers do not get what it has requeued.
+        let refusal: Refusal = Refusal::precondition("partial tx completion");
+        self.refuse(channel, &refusal);
+        if let Some(commit) = commit {
+            for settled in commit.settlements {
+                let how = settlement(settled.outcome, settled.method);
+                host.with(|host, now| host.settle(how, settled.deliveries, now));
+            }
+        }
+        Err(refusal)
     }
 
     /// Puts a message into its queues, and confirms, returns or rejects it. Returns false if that fails a commit.

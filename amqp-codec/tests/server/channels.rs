@@ -1,4 +1,4 @@
-use amqp_broker::protocol::{ChannelEnded, Config, Ended, Event, Redelivered};
+use amqp_codec::server::{ChannelEnded, Config, Ended, Event, Redelivered};
 use amqp_codec::{ReplyCode, basic, channel, connection, queue};
 
 use crate::session::{Session, assert_channel_closed, assert_closed, message, name, on, shown};

@@ -1,4 +1,4 @@
-use amqp_broker::protocol::PublishId;
+use amqp_codec::server::PublishId;
 use amqp_codec::{ReplyCode, basic, channel, confirm};
 
 use crate::session::{Sent, Session, message, name, on};

@@ -1,4 +1,4 @@
-use amqp_broker::protocol::{ChannelId, Event};
+use amqp_codec::server::{ChannelId, Event};
 use amqp_codec::{Method, access, basic, connection, exchange, queue};
 
 use crate::session::{Session, assert_closed, name, on};

@@ -1,6 +1,6 @@
 //! What a client can make the server keep.
 
-use amqp_broker::protocol::{Config, Delivered, Event, Redelivered};
+use amqp_codec::server::{Config, Delivered, Event, Redelivered};
 use amqp_codec::{ReplyCode, basic, channel, confirm};
 
 use crate::session::{Session, assert_closed, consume, message};

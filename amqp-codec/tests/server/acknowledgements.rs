@@ -1,4 +1,4 @@
-use amqp_broker::protocol::{Delivered, Event, Outcome, Redelivered};
+use amqp_codec::server::{Delivered, Event, Outcome, Redelivered};
 use amqp_codec::{basic, channel};
 
 use crate::session::{Session, ack, assert_channel_closed, message, name, on};

@@ -5,11 +5,11 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use amqp_broker::protocol::{
-    Batch, ChannelId, Config, Connection, ConsumerId, Delivered, Event, Input, Message, Publish,
-    Redelivered,
-};
 use amqp_codec::content::{Assembler, Received};
+use amqp_codec::server::{
+    Batch, ChannelId, Config, Connection, ConsumerId, Delivered, Event, Feature, Input, Message,
+    Publish, Redelivered,
+};
 use amqp_codec::{
     Limits, Method, MethodFields, RawFrame, ShortStr, Table, Value, basic, channel, connection,
     content, frame,
@@ -247,9 +247,31 @@ impl Session {
         consumer
     }
 
+    /// Fails the test unless the only event is room for this consumer.
+    #[track_caller]
+    pub(crate) fn room_for(&mut self, consumer: ConsumerId) {
+        assert_eq!(
+            shown(self.events()),
+            shown([Event::<u32>::Room { consumer }])
+        );
+    }
+
+    /// The names of all methods that the server has sent.
+    pub(crate) fn names(&mut self) -> Vec<String> {
+        self.sent()
+            .iter()
+            .map(|sent| sent.method.id().to_string())
+            .collect()
+    }
+
     pub(crate) fn after(&mut self, time: Duration) {
         self.now += time;
     }
+}
+
+/// The settings of a broker that answers late.
+pub(crate) fn late() -> Config {
+    Config::new(&[Feature::Transactions, Feature::Flow])
 }
 
 pub(crate) fn name(text: &str) -> ShortStr<'_> {

@@ -1,4 +1,4 @@
-use amqp_broker::protocol::{Config, Ended, Event};
+use amqp_codec::server::{Config, Ended, Event};
 use amqp_codec::{LongStr, Method, ReplyCode, Table, channel, connection};
 
 use crate::session::{
@@ -137,7 +137,7 @@ fn a_virtual_host_may_be_refused() {
     session.send(0, open_host());
     session.event();
     let text = "vhost / not found";
-    let connection = amqp_broker::protocol::ChannelId::CONNECTION;
+    let connection = amqp_codec::server::ChannelId::CONNECTION;
     session
         .connection
         .fail(connection, ReplyCode::NOT_ALLOWED, text);

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use amqp_broker::protocol::{Batch, Config, Ended, Event};
+use amqp_codec::server::{Batch, Config, Ended, Event};
 use amqp_codec::{Table, connection, frame, queue};
 
 use crate::session::{Session, assert_closed, on};
@@ -170,7 +170,7 @@ fn a_client_that_reads_lives_even_if_it_is_not_read_from() {
 fn the_operator_closes() {
     let mut session = Session::open();
     session.connection.fail(
-        amqp_broker::protocol::ChannelId::CONNECTION,
+        amqp_codec::server::ChannelId::CONNECTION,
         amqp_codec::ReplyCode::CONNECTION_FORCED,
         "maintenance",
     );

@@ -1,4 +1,4 @@
-use amqp_broker::protocol::{ConsumerId, Delivered, Event, Message, Outcome, Redelivered};
+use amqp_codec::server::{ConsumerId, Delivered, Event, Message, Outcome, Redelivered};
 use amqp_codec::{RawTable, basic, channel};
 
 use crate::session::{Session, ack, assert_closed, consume, deliver, message, name, on};
@@ -251,6 +251,7 @@ fn a_header_beyond_the_clients_frame_max_is_sent_whole() {
 }
 
 #[test]
+#[expect(deprecated, reason = "released programs call it")]
 fn room_can_be_reserved_for_a_later_delivery() {
     let mut session = Session::open();
     session.call(1, qos(1, false), basic::QosOk {});

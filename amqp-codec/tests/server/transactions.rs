@@ -1,4 +1,4 @@
-use amqp_broker::protocol::{Event, Outcome};
+use amqp_codec::server::{Event, Outcome};
 use amqp_codec::{basic, channel, confirm, tx};
 
 use crate::session::{Session, ack, assert_channel_closed, on};
