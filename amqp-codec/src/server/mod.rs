@@ -4,6 +4,80 @@
 //! A proxy must pass most methods on, and this module answers many of them itself. To write a proxy, use
 //! [`crate::link::handshake`], and start from `amqp-codec/examples/proxy.rs`.
 //!
+//! # A whole server
+//! Choose the [`Feature`]s that your broker has with [`Config::new`]. The others are neither
+//! announced nor passed on. Then poll, answer, write and read. This server stores what a client
+//! publishes, with confirms or in transactions:
+//!
+//! ```no_run
+//! use std::io::{self, ErrorKind, Read};
+//! use std::net::TcpStream;
+//! use std::sync::Arc;
+//! use std::time::{Duration, Instant};
+//!
+//! use amqp_codec::server::{Batch, Config, Connection, Event, Feature, Publish};
+//! use amqp_codec::{Method, ReplyCode, tx};
+//!
+//! fn serve(mut socket: TcpStream) -> io::Result<()> {
+//!     let config = Arc::new(Config::new(&[Feature::Transactions]));
+//!     let (mut connection, mut input) = Connection::accept(config, Instant::now());
+//!     let (mut batch, mut bytes) = (Batch::new(), [0; 16_384]);
+//!     // With timers, wait until `connection.deadline()` instead.
+//!     socket.set_read_timeout(Some(Duration::from_millis(250)))?;
+//!     socket.set_write_timeout(Some(Duration::from_secs(30)))?;
+//!     loop {
+//!         while let Some(event) = connection.poll(&mut input, Instant::now()) {
+//!             answer(&mut connection, event);
+//!         }
+//!         connection.take_output(&mut batch, Instant::now());
+//!         if !batch.is_empty() {
+//!             if batch.write_to(&mut socket).is_err() {
+//!                 connection.disconnected();
+//!             }
+//!         } else if connection.has_ended() {
+//!             return Ok(());
+//!         } else if connection.wants_input() {
+//!             match socket.read(&mut bytes).map_err(|error| error.kind()) {
+//!                 Ok(count @ 1..) => input.buffer().extend_from_slice(&bytes[..count]),
+//!                 Err(ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted) => {}
+//!                 Ok(0) | Err(_) => connection.disconnected(),
+//!             }
+//!         }
+//!     }
+//! }
+//!
+//! fn answer(connection: &mut Connection<()>, event: Event<()>) {
+//!     let missing = ReplyCode::NOT_IMPLEMENTED;
+//!     match event {
+//!         Event::Login(login) => match login.user_and_password() {
+//!             Some((user, password)) if is_known(&user, &password) => connection.accept_login(),
+//!             _ => connection.refuse_login("wrong user or password"),
+//!         },
+//!         Event::Open { .. } => connection.accept_open(),
+//!         Event::Publish(publish) => match store(std::slice::from_ref(&publish)) {
+//!             Ok(()) => connection.confirm(publish.id),
+//!             Err(_) => connection.reject(publish.id),
+//!         },
+//!         Event::Request { channel, method: Method::TxCommit(_) } => {
+//!             let Some(commit) = connection.take_commit(channel) else { return };
+//!             // A broker that delivers stores `commit.settlements` in the same step.
+//!             match store(&commit.publishes) {
+//!                 Ok(()) => connection.reply(channel, tx::CommitOk {}),
+//!                 Err(_) => connection.fail(channel, ReplyCode::INTERNAL_ERROR, "not stored"),
+//!             }
+//!         }
+//!         Event::Request { channel, .. } => connection.fail(channel, missing, "no queues"),
+//!         Event::Consume { consumer, .. } => {
+//!             connection.fail(consumer.channel(), missing, "no queues");
+//!         }
+//!         _ => {}
+//!     }
+//! }
+//! # fn store(_: &[Publish]) -> io::Result<()> { Ok(()) }
+//! # fn is_known(_: &str, _: &str) -> bool { false }
+//! ```
+//!
+//! # Events and their answers
 //! [`Connection::poll`] turns received bytes into [`Event`]s. The broker answers them with commands:
 //!
 //! | event | the broker's answer |
@@ -11,9 +85,10 @@
 //! | [`Event::Login`] | [`accept_login`](Connection::accept_login), [`challenge`](Connection::challenge) or [`refuse_login`](Connection::refuse_login) |
 //! | [`Event::Open`] | [`accept_open`](Connection::accept_open) or [`fail`](Connection::fail) |
 //! | [`Event::Request`] | [`reply`](Connection::reply), [`reply_get`](Connection::reply_get) or [`fail`](Connection::fail) |
+//! | [`Event::Request`] with tx.commit | [`take_commit`](Connection::take_commit), then [`reply`](Connection::reply) or [`fail`](Connection::fail) |
 //! | [`Event::Consume`] | [`accept_consumer`](Connection::accept_consumer) or [`fail`](Connection::fail); then [`deliver`](Connection::deliver) |
-//! | [`Event::Publish`] | [`return_message`](Connection::return_message) if needed, then [`confirm`](Connection::confirm) or [`reject`](Connection::reject) |
-//! | [`Event::Room`] | [`deliver`](Connection::deliver) |
+//! | [`Event::Publish`] | [`return_message`](Connection::return_message) if needed, then [`confirm`](Connection::confirm), [`reject`](Connection::reject) or [`fail_publish`](Connection::fail_publish), **also without confirm mode** |
+//! | [`Event::Room`] | [`deliver`](Connection::deliver) or [`try_reserve`](Connection::try_reserve) |
 //! | [`Event::Settled`], [`Event::Cancelled`], [`Event::ChannelClosed`], [`Event::Closed`] | none |
 //!
 //! From [`Event::Open`] on, [`negotiated`](Connection::negotiated) returns the values of the handshake.
@@ -27,6 +102,21 @@
 //! The connection answers all other methods itself: the broker never sees `channel.open`, `basic.qos`, `basic.ack`,
 //! `confirm.select` or `tx.select`. If a client breaks a rule, the connection closes the channel or itself, with the
 //! reply codes of RabbitMQ 4.0.
+//!
+//! # Answering late
+//! Each answer may wait for a disk, and answers may come in any order.
+//!
+//! - **Publishes.** The connection stops reading while `unanswered_max` bytes wait for the broker.
+//!   So answer each publish and commit when it is stored, even if its channel has ended. The limit
+//!   is for one connection: limit their number too, and count one until its work is done.
+//! - **Deliveries.** Call [`try_reserve`](Connection::try_reserve), fetch the message, and call
+//!   [`deliver_reserved`](Connection::deliver_reserved). Requeue what is [`Delivered::Gone`].
+//! - **Requests.** A channel waits for the answer to its request. The others go on until
+//!   `read_ahead_max` bytes wait. If the transport ends without a close, those bytes are dropped.
+//! - **Order.** Nothing waits for a publish or a settlement. Apply the events of a channel in their
+//!   order, or a basic.get can miss the message that was published before it.
+//! - **Closes.** A client's close is answered without waiting for its publishes, whose confirms,
+//!   returns and errors are then not sent. Only a confirm or tx.commit-ok means "stored".
 //!
 //! # Driving a connection
 //! One task for each connection reads, polls and writes. [`Input`] is kept outside of the [`Connection`], so that a broker
@@ -45,7 +135,7 @@
 //!     // - another task woke this one
 //! }
 //! ```
-//! `examples/small.rs` is a whole broker with this loop.
+//! `tests/broker/examples/small.rs` is a whole broker with this loop.
 //!
 //! # Delivering from other tasks
 //! A publish on one connection becomes a delivery on others. [`deliver`](Connection::deliver) only appends to the output
@@ -53,7 +143,13 @@
 //! [`take_wake`](Connection::take_wake) then returns true, the task that drives this connection must be woken.
 //!
 //! Do not keep a connection locked while you handle its events: release the lock, change queues, and lock again for the
-//! answer. Commands for a channel, consumer or publish that has ended in the meantime do nothing.
+//! answer. Commands for a channel, consumer or publish that has ended in the meantime send nothing.
+//!
+//! # The field type `U`
+//! The grammar of the specification has `U` for a signed 16-bit integer. RabbitMQ follows the
+//! errata, which have `s` instead, and so does this module: `U` closes the connection with 502.
+//! Headers reach consumers unchanged, so accepting it would let one publisher store a message
+//! whose headers no consumer that follows the errata can decode.
 
 mod channel;
 mod config;

@@ -1,6 +1,6 @@
-//! A broker in 150 lines: queues on the default exchange, with confirms, returns, acknowledgements and prefetch.
-//!
-//! `cargo run -p amqp-broker --example small -- 127.0.0.1:5673`, then use any client, with any user name and password.
+//! A broker in 150 lines: queues on the default exchange, with confirms, returns, acks and
+//! prefetch. It chooses no optional feature, so it refuses transactions. Any login works after
+//! `cargo run -p amqp-broker --example small -- 127.0.0.1:5673`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::Result;
@@ -48,7 +48,7 @@ fn with<T, R>(mutex: &Mutex<T>, step: impl FnOnce(&mut T) -> R) -> R {
 
 /// Reads, handles and writes until the connection has ended.
 async fn serve(mut socket: TcpStream, queues: Arc<Mutex<Queues>>) -> Result<()> {
-    let (connection, mut input) = Connection::accept(Arc::new(Config::default()), Instant::now());
+    let (connection, mut input) = Connection::accept(Arc::new(Config::new(&[])), Instant::now());
     let client = Arc::new(Client(Mutex::new(connection), Notify::new()));
     let (mut reader, mut writer) = socket.split();
     let mut batch = Batch::new();

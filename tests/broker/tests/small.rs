@@ -52,6 +52,11 @@ async fn work(url: &str) {
         }
     }
     connection.close().await.unwrap();
+
+    // It has no transactions, and must not pretend to.
+    let connection = Connection::open(url).await.unwrap();
+    let channel = connection.open_channel().await.unwrap();
+    assert!(channel.tx_select().await.is_err());
 }
 
 #[test]
