@@ -141,6 +141,14 @@ impl Config {
     ///
     /// They differ from the defaults in `unanswered_max`, `transaction_max`, `read_ahead_max` and
     /// `quirks`.
+    ///
+    /// ```
+    /// use amqp_codec::server::{Config, Feature};
+    ///
+    /// let mut config = Config::new(&[Feature::Transactions]).message_max(1 << 20);
+    /// config.server_properties.insert("product", "my-broker").unwrap();
+    /// assert_eq!(config.server_properties.get_str("product"), Some("my-broker"));
+    /// ```
     pub fn new(features: &[Feature]) -> Self {
         Config {
             server_properties: server_properties(features),
