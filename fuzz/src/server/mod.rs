@@ -1,6 +1,7 @@
 //! The server side of a connection, between a client and a broker that both do as the fuzzer likes, in virtual time.
 
 mod client;
+mod late;
 mod steps;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -8,8 +9,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use amqp_broker::protocol::{
-    Batch, ChannelId, Config, Connection, ConsumerId, Delivered, Event, Input, Message, PublishId,
-    Redelivered,
+    Batch, ChannelId, Config, Connection, ConsumerId, Delivered, Event, Feature, Input, Message,
+    PublishId, Redelivered,
 };
 use amqp_codec::basic::Properties;
 use amqp_codec::conversation::{Peer, Violation};
@@ -21,6 +22,7 @@ use arbitrary::Unstructured;
 use bytes::{Buf, Bytes};
 
 use self::client::ServerStream;
+use self::late::Owed;
 use self::steps::{Act, How, Number, Send, Setup, Step};
 use crate::conversation;
 use crate::memory::Memory;
@@ -43,7 +45,7 @@ pub fn server(data: &[u8]) {
     }
     let mut session = Session::new(&setup);
     session.peer = conversation.map(|it| Peer::client(it.choices).violation(it.violation));
-    if setup.open && session.peer.is_none() {
+    if setup.start.open && session.peer.is_none() {
         session.open();
     }
     while !u.is_empty() {
@@ -61,6 +63,10 @@ pub fn server(data: &[u8]) {
     while session.converse() {}
     if let Some(peer) = session.peer.as_ref().filter(|_| shown) {
         eprintln!("{}", peer.transcript());
+    }
+    // Half of the inputs end while the broker still owes answers.
+    if data.len() % 2 == 0 {
+        session.catch_up();
     }
     session.connection.disconnected();
     session.reads = true;
@@ -85,6 +91,8 @@ struct Session {
     reads: bool,
     frame_max: u32,
     answers_later: bool,
+    owed: Owed,
+    never_takes_publishes: bool,
     requests: VecDeque<(ChannelId, Method<'static>)>,
     /// The publishes of each channel: false, or true once the broker has settled one.
     publishes: BTreeMap<ChannelId, Vec<bool>>,
@@ -105,7 +113,18 @@ impl Session {
     fn new(setup: &Setup) -> Self {
         let memory = Memory::now();
         let usual = Config::default();
-        let config = Config::default()
+        let config: Config = match setup.start.budget {
+            None => Config::default(),
+            Some(bytes) => Config::new(&[
+                Feature::Transactions,
+                Feature::Flow,
+                Feature::ExchangeBindings,
+            ])
+            .unanswered_max(Some(bytes))
+            .transaction_max(Some(bytes))
+            .read_ahead_max(bytes),
+        };
+        let config = config
             .channel_max(setup.channel_max.into())
             .heartbeat(setup.heartbeat.into())
             .message_max(setup.message_max.map_or(usual.message_max, u64::from))
@@ -128,6 +147,8 @@ impl Session {
             reads: true,
             frame_max: 131_072,
             answers_later: false,
+            never_takes_publishes: setup.unconfirmed_max == Some(0),
+            owed: Owed::new(setup.start.budget),
             requests: VecDeque::new(),
             publishes: BTreeMap::new(),
             returnable: Vec::new(),
@@ -215,6 +236,7 @@ impl Session {
                     late.is_none() || self.has_closed,
                     "a deadline that passes by"
                 );
+                self.check_room();
                 return;
             }
             let mut bytes = Vec::new();
@@ -251,7 +273,7 @@ impl Session {
             Event::Request { channel, method } => {
                 self.requests.push_back((channel, method));
                 if !self.answers_later {
-                    self.answer();
+                    self.answer(0);
                 }
             }
             Event::Consume { consumer, consume } => {
@@ -263,10 +285,12 @@ impl Session {
                         let code = ReplyCode::ACCESS_REFUSED;
                         self.connection.fail(consumer.channel(), code, "exclusive");
                     }
+                    false if self.answers_later => {}
                     false => self.connection.accept_consumer(consumer),
                 }
             }
             Event::Publish(publish) => {
+                self.owed.published(&publish);
                 let channel = publish.id.channel();
                 self.channels.insert(channel);
                 if publish.id.number() > 0 {
@@ -281,9 +305,13 @@ impl Session {
                 assert!(!deliveries.is_empty());
                 self.settled(deliveries);
             }
-            Event::Room { consumer } => self.deliver(consumer, 10),
+            Event::Room { consumer } => {
+                self.owed.room.remove(&consumer);
+                self.deliver(consumer, 10);
+            }
             Event::Cancelled { consumer } => {
                 assert!(self.consumers.contains(&consumer));
+                self.owed.cancelled.insert(consumer);
                 let delivered =
                     self.connection
                         .deliver(consumer, &message(1), Redelivered(false), 0);
@@ -310,11 +338,15 @@ impl Session {
         }
     }
 
-    /// Answers the oldest request.
-    fn answer(&mut self) {
-        let Some((channel, method)) = self.requests.pop_front() else {
+    /// Answers a request; 0 is the oldest.
+    fn answer(&mut self, which: u8) {
+        let index: usize = usize::from(which) % self.requests.len().max(1);
+        let Some((channel, method)) = self.requests.remove(index) else {
             return;
         };
+        if self.owed.budget.is_some() {
+            self.take_commit(channel);
+        }
         let connection = &mut self.connection;
         match method {
             Method::ConnectionUpdateSecret(_) => {
@@ -362,6 +394,9 @@ impl Session {
         let delivered = self
             .connection
             .deliver(consumer, &message(size), Redelivered(false), keep);
+        if matches!(delivered, Delivered::NoRoom(_)) {
+            self.owed.room.insert(consumer);
+        }
         self.delivered(keep, delivered);
     }
 
@@ -396,7 +431,37 @@ impl Session {
         };
         match act {
             Act::AnswerLater(later) => self.answers_later = *later,
-            Act::Answer => self.answer(),
+            Act::Answer { which } => self.answer(*which),
+            Act::Accept { which } => {
+                if let Some(consumer) = consumer(which) {
+                    self.connection.accept_consumer(consumer);
+                }
+            }
+            Act::TakeCommit { which } => {
+                if let Some(channel) = self.connection.channel((which % 5).into()) {
+                    self.take_commit(channel);
+                }
+            }
+            Act::FailPublish { which } => {
+                if let Some((id, _)) = publish(which) {
+                    self.owed.answered(id);
+                    self.connection
+                        .fail_publish(id, ReplyCode::NOT_FOUND, "late");
+                }
+            }
+            Act::AskForRoom { which } => {
+                if let Some(consumer) = consumer(which)
+                    && !self.connection.has_room(consumer, 0)
+                {
+                    self.owed.room.insert(consumer);
+                }
+            }
+            Act::Reserve { which, size } => {
+                if let Some(consumer) = consumer(which) {
+                    self.reserve(consumer, *size);
+                }
+            }
+            Act::UseReservation { which, size } => self.use_reservation(*which, *size),
             Act::Confirm { which } => {
                 if let Some((id, _)) = publish(which) {
                     self.settle(id);
@@ -436,6 +501,7 @@ impl Session {
             }
             Act::Cancel { which } => {
                 if let Some(consumer) = consumer(which) {
+                    self.owed.cancelled.insert(consumer);
                     self.connection.cancel(consumer);
                 }
             }
@@ -443,6 +509,7 @@ impl Session {
                 let mut channels = self.channels.iter();
                 let count = self.channels.len().max(1);
                 if let Some(&id) = channels.nth(usize::from(*which) % count) {
+                    self.owed.failed(id);
                     self.connection
                         .fail(id, ReplyCode(*code), "ä".repeat(200).as_str());
                 }
@@ -457,6 +524,7 @@ impl Session {
     }
 
     fn settle(&mut self, id: PublishId) {
+        self.owed.answered(id);
         let publishes = self.publishes.get_mut(&id.channel());
         if let Some(publishes) = publishes
             && let Some(index) = id.number().checked_sub(1)

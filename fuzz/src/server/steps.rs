@@ -6,8 +6,7 @@ use arbitrary::{Arbitrary, Result, Unstructured};
 /// How a session begins.
 #[derive(Debug, Arbitrary)]
 pub(super) struct Setup {
-    /// The handshake is done before the first step, and channels are open: 1 is plain, 2 has confirms, 3 a transaction.
-    pub(super) open: bool,
+    pub(super) start: Start,
     pub(super) channel_max: u8,
     pub(super) heartbeat: u8,
     pub(super) message_max: Option<u16>,
@@ -15,6 +14,26 @@ pub(super) struct Setup {
     pub(super) consumer_max: Option<u8>,
     pub(super) unconfirmed_max: Option<u8>,
     pub(super) output_max: Option<u16>,
+}
+
+/// Two choices from one byte.
+#[derive(Debug)]
+pub(super) struct Start {
+    /// The handshake is done before the first step, and channels are open: 1 is plain, 2 has
+    /// confirms, 3 a transaction.
+    pub(super) open: bool,
+    /// The settings are those of `Config::new`, with this size for its limits in bytes.
+    pub(super) budget: Option<usize>,
+}
+
+impl<'a> Arbitrary<'a> for Start {
+    fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
+        let bits: u8 = u.arbitrary()?;
+        Ok(Start {
+            open: bits & 1 != 0,
+            budget: (bits & 2 != 0).then_some(usize::from(bits >> 2).pow(3)),
+        })
+    }
 }
 
 #[derive(Debug, Arbitrary)]
@@ -93,9 +112,11 @@ pub(super) enum How {
 /// What the broker does of its own accord. `which` counts what there is or was.
 #[derive(Debug, Arbitrary)]
 pub(super) enum Act {
-    /// Requests are answered later, by this; or at once.
+    /// Requests and consumers are answered later, or at once.
     AnswerLater(bool),
-    Answer,
+    Answer {
+        which: u8,
+    },
     Confirm {
         which: u8,
     },
@@ -125,4 +146,25 @@ pub(super) enum Act {
     },
     Block,
     Unblock,
+    Accept {
+        which: u8,
+    },
+    TakeCommit {
+        which: u8,
+    },
+    FailPublish {
+        which: u8,
+    },
+    AskForRoom {
+        which: u8,
+    },
+    Reserve {
+        which: u8,
+        size: u16,
+    },
+    /// Without a size, the reservation is cancelled.
+    UseReservation {
+        which: u8,
+        size: Option<u16>,
+    },
 }
