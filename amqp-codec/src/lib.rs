@@ -26,6 +26,7 @@
 //!   for each method. [`Method`] is an enum of all of them.
 //! - [`field`]: tables. They keep their encoded form, so that they can be relayed unchanged.
 //! - [`content`]: assembles messages from frames, and splits messages into frames.
+//! - [`routing`]: whether a message matches a binding of a topic or headers exchange.
 //! - [`Limits`]: the largest frames, tables and bodies to accept from a peer. [`DecodeError`] and [`ContentError`]
 //!   return the reply code to close the connection with.
 //! - [`link`]: the handshake of each side, input and output buffers, and heartbeat timing.
@@ -100,6 +101,7 @@ pub mod link;
 mod log_field;
 mod method;
 mod primitive;
+pub mod routing;
 #[cfg(feature = "server")]
 pub mod server;
 mod string;

@@ -10,6 +10,7 @@ mod hostile;
 mod metadata;
 mod properties;
 mod roundtrip;
+mod routing;
 mod strategies;
 mod strings;
 mod tables;

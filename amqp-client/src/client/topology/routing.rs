@@ -2,7 +2,8 @@
 
 use std::collections::HashSet;
 
-use amqp_codec::{ShortStr, Table, Value};
+use amqp_codec::routing::{headers_match, topic_matches};
+use amqp_codec::{ShortStr, Table};
 
 use super::description::Item;
 use super::key::Key;
@@ -154,55 +155,4 @@ fn alternate(exchange: &Key, record: &Record) -> Option<Key> {
 
 fn short(bytes: &[u8]) -> Option<ShortStr<'static>> {
     ShortStr::try_from(bytes).ok().map(ShortStr::into_owned)
-}
-
-/// An empty key has no words.
-fn words(key: &[u8]) -> impl Iterator<Item = &[u8]> + Clone {
-    key.split(|byte| *byte == b'.').filter(|_| !key.is_empty())
-}
-
-/// After a mismatch only the last `#` takes another word, so the time is at most quadratic.
-fn topic_matches(pattern: &[u8], key: &[u8]) -> bool {
-    let (mut pattern, mut key) = (words(pattern), words(key));
-    let mut after_hash = None;
-    loop {
-        let wanted: Option<&[u8]> = pattern.next();
-        if wanted == Some(b"#") {
-            after_hash = Some((pattern.clone(), key.clone()));
-            continue;
-        }
-        match (wanted, key.next(), &mut after_hash) {
-            (_, None, _) => return wanted.is_none(),
-            (Some(wanted), Some(word), _) if wanted == b"*" || wanted == word => {}
-            (_, Some(_), None) => return false,
-            (_, Some(_), Some((rest_of_pattern, rest_of_key))) => {
-                rest_of_key.next();
-                (pattern, key) = (rest_of_pattern.clone(), rest_of_key.clone());
-            }
-        }
-    }
-}
-
-fn headers_match(arguments: &Table<'_>, headers: &Table<'_>) -> bool {
-    let mode: &str = arguments.get_str("x-match").unwrap_or("all");
-    let mut conditions = arguments.iter().filter(|(name, _)| {
-        *name != "x-match" && (mode.ends_with("-with-x") || !name.as_bytes().starts_with(b"x-"))
-    });
-    let holds = |(name, wanted): (ShortStr<'_>, Value<'_>)| {
-        let found: Option<Value<'_>> = headers.get(name);
-        found.is_some_and(|found| wanted == Value::Void || is_same(&wanted, &found))
-    };
-    if mode.starts_with("any") {
-        conditions.any(holds)
-    } else {
-        conditions.all(holds)
-    }
-}
-
-/// RabbitMQ compares values without their types.
-fn is_same(one: &Value<'_>, other: &Value<'_>) -> bool {
-    one == other
-        || one.as_i64().is_some() && one.as_i64() == other.as_i64()
-        || one.as_f64().is_some() && one.as_f64() == other.as_f64()
-        || one.as_bytes().is_some() && one.as_bytes() == other.as_bytes()
 }

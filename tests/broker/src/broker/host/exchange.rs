@@ -1,15 +1,14 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use amqp_codec::{ShortStr, Table, Value, exchange};
+use amqp_codec::{ShortStr, Table, Value, exchange, routing};
 
 use super::super::refusal::Refusal;
 use super::gauge::Gauge;
 use super::held::QueueId;
 use super::name::Name;
 use super::rules::Version;
-use super::topic;
-use super::value::{erlang, same_value, type_name};
+use super::value::{erlang, type_name};
 
 /// An exchange with the bindings that lead away from it.
 #[derive(Debug)]
@@ -182,7 +181,7 @@ impl Exchange {
         topology: &Gauge,
     ) -> Result<(), Refusal> {
         if self.kind == Kind::Headers {
-            Match::of(arguments)?;
+            routing::check_headers_binding(arguments).map_err(|_| invalid_match(arguments))?;
         }
         let bytes = 512 + 2 * key.len() + arguments.encoded_len();
         let memory = topology.add_topology(bytes)?;
@@ -252,12 +251,12 @@ impl Exchange {
                     let matching = self
                         .bindings
                         .iter()
-                        .filter(|(pattern, _)| topic::matches(pattern.as_bytes(), key));
+                        .filter(|(pattern, _)| routing::topic_matches(pattern.as_bytes(), key));
                     matching.flat_map(|(_, same)| same).for_each(&mut found);
                 }
             }
             Kind::Headers => all
-                .filter(|it| headers_match(&it.arguments, headers))
+                .filter(|binding| routing::headers_match(&binding.arguments, headers))
                 .for_each(found),
             Kind::LocalRandom => {
                 let up: Vec<&Binding> = all
@@ -285,57 +284,14 @@ impl Binding {
     }
 }
 
-/// The `x-match` of a binding to a headers exchange.
-#[derive(Debug, Clone, Copy)]
-struct Match {
-    /// One matching header is enough.
-    any: bool,
-    /// Headers that start with `x-` count too.
-    with_x: bool,
-}
-
-impl Match {
-    fn of(arguments: &Table<'_>) -> Result<Self, Refusal> {
-        let (any, with_x) = match arguments.get("x-match") {
-            None => (false, false),
-            Some(Value::LongStr(name)) => match name.as_bytes() {
-                b"all" => (false, false),
-                b"any" => (true, false),
-                b"all-with-x" => (false, true),
-                b"any-with-x" => (true, true),
-                _ => {
-                    return Err(Refusal::precondition(format!(
-                        "Invalid x-match field value <<\"{name}\">>; expected all, any, all-with-x, or any-with-x"
-                    )));
-                }
-            },
-            Some(value) => {
-                return Err(Refusal::precondition(format!(
-                    "Invalid x-match field type {} (value {}); expected longstr",
-                    type_name(&value),
-                    erlang(&value),
-                )));
-            }
-        };
-        Ok(Self { any, with_x })
-    }
-}
-
-fn headers_match(arguments: &Table<'_>, headers: &Table<'_>) -> bool {
-    // The arguments were checked when the binding was made.
-    let Ok(Match { any, with_x }) = Match::of(arguments) else {
-        return false;
-    };
-    let mut wanted = arguments
-        .iter()
-        .filter(|(key, _)| *key != "x-match" && (with_x || !key.as_bytes().starts_with(b"x-")));
-    let matches = |(key, value): (ShortStr<'_>, Value<'_>)| {
-        headers
-            .get(&key)
-            .is_some_and(|found| value == Value::Void || same_value(&value, &found))
-    };
-    match any {
-        true => wanted.any(matches),
-        false => wanted.all(matches),
-    }
+/// Refuses the `x-match` of a binding in RabbitMQ's words.
+fn invalid_match(arguments: &Table<'_>) -> Refusal {
+    let value: Value<'_> = arguments.get("x-match").unwrap_or(Value::Void);
+    let (kind, shown) = (type_name(&value), erlang(&value));
+    Refusal::precondition(match value {
+        Value::LongStr(_) => format!(
+            "Invalid x-match field value {shown}; expected all, any, all-with-x, or any-with-x"
+        ),
+        _ => format!("Invalid x-match field type {kind} (value {shown}); expected longstr"),
+    })
 }

@@ -25,7 +25,6 @@ mod rules;
 mod settings;
 #[cfg(test)]
 mod tests;
-mod topic;
 mod value;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
