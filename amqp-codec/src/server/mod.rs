@@ -163,6 +163,7 @@ mod ledger;
 mod message;
 mod quirk;
 mod read_ahead;
+mod stored;
 mod unsettled;
 
 pub use crate::link::handshake::Negotiated;
@@ -176,3 +177,4 @@ pub use event::{
 pub use feature::Feature;
 pub use message::Message;
 pub use quirk::Quirk;
+pub use stored::StoredError;

@@ -11,6 +11,8 @@ mod metadata;
 mod properties;
 mod roundtrip;
 mod routing;
+#[cfg(feature = "server")]
+mod stored;
 mod strategies;
 mod strings;
 mod tables;
