@@ -1,0 +1,81 @@
+//! A broker that keeps its messages on a disk. `docs/writing-a-broker.md` explains it.
+//!
+//! ```text
+//! a task for each socket --events--> one thread --a transaction for each batch--> SQLite
+//!      (client.rs)       <--answers, after the sync-- (broker.rs)               (store.rs)
+//! ```
+
+mod broker;
+mod client;
+mod store;
+
+use std::error::Error;
+use std::net::SocketAddr;
+use std::num::NonZeroU64;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use amqp_codec::server::{Config, Feature};
+use clap::Parser;
+use tokio::net::TcpListener;
+use tokio::sync::{Semaphore, mpsc};
+
+use broker::Broker;
+use client::{Client, ClientEvent};
+use store::Store;
+
+/// The budgets of `Config` hold for each connection, so their number needs a limit too.
+const MAX_CLIENTS: usize = 256;
+/// How many events may wait for the broker, and so how many share one sync.
+const MAX_EVENTS: usize = 4096;
+
+/// An AMQP 0-9-1 broker that keeps its messages in an SQLite file.
+#[derive(Parser)]
+struct Options {
+    /// The file, which is created if it is missing.
+    file: PathBuf,
+    /// The address to listen on. Port 0 takes any free port.
+    #[arg(long, default_value = "127.0.0.1:5673")]
+    listen: SocketAddr,
+    /// The password of the only user, `guest`.
+    #[arg(long, default_value = "guest")]
+    password: String,
+    /// Imitates a slow disk, to show backpressure.
+    #[arg(long, value_name = "BYTES_PER_SECOND")]
+    disk_rate: Option<NonZeroU64>,
+}
+
+#[tokio::main(flavor = "current_thread")]
+#[expect(clippy::print_stdout, reason = "tells the user where to connect")]
+async fn main() -> Result<(), Box<dyn Error>> {
+    let options = Options::parse();
+    let store = Store::open(&options.file, options.disk_rate)?;
+    let listener = TcpListener::bind(options.listen).await?;
+    println!("amqp://{}", listener.local_addr()?);
+
+    let (events, inbox) = mpsc::channel(MAX_EVENTS);
+    tokio::spawn(accept_clients(listener, events));
+    // There is no orderly shutdown: all that was confirmed or committed is already on the disk.
+    tokio::task::spawn_blocking(|| Broker::new(store, options.password).run(inbox)).await??;
+    Ok(())
+}
+
+async fn accept_clients(listener: TcpListener, events: mpsc::Sender<ClientEvent>) {
+    let config = Arc::new(Config::new(&[Feature::Transactions, Feature::Flow]));
+    let permits = Arc::new(Semaphore::new(MAX_CLIENTS));
+    let mut id: u64 = 0;
+    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
+        match listener.accept().await {
+            Ok((socket, _)) => {
+                id += 1;
+                let (client, input) = Client::new(id, Arc::clone(&config), permit);
+                tokio::spawn(client.serve(socket, input, events.clone()));
+            }
+            Err(error) => {
+                eprintln!("cannot accept a connection: {error}");
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        }
+    }
+}

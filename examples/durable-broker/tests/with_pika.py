@@ -1,0 +1,193 @@
+"""The durable broker under pika.
+
+usage: with_pika.py PROGRAM kills COUNT
+       with_pika.py PROGRAM restart
+       with_pika.py PROGRAM memory plain|confirms|transactions MESSAGES BYTES
+"""
+
+import contextlib
+import itertools
+import pathlib
+import random
+import re
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pika
+from pika.exceptions import AMQPConnectionError, ChannelClosedByBroker, UnroutableError
+
+PERSISTENT = pika.BasicProperties(delivery_mode=2)
+
+
+class Broker:
+    """A process that always ends with SIGKILL: after its block, or when a test hangs."""
+
+    def __init__(self, *options, patience=60):
+        command = [PROGRAM, FILE, "--listen", "127.0.0.1:0", *options]
+        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+        self.deadline = threading.Timer(patience, self.process.kill)
+        self.deadline.start()
+
+    def __enter__(self):
+        self.url = self.process.stdout.readline().strip()
+        return self
+
+    def __exit__(self, *_):
+        self.deadline.cancel()
+        status = self.process.poll()
+        self.process.kill()
+        self.process.wait()
+        assert status is None, f"the broker has hung, or ended by itself: {status}"
+
+    def channel(self):
+        assert self.url, "the broker has not started"
+        return pika.BlockingConnection(pika.URLParameters(self.url)).channel()
+
+
+def count(channel, queue):
+    return channel.queue_declare(queue, passive=True).method.message_count
+
+
+def drain(channel, queue):
+    """Yields the bodies of all messages in the queue."""
+    ready = count(channel, queue)
+    for _, _, body in itertools.islice(channel.consume(queue, auto_ack=True), ready):
+        yield body
+    channel.cancel()
+
+
+def body_of(number):
+    return b"%09d " % number * 100
+
+
+def kills(times):
+    """Three clients publish with confirms. Two move each message to two queues in a transaction."""
+    numbers = itertools.count()
+    confirmed, committed, delivered = set(), set(), set()
+
+    def publish(channel, working):
+        channel.confirm_delivery()
+        for number in numbers:
+            channel.basic_publish("", "in", body_of(number), PERSISTENT, mandatory=True)
+            confirmed.add(number)
+            working.set()
+
+    def move(channel, working):
+        channel.tx_select()
+        channel.basic_qos(prefetch_count=5)
+        for delivery, _, body in channel.consume("in"):
+            number = int(body[:9])
+            assert delivery.redelivered or number not in delivered, f"{number} is not marked"
+            delivered.add(number)
+            channel.basic_publish("", "left", body, PERSISTENT)
+            channel.basic_ack(delivery.delivery_tag)
+            channel.basic_publish("", "right", body, PERSISTENT)
+            channel.tx_commit()
+            committed.add(number)
+            working.set()
+
+    def until_killed(work, channel, working):
+        try:
+            with contextlib.suppress(AMQPConnectionError):
+                work(channel, working)
+        finally:
+            working.set()
+
+    queues = ["in", "left", "right"]
+    with Broker() as broker:
+        for queue in queues:
+            broker.channel().queue_declare(queue, durable=True)
+    for turn in range(int(times)):
+        # With a slow disk, most kills come just before a sync. With a fast one they come anywhere.
+        options = ["--disk-rate", "500000"] if turn % 2 else []
+        with ThreadPoolExecutor(5) as threads, Broker(*options) as broker:
+            works = [publish, publish, publish, move, move]
+            clients = [(work, broker.channel(), threading.Event()) for work in works]
+            results = [threads.submit(until_killed, *client) for client in clients]
+            for _, _, working in clients:
+                working.wait()
+            time.sleep(random.uniform(0, 0.1))
+        for result in results:
+            result.result()
+
+    with Broker() as broker:
+        bodies = [list(drain(broker.channel(), queue)) for queue in queues]
+    assert all(body == body_of(int(body[:9])) for body in itertools.chain(*bodies)), "damaged"
+    waiting, left, right = ([int(body[:9]) for body in queue] for queue in bodies)
+    assert left == right, f"torn between the publishes: {set(left) ^ set(right)}"
+    assert len(set(waiting + left)) == len(waiting + left), "torn: published, but not acked"
+    assert not (lost := confirmed - set(waiting + left)), f"confirmed, but lost: {lost}"
+    assert not (lost := committed - set(left)), f"committed, but lost: {lost}"
+    assert min(len(confirmed), len(committed)) >= int(times), "the clients did not work"
+    print(f"{times} kills, {len(confirmed)} confirms, {len(committed)} commits")
+
+
+@contextlib.contextmanager
+def raises(error):
+    with contextlib.suppress(error):
+        yield
+        raise AssertionError(f"no {error.__name__}")
+
+
+def restart():
+    """Durable topology survives, the rest does not, and a refused commit changes nothing."""
+    with Broker() as broker:
+        channel = broker.channel()
+        channel.exchange_declare("orders", "topic", durable=True)
+        channel.queue_declare("kept", durable=True)
+        channel.queue_declare("transient")
+        channel.queue_declare("exclusive", durable=True, exclusive=True)
+        for queue in ["kept", "transient", "exclusive"]:
+            channel.queue_bind(queue, "orders", f"{queue}.#")
+            channel.queue_bind(queue, "orders", "all")
+        channel.basic_publish("orders", "all", b"first", PERSISTENT)
+        channel.tx_select()
+        channel.basic_ack(channel.basic_get("kept")[0].delivery_tag)
+        channel.basic_publish("", "kept", b"refused")
+        channel.basic_publish("missing", "", b"refused")
+        with raises(ChannelClosedByBroker):
+            channel.tx_commit()
+        assert count(broker.channel(), "kept") == 1
+    with Broker() as broker:
+        channel = broker.channel()
+        channel.confirm_delivery()
+        channel.basic_publish("orders", "kept.eu", b"second", mandatory=True)
+        for key in ["transient", "exclusive"]:
+            with raises(UnroutableError):
+                channel.basic_publish("orders", key, b"returned", mandatory=True)
+        assert list(drain(channel, "kept")) == [b"first", b"second"]
+
+
+def memory(mode, messages, size):
+    """Publishes to a disk of 10 MB/s as fast as pika can, then consumes without a prefetch."""
+    messages, body = int(messages), bytes(int(size))
+    with Broker("--disk-rate", "10000000", patience=540) as broker:
+        channel = broker.channel()
+        channel.queue_declare("flood", durable=True)
+        if mode == "confirms":
+            # The blocking channel would wait for each confirm.
+            selected = []
+            channel._impl.confirm_delivery(lambda _: None, selected.append)
+            while not selected:
+                channel.connection.process_data_events()
+        elif mode == "transactions":
+            channel.tx_select()
+        for sent in range(1, messages + 1):
+            channel.basic_publish("", "flood", body, PERSISTENT)
+            if mode == "transactions" and (sent % 100 == 0 or sent == messages):
+                channel.tx_commit()
+        assert sum(found == body for found in drain(channel, "flood")) == messages
+        status = pathlib.Path(f"/proc/{broker.process.pid}/status").read_text()
+    peak = int(re.search(r"VmHWM:\s*(\d+) kB", status)[1]) / 1024
+    print(f"{mode}, {messages} messages of {size} bytes: at most {peak:.1f} MiB")
+    assert peak < 64
+
+
+PROGRAM, scenario, *arguments = sys.argv[1:]
+with tempfile.TemporaryDirectory() as directory:
+    FILE = f"{directory}/broker.db"
+    {"kills": kills, "restart": restart, "memory": memory}[scenario](*arguments)
