@@ -95,6 +95,7 @@ settings! {
         ///
         /// With `None` it keeps none: the broker gets each as an event with
         /// [`in_transaction`](super::Publish::in_transaction), and must answer tx.rollback too.
+        /// With `unanswered_max`, answer such a publish without waiting for its commit.
         /// Default: `None`; 32 MiB with [`new`](Self::new).
         transaction_max: Option<usize> = None,
         /// How many bytes of frames are set aside while their channels wait for the answer to a

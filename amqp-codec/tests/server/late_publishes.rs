@@ -1,7 +1,7 @@
 //! Publishes that take time to store.
 
 use amqp_codec::server::{Config, Event};
-use amqp_codec::{ReplyCode, channel, confirm, queue};
+use amqp_codec::{ReplyCode, channel, confirm, queue, tx};
 
 use crate::session::{Session, ack, late, name, on};
 
@@ -85,15 +85,55 @@ fn a_late_refusal_names_the_publish_and_ends_the_waiting_request() {
 }
 
 #[test]
-fn failing_the_channel_also_answers_a_publish() {
+fn a_refusal_answers_all_publishes_of_its_channel() {
+    for (is_plain, request_waits) in [(true, false), (true, true), (false, false), (false, true)] {
+        let mut session = Session::open_with(late().unanswered_max(Some(1000)));
+        session.publish(1, "q", "refused");
+        let id = session.published().id;
+        session.publish(1, "q", &"behind".repeat(200));
+        if request_waits {
+            session.send(1, queue::Declare::default());
+        }
+        session.events();
+        let code = ReplyCode::NOT_FOUND;
+        match is_plain {
+            true => session.connection.fail(id.channel(), code, ""),
+            false => session.connection.fail_publish(id, code, ""),
+        }
+        session.events();
+        session.send(2, channel::Open::default());
+        session.publish(2, "q", "x");
+        session.published();
+    }
+}
+
+#[test]
+fn refusing_a_publish_of_a_commit_answers_the_commit() {
     let mut session = Session::open_with(late().unanswered_max(Some(1)));
+    session.send(1, tx::Select {});
     session.publish(1, "q", "x");
-    let channel = session.published().id.channel();
-    session.connection.fail(channel, ReplyCode::NOT_FOUND, "");
+    session.send(1, tx::Commit {});
+    let (channel, _) = session.requested();
+    let id = session.connection.take_commit(channel).unwrap().publishes[0].id;
+    session
+        .connection
+        .fail_publish(id, ReplyCode::NOT_FOUND, "");
     session.events();
     session.send(2, channel::Open::default());
     session.publish(2, "q", "x");
     session.published();
+}
+
+#[test]
+fn a_return_makes_room_without_a_confirm() {
+    let mut session = Session::open_with(late().unanswered_max(Some(1)));
+    for _ in 0..2 {
+        session.publish(1, "q", "x");
+        let publish = session.published();
+        session
+            .connection
+            .return_message(publish.id, ReplyCode::NO_ROUTE, &publish.message);
+    }
 }
 
 #[test]

@@ -282,6 +282,7 @@ impl Session {
                 self.channels.insert(consumer.channel());
                 match consume.exclusive {
                     true => {
+                        self.owed.failed(consumer.channel());
                         let code = ReplyCode::ACCESS_REFUSED;
                         self.connection.fail(consumer.channel(), code, "exclusive");
                     }
@@ -444,7 +445,7 @@ impl Session {
             }
             Act::FailPublish { which } => {
                 if let Some((id, _)) = publish(which) {
-                    self.owed.answered(id);
+                    self.owed.failed(id.channel());
                     self.connection
                         .fail_publish(id, ReplyCode::NOT_FOUND, "late");
                 }
@@ -489,6 +490,7 @@ impl Session {
             Act::Return { which } => {
                 if let Some((id, message)) = publish(which) {
                     self.allowed += message.size() * 2;
+                    self.owed.answered(id);
                     let code = ReplyCode::NO_ROUTE;
                     self.connection.return_message(id, code, &message);
                 }

@@ -13,7 +13,8 @@ use crate::server::unsettled::Delivery;
 use crate::server::{ChannelId, ConsumerId, Delivered, Event, Message, Redelivered};
 use crate::{Method, MethodId, ReplyCode, ShortStr, Table, basic, channel, connection};
 
-/// The broker's commands. Those for a channel, consumer or publish that has ended do nothing.
+/// The broker's commands. Those for a channel, consumer or publish that has ended send nothing.
+/// Answer publishes and commits all the same, because that makes room under `unanswered_max`.
 impl<D> Connection<D> {
     /// Answers the channel's [`Event::Request`]. Nothing is sent if the client asked for no answer.
     ///
@@ -158,16 +159,14 @@ impl<D> Connection<D> {
     /// The reply text is the name of the code and `text`, cut to 255 bytes: `NOT_FOUND - no queue 'orders' in vhost
     /// '/'`.
     ///
-    /// The close names the request that waits, or else the last method of the channel. For a
-    /// publish, use [`fail_publish`](Self::fail_publish): this call cannot tell which one is meant,
-    /// so none of the channel's publishes counts for `unanswered_max` any more, unless it refuses
-    /// a request.
+    /// The close names the request that waits, or else the last method of the channel. To name
+    /// basic.publish, use [`fail_publish`](Self::fail_publish).
+    ///
+    /// This call answers all publishes of the channel and its commit, even if the channel has
+    /// ended: they stop counting for `unanswered_max`. To keep the memory bounded, call it after
+    /// the channel's earlier publishes are stored.
     pub fn fail(&mut self, channel: ChannelId, code: ReplyCode, text: &str) {
-        self.to_poll = true;
-        self.unanswered.remove(channel, COMMIT);
-        if self.find(channel).is_none_or(|open| open.request.is_none()) {
-            self.unanswered.remove_all(channel);
-        }
+        self.all_answered(channel);
         let method = match channel {
             ChannelId::CONNECTION => MethodId::default(),
             channel => match by_id(&mut self.channels, channel) {

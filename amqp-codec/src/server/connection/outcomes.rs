@@ -4,7 +4,7 @@ use super::sending::send_owed;
 use super::{Connection, by_id};
 use crate::server::channel::Mode;
 use crate::server::fault::Fault;
-use crate::server::{Message, PublishId, Quirk};
+use crate::server::{ChannelId, Message, PublishId, Quirk};
 use crate::{MethodId, ReplyCode, ShortStr, basic};
 
 /// How many confirms a channel gathers at most. Otherwise they would pile up without end for a
@@ -28,8 +28,11 @@ impl<D> Connection<D> {
 
     /// Refuses a publish as [`fail`](Self::fail) does, for example because its exchange does not
     /// exist. The close names basic.publish, whatever the client has sent since.
+    ///
+    /// Like `fail`, it answers the other publishes of the channel and its commit too. Drop the
+    /// publishes and requests that came behind the refused one, as RabbitMQ does.
     pub fn fail_publish(&mut self, publish: PublishId, code: ReplyCode, text: &str) {
-        self.answered(publish);
+        self.all_answered(publish.channel);
         if self.find(publish.channel).is_some() {
             let fault = Fault::new(code, text);
             self.raise(publish.channel.number, MethodId::BASIC_PUBLISH, &fault);
@@ -55,6 +58,12 @@ impl<D> Connection<D> {
         self.unanswered.remove(publish.channel, publish.serial);
     }
 
+    /// A broker that refuses something may drop the rest of the channel's work without a word.
+    pub(super) fn all_answered(&mut self, channel: ChannelId) {
+        self.to_poll = true;
+        self.unanswered.remove_all(channel);
+    }
+
     pub(super) fn has_too_much_unanswered(&self) -> bool {
         self.config
             .unanswered_max
@@ -73,6 +82,8 @@ impl<D> Connection<D> {
     /// already: [`take_output`](Self::take_output) and the return of a later publish put it there.
     /// `Config::default()` keeps the order of the calls, see [`Quirk::ConfirmsBeforeReturn`].
     pub fn return_message(&mut self, publish: PublishId, code: ReplyCode, message: &Message) {
+        // From here on, the message counts as output.
+        self.answered(publish);
         let Some(channel) = by_id(&mut self.channels, publish.channel) else {
             return;
         };
