@@ -102,6 +102,10 @@ settings! {
         /// request. Up to this size, the other channels go on. Default: 0; 1 MiB with
         /// [`new`](Self::new).
         read_ahead_max: usize = 0,
+        /// How many basic.get may wait for the broker's answer, for each of which it may have a
+        /// message in memory. At this number, the connection stops reading at the client's next
+        /// get. 0 counts as 1. Default: none; 4 with [`new`](Self::new).
+        get_max: Option<usize> = None,
         /// The habits of other brokers to imitate. Default: [`Quirk::AnyChannelNumber`] and
         /// [`Quirk::ConfirmsBeforeReturn`]; none with [`new`](Self::new).
         quirks: Vec<Quirk> = Vec::from([Quirk::AnyChannelNumber, Quirk::ConfirmsBeforeReturn]),
@@ -140,8 +144,8 @@ fn server_properties(features: &[Feature]) -> Table<'static> {
 impl Config {
     /// The settings for a broker that has these features, and may answer any event late.
     ///
-    /// They differ from the defaults in `unanswered_max`, `transaction_max`, `read_ahead_max` and
-    /// `quirks`.
+    /// They differ from the defaults in `unanswered_max`, `transaction_max`, `read_ahead_max`,
+    /// `get_max` and `quirks`.
     ///
     /// ```
     /// use amqp_codec::server::{Config, Feature};
@@ -156,6 +160,7 @@ impl Config {
             unanswered_max: Some(8 << 20),
             transaction_max: Some(32 << 20),
             read_ahead_max: 1 << 20,
+            get_max: Some(4),
             quirks: Vec::new(),
             features: features.to_vec(),
             ..Config::default()

@@ -80,6 +80,8 @@ pub struct Connection<D> {
     reserved: Ledger<ConsumerId>,
     /// The publishes and commits that the broker works on, also those of ended channels.
     unanswered: Ledger<ChannelId>,
+    /// The channels whose basic.get waits for the broker.
+    getting: BTreeSet<u16>,
     read_ahead: ReadAhead,
     events: VecDeque<Event<D>>,
     /// The client's method behind each [`Event::Settled`] in `events`.
@@ -162,6 +164,7 @@ impl<D> Connection<D> {
             is_starved: AtomicBool::new(false),
             reserved: Ledger::new(),
             unanswered: Ledger::new(),
+            getting: BTreeSet::new(),
             read_ahead: ReadAhead::default(),
             polled_phase: Phase::ProtocolHeader,
             events: VecDeque::new(),
@@ -425,6 +428,7 @@ impl<D> Connection<D> {
             self.reserved.remove_all(consumer);
         }
         self.events.push_back(channel.ended(ended));
+        self.getting.remove(&number);
         self.read_ahead.resume(number);
         self.to_poll = true;
     }

@@ -9,6 +9,7 @@ mod features;
 mod handshake;
 mod late_commits;
 mod late_deliveries;
+mod late_gets;
 mod late_publishes;
 mod late_requests;
 mod requests;

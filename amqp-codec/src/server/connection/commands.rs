@@ -77,6 +77,7 @@ impl<D> Connection<D> {
             ChannelId::CONNECTION => self.request.take(),
             channel => by_id(&mut self.channels, channel)?.request.take(),
         };
+        self.getting.remove(&channel.number);
         self.read_ahead.resume(channel.number);
         let answered = request.filter(|request| request.method.replies().contains(&reply));
         if answered.is_none() {

@@ -259,6 +259,9 @@ impl<D> Connection<D> {
                 let mut method = method.clone().into_owned();
                 name_queue(&mut method, &channel.last_queue)?;
                 channel.request = Some(Request::new(&method));
+                if method.id() == MethodId::BASIC_GET {
+                    self.getting.insert(number);
+                }
                 self.events.push_back(Event::Request {
                     channel: channel.id,
                     method,

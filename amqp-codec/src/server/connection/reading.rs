@@ -76,15 +76,21 @@ impl<D> Connection<D> {
         }
     }
 
-    /// Whether the method is a publish that has to wait.
+    /// Whether the method is a publish or a get that has to wait.
     fn holds_back(&mut self, method: Option<MethodId>) -> bool {
-        if method != Some(MethodId::BASIC_PUBLISH) {
-            return false;
+        match method {
+            Some(MethodId::BASIC_PUBLISH) => {
+                self.tell_of_block();
+                self.blocked.is_some()
+                    || self.counts.unconfirmed >= self.config.unconfirmed_max
+                    || self.has_too_much_unanswered()
+            }
+            Some(MethodId::BASIC_GET) => self
+                .config
+                .get_max
+                .is_some_and(|max| self.getting.len() >= max.max(1)),
+            _ => false,
         }
-        self.tell_of_block();
-        self.blocked.is_some()
-            || self.counts.unconfirmed >= self.config.unconfirmed_max
-            || self.has_too_much_unanswered()
     }
 
     fn has_request(&mut self, number: u16) -> bool {
