@@ -1,7 +1,7 @@
 //! Transactions that take time to store.
 
 use amqp_codec::server::{ChannelId, Config, Event, Outcome};
-use amqp_codec::{ReplyCode, channel, tx};
+use amqp_codec::{ReplyCode, basic, channel, tx};
 
 use crate::session::{Session, ack, assert_channel_closed, assert_closed, late};
 
@@ -88,4 +88,23 @@ fn a_commit_holds_publishers_back_until_its_answer() {
         }
         assert!(matches!(session.events().pop(), Some(Event::Publish(_))));
     }
+}
+
+#[test]
+fn settlements_of_nothing_do_not_pile_up_in_a_transaction() {
+    let mut session = Session::open_with(late());
+    session.call(1, tx::Select {}, tx::SelectOk {});
+    for _ in 0..10 {
+        session.send(1, ack(0, true));
+        session.send(
+            1,
+            basic::Nack {
+                multiple: true,
+                ..Default::default()
+            },
+        );
+    }
+    let channel = commit(&mut session);
+    let taken = session.connection.take_commit(channel).unwrap();
+    assert_eq!(taken.settlements.len(), 0);
 }

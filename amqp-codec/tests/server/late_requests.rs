@@ -138,3 +138,13 @@ fn a_late_close_leaves_the_client_its_whole_time() {
     session.after(Duration::from_secs(30));
     assert!(matches!(session.event(), Event::Closed(_)));
 }
+
+#[test]
+fn heartbeats_pass_a_waiting_update_of_the_secret() {
+    let mut session = Session::open_with(late());
+    session.send(0, connection::UpdateSecret::default());
+    session.requested();
+    session.bytes(&[8, 0, 0, 0, 0, 0, 0, 0xce]);
+    session.publish(1, "q", "behind the heartbeat");
+    session.published();
+}
