@@ -9,6 +9,7 @@ mod failure;
 mod publishing;
 mod topology;
 
+use std::collections::BTreeSet;
 use std::mem::take;
 use std::sync::Arc;
 
@@ -29,6 +30,8 @@ pub(crate) struct Broker {
     store: Store,
     password: String,
     consumers: Consumers,
+    /// Channels with their client's id, from a refused publish until their `ChannelClosed`.
+    refused: BTreeSet<(u64, ChannelId)>,
     answers: Vec<(Arc<Client>, Answer)>,
 }
 
@@ -38,6 +41,7 @@ impl Broker {
             store,
             password,
             consumers: Consumers::default(),
+            refused: BTreeSet::new(),
             answers: Vec::new(),
         }
     }
@@ -84,7 +88,18 @@ impl Broker {
     }
 
     fn handle(&mut self, client: &Arc<Client>, event: Event<EntryId>) -> rusqlite::Result<()> {
+        let is_refused = |channel: ChannelId| self.refused.contains(&(client.id, channel));
         match event {
+            // Nothing behind a refused publish takes effect. `fail_publish` answers all of it.
+            Event::Publish(publish) if is_refused(publish.id.channel()) => {}
+            Event::Request { channel, .. } if is_refused(channel) => {}
+            Event::Consume { consumer, .. } if is_refused(consumer.channel()) => {}
+            Event::Settled {
+                channel,
+                deliveries,
+                ..
+            } if is_refused(channel) => self.settle(Outcome::Requeued, deliveries)?,
+
             Event::Login(login) => self.log_in(client, &login),
             Event::Open { virtual_host } if virtual_host == "/" => {
                 self.after_sync(client, Connection::accept_open);
@@ -110,10 +125,12 @@ impl Broker {
             Event::Room { consumer } => self.consumers.wake_queue_of(client, consumer),
             Event::Cancelled { consumer } => self.end_consumer(client, consumer)?,
             Event::ChannelClosed {
+                channel,
                 consumers,
                 unsettled,
                 ..
             } => {
+                self.refused.remove(&(client.id, channel));
                 for consumer in consumers {
                     self.end_consumer(client, consumer)?;
                 }
