@@ -64,7 +64,8 @@ settings! {
         frame_min: u32 = 0,
         /// The proposed heartbeat interval in seconds; 0 for none. The client decides. Default: 60.
         heartbeat: u16 = 60,
-        /// How long a client may take until the connection is open. Default: 10 seconds.
+        /// How long it may take until the connection is open. That includes the time that the
+        /// broker takes to answer the login and the virtual host. Default: 10 seconds.
         handshake_timeout: Duration = Duration::from_secs(10),
         /// How long a client may take to answer connection.close. Default: 30 seconds.
         close_timeout: Duration = Duration::from_secs(30),

@@ -13,22 +13,21 @@ use std::collections::BTreeSet;
 use std::mem::take;
 use std::sync::Arc;
 
-use amqp_codec::server::{ChannelId, Event, Login, Outcome};
-use amqp_codec::{Method, ReplyCode};
+use amqp_codec::Method;
+use amqp_codec::server::{ChannelId, Event, Outcome};
 use tokio::sync::mpsc;
 
 use crate::client::{Client, ClientEvent, Connection};
 use crate::store::{EntryId, Store};
 use consumers::Consumers;
 use delivering::Attempt;
-use failure::{Failure, Result, refuse};
+use failure::{Failure, Result};
 
 /// A command that waits for the sync. If it is a delivery, it returns how that went.
 type Answer = Box<dyn FnOnce(&mut Connection) -> Option<Attempt>>;
 
 pub(crate) struct Broker {
     store: Store,
-    password: String,
     consumers: Consumers,
     /// Channels with their client's id, from a refused publish until their `ChannelClosed`.
     refused: BTreeSet<(u64, ChannelId)>,
@@ -36,10 +35,9 @@ pub(crate) struct Broker {
 }
 
 impl Broker {
-    pub(crate) fn new(store: Store, password: String) -> Self {
+    pub(crate) fn new(store: Store) -> Self {
         Self {
             store,
-            password,
             consumers: Consumers::default(),
             refused: BTreeSet::new(),
             answers: Vec::new(),
@@ -100,14 +98,8 @@ impl Broker {
                 ..
             } if is_refused(channel) => self.settle(Outcome::Requeued, deliveries)?,
 
-            Event::Login(login) => self.log_in(client, &login),
-            Event::Open { virtual_host } if virtual_host == "/" => {
-                self.after_sync(client, Connection::accept_open);
-            }
-            Event::Open { .. } => {
-                let result: Result<()> = refuse(ReplyCode::NOT_ALLOWED, "no such virtual host");
-                self.close_if_refused(client, ChannelId::CONNECTION, result)?;
-            }
+            // The client's task answers these.
+            Event::Login(_) | Event::Open { .. } => {}
             Event::Request { channel, method } => {
                 let result: Result<()> = self.request(client, channel, method);
                 self.close_if_refused(client, channel, result)?;
@@ -139,17 +131,6 @@ impl Broker {
             Event::Closed(_) => self.store.delete_exclusive_queues(client.id)?,
         }
         Ok(())
-    }
-
-    fn log_in(&mut self, client: &Arc<Client>, login: &Login) {
-        match login.user_and_password() {
-            Some((user, password)) if user == "guest" && password == self.password => {
-                self.after_sync(client, Connection::accept_login);
-            }
-            _ => self.after_sync(client, |connection| {
-                connection.refuse_login("wrong user or password")
-            }),
-        }
     }
 
     fn request(

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use amqp_codec::server::{self, Batch, Config, Event, Input};
+use amqp_codec::ReplyCode;
+use amqp_codec::server::{self, Batch, ChannelId, Config, Event, Input};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc};
@@ -18,6 +19,8 @@ pub(crate) struct Client {
     pub(crate) id: u64,
     /// Never locked across an `await`, or while the disk works.
     connection: Mutex<Connection>,
+    /// The one that the client must log in with.
+    password: Arc<str>,
     wake: Notify,
     /// A client counts until its last event is answered, even if its socket has closed before.
     _permit: OwnedSemaphorePermit,
@@ -27,12 +30,14 @@ impl Client {
     pub(crate) fn new(
         id: u64,
         config: Arc<Config>,
+        password: Arc<str>,
         permit: OwnedSemaphorePermit,
     ) -> (Arc<Self>, Input) {
         let (connection, input) = Connection::accept(config, Instant::now());
         let client = Self {
             id,
             connection: Mutex::new(connection),
+            password,
             wake: Notify::new(),
             _permit: permit,
         };
@@ -103,7 +108,23 @@ impl Client {
             // The socket has not been read, so the client's heartbeats could not arrive.
             connection.excuse_silence(now);
         }
-        waiting.extend(std::iter::from_fn(|| connection.poll(input, now)));
+        while let Some(event) = connection.poll(input, now) {
+            // The handshake has a time limit, so it must not wait for the disk.
+            match event {
+                Event::Login(login) => match login.user_and_password() {
+                    Some((user, password)) if user == "guest" && password == *self.password => {
+                        connection.accept_login();
+                    }
+                    _ => connection.refuse_login("wrong user or password"),
+                },
+                Event::Open { virtual_host } if virtual_host == "/" => connection.accept_open(),
+                Event::Open { .. } => {
+                    let code = ReplyCode::NOT_ALLOWED;
+                    connection.fail(ChannelId::CONNECTION, code, "no such virtual host");
+                }
+                other => waiting.push_back(other),
+            }
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Connection> {

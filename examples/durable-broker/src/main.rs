@@ -55,13 +55,17 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("amqp://{}", listener.local_addr()?);
 
     let (events, inbox) = mpsc::channel(MAX_EVENTS);
-    tokio::spawn(accept_clients(listener, events));
+    tokio::spawn(accept_clients(listener, options.password.into(), events));
     // There is no orderly shutdown: all that was confirmed or committed is already on the disk.
-    tokio::task::spawn_blocking(|| Broker::new(store, options.password).run(inbox)).await??;
+    tokio::task::spawn_blocking(|| Broker::new(store).run(inbox)).await??;
     Ok(())
 }
 
-async fn accept_clients(listener: TcpListener, events: mpsc::Sender<ClientEvent>) {
+async fn accept_clients(
+    listener: TcpListener,
+    password: Arc<str>,
+    events: mpsc::Sender<ClientEvent>,
+) {
     let config = Arc::new(Config::new(&[Feature::Transactions, Feature::Flow]));
     let permits = Arc::new(Semaphore::new(MAX_CLIENTS));
     let mut id: u64 = 0;
@@ -69,7 +73,8 @@ async fn accept_clients(listener: TcpListener, events: mpsc::Sender<ClientEvent>
         match listener.accept().await {
             Ok((socket, _)) => {
                 id += 1;
-                let (client, input) = Client::new(id, Arc::clone(&config), permit);
+                let (client, input) =
+                    Client::new(id, Arc::clone(&config), Arc::clone(&password), permit);
                 tokio::spawn(client.serve(socket, input, events.clone()));
             }
             Err(error) => {
