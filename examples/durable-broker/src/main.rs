@@ -13,6 +13,7 @@ use std::error::Error;
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
 use std::path::PathBuf;
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,17 +48,32 @@ struct Options {
 }
 
 #[tokio::main(flavor = "current_thread")]
+async fn main() -> ExitCode {
+    match run(Options::parse()).await {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
 #[expect(clippy::print_stdout, reason = "tells the user where to connect")]
-async fn main() -> Result<(), Box<dyn Error>> {
-    let options = Options::parse();
-    let store = Store::open(&options.file, options.disk_rate)?;
-    let listener = TcpListener::bind(options.listen).await?;
+async fn run(options: Options) -> Result<(), Box<dyn Error>> {
+    let file = options.file.display();
+    let store = Store::open(&options.file, options.disk_rate)
+        .map_err(|error| format!("cannot open {file}: {error}"))?;
+    let listener = TcpListener::bind(options.listen)
+        .await
+        .map_err(|error| format!("cannot listen on {}: {error}", options.listen))?;
     println!("amqp://{}", listener.local_addr()?);
 
     let (events, inbox) = mpsc::channel(MAX_EVENTS);
     tokio::spawn(accept_clients(listener, options.password.into(), events));
     // There is no orderly shutdown: all that was confirmed or committed is already on the disk.
-    tokio::task::spawn_blocking(|| Broker::new(store).run(inbox)).await??;
+    tokio::task::spawn_blocking(|| Broker::new(store).run(inbox))
+        .await?
+        .map_err(|error| format!("cannot go on with {file}: {error}"))?;
     Ok(())
 }
 

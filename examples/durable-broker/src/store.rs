@@ -3,6 +3,7 @@
 mod messages;
 mod topology;
 
+use std::error::Error;
 use std::num::NonZeroU64;
 use std::path::Path;
 use std::time::Duration;
@@ -11,6 +12,9 @@ use rusqlite::{Connection, OptionalExtension, Params, Result, Row};
 
 pub(crate) use messages::{Entry, EntryId};
 pub(crate) use topology::{Binding, Exchange, Queue, QueueId, QueueSettings};
+
+/// Marks an SQLite file as one of this program.
+const APPLICATION_ID: i32 = i32::from_be_bytes(*b"AMQP");
 
 /// The changes between [`begin`](Self::begin) and [`commit`](Self::commit) survive a crash
 /// together, or not at all.
@@ -23,8 +27,9 @@ pub(crate) struct Store {
 
 impl Store {
     /// Opens or creates the file, and recovers from the end of the previous run.
-    pub(crate) fn open(path: &Path, disk_rate: Option<NonZeroU64>) -> Result<Self> {
+    pub(crate) fn open(path: &Path, disk_rate: Option<NonZeroU64>) -> Result<Self, Box<dyn Error>> {
         let database = Connection::open(path)?;
+        claim(&database)?;
         database.execute_batch(include_str!("store/schema.sql"))?;
         Ok(Self {
             database,
@@ -62,7 +67,23 @@ impl Store {
     }
 }
 
+/// Marks an empty file as ours, and refuses that of another program before anything is changed.
+fn claim(database: &Connection) -> Result<(), Box<dyn Error>> {
+    // A second broker on the same file fails to start.
+    database.pragma_update(None, "locking_mode", "EXCLUSIVE")?;
+    let id: i32 = database.pragma_query_value(None, "application_id", |row| row.get(0))?;
+    let has_tables: bool = database
+        .prepare("SELECT 1 FROM sqlite_schema")?
+        .exists(())?;
+    match id {
+        APPLICATION_ID => Ok(()),
+        0 if !has_tables => Ok(database.pragma_update(None, "application_id", APPLICATION_ID)?),
+        _ => Err("the file belongs to another program".into()),
+    }
+}
+
 /// The error for a blob that cannot be decoded.
-fn damaged(cause: impl std::error::Error + Send + Sync + 'static) -> rusqlite::Error {
-    rusqlite::types::FromSqlError::Other(Box::new(cause)).into()
+fn damaged(table: &str, row: i64, cause: impl Error) -> rusqlite::Error {
+    let text: String = format!("row {row} of the table {table} is damaged: {cause}");
+    rusqlite::types::FromSqlError::Other(text.into()).into()
 }

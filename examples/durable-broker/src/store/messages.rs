@@ -51,7 +51,8 @@ impl Store {
         self.execute("UPDATE entries SET ready = 0 WHERE id = ?", [entry.id.0])?;
         let sql = "SELECT stored FROM messages WHERE id = ?";
         let stored: Option<Vec<u8>> = self.find(sql, [entry.message], |row| row.get(0))?;
-        Message::from_stored(stored.unwrap_or_default()).map_err(damaged)
+        Message::from_stored(stored.unwrap_or_default())
+            .map_err(|cause| damaged("messages", entry.message, cause))
     }
 
     /// Makes an entry ready again, and returns its queue unless that has been deleted.

@@ -1,5 +1,3 @@
--- A second broker on the same file fails to start.
-PRAGMA locking_mode = EXCLUSIVE;
 -- A commit appends to the log, and returns after the sync. macOS also needs `fullfsync` for that.
 PRAGMA journal_mode = WAL;
 PRAGMA synchronous = FULL;

@@ -96,15 +96,19 @@ impl Store {
     }
 
     pub(crate) fn bindings(&self, exchange: &ShortStr<'_>) -> Result<Vec<Binding>> {
-        let sql = "SELECT * FROM bindings WHERE exchange = ?";
+        let sql = "SELECT rowid, * FROM bindings WHERE exchange = ?";
         let mut statement = self.database.prepare_cached(sql)?;
         let bindings = statement.query_map([exchange.as_bytes()], |row| {
+            let id: i64 = row.get("rowid")?;
             let routing_key: Vec<u8> = row.get("routing_key")?;
             let arguments: Vec<u8> = row.get("arguments")?;
-            let arguments = Table::decode(&arguments, &Limits::UNLIMITED).map_err(damaged)?;
+            let arguments = Table::decode(&arguments, &Limits::UNLIMITED)
+                .map_err(|cause| damaged("bindings", id, cause))?;
             Ok(Binding {
                 queue: QueueId(row.get("queue")?),
-                routing_key: routing_key.try_into().map_err(damaged)?,
+                routing_key: routing_key
+                    .try_into()
+                    .map_err(|cause| damaged("bindings", id, cause))?,
                 arguments: arguments.into_owned(),
             })
         })?;
