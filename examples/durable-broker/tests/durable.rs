@@ -36,6 +36,26 @@ fn only_what_is_durable_and_committed_survives() {
 }
 
 #[test]
+fn nothing_behind_a_refused_publish_takes_effect() {
+    with_pika(&["refusal"]);
+}
+
+#[test]
+fn a_login_does_not_wait_for_the_disk() {
+    with_pika(&["login"]);
+}
+
+#[test]
+fn the_error_for_a_damaged_record_names_its_row() {
+    with_pika(&["damaged"]);
+}
+
+#[test]
+fn the_file_of_another_program_is_left_alone() {
+    with_pika(&["foreign"]);
+}
+
+#[test]
 #[cfg(target_os = "linux")]
 #[ignore = "a measurement that takes minutes"]
 fn memory_is_bounded_with_a_slow_disk() {

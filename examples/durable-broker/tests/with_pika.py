@@ -1,7 +1,7 @@
 """The durable broker under pika.
 
 usage: with_pika.py PROGRAM kills COUNT
-       with_pika.py PROGRAM restart
+       with_pika.py PROGRAM restart|refusal|login|damaged|foreign
        with_pika.py PROGRAM memory plain|confirms|transactions MESSAGES BYTES
 """
 
@@ -10,12 +10,14 @@ import itertools
 import pathlib
 import random
 import re
+import sqlite3
 import subprocess
 import sys
 import tempfile
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import pika
 from pika.exceptions import AMQPConnectionError, ChannelClosedByBroker, UnroutableError
@@ -26,9 +28,9 @@ PERSISTENT = pika.BasicProperties(delivery_mode=2)
 class Broker:
     """A process that always ends with SIGKILL: after its block, or when a test hangs."""
 
-    def __init__(self, *options, patience=60):
+    def __init__(self, *options, patience=60, stderr=None):
         command = [PROGRAM, FILE, "--listen", "127.0.0.1:0", *options]
-        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=stderr, text=True)
         self.deadline = threading.Timer(patience, self.process.kill)
         self.deadline.start()
 
@@ -162,6 +164,71 @@ def restart():
         assert list(drain(channel, "kept")) == [b"first", b"second"]
 
 
+def refusal():
+    """Nothing that follows a refused publish on its channel takes effect."""
+    with Broker() as broker:
+        channel = broker.channel()
+        other = channel.connection.channel()
+        channel.queue_declare("kept")
+        channel.basic_publish("", "kept", b"before")
+        tag = channel.basic_get("kept")[0].delivery_tag
+        # One write, so that all of it arrives before the refusal.
+        frames = []
+        with mock.patch.object(channel.connection._impl, "_adapter_emit_data", frames.append):
+            channel._impl.basic_publish("missing", "", b"refused")
+            channel._impl.basic_publish("", "kept", b"behind")
+            channel._impl.basic_ack(tag)
+            channel._impl.queue_delete("kept")
+        channel.connection._impl._adapter_emit_data(b"".join(frames))
+        while channel.is_open:
+            count(other, "kept")
+        assert list(drain(broker.channel(), "kept")) == [b"before"]
+
+
+def login():
+    """A client logs in while the disk is busy for longer than the test lasts."""
+    with Broker("--disk-rate", "1") as broker:
+        channel = broker.channel()
+        channel.queue_declare("slow")
+        channel.basic_publish("", "slow", bytes(1000))
+        # The answer to this shows that the publish has been passed on.
+        channel.connection.channel()
+        broker.channel()
+
+
+def change_file(sql):
+    with contextlib.closing(sqlite3.connect(FILE)) as database:
+        database.executescript(sql)
+
+
+def last_words(queue):
+    """The error with which the broker ends, at its start or at a get from the queue."""
+    broker = Broker(stderr=subprocess.PIPE)
+    with contextlib.suppress(AssertionError), broker:
+        with contextlib.suppress(AMQPConnectionError, AssertionError):
+            broker.channel().basic_get(queue)
+        broker.process.wait()
+    assert broker.process.returncode == 1
+    return broker.process.stderr.read()
+
+
+def damaged():
+    with Broker() as broker:
+        channel = broker.channel()
+        channel.queue_declare("kept", durable=True)
+        channel.confirm_delivery()
+        channel.basic_publish("", "kept", b"cut")
+    change_file("UPDATE messages SET stored = substr(stored, 1, length(stored) - 1)")
+    assert f"{FILE}: row 1 of the table messages is damaged: " in last_words("kept")
+
+
+def foreign():
+    change_file("CREATE TABLE users (name)")
+    before = pathlib.Path(FILE).read_bytes()
+    assert f"{FILE}: the file belongs to another program" in last_words("any")
+    assert pathlib.Path(FILE).read_bytes() == before
+
+
 def memory(mode, messages, size):
     """Publishes to a disk of 10 MB/s as fast as pika can, then consumes without a prefetch."""
     messages, body = int(messages), bytes(int(size))
@@ -190,4 +257,5 @@ def memory(mode, messages, size):
 PROGRAM, scenario, *arguments = sys.argv[1:]
 with tempfile.TemporaryDirectory() as directory:
     FILE = f"{directory}/broker.db"
-    {"kills": kills, "restart": restart, "memory": memory}[scenario](*arguments)
+    scenarios = [kills, restart, refusal, login, damaged, foreign, memory]
+    {function.__name__: function for function in scenarios}[scenario](*arguments)
