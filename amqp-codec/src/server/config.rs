@@ -92,7 +92,7 @@ settings! {
         unanswered_max: Option<usize> = None,
         /// How many bytes of uncommitted publishes the connection keeps for
         /// [`take_commit`](super::Connection::take_commit). A publish above that closes its channel
-        /// with 406.
+        /// with 406. RabbitMQ has no such limit.
         ///
         /// With `None` it keeps none: the broker gets each as an event with
         /// [`in_transaction`](super::Publish::in_transaction), and must answer tx.rollback too.

@@ -77,6 +77,9 @@
 //! # fn is_known(_: &str, _: &str) -> bool { false }
 //! ```
 //!
+//! This loop answers each event at once. With late answers it would spin while `wants_input` is
+//! false: wait for a wake then, as in [Driving a connection](#driving-a-connection).
+//!
 //! # Events and their answers
 //! [`Connection::poll`] turns received bytes into [`Event`]s. The broker answers them with commands:
 //!
@@ -109,10 +112,17 @@
 //! - **Publishes.** The connection stops reading while `unanswered_max` bytes wait for the broker.
 //!   So answer each publish and commit when it is stored, even if its channel has ended. The limit
 //!   is for one connection: limit their number too, and count one until its work is done.
+//! - **Refusals.** Events may have come behind a publish that you refuse. Drop the publishes and
+//!   requests of that channel, and requeue what it settles.
+//! - **Logins.** `handshake_timeout` includes your own time, so keep them away from a busy disk.
+//! - **Consumers.** They have no room before the accept. If you have asked earlier,
+//!   [`Event::Room`] follows the accept. Otherwise start to deliver without it.
 //! - **Deliveries.** Call [`try_reserve`](Connection::try_reserve), fetch the message, and call
 //!   [`deliver_reserved`](Connection::deliver_reserved). Requeue what is [`Delivered::Gone`].
+//!   Give an unused reservation to [`cancel_reservation`](Connection::cancel_reservation).
 //! - **Requests.** A channel waits for the answer to its request. The others go on until
-//!   `read_ahead_max` bytes wait. If the transport ends without a close, those bytes are dropped.
+//!   `read_ahead_max` bytes wait, or a get exceeds `get_max`. If the transport ends without a
+//!   close, those bytes are dropped, and a commit that was not taken is rolled back.
 //! - **Order.** Nothing waits for a publish or a settlement. Apply the events of a channel in their
 //!   order, or a basic.get can miss the message that was published before it.
 //! - **Closes.** A client's close is answered without waiting for its publishes, whose confirms,
