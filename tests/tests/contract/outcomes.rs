@@ -168,8 +168,9 @@ pub(crate) async fn wrong_user_id(stage: &Stage) -> Verdict {
     };
     let is_invalid = matches!(failure.reason, FailureReason::Invalid(_));
     assert!(is_invalid, "{failure:#}");
-    // Only the messages before it can have lost their confirms, and only once.
-    assert!(stored.len() <= 98 + 50, "{stored:?}");
+    // Only the messages before it can have lost their confirms: all 50 at first, and then those
+    // that share a window of 13 and of 2 with it.
+    assert!(stored.len() <= 98 + 50 + 12 + 1, "{stored:?}");
     stored.dedup();
     bodies.remove(50);
     assert_eq!(stored, bodies);
