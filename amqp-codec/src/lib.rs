@@ -40,8 +40,13 @@
 //!   part yourself, use the same pieces as a proxy.
 //! - **A fuzzer**: the module `conversation` generates what a client or a server sends, either valid or with one
 //!   violation. It needs the feature `arbitrary`.
+//! - **A tool that looks for lost messages**: the module `observer` tells from the frames of both
+//!   directions what became of each publish and each delivery.
 //!
 //! # Features
+//!
+//! The feature `observer`, off by default, adds the module `observer`. It needs no `std`, and no
+//! other crate.
 //!
 //! The feature `serde`, off by default, converts tables and message properties to and from the formats of serde, and
 //! tables also to and from Rust types. It needs no `std`.
@@ -100,6 +105,8 @@ mod limits;
 pub mod link;
 mod log_field;
 mod method;
+#[cfg(feature = "observer")]
+pub mod observer;
 mod primitive;
 pub mod routing;
 #[cfg(feature = "server")]
