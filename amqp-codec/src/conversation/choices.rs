@@ -2,6 +2,10 @@
 
 use alloc::vec::{IntoIter, Vec};
 
+/// A client takes this many bytes for each step, so that a step can be left out without changing
+/// the others.
+pub(super) const STEP_LEN: usize = 4;
+
 /// Expands a number into the choices for a [`Peer`](super::Peer): 1,024 pseudo-random bytes.
 pub fn seed(seed: u64) -> Vec<u8> {
     (0..128)
@@ -23,6 +27,15 @@ pub(super) struct Choices(IntoIter<u8>);
 impl Choices {
     pub(super) fn new(bytes: &[u8]) -> Self {
         Self(Vec::from(bytes).into_iter())
+    }
+
+    /// The choices for one step of a client.
+    pub(super) fn step(&mut self) -> Self {
+        let bytes: [u8; STEP_LEN] = core::array::from_fn(|_| self.byte());
+        match u32::from_le_bytes(bytes) {
+            0 => Self::new(&[]),
+            number => Self(seed(number.into()).into_iter()),
+        }
     }
 
     pub(super) fn are_used_up(&self) -> bool {

@@ -1,20 +1,31 @@
 //! The client's side. It waits for the reply to each request, and acts only on what the broker has told it. Therefore
 //! its frames are valid whatever the broker's timing is.
 
+mod channel;
+mod ending;
+mod handshake;
+mod mistake;
+mod queues;
+mod routes;
 mod steps;
 mod topology;
 mod violations;
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::string::String;
 use alloc::vec::Vec;
+use core::mem;
 
-use self::topology::Topology;
+use self::channel::Channel;
+use self::queues::Queues;
+use self::routes::{Name, Topology};
 use super::choices::{Choices, mix};
 use super::referee::{Progress, Referee};
-use super::wire::{FRAME_MAX, Wire, is_capable, name};
-use crate::frame::FRAME_MIN_SIZE;
+use super::violation::{Scope, Violation};
+use super::wire::{Wire, is_capable, name};
+use crate::channel::{CloseOk, FlowOk};
 use crate::{
-    LongStr, Method, MethodId, ReplyCode, ShortStr, Table, basic, channel, connection, short, table,
+    Content, LongStr, Method, MethodId, ReplyCode, ShortStr, Table, basic, connection, short,
 };
 
 const STEPS: usize = 200;
@@ -22,94 +33,116 @@ const STEPS: usize = 200;
 pub(super) struct Client {
     pub(super) login: LongStr<'static>,
     pub(super) virtual_host: ShortStr<'static>,
+    pub(super) prefix: String,
+    /// Whether the broker is expected to keep its messages.
+    pub(super) has_queues: bool,
+    /// What deletes the queues and exchanges that would outlive the connection.
+    pub(super) leftovers: Vec<Method<'static>>,
+    /// The choices for all later steps, and those for the present one.
+    script: Choices,
     choices: Choices,
     /// Makes names differ between conversations.
     id: u64,
     names: usize,
+    published: usize,
     steps: usize,
     phase: Phase,
     server: Table<'static>,
     channel_max: u16,
     channels: BTreeMap<u16, Channel>,
     topology: Topology,
+    queues: Queues,
+    /// The queues that are still to be read at the end.
+    unread: Vec<Name>,
     /// The methods to send before the next step. The other fields already show their effects.
     plan: VecDeque<(u16, Method<'static>)>,
     /// The request that waits for its reply.
     awaited: Option<(u16, Method<'static>)>,
 }
 
+/// ```text
+/// Handshake --> Working --> Finishing --> Reading --> Searching --> Closing
+///                 ^  |
+///                 `--+-- Pausing, Violating
+/// ```
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Handshake,
     Working,
+    /// The client waits for all that the broker owes.
+    Pausing,
     /// The violation follows as soon as its preconditions are met.
     Violating,
-    Ending,
-}
-
-#[derive(Default)]
-struct Channel {
-    mode: Mode,
-    /// The broker has stopped publishes with channel.flow.
-    is_paused: bool,
-    /// The broker may not have routed all publishes yet.
-    is_publishing: bool,
-    /// The tag of each consumer, and its flag `no_ack`.
-    consumers: BTreeMap<ShortStr<'static>, bool>,
-    unsettled: BTreeSet<u64>,
-}
-
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Mode {
-    #[default]
-    Plain,
-    Confirms,
-    Transaction,
+    /// The client waits as in a pause, and closes its channels.
+    Finishing,
+    /// The client empties its queues, and has sent this many gets to the present one.
+    Reading(usize),
+    /// The client waits for the messages that it has not found.
+    Searching,
+    Closing,
 }
 
 impl Client {
     pub(super) fn new(choices: &[u8]) -> Self {
+        let mut script = Choices::new(choices);
         Self {
             login: "\0guest\0guest".into(),
             virtual_host: short!("/"),
-            choices: Choices::new(choices),
+            prefix: "fuzz".into(),
+            has_queues: true,
+            leftovers: Vec::new(),
+            choices: script.step(),
+            script,
             id: choices
                 .iter()
                 .fold(0, |id, byte| mix(id ^ u64::from(*byte))),
             names: 0,
+            published: 0,
             steps: 0,
             phase: Phase::Handshake,
             server: Table::default(),
             channel_max: 1,
             channels: BTreeMap::new(),
             topology: Topology::default(),
+            queues: Queues::default(),
+            unread: Vec::new(),
             plan: VecDeque::new(),
             awaited: None,
         }
     }
 
-    /// Goes on until the broker owes a reply.
+    /// Goes on until the broker owes something.
     pub(super) fn speak(&mut self, wire: &mut Wire, referee: &mut Referee) {
-        if referee.failure.is_some() {
-            return wire.method(0, close());
-        }
-        while self.awaited.is_none() && self.phase != Phase::Handshake && !wire.is_closing {
-            match self.plan.pop_front() {
-                Some((number, method)) => {
-                    wire.method(number, method.clone());
-                    if !method.id().replies().is_empty() && !method.no_wait() {
-                        self.awaited = Some((number, method));
-                    }
+        while referee.failure.is_none() && self.awaited.is_none() && !wire.is_closing {
+            if let Some((number, method)) = self.plan.pop_front() {
+                wire.method(number, method.clone());
+                if !method.id().replies().is_empty() && !method.no_wait() {
+                    self.awaited = Some((number, method));
                 }
-                None if self.phase == Phase::Ending => wire.method(0, close()),
-                None => self.decide(wire, referee),
+            } else if !referee.is_judging() || self.missing(&wire.observer).is_some() {
+                return;
+            } else {
+                match self.phase {
+                    Phase::Handshake => return,
+                    Phase::Working | Phase::Violating => self.decide(wire, referee),
+                    Phase::Pausing => self.phase = Phase::Working,
+                    Phase::Finishing => self.finish(),
+                    Phase::Reading(count) => self.read(count, referee),
+                    Phase::Searching => self.clean_up(),
+                    Phase::Closing => wire.method(0, close()),
+                }
             }
+            self.follow(wire, referee);
+        }
+        if referee.failure.is_some() {
+            wire.method(0, close());
         }
     }
 
     fn decide(&mut self, wire: &mut Wire, referee: &mut Referee) {
         self.steps += 1;
-        let is_done = self.choices.are_used_up() || self.steps > STEPS;
+        let is_done = self.script.are_used_up() || self.steps > STEPS;
+        self.choices = self.script.step();
         // A violation may need a few steps of preparation.
         if let Progress::Planned(violation) = referee.progress
             && self.steps < STEPS + 20
@@ -120,13 +153,36 @@ impl Client {
                 wire.note("violation", format_args!("{violation:?}"));
                 referee.progress = Progress::Committed(violation, number);
                 self.commit(violation, number, wire);
+                self.has_queues &= violation.scope() == Scope::Channel;
+                self.follow(wire, referee);
+                self.queues.fail(number);
+                self.leave(number);
                 self.phase = Phase::Working;
             }
         } else if is_done {
-            self.wind_up();
-            self.phase = Phase::Ending;
+            self.phase = Phase::Finishing;
         } else {
             self.step(wire);
+        }
+    }
+
+    /// Moves the messages as the observer's events say.
+    pub(super) fn follow(&mut self, wire: &mut Wire, referee: &mut Referee) {
+        for event in mem::take(&mut wire.events) {
+            if self.has_queues
+                && let Err(mistake) = self.queues.judge(&event)
+            {
+                referee.fail(mistake);
+            }
+        }
+    }
+
+    pub(super) fn compare(&self, content: &Content<Method<'static>>, referee: &mut Referee) {
+        if self.has_queues
+            && let Some(id) = content.properties().message_id
+            && let Err(mistake) = self.queues.compare(id.into_owned(), content.body())
+        {
+            referee.fail(mistake);
         }
     }
 
@@ -142,7 +198,10 @@ impl Client {
 
     /// Plans a request whose reply shows that the broker has handled all earlier frames of the channel.
     fn synchronise(&mut self, number: u16) {
-        let prefetch_count = self.choices.of([0, 1, 10]);
+        let channel: Option<&Channel> = self.channels.get(&number);
+        let prefetch_count: u16 = channel
+            .and_then(|channel| channel.limits.last().copied())
+            .unwrap_or(0);
         self.send(
             number,
             basic::Qos {
@@ -154,7 +213,7 @@ impl Client {
 
     fn new_name(&mut self) -> ShortStr<'static> {
         self.names += 1;
-        name(format_args!("fuzz.{:x}.{}", self.id, self.names))
+        name(format_args!("{}.{:x}.{}", self.prefix, self.id, self.names))
     }
 
     fn may_use(&self, extension: &str) -> bool {
@@ -174,132 +233,78 @@ impl Client {
         let request = self.awaited.take_if(|(on, request)| {
             *on == number && request.id().replies().contains(&method.id())
         });
-        if request.is_some() {
-            referee.reply(number);
+        match (request, method) {
+            (Some((_, request)), _) => {
+                referee.reply(number);
+                self.answered(number, request, method);
+            }
+            (None, Method::ChannelClose(close)) => {
+                self.channels.remove(&number);
+                referee.error(number, close.reply_code);
+                wire.method(number, CloseOk {});
+                self.queues.closed(number);
+                self.awaited.take_if(|(on, _)| *on == number);
+            }
+            // The broker has acked all that it got, and so also the publish to a missing exchange.
+            (None, Method::BasicAck(_))
+                if referee.progress == Progress::Committed(Violation::MissingExchange, number)
+                    && wire.observer.publishes(number).next().is_none() =>
+            {
+                referee.reply(number);
+            }
+            (None, Method::BasicCancel(cancel)) => {
+                if let Some(channel) = self.channels.get_mut(&number) {
+                    channel.consumers.remove(cancel.consumer_tag.as_bytes());
+                }
+            }
+            (None, Method::ChannelFlow(flow)) => {
+                if let Some(channel) = self.channels.get_mut(&number) {
+                    channel.is_paused = !flow.active;
+                    wire.method(
+                        number,
+                        FlowOk {
+                            active: flow.active,
+                            ..Default::default()
+                        },
+                    );
+                }
+            }
+            (None, _) if is_reply(method.id()) && !wire.is_closing => {
+                referee.fail(format_args!(
+                    "the broker sent {} without a request",
+                    method.id()
+                ));
+            }
+            (None, _) => {}
         }
-        if let Method::ChannelClose(close) = method {
-            self.channels.remove(&number);
-            referee.error(number, close.reply_code);
-            wire.method(number, channel::CloseOk {});
-            self.awaited.take_if(|(on, _)| *on == number);
-            return;
-        }
-        let request = request.map(|(_, request)| request);
-        if let (Some(_), Method::QueueDeclareOk(ok)) = (&request, method) {
-            self.topology.queues.insert(ok.queue.clone().into_owned());
-        }
-        if request.is_none() && is_reply(method.id()) && !wire.is_closing {
-            return referee.fail(format_args!(
-                "the broker sent {} without a request",
-                method.id()
-            ));
-        }
-        if let Some(channel) = self.channels.get_mut(&number) {
-            channel.handle(number, request, method, wire);
-        }
+        self.follow(wire, referee);
     }
 
-    fn handshake(&mut self, method: &Method<'_>, wire: &mut Wire, referee: &mut Referee) {
-        match method {
-            Method::ConnectionStart(start) => {
-                self.server = start.server_properties.clone().into_owned();
-                let capabilities = table! {
-                    "authentication_failure_close" => true,
-                    "basic.nack" => true,
-                    "consumer_cancel_notify" => true,
-                };
-                let start_ok = connection::StartOk {
-                    client_properties: table! { "capabilities" => capabilities },
-                    mechanism: short!("PLAIN"),
-                    response: self.login.clone(),
-                    locale: short!("en_US"),
-                };
-                wire.method(0, start_ok);
+    fn answered(&mut self, number: u16, request: Method<'static>, reply: &Method<'_>) {
+        match (request, reply) {
+            (_, Method::QueueDeclareOk(ok)) => {
+                self.topology.queues.insert(ok.queue.clone().into_owned());
             }
-            Method::ConnectionTune(tune) => {
-                // RabbitMQ 4.3 refuses less than 8,192 bytes.
-                let (frames, channels) = (
-                    self.choices.of([8192, 10_000, FRAME_MAX]),
-                    self.choices.of([2047, 4]),
-                );
-                wire.frame_max = match tune.frame_max {
-                    0 => frames,
-                    proposed => proposed.clamp(FRAME_MIN_SIZE, frames),
-                };
-                self.channel_max = match tune.channel_max {
-                    0 => channels,
-                    proposed => proposed.min(channels),
-                };
-                let tune_ok = connection::TuneOk {
-                    channel_max: self.channel_max,
-                    frame_max: wire.frame_max,
-                    heartbeat: 0,
-                };
-                wire.method(0, tune_ok);
-                let virtual_host = self.virtual_host.clone();
-                wire.method(
-                    0,
-                    connection::Open {
-                        virtual_host,
-                        ..Default::default()
-                    },
-                );
+            (Method::BasicConsume(consume), Method::BasicConsumeOk(ok)) => {
+                if let Some(channel) = self.channels.get_mut(&number) {
+                    channel.add_consumer(ok.consumer_tag.clone().into_owned(), &consume);
+                }
             }
-            Method::ConnectionOpenOk(_) => self.phase = Phase::Working,
-            other => referee.fail(format_args!(
-                "the broker sent {} in the handshake",
-                other.id()
-            )),
+            (_, Method::BasicGetEmpty(_)) if matches!(self.phase, Phase::Reading(_)) => {
+                self.unread.pop();
+                self.phase = Phase::Reading(0);
+            }
+            (_, Method::ChannelCloseOk(_)) => self.queues.closed(number),
+            (request, _) if self.phase == Phase::Closing => {
+                self.leftovers.retain(|delete| *delete != request)
+            }
+            _ => {}
         }
     }
 
     fn numbers(&self, wanted: impl Fn(&Channel) -> bool) -> Vec<u16> {
         let channels = self.channels.iter().filter(|(_, channel)| wanted(channel));
         channels.map(|(number, _)| *number).collect()
-    }
-}
-
-impl Channel {
-    fn handle(
-        &mut self,
-        number: u16,
-        request: Option<Method<'_>>,
-        method: &Method<'_>,
-        wire: &mut Wire,
-    ) {
-        if request.is_some() && self.mode != Mode::Transaction {
-            self.is_publishing = false;
-        }
-        match (request, method) {
-            (_, Method::TxCommitOk(_) | Method::TxRollbackOk(_)) => self.is_publishing = false,
-            (Some(Method::BasicConsume(consume)), Method::BasicConsumeOk(ok)) => {
-                self.consumers
-                    .insert(ok.consumer_tag.clone().into_owned(), consume.no_ack);
-            }
-            (Some(Method::BasicGet(get)), Method::BasicGetOk(ok)) if !get.no_ack => {
-                self.unsettled.insert(ok.delivery_tag);
-            }
-            (_, Method::BasicDeliver(deliver))
-                if self.consumers.get(deliver.consumer_tag.as_bytes()) == Some(&false) =>
-            {
-                self.unsettled.insert(deliver.delivery_tag);
-            }
-            (_, Method::BasicRecoverOk(_)) => self.unsettled.clear(),
-            (_, Method::BasicCancel(cancel)) => {
-                self.consumers.remove(cancel.consumer_tag.as_bytes());
-            }
-            (_, Method::ChannelFlow(flow)) => {
-                self.is_paused = !flow.active;
-                wire.method(
-                    number,
-                    channel::FlowOk {
-                        active: flow.active,
-                        ..Default::default()
-                    },
-                );
-            }
-            _ => {}
-        }
     }
 }
 

@@ -8,7 +8,8 @@
 //! 1. Send the bytes from [`take_output`](Peer::take_output) to your code.
 //! 2. Pass the answer to [`handle_input`](Peer::handle_input), and repeat until the conversation
 //!    [`is_over`](Peer::is_over).
-//! 3. Ask for the [`verdict`](Peer::verdict). A [`Failure`] shows the frames of both sides.
+//! 3. Ask for the [`verdict`](Peer::verdict). A [`Failure`] shows the frames of both sides, and a
+//!    [`Reduction`] makes it short.
 //!
 //! # A broker, with cargo-fuzz
 //! ```no_run
@@ -57,9 +58,25 @@
 //! Both examples take silence for the end of the stream, so the client under test has to close when it has no more work.
 //! On a socket, call [`handle_end_of_stream`](Peer::handle_end_of_stream) when a read ends, fails or times out.
 //!
-//! The same choices give the same conversation if your code sends the same bytes in the same pieces. The peer checks
-//! that your frames are well formed, and when and how you close. A server also checks that the client uses only open
-//! channels and outstanding delivery tags. A client does not check where a broker routes a message.
+//! The same choices give the same conversation if your code sends the same bytes in the same pieces.
+//!
+//! # What is checked
+//! Each peer checks that your frames are well formed, when and how you close, and the
+//! [rules](crate::observer::Rule) of the observer.
+//!
+//! A client also follows its messages through the broker's queues, by their message ids:
+//!
+//! - Now and then it waits until each publish is confirmed, each unroutable mandatory message is
+//!   returned, and each consumer with room has what its queue holds. Like RabbitMQ, a broker must
+//!   also return such a message when its transaction commits.
+//! - A message arrives with its body unchanged, only from the queues that are bound for it, and only
+//!   once it is committed. It comes again only after a requeue, and then with `redelivered`.
+//! - At the end it closes its channels and reads its queues. Each message must be where the acks,
+//!   commits and rollbacks say.
+//!
+//! The client cannot tell a slow broker from one that has lost something. So it waits, and names
+//! what is missing when you end the stream. It does not check the order of messages, or what
+//! survives a restart. No policy of the broker may drop its messages.
 
 #![expect(
     clippy::arithmetic_side_effects,
@@ -70,6 +87,7 @@ mod choices;
 mod client;
 mod message;
 mod peer;
+mod reduction;
 mod referee;
 mod server;
 mod violation;
@@ -77,5 +95,6 @@ mod wire;
 
 pub use choices::seed;
 pub use peer::Peer;
+pub use reduction::Reduction;
 pub use referee::Failure;
 pub use violation::{Scope, Violation};

@@ -13,12 +13,14 @@ use super::server::Server;
 use super::violation::Violation;
 use super::wire::Wire;
 use crate::content::{ReceiveError, Received};
+use crate::observer::{self, Event};
 use crate::{
     Assembler, Frame, Limits, Method, MethodId, ProtocolHeader, RawFrame, ShortStr, connection,
 };
 
 /// Everything that a peer stores is limited by its input.
 const INPUT_MAX: usize = 64 << 20;
+const PREFIX_MAX: usize = 100;
 
 /// One end of a generated conversation. It performs no I/O and reads no clock. The [module](super) shows its use.
 pub struct Peer {
@@ -39,13 +41,15 @@ enum Side {
 }
 
 impl Peer {
-    /// A client, to test a broker. It takes up to 200 steps, deletes what it has declared, and closes the connection.
-    /// It uses RabbitMQ's extensions only if the broker announces them.
+    /// A client, to test a broker. It takes up to 200 steps, reads its queues, deletes what it has
+    /// declared, and closes the connection. It uses RabbitMQ's extensions only if the broker announces
+    /// them.
     ///
-    /// The names of its queues and exchanges begin with `fuzz.` and depend on `choices`. They stay behind if an error
-    /// closes the connection, so use a virtual host that you can throw away.
+    /// The names of its queues and exchanges begin with `fuzz.` and depend on `choices`. They stay
+    /// behind after a failure or an error that closes the connection. So use a virtual host that you
+    /// can throw away, or delete the [`leftovers`](Self::leftovers).
     pub fn client(choices: &[u8]) -> Self {
-        let mut wire = Wire::new(["client", "server"]);
+        let mut wire = Wire::new(observer::Side::Client);
         wire.bytes(&ProtocolHeader::AMQP_0_9_1.to_bytes(), "protocol header");
         Self::new(Side::Client(Box::new(Client::new(choices))), wire)
     }
@@ -58,7 +62,7 @@ impl Peer {
     pub fn server(choices: &[u8]) -> Self {
         Self::new(
             Side::Server(Server::new(choices)),
-            Wire::new(["server", "client"]),
+            Wire::new(observer::Side::Server),
         )
     }
 
@@ -99,6 +103,31 @@ impl Peer {
         self
     }
 
+    /// Sets what a client's names begin with, in place of `fuzz`. Two clients with the same choices
+    /// need different prefixes to use one virtual host at the same time. A prefix of more than 100
+    /// bytes ends the conversation with a failure.
+    #[must_use]
+    pub fn name_prefix(mut self, prefix: &str) -> Self {
+        match &mut self.side {
+            _ if prefix.len() > PREFIX_MAX => {
+                self.give_up("the prefix of the names has more than 100 bytes")
+            }
+            Side::Client(client) => client.prefix = prefix.into(),
+            Side::Server(_) => {}
+        }
+        self
+    }
+
+    /// Tells a client that the broker is a stub, which drops messages or makes them up. The client
+    /// then judges only its frames, and waits for no confirm, return or delivery.
+    #[must_use]
+    pub fn without_queues(mut self) -> Self {
+        if let Side::Client(client) = &mut self.side {
+            client.has_queues = false;
+        }
+        self
+    }
+
     /// Makes the peer commit this violation once, at a point that the choices decide. A violation that this side cannot
     /// commit ends the conversation with a failure.
     #[must_use]
@@ -110,7 +139,7 @@ impl Peer {
         match violation.into() {
             None => self.referee.progress = Progress::Valid,
             Some(it) if possible.contains(&it) => self.referee.progress = Progress::Planned(it),
-            Some(it) => self.give_up(format!("a {} cannot commit {it:?}", self.wire.names[0])),
+            Some(it) => self.give_up(format!("a {} cannot commit {it:?}", self.wire.side)),
         }
         self
     }
@@ -155,6 +184,11 @@ impl Peer {
     pub fn handle_end_of_stream(&mut self) {
         if !mem::replace(&mut self.is_over, true) {
             self.wire.heard("end of stream");
+            if let Side::Client(client) = &self.side
+                && let Some(mistake) = client.missing(&self.wire.observer)
+            {
+                self.referee.fail(mistake);
+            }
             self.referee.end_of_stream();
         }
         self.wire.output.clear();
@@ -171,7 +205,7 @@ impl Peer {
     ///
     /// # Errors
     /// The other side closed with an error that it had no reason for, answered the violation wrongly or not at all, or
-    /// sent malformed frames. It is also an error if the conversation has not ended.
+    /// failed [another check](super#what-is-checked). It is also an error if the conversation has not ended.
     pub fn verdict(&self) -> Result<Option<Violation>, Failure> {
         let mut referee = self.referee.clone();
         if !self.is_over || matches!(referee.progress, Progress::Committed(..)) {
@@ -190,6 +224,15 @@ impl Peer {
     /// The last 4,096 frames of both sides, one on each line, without passwords and bodies.
     pub fn transcript(&self) -> String {
         self.wire.transcript()
+    }
+
+    /// The methods that delete what a client may have left in the broker. Send them on another
+    /// connection. Some of their queues and exchanges may not exist.
+    pub fn leftovers(&self) -> Vec<Method<'static>> {
+        match &self.side {
+            Side::Client(client) => client.leftovers.clone(),
+            Side::Server(_) => Vec::new(),
+        }
     }
 
     fn give_up(&mut self, reason: impl fmt::Display) {
@@ -213,12 +256,12 @@ impl Peer {
             // A close may cut a message short.
             self.contents.remove(&raw.channel);
         }
-        match self
-            .contents
-            .entry(raw.channel)
-            .or_default()
-            .receive(&raw, &limits)?
-        {
+        let content: &mut Assembler<Method<'static>> =
+            self.contents.entry(raw.channel).or_default();
+        let received: Option<Received<'_>> = content.receive(&raw, &limits)?;
+        self.wire.observe(self.wire.other_side(), &frame);
+        self.judge();
+        match received {
             Some(received) => self.handle(raw.channel, received),
             // The peer has no clock, so it shows that it is alive by answering.
             None if frame == Frame::Heartbeat && self.answers_heartbeats() => {
@@ -227,6 +270,21 @@ impl Peer {
             None => {}
         }
         Ok(len)
+    }
+
+    fn judge(&mut self) {
+        for event in &self.wire.events {
+            if let Event::Broken(breach) = event
+                && breach.side != self.wire.side
+                && self.referee.is_judging()
+            {
+                self.referee.fail(breach);
+            }
+        }
+        match &mut self.side {
+            Side::Client(client) => client.follow(&mut self.wire, &mut self.referee),
+            Side::Server(_) => self.wire.events.clear(),
+        }
     }
 
     fn answers_heartbeats(&self) -> bool {
@@ -272,6 +330,7 @@ impl Peer {
                 client.handle(channel, &method, wire, referee)
             }
             (Received::Content(content), Side::Client(client)) => {
+                client.compare(&content, referee);
                 client.handle(channel, &content.method, wire, referee)
             }
             (received, Side::Server(server)) => server.handle(channel, received, wire, referee),
@@ -282,7 +341,7 @@ impl Peer {
 impl fmt::Debug for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Peer")
-            .field("side", &self.wire.names[0])
+            .field("side", &self.wire.side)
             .field("progress", &self.referee.progress)
             .finish_non_exhaustive()
     }

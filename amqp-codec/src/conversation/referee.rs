@@ -17,6 +17,20 @@ pub struct Failure {
 }
 
 impl Failure {
+    /// What went wrong, in one line.
+    pub fn reason(&self) -> &str {
+        &self.reason
+    }
+
+    /// Whether both have the same reason, apart from numbers and the details after a colon.
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        let kind = |failure: &Self| -> String {
+            let general = failure.reason.chars().take_while(|letter| *letter != ':');
+            general.filter(|letter| !letter.is_ascii_digit()).collect()
+        };
+        kind(self) == kind(other)
+    }
+
     /// The unexpected close that the other side sent, or `None` if the failure has another reason.
     pub fn close(&self) -> Option<(Scope, ReplyCode)> {
         self.close
@@ -57,6 +71,14 @@ pub(super) struct Referee {
 }
 
 impl Referee {
+    /// Whether the other side must keep to the rules. While it deals with a violation, it need not.
+    pub(super) fn is_judging(&self) -> bool {
+        !matches!(
+            self.progress,
+            Progress::Committed(..) | Progress::Crossed(_)
+        )
+    }
+
     pub(super) fn fail(&mut self, what: impl fmt::Display) {
         self.fail_with(what, None);
     }

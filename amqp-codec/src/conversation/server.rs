@@ -2,13 +2,13 @@
 
 mod channel;
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use core::mem;
 
 use self::channel::Channel;
 use super::choices::Choices;
 use super::referee::{Progress, Referee};
-use super::wire::{FRAME_MAX, Wire, is_capable};
+use super::wire::{FRAME_MAX, NO_QUEUES, Wire, is_capable};
 use crate::channel::{Close, CloseOk, OpenOk};
 use crate::content::Received;
 use crate::frame::FRAME_MIN_SIZE;
@@ -21,8 +21,6 @@ pub(super) struct Server {
     client: Table<'static>,
     /// The open channels, without those that the server is closing.
     channels: BTreeMap<u16, Channel>,
-    /// The channels that the server has closed, until the client answers.
-    closing: BTreeSet<u16>,
     is_blocked: bool,
 }
 
@@ -34,7 +32,6 @@ impl Server {
             choices: Choices::new(choices),
             client: Table::default(),
             channels: BTreeMap::new(),
-            closing: BTreeSet::new(),
             is_blocked: false,
         }
     }
@@ -46,6 +43,7 @@ impl Server {
             "consumer_cancel_notify" => true,
             "exchange_exchange_bindings" => true,
             "publisher_confirms" => true,
+            NO_QUEUES => true,
         };
         let server_properties = table! { "capabilities" => capabilities };
         wire.method(
@@ -88,26 +86,17 @@ impl Server {
                 wire.method(number, CloseOk {});
             }
             Received::Method(Method::ChannelCloseOk(_)) => {
-                self.closing.remove(&number);
                 self.channels.remove(&number);
             }
             Received::Method(Method::ChannelFlowOk(_)) => referee.reply(number),
             received => {
                 // A client that waits for a reply is unlikely to close before it sees the violation.
                 self.violate(wire, referee);
-                let is_valid: bool =
-                    matches!(referee.progress, Progress::Valid | Progress::Planned(_));
                 match self.channels.get_mut(&number) {
                     // Without a reply, a client that ignores the violation cannot get to an ordinary close.
                     _ if matches!(referee.progress, Progress::Committed(_, on) if on == number) => {
                     }
-                    Some(channel) if is_valid && channel.settles_unknown_tag(&received) => {
-                        referee.fail("the client settled a delivery that is not outstanding");
-                    }
                     Some(channel) => channel.handle(received, wire, &mut self.choices),
-                    None if is_valid && !self.closing.contains(&number) => {
-                        referee.fail("the client used a channel that is not open");
-                    }
                     None => {}
                 }
             }
@@ -179,7 +168,6 @@ impl Server {
             252..255 if is_valid => {
                 let (number, reply_code) = (channel.number, ReplyCode::PRECONDITION_FAILED);
                 self.channels.remove(&number);
-                self.closing.insert(number);
                 wire.method(number, Close::new(reply_code, ""));
             }
             255 if is_valid && choices.one_in(3) => {

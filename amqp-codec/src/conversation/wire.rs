@@ -1,16 +1,20 @@
-//! The peer's output, and the transcript of both directions.
+//! The peer's output, and the transcript and the observer of both directions.
 
 use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Display;
+use core::time::Duration;
 
 use crate::frame::FRAME_OVERHEAD;
+use crate::observer::{Event, Observer, Side};
 use crate::{Frame, Method, MethodId, ShortStr, Table};
 
 /// The largest frame that a peer proposes, accepts as a proposal, or fills.
 pub(super) const FRAME_MAX: u32 = 131_072;
+/// The capability by which the generated server tells the generated client that it has no queues.
+pub(super) const NO_QUEUES: &str = "made_up_messages";
 /// The transcript keeps this many lines, each of at most `LINE_MAX` characters.
 const LINES: usize = 4096;
 const LINE_MAX: usize = 300;
@@ -20,18 +24,23 @@ pub(super) struct Wire {
     pub(super) frame_max: u32,
     /// The peer has sent connection.close, so it may only send close-ok.
     pub(super) is_closing: bool,
-    /// The names of the peer's side and of the other side.
-    pub(super) names: [&'static str; 2],
+    /// The peer's side.
+    pub(super) side: Side,
+    pub(super) observer: Observer,
+    /// What the observer has reported, and nobody has judged yet.
+    pub(super) events: Vec<Event>,
     lines: VecDeque<String>,
 }
 
 impl Wire {
-    pub(super) fn new(names: [&'static str; 2]) -> Self {
+    pub(super) fn new(side: Side) -> Self {
         Self {
             output: Vec::new(),
             frame_max: FRAME_MAX,
             is_closing: false,
-            names,
+            side,
+            observer: Observer::new(),
+            events: Vec::new(),
             lines: VecDeque::new(),
         }
     }
@@ -55,19 +64,32 @@ impl Wire {
     pub(super) fn frame(&mut self, frame: &Frame<'_>) {
         if !self.is_closing {
             self.bytes(&encoded(frame), format_args!("{frame:#}"));
+            self.observe(self.side, frame);
         }
     }
 
     pub(super) fn bytes(&mut self, bytes: &[u8], meaning: impl Display) {
         self.output.extend_from_slice(bytes);
-        self.note(self.names[0], meaning);
+        self.note(self.side, meaning);
     }
 
     pub(super) fn heard(&mut self, what: impl Display) {
-        self.note(self.names[1], what);
+        self.note(self.other_side(), what);
     }
 
-    pub(super) fn note(&mut self, who: &str, what: impl Display) {
+    pub(super) fn observe(&mut self, side: Side, frame: &Frame<'_>) {
+        self.events
+            .extend(self.observer.observe(side, frame, Duration::ZERO));
+    }
+
+    pub(super) fn other_side(&self) -> Side {
+        match self.side {
+            Side::Client => Side::Server,
+            Side::Server => Side::Client,
+        }
+    }
+
+    pub(super) fn note(&mut self, who: impl Display, what: impl Display) {
         if self.lines.len() == LINES {
             self.lines.pop_front();
         }

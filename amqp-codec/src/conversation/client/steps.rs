@@ -2,9 +2,13 @@
 
 use alloc::vec::Vec;
 
-use super::{Channel, Client, Mode};
+use super::channel::{Channel, Mode};
+use super::queues::Stage;
+use super::routes::{Name, Route};
+use super::{Client, Phase};
 use crate::conversation::message::Message;
-use crate::conversation::wire::Wire;
+use crate::conversation::wire::{Wire, name};
+use crate::observer::DeliveryState;
 use crate::{Frame, ReplyCode, ShortStr, basic, channel, confirm, tx};
 
 impl Client {
@@ -15,18 +19,21 @@ impl Client {
         let Some(queue) = self.choices.pick(self.topology.queues.clone()) else {
             return self.declare_queue(number);
         };
-        match self.choices.below(32) {
-            0..=5 => self.publish(number, &queue, wire),
-            6..=8 => self.get(number, queue, wire),
-            9..=13 => self.settle(number, queue, wire),
-            14 | 15 => self.consume(number, queue),
-            16 => self.cancel(number),
-            17..=19 => self.end_work(number),
-            20 | 21 => self.open_channel(),
-            22 => self.close_channel(number),
-            23 => self.synchronise(number),
-            24 => wire.frame(&Frame::Heartbeat),
-            _ => self.change_topology(number, queue),
+        match self.choices.below(48) {
+            0..=8 => self.publish(number, &queue, wire),
+            9 | 10 => (0..4).for_each(|_| self.publish(number, &queue, wire)),
+            11..=14 => self.get(number, queue, wire),
+            15..=23 => self.settle(number, queue, wire),
+            24..=26 => self.consume(number, queue),
+            27 | 28 => self.cancel(number),
+            29..=32 => self.end_work(number, wire),
+            33 | 34 => self.open_channel(),
+            35 => self.close_channel(number),
+            36 => self.limit(number),
+            37 => self.select_late(number),
+            38..=40 => self.phase = Phase::Pausing,
+            41 => wire.frame(&Frame::Heartbeat),
+            _ => self.change_topology(number, queue, &wire.observer),
         }
     }
 
@@ -40,11 +47,18 @@ impl Client {
         self.channels.insert(
             number,
             Channel {
-                mode,
+                number,
                 ..Default::default()
             },
         );
         self.send(number, channel::Open::default());
+        self.select(number, mode);
+    }
+
+    fn select(&mut self, number: u16, mode: Mode) {
+        if let Some(channel) = self.channels.get_mut(&number) {
+            channel.mode = mode;
+        }
         match mode {
             Mode::Plain => {}
             Mode::Confirms => {
@@ -61,21 +75,49 @@ impl Client {
         }
     }
 
-    fn open_channel(&mut self) {
-        let mode = match self
+    fn any_mode(&mut self) -> Mode {
+        match self
             .choices
             .of([Mode::Plain, Mode::Confirms, Mode::Transaction])
         {
             Mode::Confirms if !self.may_use("publisher_confirms") => Mode::Plain,
             mode => mode,
+        }
+    }
+
+    /// Selects a mode on a channel that is in use, or selects its mode again.
+    fn select_late(&mut self, number: u16) {
+        let mode: Mode = match self.mode(number) {
+            Mode::Plain => self.any_mode(),
+            mode => mode,
         };
+        self.select(number, mode);
+    }
+
+    fn open_channel(&mut self) {
+        let mode: Mode = self.any_mode();
         if let Some(number) = self.free_number() {
             self.open(number, mode);
         }
     }
 
+    fn limit(&mut self, number: u16) {
+        if let Some(channel) = self.channels.get_mut(&number) {
+            channel.limits.push(self.choices.of([1, 1, 2, 2, 3, 10, 0]));
+        }
+        self.synchronise(number);
+    }
+
+    /// Gives up a channel that one of the two sides is about to close.
+    pub(super) fn leave(&mut self, number: u16) {
+        self.queues.close(number);
+        for queue in self.channels.remove(&number).unwrap_or_default().drained {
+            self.queues.doubt(&queue);
+        }
+    }
+
     pub(super) fn close_channel(&mut self, number: u16) {
-        self.channels.remove(&number);
+        self.leave(number);
         let reply_code = ReplyCode::REPLY_SUCCESS;
         self.send(
             number,
@@ -116,8 +158,25 @@ impl Client {
         wire: &Wire,
     ) -> Option<Message> {
         let channel = self.channels.get_mut(&number).filter(|it| !it.is_paused)?;
-        channel.is_publishing = true;
-        Some(Message::new(publish.into(), wire, &mut self.choices))
+        if channel.mode == Mode::Plain {
+            channel.unanswered.insert(publish.exchange.clone());
+        }
+        self.published += 1;
+        let mut message = Message::new(publish.clone().into(), wire, &mut self.choices);
+        if self.choices.one_in(16) {
+            message.properties = basic::Properties::EMPTY;
+            return Some(message);
+        }
+        let id: Name = name(format_args!("m{}", self.published));
+        message.properties.message_id = Some(id.clone());
+        let stage: Stage = match channel.mode {
+            Mode::Plain | Mode::Confirms => Stage::Sent,
+            Mode::Transaction => Stage::Uncommitted,
+        };
+        let route: Route = self.topology.route(&publish);
+        self.queues
+            .publish(id, number, publish, &message.body, stage, route);
+        Some(message)
     }
 
     /// Publishes to the queue, and gets a message from it.
@@ -136,7 +195,7 @@ impl Client {
             message.send(number, wire, &mut self.choices);
         }
         if self.mode(number) == Mode::Transaction {
-            self.send(number, tx::Commit {});
+            self.commit_transaction(number, wire);
         }
         self.send(
             number,
@@ -165,19 +224,19 @@ impl Client {
 
     fn settle(&mut self, number: u16, queue: ShortStr<'static>, wire: &mut Wire) {
         let has_nack = self.may_use("basic.nack");
-        let number = self
-            .choices
-            .pick(self.numbers(|it| !it.unsettled.is_empty()))
-            .unwrap_or(number);
-        let Some(Channel { unsettled, .. }) = self.channels.get_mut(&number) else {
-            return;
-        };
-        let Some(delivery_tag) = self.choices.pick(unsettled.iter().copied()) else {
+        let unsettled = self.channels.values().flat_map(|channel| {
+            let tags: Vec<u64> = channel.tags(DeliveryState::Unsettled, &wire.observer);
+            tags.into_iter().map(|tag| (channel.number, tag))
+        });
+        let Some((number, tag)) = self.choices.pick(unsettled) else {
             return self.fetch(number, queue, false, wire);
         };
         let (multiple, requeue) = (self.choices.one_in(3), self.choices.one_in(2));
-        // After a rollback these are unsettled again. The client then leaves them so.
-        unsettled.retain(|tag| *tag > delivery_tag || (*tag < delivery_tag && !multiple));
+        let delivery_tag: u64 = if multiple && self.choices.one_in(6) {
+            0
+        } else {
+            tag
+        };
         match self.choices.below(4) {
             2 if has_nack => self.send(
                 number,
@@ -205,21 +264,26 @@ impl Client {
                 },
             ),
         }
+        // Until a reply comes, nobody knows which deliveries tag 0 has covered.
+        if delivery_tag == 0 {
+            self.synchronise(number);
+        }
     }
 
     fn consume(&mut self, number: u16, queue: ShortStr<'static>) {
+        if !self.choices.one_in(3) {
+            self.limit(number);
+        }
         let mut consume = basic::Consume {
             queue,
-            no_ack: self.choices.one_in(4),
+            no_ack: self.choices.one_in(6),
             ..Default::default()
         };
         if self.choices.one_in(2) {
             consume.consumer_tag = self.new_name();
             consume.no_wait = self.choices.one_in(3);
             if let Some(channel) = self.channels.get_mut(&number) {
-                channel
-                    .consumers
-                    .insert(consume.consumer_tag.clone(), consume.no_ack);
+                channel.add_consumer(consume.consumer_tag.clone(), &consume);
             }
         }
         self.send(number, consume);
@@ -240,10 +304,22 @@ impl Client {
         }
     }
 
+    fn commit_transaction(&mut self, number: u16, wire: &Wire) {
+        if let Some(channel) = self.channels.get(&number) {
+            self.queues.commit(
+                number,
+                channel
+                    .tags(DeliveryState::Uncommitted, &wire.observer)
+                    .into_iter(),
+            );
+        }
+        self.send(number, tx::Commit {});
+    }
+
     /// Ends a transaction, or gives all unsettled messages back.
-    fn end_work(&mut self, number: u16) {
+    fn end_work(&mut self, number: u16, wire: &Wire) {
         match (self.mode(number), self.choices.one_in(3)) {
-            (Mode::Transaction, false) => self.send(number, tx::Commit {}),
+            (Mode::Transaction, false) => self.commit_transaction(number, wire),
             (Mode::Transaction, true) => self.send(number, tx::Rollback {}),
             (_, true) => self.send(
                 number,
@@ -258,22 +334,5 @@ impl Client {
 
     pub(super) fn mode(&self, number: u16) -> Mode {
         self.channels.get(&number).map_or(Mode::Plain, |it| it.mode)
-    }
-
-    /// Waits for late errors on each channel, and deletes the topology. Some channels stay open.
-    pub(super) fn wind_up(&mut self) {
-        if self.channels.is_empty() {
-            self.open(1, Mode::Plain);
-        }
-        let numbers = self.numbers(|_| true);
-        for number in &numbers {
-            self.synchronise(*number);
-        }
-        if let Some(&first) = numbers.first() {
-            self.delete_topology(first);
-            if self.id.is_multiple_of(2) {
-                self.close_channel(first);
-            }
-        }
     }
 }

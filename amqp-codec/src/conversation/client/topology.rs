@@ -1,29 +1,31 @@
-//! The client's queues, exchanges and bindings.
-
-use alloc::collections::BTreeSet;
-use core::mem;
+//! The steps that change the client's queues, exchanges and bindings.
 
 use super::Client;
-use crate::{ShortStr, basic, exchange, queue, short};
-
-type Name = ShortStr<'static>;
-
-#[derive(Default)]
-pub(super) struct Topology {
-    pub(super) queues: BTreeSet<Name>,
-    exchanges: BTreeSet<Name>,
-    /// The source, the destination and the routing key.
-    bindings: BTreeSet<(Name, Name, Name)>,
-}
+use super::ending::{delete_exchange, delete_queue};
+use super::routes::{Kind, Name};
+use crate::observer::{Observer, PublishState};
+use crate::{Method, ShortStr, basic, exchange, queue, short};
 
 impl Client {
-    pub(super) fn change_topology(&mut self, number: u16, queue: Name) {
-        let Some(exchange) = self.choices.pick(self.topology.exchanges.clone()) else {
+    pub(super) fn change_topology(&mut self, number: u16, queue: Name, observer: &Observer) {
+        let Some(exchange) = self.choices.pick(self.topology.exchanges.keys().cloned()) else {
             return self.declare_exchange(number);
         };
         let no_wait = self.choices.one_in(4);
-        // A publish must not find its exchange gone. RabbitMQ 4.3 also fails a commit whose queue is gone, with 506.
-        let is_quiet = self.numbers(|it| it.is_publishing).is_empty();
+        let open = || {
+            self.channels
+                .keys()
+                .flat_map(|number| observer.publishes(*number))
+        };
+        // RabbitMQ 4.3 fails a commit whose queue is gone, with 506.
+        let has_uncommitted: bool =
+            open().any(|publish| publish.state == PublishState::Uncommitted);
+        // A publish must not find its exchange gone, however late the broker looks it up.
+        let is_in_use: bool = open().any(|publish| publish.message.exchange == exchange)
+            || self
+                .channels
+                .values()
+                .any(|channel| channel.unanswered.contains(&exchange));
         match self.choices.below(12) {
             0..=2 => self.bind(number, exchange, queue),
             3 => self.unbind(number),
@@ -37,17 +39,19 @@ impl Client {
                     ..Default::default()
                 },
             ),
-            7 => self.send(
-                number,
-                queue::Purge {
-                    queue,
-                    no_wait,
-                    ..Default::default()
-                },
-            ),
-            8 if is_quiet => {
-                self.topology.queues.remove(&queue);
-                self.forget_bindings(&queue);
+            7 => {
+                self.queues.doubt(&queue);
+                self.send(
+                    number,
+                    queue::Purge {
+                        queue,
+                        no_wait,
+                        ..Default::default()
+                    },
+                );
+            }
+            8 if !has_uncommitted => {
+                self.forget(&queue);
                 self.send(
                     number,
                     queue::Delete {
@@ -57,9 +61,8 @@ impl Client {
                     },
                 );
             }
-            9 if is_quiet => {
-                self.topology.exchanges.remove(&exchange);
-                self.forget_bindings(&exchange);
+            9 if !is_in_use => {
+                self.forget(&exchange);
                 self.send(
                     number,
                     exchange::Delete {
@@ -74,49 +77,54 @@ impl Client {
                 let later = self
                     .topology
                     .exchanges
-                    .iter()
+                    .keys()
                     .find(|it| **it > exchange)
                     .cloned();
                 let later = later.filter(|_| self.may_use("exchange_exchange_bindings"));
                 self.bind(number, exchange, later.unwrap_or(queue));
             }
         }
+        self.queues.reroute(&self.topology);
     }
 
     /// RabbitMQ 4.3 refuses a queue that is neither durable nor exclusive. An exclusive queue has a name from the
     /// broker, so that a repeated conversation does not find it locked.
     pub(super) fn declare_queue(&mut self, number: u16) {
         let mut declare = queue::Declare::default();
-        if self.choices.one_in(4) {
-            (declare.queue, declare.durable) = (self.new_name(), true);
-            declare.no_wait = self.choices.one_in(3);
-            self.topology.queues.insert(declare.queue.clone());
-        } else {
+        if !self.choices.one_in(4) {
             declare.exclusive = true;
+            return self.send(number, declare);
         }
-        self.send(number, declare);
+        let queue: Name = self.new_name();
+        (declare.queue, declare.durable) = (queue.clone(), true);
+        declare.no_wait = self.choices.one_in(3);
+        self.topology.queues.insert(queue.clone());
+        self.renew(number, declare.into(), delete_queue(queue));
     }
 
     fn declare_exchange(&mut self, number: u16) {
         // The name tells the type, in case an earlier run has left the exchange behind.
-        let kind = self.choices.of([
-            short!("direct"),
-            short!("fanout"),
-            short!("topic"),
-            short!("headers"),
-        ]);
-        let exchange = super::name(format_args!("{}.{kind}", self.new_name()));
-        self.topology.exchanges.insert(exchange.clone());
-        let no_wait = self.choices.one_in(4);
-        self.send(
-            number,
-            exchange::Declare {
-                exchange,
-                kind,
-                no_wait,
-                ..Default::default()
-            },
-        );
+        let kind: Kind = self
+            .choices
+            .of([Kind::Direct, Kind::Fanout, Kind::Topic, Kind::Headers]);
+        let exchange: Name = super::name(format_args!("{}.{}", self.new_name(), kind.name()));
+        self.topology.exchanges.insert(exchange.clone(), kind);
+        let declare = exchange::Declare {
+            exchange: exchange.clone(),
+            kind: kind.name(),
+            no_wait: self.choices.one_in(4),
+            ..Default::default()
+        };
+        self.renew(number, declare.into(), delete_exchange(exchange));
+    }
+
+    /// Declares a queue or an exchange without the messages and bindings of an earlier run. Some
+    /// brokers refuse to delete what does not exist.
+    fn renew(&mut self, number: u16, declare: Method<'static>, delete: Method<'static>) {
+        self.plan
+            .extend([(number, declare.clone()), (number, delete.clone())]);
+        self.send(number, declare);
+        self.leftovers.push(delete);
     }
 
     fn bind(&mut self, number: u16, source: Name, destination: Name) {
@@ -127,7 +135,7 @@ impl Client {
         self.topology
             .bindings
             .insert((source.clone(), destination.clone(), routing_key.clone()));
-        if self.topology.exchanges.contains(&destination) {
+        if self.topology.exchanges.contains_key(&destination) {
             self.send(
                 number,
                 exchange::Bind {
@@ -157,7 +165,7 @@ impl Client {
         let Some((source, destination, routing_key)) = self.topology.bindings.pop_first() else {
             return;
         };
-        if self.topology.exchanges.contains(&destination) {
+        if self.topology.exchanges.contains_key(&destination) {
             self.send(
                 number,
                 exchange::Unbind {
@@ -181,10 +189,11 @@ impl Client {
         }
     }
 
-    fn forget_bindings(&mut self, name: &Name) {
-        self.topology
-            .bindings
-            .retain(|(source, destination, _)| source != name && destination != name);
+    fn forget(&mut self, name: &Name) {
+        self.topology.remove(name);
+        let deletes: [Method<'static>; 2] =
+            [delete_queue(name.clone()), delete_exchange(name.clone())];
+        self.leftovers.retain(|delete| !deletes.contains(delete));
     }
 
     /// Where a message goes: to the queue, to one of the exchanges, or nowhere.
@@ -193,7 +202,7 @@ impl Client {
             0 | 1 => (ShortStr::EMPTY, queue.clone()),
             _ => (
                 self.choices
-                    .pick(self.topology.exchanges.clone())
+                    .pick(self.topology.exchanges.keys().cloned())
                     .unwrap_or_default(),
                 self.choices.of([short!("a"), short!("a.b"), short!("")]),
             ),
@@ -204,28 +213,6 @@ impl Client {
             routing_key,
             mandatory,
             ..Default::default()
-        }
-    }
-
-    pub(super) fn delete_topology(&mut self, number: u16) {
-        let topology = mem::take(&mut self.topology);
-        for queue in topology.queues {
-            self.send(
-                number,
-                queue::Delete {
-                    queue,
-                    ..Default::default()
-                },
-            );
-        }
-        for exchange in topology.exchanges {
-            self.send(
-                number,
-                exchange::Delete {
-                    exchange,
-                    ..Default::default()
-                },
-            );
         }
     }
 }

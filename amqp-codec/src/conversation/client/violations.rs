@@ -1,9 +1,13 @@
-//! The client's violations. Each ends with a request, so that a broker that ignores it is noticed without a clock.
+//! The client's violations. Where it can, each ends with something that the broker must answer, so
+//! that a broker that ignores it is noticed without a clock.
 
-use super::{Channel, Client, Mode};
+use super::Client;
+use super::channel::{Channel, Mode};
+use super::routes::Name;
 use crate::conversation::message::Message;
 use crate::conversation::violation::{Violation, flow};
 use crate::conversation::wire::{Wire, name};
+use crate::observer::DeliveryState;
 use crate::{basic, channel, confirm, exchange, queue, short, tx};
 
 impl Client {
@@ -14,6 +18,9 @@ impl Client {
                 return None;
             }
             Violation::ConfirmsAndTransaction => Some(Mode::Transaction),
+            Violation::MissingExchange if self.may_use("publisher_confirms") => {
+                Some(Mode::Confirms)
+            }
             // In a transaction, a broker may report these errors at the commit.
             Violation::UnknownDeliveryTag
             | Violation::AckedTwice
@@ -34,18 +41,22 @@ impl Client {
         let channel = self.channels.get(&number)?;
         let queue = self.topology.queues.first().cloned();
         match (violation, queue) {
-            (Violation::AckedTwice, _) if channel.unsettled.is_empty() => {
-                // A new queue has no consumer that could take the message first.
-                let queue = self.new_name();
-                let declare = queue::Declare {
-                    queue: queue.clone(),
-                    durable: true,
-                    no_wait: true,
-                    ..Default::default()
+            (Violation::AckedTwice, _)
+                if channel
+                    .tags(DeliveryState::Unsettled, &wire.observer)
+                    .is_empty() =>
+            {
+                // No consumer must take the message first.
+                let is_free = |queue: &&Name| {
+                    !self
+                        .channels
+                        .values()
+                        .any(|channel| channel.consumes(queue))
                 };
-                wire.method(number, declare);
-                self.topology.queues.insert(queue.clone());
-                self.fetch(number, queue, false, wire);
+                match self.topology.queues.iter().find(is_free).cloned() {
+                    Some(queue) => self.fetch(number, queue, false, wire),
+                    None => self.declare_queue(number),
+                }
             }
             (Violation::ConsumerTagInUse, None) => self.declare_queue(number),
             _ => return Some(number),
@@ -114,9 +125,11 @@ impl Client {
             }
             Violation::UnknownDeliveryTag => wire.method(number, ack(1 << 40)),
             Violation::AckedTwice => {
-                let channel = self.channels.get_mut(&number);
+                let channel = self.channels.get(&number);
                 let tag = channel
-                    .and_then(|it| it.unsettled.pop_first())
+                    .and_then(|channel| {
+                        channel.tags(DeliveryState::Unsettled, &wire.observer).pop()
+                    })
                     .unwrap_or_default();
                 wire.method(number, ack(tag));
                 wire.method(number, ack(tag));
@@ -131,6 +144,8 @@ impl Client {
                     wire,
                     &mut self.choices,
                 );
+                // A broker that looks the exchange up later may answer a request in the meantime.
+                return;
             }
             shared => shared.write(number, basic::Publish::default().into(), wire),
         }

@@ -1,6 +1,6 @@
 //! One channel of the server.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 use core::mem;
@@ -18,27 +18,18 @@ use crate::{
 #[derive(Default)]
 pub(super) struct Channel {
     pub(super) number: u16,
-    /// The number of publishes since confirm.select.
-    published: Option<u64>,
-    unconfirmed: Vec<u64>,
-    transaction: Option<Transaction>,
+    has_confirms: bool,
+    /// The returns that wait for the commit, if the channel is transactional.
+    transaction: Option<Vec<Message>>,
     /// The tag of each consumer, and its flag `no_ack`.
     consumers: BTreeMap<ShortStr<'static>, bool>,
     /// The smallest limit so far. It is applied to the whole channel, which satisfies every reading of basic.qos.
     prefetch: Option<u16>,
     is_paused: bool,
     last_tag: u64,
-    unsettled: BTreeSet<u64>,
     /// Gets take turns, so that a client's loop ends whether it waits for a message or for an empty queue.
     is_empty: bool,
     names: u64,
-}
-
-#[derive(Default)]
-struct Transaction {
-    returns: Vec<Message>,
-    /// Delivery tags, each with its flag `multiple`.
-    settlements: Vec<(u64, bool)>,
 }
 
 impl Channel {
@@ -57,7 +48,7 @@ impl Channel {
     ) {
         match received {
             Received::Content(content) => self.publish(&content, wire, choices),
-            Received::Method(Method::BasicGet(get)) => self.get(get.no_ack, wire, choices),
+            Received::Method(Method::BasicGet(_)) => self.get(wire, choices),
             Received::Method(method) => {
                 self.apply(&method, wire, choices);
                 if let Some(reply) = self.reply(&method).filter(|_| !method.no_wait()) {
@@ -67,40 +58,19 @@ impl Channel {
         }
     }
 
-    /// Whether this is an ack, nack or reject for a delivery that never happened, or is settled.
-    pub(super) fn settles_unknown_tag(&self, received: &Received<'_>) -> bool {
-        let (tag, multiple): (u64, bool) = match received {
-            Received::Method(Method::BasicAck(it)) => (it.delivery_tag, it.multiple),
-            Received::Method(Method::BasicNack(it)) => (it.delivery_tag, it.multiple),
-            Received::Method(Method::BasicReject(it)) => (it.delivery_tag, false),
-            _ => return false,
-        };
-        // Brokers differ on what is outstanding after a recover in a transaction.
-        let must_be_unsettled: bool = !multiple && self.transaction.is_none();
-        tag > self.last_tag || (must_be_unsettled && !self.unsettled.contains(&tag))
-    }
-
     fn apply(&mut self, method: &Method<'_>, wire: &mut Wire, choices: &mut Choices) {
         match method {
-            Method::BasicAck(it) => self.settle(it.delivery_tag, it.multiple),
-            Method::BasicNack(it) => self.settle(it.delivery_tag, it.multiple),
-            Method::BasicReject(it) => self.settle(it.delivery_tag, false),
-            Method::BasicRecover(_) | Method::BasicRecoverAsync(_) => self.unsettled.clear(),
             Method::BasicQos(qos) if qos.prefetch_count > 0 => {
                 self.prefetch = Some(qos.prefetch_count.min(self.prefetch.unwrap_or(u16::MAX)));
             }
             Method::BasicCancel(it) => drop(self.consumers.remove(it.consumer_tag.as_bytes())),
             Method::ChannelFlow(flow) => self.is_paused = !flow.active,
-            Method::ConfirmSelect(_) => self.published = self.published.or(Some(0)),
+            Method::ConfirmSelect(_) => self.has_confirms = true,
             Method::TxSelect(_) => drop(self.transaction.get_or_insert_default()),
             Method::TxRollback(_) => drop(self.transaction.as_mut().map(mem::take)),
             Method::TxCommit(_) => {
-                let ended = self.transaction.as_mut().map(mem::take).unwrap_or_default();
-                for message in ended.returns {
+                for message in self.transaction.as_mut().map(mem::take).unwrap_or_default() {
                     message.send(self.number, wire, choices);
-                }
-                for (tag, multiple) in ended.settlements {
-                    self.forget(tag, multiple);
                 }
             }
             _ => {}
@@ -164,20 +134,6 @@ impl Channel {
         }
     }
 
-    fn settle(&mut self, tag: u64, multiple: bool) {
-        match &mut self.transaction {
-            Some(transaction) => transaction.settlements.push((tag, multiple)),
-            None => self.forget(tag, multiple),
-        }
-    }
-
-    fn forget(&mut self, tag: u64, multiple: bool) {
-        self.unsettled.remove(&tag);
-        if multiple {
-            self.unsettled.retain(|it| tag != 0 && *it > tag);
-        }
-    }
-
     fn publish(
         &mut self,
         content: &Content<Method<'static>>,
@@ -200,24 +156,21 @@ impl Channel {
                 body: content.body().into(),
             };
             match &mut self.transaction {
-                Some(transaction) => transaction.returns.push(message),
+                Some(returns) => returns.push(message),
                 None => message.send(self.number, wire, choices),
             }
-        }
-        if let Some(published) = &mut self.published {
-            *published += 1;
-            self.unconfirmed.push(*published);
         }
     }
 
     /// Acks or nacks each unconfirmed publish once, in any order.
     pub(super) fn confirm(&mut self, wire: &mut Wire, choices: &mut Choices) {
-        while !self.unconfirmed.is_empty() {
-            let index = self.unconfirmed.len() - 1 - choices.below(self.unconfirmed.len());
+        let publishes = wire.observer.publishes(self.number);
+        let mut unconfirmed: Vec<u64> = publishes.filter_map(|publish| publish.number).collect();
+        while !unconfirmed.is_empty() {
+            let index = unconfirmed.len() - 1 - choices.below(unconfirmed.len());
             let multiple = !choices.one_in(2);
             let first = if multiple { 0 } else { index };
-            let delivery_tag = self
-                .unconfirmed
+            let delivery_tag = unconfirmed
                 .drain(first..=index)
                 .next_back()
                 .unwrap_or_default();
@@ -242,22 +195,19 @@ impl Channel {
         }
     }
 
-    fn next_tag(&mut self, no_ack: bool) -> u64 {
+    fn next_tag(&mut self) -> u64 {
         self.last_tag += 1;
-        if !no_ack {
-            self.unsettled.insert(self.last_tag);
-        }
         self.last_tag
     }
 
-    fn get(&mut self, no_ack: bool, wire: &mut Wire, choices: &mut Choices) {
+    fn get(&mut self, wire: &mut Wire, choices: &mut Choices) {
         let is_empty = self.is_empty != choices.one_in(3);
         self.is_empty = !is_empty;
         if is_empty {
             return wire.method(self.number, basic::GetEmpty::default());
         }
         let ok = basic::GetOk {
-            delivery_tag: self.next_tag(no_ack),
+            delivery_tag: self.next_tag(),
             routing_key: short!("key"),
             ..Default::default()
         };
@@ -265,8 +215,8 @@ impl Channel {
     }
 
     /// Whether the client is ready for this many more deliveries.
-    fn has_room(&self, count: usize) -> bool {
-        let fits = |max: u16| self.unsettled.len() + count <= max.into();
+    fn has_room(&self, count: usize, wire: &Wire) -> bool {
+        let fits = |max: u16| wire.observer.deliveries(self.number).count() + count <= max.into();
         !self.is_paused && self.prefetch.is_none_or(fits)
     }
 
@@ -275,10 +225,9 @@ impl Channel {
         consumer_tag: ShortStr<'static>,
         choices: &mut Choices,
     ) -> Method<'static> {
-        let no_ack = self.consumers.get(&consumer_tag) == Some(&true);
         Method::from(basic::Deliver {
             consumer_tag,
-            delivery_tag: self.next_tag(no_ack),
+            delivery_tag: self.next_tag(),
             redelivered: choices.one_in(4),
             routing_key: short!("key"),
             ..Default::default()
@@ -286,7 +235,7 @@ impl Channel {
     }
 
     pub(super) fn deliver(&mut self, wire: &mut Wire, choices: &mut Choices) {
-        if self.has_room(1)
+        if self.has_room(1, wire)
             && let Some(consumer) = choices.pick(self.consumers.keys()).cloned()
         {
             Message::new(self.delivery(consumer, choices), wire, choices).send(
@@ -321,10 +270,14 @@ impl Channel {
     pub(super) fn allows(&self, violation: Violation, wire: &Wire) -> bool {
         match violation {
             Violation::FrameTooLarge if wire.frame_max > FRAME_MAX => false,
-            Violation::UnknownDeliveryTag => self.published.is_some(),
+            Violation::UnknownDeliveryTag => self.has_confirms,
             Violation::UnrequestedReply => self.transaction.is_none(),
-            Violation::RepeatedDeliveryTag => self.has_room(2) && self.acking_consumer().is_some(),
-            _ => !violation.needs_message() || (self.has_room(1) && !self.consumers.is_empty()),
+            Violation::RepeatedDeliveryTag => {
+                self.has_room(2, wire) && self.acking_consumer().is_some()
+            }
+            _ => {
+                !violation.needs_message() || (self.has_room(1, wire) && !self.consumers.is_empty())
+            }
         }
     }
 

@@ -1,0 +1,91 @@
+//! What the client has asked for on one channel. The observer knows its messages.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use super::routes::Name;
+use crate::basic;
+use crate::observer::{DeliveryState, Observer};
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Mode {
+    #[default]
+    Plain,
+    Confirms,
+    Transaction,
+}
+
+pub(super) struct Consumer {
+    queue: Name,
+    no_ack: bool,
+    /// How many limits the channel had set when the consumer began.
+    limits_before: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Channel {
+    pub(super) number: u16,
+    pub(super) mode: Mode,
+    /// The broker has stopped publishes with channel.flow.
+    pub(super) is_paused: bool,
+    /// The exchanges of the publishes that get no answer, which the broker may look up at any time.
+    pub(super) unanswered: BTreeSet<Name>,
+    pub(super) consumers: BTreeMap<Name, Consumer>,
+    /// The queues that it has consumed without acks. A close can lose their messages.
+    pub(super) drained: BTreeSet<Name>,
+    /// The prefetch count of each basic.qos.
+    pub(super) limits: Vec<u16>,
+}
+
+impl Channel {
+    pub(super) fn add_consumer(&mut self, tag: Name, consume: &basic::Consume<'static>) {
+        if consume.no_ack {
+            self.drained.insert(consume.queue.clone());
+        }
+        let consumer = Consumer {
+            queue: consume.queue.clone(),
+            no_ack: consume.no_ack,
+            limits_before: self.limits.len(),
+        };
+        self.consumers.insert(tag, consumer);
+    }
+
+    pub(super) fn consumes(&self, queue: &Name) -> bool {
+        self.consumers
+            .values()
+            .any(|consumer| consumer.queue == *queue)
+    }
+
+    /// The tags of the channel's deliveries in this state.
+    pub(super) fn tags(&self, state: DeliveryState, observer: &Observer) -> Vec<u64> {
+        let deliveries = observer.deliveries(self.number);
+        deliveries
+            .filter(|delivery| delivery.state == state)
+            .map(|delivery| delivery.tag)
+            .collect()
+    }
+
+    /// The queue of each consumer that can take a delivery under the narrowest reading of basic.qos.
+    pub(super) fn queues_with_room(
+        &self,
+        observer: &Observer,
+        is_per_consumer: bool,
+    ) -> Vec<&Name> {
+        let has_room = |(tag, consumer): &(&Name, &Consumer)| {
+            let held: usize = observer
+                .deliveries(self.number)
+                .filter(|delivery| !is_per_consumer || delivery.consumer.as_ref() == Some(*tag))
+                .count();
+            let mut limits = self
+                .limits
+                .iter()
+                .skip(consumer.limits_before.saturating_sub(1));
+            consumer.no_ack || limits.all(|limit| *limit == 0 || held < usize::from(*limit))
+        };
+        self.consumers
+            .iter()
+            .filter(has_room)
+            .map(|(_, consumer)| &consumer.queue)
+            .collect()
+    }
+}

@@ -1,0 +1,44 @@
+//! What a broker can do wrong with a message, while all its frames are valid.
+
+use super::routes::Name;
+
+/// The text before the colon is the same for all mistakes of a kind.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::conversation) enum Mistake {
+    #[error("the broker lost a message: {0:?} is not in the queue {1:?}")]
+    Lost(Name, Name),
+    #[error(
+        "the broker lost or held back a message: {0:?} never reached a consumer of {1:?} that has room for it"
+    )]
+    NotDelivered(Name, Name),
+    #[error("the broker never confirmed a publish: number {0} on channel {1}")]
+    NotConfirmed(u64, u16),
+    #[error("the broker never returned an unroutable mandatory message: {0:?}")]
+    NotReturned(Name),
+    #[error("the broker acked an unroutable mandatory message that it had not returned: {0:?}")]
+    AckedBeforeReturn(Name),
+    #[error(
+        "the broker returned a message twice, on another channel, or without `mandatory`: {0:?}"
+    )]
+    UnexpectedReturn(Name),
+    #[error("the broker returned a message that has a queue: {0:?}")]
+    ReturnedThoughRouted(Name),
+    #[error("the broker delivered a message that was not committed: {0:?} from {1:?}")]
+    NotCommitted(Name, Name),
+    #[error("the broker put a message into a queue that is not bound for it: {0:?} into {1:?}")]
+    Misrouted(Name, Name),
+    #[error(
+        "the broker delivered a message again after it was acked or discarded: {0:?} from {1:?}"
+    )]
+    BackAfterSettlement(Name, Name),
+    #[error("the broker delivered a message again while it was unsettled: {0:?} from {1:?}")]
+    DeliveredTwice(Name, Name),
+    #[error("the broker delivered a message again without `redelivered`: {0:?} from {1:?}")]
+    NotMarkedRedelivered(Name, Name),
+    #[error("the broker changed the body or the address of a message: {0:?}")]
+    Changed(Name),
+    #[error("the broker sent a message that was never published: {0:?}")]
+    NeverPublished(Name),
+    #[error("the broker has more messages in a queue than were published: {0:?}")]
+    Endless(Name),
+}
