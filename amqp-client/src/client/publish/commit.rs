@@ -52,13 +52,10 @@ impl Uncommitted {
         }
     }
 
-    /// Notes a failure of the transaction. `closed` is how its channel has ended, if it has.
-    pub(in crate::client) fn failed(&self, client: &PublishState, closed: Option<Arc<Closed>>) {
-        let Some(closed) = closed else {
-            return;
-        };
+    /// Notes that the channel of the transaction has ended.
+    pub(in crate::client) fn failed(&self, client: &PublishState, closed: &Arc<Closed>) {
         let used = || self.0.iter().map(|(name, _)| name.clone()).collect();
-        let missing: Vec<ShortStr<'static>> = missed_exchanges(&closed, used);
+        let missing: Vec<ShortStr<'static>> = missed_exchanges(closed, used);
         for (exchange, key) in &self.0 {
             let reason: UnknownReason = match missing.contains(exchange) {
                 true => UnknownReason::Refused(closed.clone()),

@@ -77,10 +77,11 @@ impl PublishState {
         publication: &Publication,
         until: Instant,
     ) -> Result<(), NotSentReason> {
-        let (exchange, key) = (&publication.exchange, &publication.routing_key);
-        if self.is_repairing(publication) {
-            let _ = timeout_at(until, self.topology.repaired(exchange, key)).await;
+        if !self.is_repairing(publication) {
+            return Ok(());
         }
+        let (exchange, key) = (&publication.exchange, &publication.routing_key);
+        let _ = timeout_at(until, self.topology.repaired(exchange, key)).await;
         match self.is_repairing(publication) {
             false => Ok(()),
             true if self.connections.pool_now().is_some() => Err(NotSentReason::NotRestored),

@@ -159,7 +159,11 @@ impl Transaction {
                 // An unused channel would keep the spare connection open.
                 self.open = Some(open).filter(|open| open.route != Route::SpareConnection);
             }
-            Err(_) => messages.failed(&self.client, open.channel.close_reason()),
+            Err(_) => {
+                if let Some(closed) = open.channel.close_reason() {
+                    messages.failed(&self.client, &closed);
+                }
+            }
         }
         result
     }
@@ -246,7 +250,7 @@ impl Open {
             return reason;
         };
         // The caller may roll back, and never commit.
-        self.uncommitted.failed(client, Some(closed.clone()));
+        self.uncommitted.failed(client, &closed);
         let text: String = "the transaction was lost with its connection".to_owned();
         FailureReason::NotSent(match client.connections.pool_now() {
             Some(_) => NotSentReason::NoChannel(Arc::new(Error::closed_because(text, &closed))),

@@ -13,7 +13,7 @@ use super::channel::{PendingReply, RequestChannel};
 use crate::api::{self, Confirm, DIRECT_REPLY_TO};
 use crate::client::publish::attempts::{Attempts, Next};
 use crate::client::publish::decision::Policy;
-use crate::client::publish::failure::FailureReason;
+use crate::client::publish::failure::{FailureReason, check_names};
 use crate::client::publish::outcomes::PublishRecord;
 use crate::client::publish::prepare::Defaults;
 use crate::client::publish::state::PublishState;
@@ -127,9 +127,9 @@ impl Requester {
         };
         Defaults::REQUEST.prepare(&self.client, &mut request);
         let mut record = PublishRecord::new(&self.client.recorder, &request);
-        let reply = match invalid {
-            None => self.ask(&id, &request, &mut record).await,
-            Some(error) => Err(FailureReason::Invalid(*error).into()),
+        let reply = match check_names(invalid) {
+            Ok(()) => self.ask(&id, &request, &mut record).await,
+            Err(reason) => Err(reason.into()),
         };
         if let Err(failure) = &reply {
             record.failed(&failure.publish_failure(), &request);

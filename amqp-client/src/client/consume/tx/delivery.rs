@@ -246,7 +246,7 @@ async fn commit(
         Err(failed) => {
             if let Some(closed) = first.source.channel.close_reason() {
                 precheck.learn(&closed, &messages);
-                results.failed(client, Some(closed));
+                results.failed(client, &closed);
             }
             return Err(put_back(all, failed));
         }
