@@ -16,6 +16,7 @@ fn read(input: &[u8], size: usize) -> (Vec<String>, Result<(), Error>) {
         match event.kind {
             Kind::Addresses { .. } if event.connection == connections + 1 => connections += 1,
             Kind::Frame(frame) => framed += frame.encoded_len(),
+            Kind::Cut { start, size } => assert!(start.payload.len() <= size),
             Kind::Skipped { bytes, missing } => assert!(bytes > 0 && missing <= bytes),
             _ => {}
         }
@@ -25,7 +26,8 @@ fn read(input: &[u8], size: usize) -> (Vec<String>, Result<(), Error>) {
     let mut reader = Reader::new(Limits::default());
     let mut reads = input.chunks(size);
     let read = reads.try_for_each(|bytes| reader.read(bytes, &mut sink));
-    let finished = reader.finish(&mut sink);
+    let finished = reader.end_file();
+    reader.finish(&mut sink);
     assert!(framed <= input.len());
     (events, read.and(finished))
 }

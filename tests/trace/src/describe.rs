@@ -59,15 +59,27 @@ impl Described {
     /// Describes an event with any number of fields, for `amqp-decode`.
     #[doc(hidden)]
     pub fn with_fields<const N: usize>(name: &str, fields: [(&'static str, Value); N]) -> Self {
-        let field = |(name, json): (_, Value)| Field {
-            name,
-            text: json.to_string(),
-            json,
-        };
-        Self {
+        let empty = Self {
             name: name.to_owned(),
-            fields: fields.map(field).into(),
-        }
+            fields: Vec::new(),
+        };
+        fields.into_iter().fold(empty, |described, (name, value)| {
+            described.with(name, value)
+        })
+    }
+
+    /// Adds a field, unless its value is null.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
+        let json: Value = value.into();
+        let text: String = match &json {
+            Value::Null => return self,
+            Value::String(text) => format!("{text:?}"),
+            _ => json.to_string(),
+        };
+        self.fields.push(Field { name, text, json });
+        self
     }
 
     /// Describes a protocol header, for both programs.

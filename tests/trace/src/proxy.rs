@@ -1,7 +1,7 @@
 //! The proxy: passes bytes on as they are, and prints the frames in them.
 
 use std::io;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use amqp_codec::{Limits, ProtocolHeader, RawFrame};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -23,13 +23,16 @@ pub enum Format {
 /// Larger frames are passed on, and end the printing. RabbitMQ agrees to 128 KiB unless it is configured otherwise.
 const FRAME_MAX: u32 = 16 << 20;
 
+/// The pause after a client could not be accepted.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
 /// Connects each client of the listener to the broker, and prints what both send.
 ///
 /// # Errors
-/// The listener fails.
+/// The socket does not listen. Other errors, such as a lack of file descriptors, are waited out.
 pub async fn serve(listener: TcpListener, broker: String, format: Format) -> io::Result<()> {
     for connection in 1_u64.. {
-        let (client, _) = listener.accept().await?;
+        let client: TcpStream = accept(&listener).await?;
         let broker = broker.clone();
         tokio::spawn(async move {
             let side = |sender| Side {
@@ -46,6 +49,11 @@ pub async fn serve(listener: TcpListener, broker: String, format: Format) -> io:
                     return side("broker").print(0, &Described::event("error", "text", &text));
                 }
             };
+            for stream in [&client, &server] {
+                // Otherwise a frame that gets no reply holds up the next one until TCP acknowledges
+                // it. If this fails, the proxy is only slower.
+                let _ = stream.set_nodelay(true);
+            }
             let ((from_client, to_client), (from_server, to_server)) =
                 (client.into_split(), server.into_split());
             // When one side ends, the other one is told, and can still send.
@@ -56,6 +64,24 @@ pub async fn serve(listener: TcpListener, broker: String, format: Format) -> io:
         });
     }
     Ok(())
+}
+
+async fn accept(listener: &TcpListener) -> io::Result<TcpStream> {
+    let mut has_told: bool = false;
+    loop {
+        match listener.accept().await {
+            Ok((client, _)) => return Ok(client),
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => return Err(error),
+            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+            Err(error) => {
+                if !std::mem::replace(&mut has_told, true) {
+                    anstream::eprintln!("new clients have to wait: {error}");
+                }
+                // The caller's runtime need not have timers.
+                tokio::task::spawn_blocking(|| std::thread::sleep(ACCEPT_PAUSE)).await?;
+            }
+        }
+    }
 }
 
 /// Prints each frame before it is passed on, so that a request comes before its reply.

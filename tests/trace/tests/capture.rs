@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use amqp_codec::basic::{self, Properties};
-use amqp_codec::{MethodId, content, frame};
-use etherparse::PacketBuilder;
+use amqp_codec::{MethodId, ReplyCode, channel, content, frame, short};
+use etherparse::{IpNumber, PacketBuilder};
 use serde_json::Value;
 
 fn start(arguments: &[&str]) -> Child {
@@ -47,12 +47,17 @@ fn recorded(name: &str) -> Vec<u8> {
 
 /// A big-endian pcap file, with a packet each microsecond.
 fn pcap(link: u32, packets: &[Vec<u8>]) -> Vec<u8> {
-    let header = [0xa1b2_c3d4, 0x0002_0004, 0, 0, 1 << 18, link];
+    pcap_with(link, 0, 1 << 18, packets)
+}
+
+fn pcap_with(link: u32, first_micro: u32, snapshot: u32, packets: &[Vec<u8>]) -> Vec<u8> {
+    let header = [0xa1b2_c3d4, 0x0002_0004, 0, 0, snapshot, link];
     let mut file = header.map(u32::to_be_bytes).concat();
-    for (micros, packet) in (0..).zip(packets) {
+    for (micros, packet) in (first_micro..).zip(packets) {
         let length = packet.len() as u32;
-        file.extend([0, micros, length, length].map(u32::to_be_bytes).concat());
-        file.extend(packet);
+        let kept = length.min(snapshot);
+        file.extend([0, micros, kept, length].map(u32::to_be_bytes).concat());
+        file.extend(&packet[..kept as usize]);
     }
     file
 }
@@ -143,6 +148,84 @@ fn reads_each_link_type() {
     }
     let (_, error) = decode(&pcap(105, &ip), &[]);
     assert!(error.unwrap().contains("link type 105"));
+}
+
+#[test]
+fn reads_each_tunnel() {
+    let ethernet = &[&[0; 12][..], &[8, 0]].concat()[..];
+    let udp = |port: u16| [9, port, 0, 0].map(u16::to_be_bytes).concat();
+    let tunnels: [(&str, u8, &[&[u8]]); 9] = [
+        (
+            "VXLAN",
+            17,
+            &[&udp(8472), b"\x08\0\0\0\0\0\x01\0", ethernet],
+        ),
+        ("VXLAN-GPE", 17, &[&udp(4790), b"\x0c\0\0\x01\0\0\x01\0"]),
+        (
+            "Geneve",
+            17,
+            &[&udp(6081), b"\x02\0\x65\x58", &[0; 12], ethernet],
+        ),
+        ("IP in IP", 4, &[]),
+        ("GRE", 47, &[b"\xa0\0\x08\0", &[0; 8]]),
+        ("ERSPAN 1", 47, &[b"\0\0\x88\xbe", ethernet]),
+        ("ERSPAN 2", 47, &[b"\x10\0\x88\xbe", &[0x10; 12], ethernet]),
+        ("ERSPAN 3", 47, &[b"\0\0\x22\xeb", &[0x20; 12], ethernet]),
+        ("ERSPAN 3+", 47, &[b"\0\0\x22\xeb", &[0x21; 20], ethernet]),
+    ];
+    for (name, protocol, headers) in tunnels {
+        let wrap = |inner: Vec<u8>| {
+            let (payload, mut outer) = ([headers.concat(), inner].concat(), Vec::new());
+            let builder = PacketBuilder::ipv4([192, 0, 2, 1], [192, 0, 2, 2], 64);
+            builder
+                .write(&mut outer, IpNumber(protocol), &payload)
+                .unwrap();
+            outer
+        };
+        let packets = segments(&publish(b"hi"), 20).into_iter();
+        let packets: Vec<_> = packets.map(wrap).map(wrap).collect();
+        assert_eq!(
+            lines(&packets),
+            [&[ADDRESSES][..], &PUBLISH].concat(),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn reads_rotated_files_as_one_capture() {
+    let packets = segments(&publish(b"hi"), 10);
+    let whole = decode(&pcap(101, &packets), &[]);
+    let files = [0, 2, 4].map(|first| pcap_with(101, first, 999, &packets[first as usize..][..2]));
+    assert_eq!(decode(&files.concat(), &[]), whole);
+
+    let paths = [0, 1, 2, 3].map(|number| format!("{}/ring{number}", env!("CARGO_TARGET_TMPDIR")));
+    let paths = paths.each_ref().map(String::as_str);
+    for (path, file) in paths.iter().zip([&files[2], &vec![], &files[0], &files[1]]) {
+        std::fs::write(path, file).unwrap();
+    }
+    assert_eq!(decode(b"", &paths), whole);
+
+    std::fs::write(paths[2], [&files[0][..], b"rest"].concat()).unwrap();
+    let (output, error) = decode(b"", &paths);
+    assert_eq!(output, whole.0);
+    assert!(error.unwrap().contains("ring2\": the capture is cut off"));
+}
+
+#[test]
+fn shows_the_method_and_the_cause_of_a_cut_close() {
+    let close = channel::Close {
+        reply_code: ReplyCode::NOT_FOUND,
+        reply_text: short!("no \x1b exchange"),
+        ..Default::default()
+    };
+    let mut wire = Vec::new();
+    frame::encode_method(3, &close, &mut wire).unwrap();
+    // Each of them follows bytes that are missing.
+    let packets = [0, 500].map(|offset| packet(BROKER, offset, None, &wire));
+    let (output, _) = decode(&pcap_with(101, 0, 40 + 14 + 7, &packets), &[]);
+    let line = r#"channel 3  cut method="channel.close" reply_code=404 reply_text="no \u{1b} ex…""#;
+    assert_eq!(output.matches(line).count(), 2, "{output}");
 }
 
 #[test]
@@ -279,6 +362,9 @@ fn a_block_of_any_kind_that_is_shorter_than_its_frame_is_damage() {
 fn names_input_that_was_packed_or_saved_as_text() {
     for (start, cause) in [
         (&b"\x1f\x8b\x08\0"[..], "gzip"),
+        (b"\xfd7zXZ\0\0", "`xzcat FILE"),
+        (b"BZh91AY", "bzip2"),
+        (b"\x28\xb5\x2f\xfd", "zstd"),
         (b"\xff\xfe\xd4\0", "saved as text"),
         (b"\r\n\r\r\r\n", "line ends"),
     ] {

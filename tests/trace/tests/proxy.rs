@@ -1,11 +1,13 @@
 //! Runs `amqp-trace` between a client and a broker in memory.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::io::{BufRead, BufReader, Lines};
+use std::process::{Child, ChildStderr, Command, Stdio};
 
 use amqp_broker::Broker;
 use amqp_client::{Client, Message};
+
+const PROXY: &str = env!("CARGO_BIN_EXE_amqp-trace");
 
 /// Ends with the test.
 struct Program(Child);
@@ -17,31 +19,24 @@ impl Drop for Program {
     }
 }
 
+type Log = Lines<BufReader<ChildStderr>>;
+
+/// Returns the program, its address, and the rest of its standard error.
+fn start(command: &mut Command, broker: &Broker) -> (Program, String, Log) {
+    command.args([&broker.address().to_string(), "--listen", "127.0.0.1:0"]);
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut program = Program(command.spawn().unwrap());
+    let mut log = BufReader::new(program.0.stderr.take().unwrap()).lines();
+    let listening = log.next().unwrap().unwrap();
+    let address = listening.strip_prefix("connect clients to ").unwrap();
+    (program, address.to_owned(), log)
+}
+
 /// Publishes through the proxy, and returns the lines up to the last one of the connection.
 async fn trace(arguments: &[&str], message: Message) -> Vec<String> {
     let broker = Broker::start().await.unwrap();
     broker.queue("orders").declare();
-    let address = broker.address().to_string();
-    let mut program = Command::new(env!("CARGO_BIN_EXE_amqp-trace"));
-    program
-        .args([&address, "--listen", "127.0.0.1:0"])
-        .args(arguments);
-    let mut program = Program(
-        program
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap(),
-    );
-    let mut listening = String::new();
-    BufReader::new(program.0.stderr.take().unwrap())
-        .read_line(&mut listening)
-        .unwrap();
-    let proxy = listening
-        .trim()
-        .strip_prefix("connect clients to ")
-        .unwrap();
-
+    let (mut program, proxy, _log) = start(Command::new(PROXY).args(arguments), &broker);
     let client = Client::connect(format!("amqp://{proxy}")).await.unwrap();
     client
         .publisher()
@@ -141,10 +136,31 @@ async fn control_characters_are_escaped_and_none_is_dropped() {
     assert_eq!(text.concat().matches(escaped).count(), 4, "{text:#?}");
 }
 
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn keeps_serving_without_descriptors() {
+    let broker = Broker::start().await.unwrap();
+    let limited = ["-c", r#"ulimit -n 32 && exec "$@""#, "sh", PROXY];
+    let (_program, proxy, mut log) = start(Command::new("sh").args(limited), &broker);
+    let url = format!("amqp://{proxy}");
+    let early = amqp_client::Connection::open(&*url).await.unwrap();
+
+    let crowd = [(); 32].map(|()| std::net::TcpStream::connect(&proxy));
+    let told = log.next().unwrap().unwrap();
+    assert!(told.starts_with("new clients have to wait"), "{told}");
+    early.open_channel().await.unwrap();
+
+    drop(crowd);
+    let late = async { while amqp_client::Connection::open(&*url).await.is_err() {} };
+    tokio::time::timeout(std::time::Duration::from_secs(60), late)
+        .await
+        .unwrap();
+}
+
 #[test]
 fn both_programs_tell_their_version() {
     for (name, path) in [
-        ("amqp-trace", env!("CARGO_BIN_EXE_amqp-trace")),
+        ("amqp-trace", PROXY),
         ("amqp-decode", env!("CARGO_BIN_EXE_amqp-decode")),
     ] {
         let output = Command::new(path).arg("--version").output().unwrap();

@@ -86,16 +86,20 @@ impl Connection {
     /// Reports or skips everything that takes memory.
     pub(crate) fn flush(&mut self, context: &mut Context<'_>) {
         self.advance(Duration::MAX, context);
-        self.framers.iter_mut().for_each(Framer::drop_frame);
+        for (side, framer) in self.framers.iter_mut().enumerate() {
+            framer.drop_frame(|kind| self.reporter.emit(context, self.time, side, kind));
+        }
     }
 
     /// `last` is the last event, if the end needs one.
     pub(crate) fn finish(mut self, last: Option<Kind<'_>>, context: &mut Context<'_>) {
-        self.flush(context);
+        self.advance(Duration::MAX, context);
         for (side, framer) in self.framers.iter_mut().enumerate() {
-            if let Some(skipped) = framer.take_skipped() {
-                self.reporter.emit(context, self.time, side, skipped);
+            let mut emit = |kind: Kind<'_>| self.reporter.emit(context, self.time, side, kind);
+            if self.tcp.lacks_end_of(side) {
+                emit(Kind::Gap);
             }
+            framer.end(emit);
         }
         if let Some(kind) = last {
             self.reporter.emit(context, self.time, 0, kind);
@@ -114,10 +118,10 @@ impl Connection {
                     self.queue.push_front(Piece { side, time, part });
                 }
             }
-            Part::Gap(length) => framer.gap(length),
+            Part::Gap(length) => framer.gap(length, emit),
+            Part::Overtaken => emit(Kind::Gap),
             Part::Closed => {
-                framer.drop_frame();
-                framer.take_skipped().map(&mut emit);
+                framer.end(&mut emit);
                 emit(Kind::Closed);
             }
         }
@@ -204,6 +208,7 @@ impl Queue {
         match &piece.part {
             Part::Bytes(bytes) => change(&mut self.memory, bytes.len()),
             Part::Gap(_) | Part::Closed => change(&mut self.breaks[piece.side], 1),
+            Part::Overtaken => {}
         }
     }
 
@@ -212,6 +217,7 @@ impl Queue {
         let pieces = self.pieces.iter().filter(move |piece| piece.side == side);
         pieces.map_while(|piece| match &piece.part {
             Part::Bytes(bytes) => Some(bytes.as_slice()),
+            Part::Overtaken => Some(&[]),
             Part::Gap(_) | Part::Closed => None,
         })
     }

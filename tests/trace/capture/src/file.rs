@@ -29,6 +29,17 @@ pub fn is_capture(start: &[u8]) -> bool {
     })
 }
 
+/// The time of the first packet of a file that begins with these bytes.
+pub fn first_time(mut start: &[u8]) -> Option<Duration> {
+    let mut format = Format::Unknown;
+    loop {
+        match format.record(start).ok()? {
+            (_, Some(packet)) => return packet.time,
+            (rest, None) => start = rest,
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct File {
     /// The start of the next record.
@@ -40,6 +51,8 @@ pub(crate) struct File {
     time: Duration,
     /// A link type whose packets were left out. Other interfaces of the file may be readable.
     unsupported: Option<Linktype>,
+    /// What was kept of the last packet that was cut.
+    pub(crate) snapshot_length: Option<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -93,6 +106,9 @@ impl File {
             rest = after;
             let Some(packet) = packet else { continue };
             self.time = packet.time.unwrap_or(self.time);
+            if packet.bytes.len() < packet.length as usize {
+                self.snapshot_length = Some(packet.bytes.len());
+            }
             match (Link::of(packet.link), &self.format) {
                 (Some(link), _) => {
                     if let Some(segment) = Segment::parse(link, packet.bytes, packet.length) {
@@ -136,6 +152,10 @@ impl Format {
                 *self = Self::Pcap(header);
                 Ok((rest, None))
             }
+            Self::Pcap(_) if is_pcap_header(input) => {
+                *self = Self::Unknown;
+                Ok((input, None))
+            }
             Self::Pcap(header) => pcap_record(header, input),
             Self::Pcapng {
                 big_endian,
@@ -143,6 +163,12 @@ impl Format {
             } => pcapng_record(big_endian, interfaces, input),
         }
     }
+}
+
+/// Whether another file begins here, as after `cat`. A record could have the magic number as its
+/// seconds, so the version has to match too.
+fn is_pcap_header(input: &[u8]) -> bool {
+    matches!(input.get(4..8), Some([2, 0, 4, 0] | [0, 2, 0, 4])) && is_capture(input)
 }
 
 fn pcap_record<'a>(header: &PcapHeader, input: &'a [u8]) -> Result<Record<'a>, Stop> {

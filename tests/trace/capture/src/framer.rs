@@ -5,6 +5,7 @@ use std::mem;
 use amqp_codec::{DecodeError, DecodeErrorKind, Limits, ProtocolHeader, RawFrame, frame};
 
 use crate::Kind;
+use crate::search::begun_frame;
 
 /// A size field above this is more likely damaged than true.
 const LARGEST_BELIEVED: usize = 16 << 20;
@@ -15,6 +16,8 @@ pub(crate) struct Framer {
     buffer: Vec<u8>,
     /// The bytes to pass over before `state` applies.
     skip: u64,
+    /// Whether a search gave up on those bytes. Otherwise they are the rest of a reported frame.
+    skips_unknown: bool,
     state: State,
     /// The bytes since the last frame, and how many of them the capture lacks.
     skipped: u64,
@@ -51,6 +54,7 @@ impl Framer {
     pub(crate) fn go_on(&mut self, skip: usize, state: State) {
         if self.state != State::Unreadable {
             (self.skip, self.state) = (skip as u64, state);
+            self.skips_unknown = skip > 0;
         }
     }
 
@@ -62,8 +66,7 @@ impl Framer {
         mut emit: impl FnMut(Kind<'_>),
     ) -> Vec<u8> {
         let skip = self.skip.min(bytes.len() as u64);
-        self.skip -= skip;
-        self.skipped += skip;
+        self.pass_over(skip, &mut emit);
         let mut buffer = mem::take(&mut self.buffer);
         buffer.extend_from_slice(&bytes[skip as usize..]);
         let mut rest = buffer.as_slice();
@@ -109,32 +112,52 @@ impl Framer {
     }
 
     /// Takes a gap. One that ends within the current frame needs no search, because the frame's size is known.
-    pub(crate) fn gap(&mut self, length: u64) {
+    pub(crate) fn gap(&mut self, length: u64, mut emit: impl FnMut(Kind<'_>)) {
         if self.state == State::Unreadable {
             return;
         }
-        self.drop_frame();
-        self.skipped += length;
+        self.drop_frame(&mut emit);
         self.missing += length;
+        self.pass_over(length, emit);
+    }
+
+    fn pass_over(&mut self, length: u64, mut emit: impl FnMut(Kind<'_>)) {
+        if self.skips_unknown || length > self.skip {
+            emit(Kind::Gap);
+        }
+        self.skipped += length;
         match self.skip.checked_sub(length) {
             Some(skip) => self.skip = skip,
             None => self.go_on(0, State::Lost),
         }
+        self.skips_unknown &= self.skip > 0;
     }
 
     /// Gives up the frame that has begun.
-    pub(crate) fn drop_frame(&mut self) {
+    pub(crate) fn drop_frame(&mut self, mut emit: impl FnMut(Kind<'_>)) {
         let begun = mem::take(&mut self.buffer);
         self.skipped += begun.len() as u64;
-        match begun.len() {
-            0 => {}
-            1..frame::FRAME_OVERHEAD => self.state = State::Lost,
-            _ => self.skip = frame::needed(&begun) as u64,
+        match begun_frame(&begun) {
+            _ if begun.is_empty() => {}
+            Some((start, size)) if begun.len() >= frame::FRAME_OVERHEAD => {
+                self.skip = frame::needed(&begun) as u64;
+                emit(Kind::Cut { start, size });
+            }
+            _ => {
+                self.state = State::Lost;
+                emit(Kind::Gap);
+            }
         }
     }
 
+    /// Ends the stream. An unfinished frame hides nothing here, since the peer lacks its end too.
+    pub(crate) fn end(&mut self, emit: impl FnMut(Kind<'_>)) {
+        self.drop_frame(|_| {});
+        self.take_skipped().map(emit);
+    }
+
     /// Says how much was skipped since the last frame, if anything.
-    pub(crate) fn take_skipped(&mut self) -> Option<Kind<'static>> {
+    fn take_skipped(&mut self) -> Option<Kind<'static>> {
         let (bytes, missing) = (mem::take(&mut self.skipped), mem::take(&mut self.missing));
         (bytes > 0).then_some(Kind::Skipped { bytes, missing })
     }

@@ -4,7 +4,7 @@
 //! | module | turns | into |
 //! |---|---|---|
 //! | `file` | the bytes of a capture | packets |
-//! | `segment` | a packet | a TCP segment |
+//! | `segment`, with `tunnel` | a packet | a TCP segment |
 //! | `table` | segments | the segments of each connection, within the limits on memory |
 //! | `tcp` | the segments of a connection | its bytes in order, and the gaps in them |
 //! | `connection`, with `framer`, `search` and `report` | bytes and gaps | events |
@@ -17,6 +17,7 @@ mod search;
 mod segment;
 mod table;
 mod tcp;
+mod tunnel;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -24,7 +25,7 @@ use std::time::Duration;
 use amqp_codec::{DecodeError, Limits, ProtocolHeader, RawFrame};
 use thiserror::Error;
 
-pub use file::is_capture;
+pub use file::{first_time, is_capture};
 
 /// How long a connection waits for a segment that is late, or for the bytes that show where a frame begins. The times
 /// in the capture are the clock.
@@ -53,7 +54,7 @@ impl Reader {
     /// Takes the next bytes of the capture, which may be cut anywhere.
     ///
     /// # Errors
-    /// The capture cannot be read from here on. [`finish`](Self::finish) still reports what came before.
+    /// The file cannot be read from here on. [`finish`](Self::finish) still reports what came before.
     pub fn read(&mut self, bytes: &[u8], sink: Sink<'_>) -> Result<(), Error> {
         self.file
             .read(bytes, |time, segment| self.table.add(time, segment, sink))
@@ -67,13 +68,22 @@ impl Reader {
         }
     }
 
-    /// Reports everything that still waits.
+    /// Ends a file. The connections go on in the next one.
     ///
     /// # Errors
-    /// The capture ends within a record, or had packets of a link type that is not supported.
-    pub fn finish(self, sink: Sink<'_>) -> Result<(), Error> {
+    /// The file ends within a record, or had packets of a link type that is not supported.
+    pub fn end_file(&mut self) -> Result<(), Error> {
+        std::mem::take(&mut self.file).finish()
+    }
+
+    /// The length to which packets of this file were cut, if any were.
+    pub fn snapshot_length(&self) -> Option<usize> {
+        self.file.snapshot_length
+    }
+
+    /// Reports everything that still waits.
+    pub fn finish(self, sink: Sink<'_>) {
         self.table.finish(sink);
-        self.file.finish()
     }
 }
 
@@ -116,6 +126,16 @@ pub enum Kind<'a> {
     ProtocolHeader(ProtocolHeader),
     /// A frame, whose payload has not been checked.
     Frame(RawFrame<'a>),
+    /// A frame whose end the capture lacks. Its bytes also count as [`Skipped`](Self::Skipped).
+    Cut {
+        /// The frame, with the start of its payload.
+        start: RawFrame<'a>,
+        /// The length of the whole payload.
+        size: usize,
+    },
+    /// Frames of this end may be missing here. Unlike [`Skipped`](Self::Skipped), which waits for
+    /// the next frame, this comes before the other end's answers to them.
+    Gap,
     /// Bytes that are no frame, where one had to begin. The offset counts from there.
     Invalid(DecodeError),
     /// A stretch of the stream without a whole frame.

@@ -67,7 +67,9 @@ impl Reporter {
     ) {
         match kind {
             Kind::ProtocolHeader(_) => self.learn_client(side),
-            Kind::Frame(frame) if is_plausible(&frame) => self.learn_from(side, &frame),
+            Kind::Frame(frame) | Kind::Cut { start: frame, .. } if is_plausible(&frame) => {
+                self.learn_from(side, &frame)
+            }
             Kind::Tls => {}
             _ if self.is_announced() => {}
             Kind::Skipped { bytes, missing } => {

@@ -3,7 +3,7 @@
 //! A body can hold any bytes, even frames, so one frame that looks right proves little. A chain of them proves more:
 //! true frames follow each other to the end, while a chain within a body breaks where the body's own frame ends.
 
-use amqp_codec::frame::{BODY, FRAME_END, HEADER, METHOD};
+use amqp_codec::frame::{BODY, FRAME_END, FRAME_MIN_SIZE, HEADER, METHOD};
 use amqp_codec::{Limits, MethodId, ProtocolHeader, RawFrame};
 
 /// A chain of this length is true, however it goes on. RabbitMQ agrees to frames of 128 KiB unless it is configured
@@ -58,8 +58,25 @@ pub(crate) fn search(bytes: &[u8], limits: &Limits) -> Verdict {
             }
         }
     }
+    // With a short snapshot length, all that is left of a packet can be the start of one method.
+    let begins_method: bool = begun_frame(bytes).is_some_and(|(frame, size)| {
+        frame.kind == METHOD && size <= FRAME_MIN_SIZE as usize && is_plausible(&frame)
+    });
+    let guess: Option<usize> = guess.or(open.filter(|&start| start == 0 && begins_method));
     let start = open.unwrap_or(bytes.len());
     Verdict::Open { start, guess }
+}
+
+/// Reads bytes as the start of one frame. Also returns the size that it gives for its payload.
+pub(crate) fn begun_frame(bytes: &[u8]) -> Option<(RawFrame<'_>, usize)> {
+    let (&[kind, high, low, size @ ..], payload) = bytes.split_first_chunk::<7>()?;
+    let channel = u16::from_be_bytes([high, low]);
+    let frame = RawFrame {
+        kind,
+        channel,
+        payload,
+    };
+    Some((frame, u32::from_be_bytes(size) as usize))
 }
 
 /// Whether a peer that keeps to the protocol could have sent the frame.

@@ -5,6 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use etherparse::{EtherType, LaxNetSlice, LaxSlicedPacket, LenSource, TransportSlice};
 use pcap_parser::Linktype;
 
+use crate::tunnel;
+
 /// The header before the IP packet.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Link {
@@ -55,6 +57,7 @@ impl<'a> Segment<'a> {
             }
             None => LaxSlicedPacket::from_ip(payload).ok()?,
         };
+        let sliced: LaxSlicedPacket<'a> = tunnel::innermost(sliced);
         let Some(TransportSlice::Tcp(tcp)) = &sliced.transport else {
             return None;
         };

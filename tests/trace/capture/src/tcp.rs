@@ -21,6 +21,8 @@ pub(crate) enum Part {
     Bytes(Vec<u8>),
     /// So many bytes are not in the capture.
     Gap(u64),
+    /// The other side has answered bytes that the capture lacks, or has too late.
+    Overtaken,
     Closed,
 }
 
@@ -41,7 +43,10 @@ struct Side {
     first: Option<u32>,
     /// The position of the next byte to pass on.
     next: i64,
-    /// The last acknowledgement that this side sent.
+    /// The position up to which the answers of the other side were passed on ahead of the bytes.
+    overtaken: i64,
+    /// The first and the last acknowledgement that this side sent.
+    first_ack: Option<u32>,
     ack: Option<u32>,
     closed: bool,
     /// By position and arrival.
@@ -80,6 +85,22 @@ impl Tcp {
         self.reset || self.sides.iter().all(|side| side.closed)
     }
 
+    /// Whether the other side has received more of this side than was passed on.
+    pub(crate) fn lacks_end_of(&self, side: usize) -> bool {
+        self.sides[1 - side]
+            .ack
+            .is_some_and(|ack| self.lacks(side, ack))
+    }
+
+    fn lacks(&self, side: usize, ack: u32) -> bool {
+        let (own, other) = (&self.sides[side], &self.sides[1 - side]);
+        match own.first {
+            Some(_) => !own.closed && own.position(ack) > own.next,
+            // A filter such as `dst port 5672` leaves out a whole direction.
+            None => other.first_ack != Some(ack),
+        }
+    }
+
     pub(crate) fn memory(&self) -> usize {
         self.held
     }
@@ -87,6 +108,7 @@ impl Tcp {
     pub(crate) fn add(&mut self, side: usize, time: Duration, segment: &Segment<'_>) {
         let side = &mut self.sides[side];
         side.ack = segment.ack.or(side.ack);
+        side.first_ack = side.first_ack.or(segment.ack);
         self.reset |= segment.reset;
         if segment.is_empty() || side.closed {
             return;
@@ -94,6 +116,7 @@ impl Tcp {
         if side.first.is_none() {
             side.first = Some(segment.sequence);
             side.next = segment.sequence.into();
+            side.overtaken = side.next;
         }
         let held = Held {
             time,
@@ -146,8 +169,8 @@ impl Tcp {
     fn is_in_order(&self, side: usize) -> bool {
         let (own, other) = (&self.sides[side], &self.sides[1 - side]);
         own.held.first_key_value().is_some_and(|(key, held)| {
-            let is_ahead = held.ack.is_some_and(|ack| other.position(ack) > other.next);
-            key.0 <= own.next && !(is_ahead && other.first.is_some() && !other.closed)
+            let is_ahead = held.ack.is_some_and(|ack| self.lacks(1 - side, ack));
+            key.0 <= own.next && !(is_ahead && other.first.is_some())
         })
     }
 
@@ -161,6 +184,12 @@ impl Tcp {
             return;
         }
         let time = held.time;
+        if let Some(ack) = held.ack.filter(|&ack| self.lacks(1 - side, ack)) {
+            let (side, part) = (1 - side, Part::Overtaken);
+            self.sides[side].overtaken = self.sides[side].position(ack);
+            take(Piece { side, time, part });
+        }
+        let own: &mut Side = &mut self.sides[side];
         let mut take = |part| take(Piece { side, time, part });
         let captured = start + held.bytes.len() as i64;
         let end = captured + i64::from(held.cut);
@@ -171,6 +200,9 @@ impl Tcp {
         if captured > own.next {
             held.bytes.drain(..(own.next - start) as usize);
             take(Part::Bytes(held.bytes));
+            if own.next < own.overtaken {
+                take(Part::Overtaken);
+            }
             own.next = captured;
         }
         if end > own.next {

@@ -1,6 +1,7 @@
 //! Prints the connections of a capture in the lines of `amqp-trace`, and goes on after gaps and violations.
 
 use std::io::{self, BufWriter, Read, Write};
+use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
@@ -10,14 +11,15 @@ use amqp_codec::{DecodeError, Limits};
 use amqp_trace::line::Line;
 use amqp_trace::{Described, Format};
 
-use crate::{Arguments, Failure, reencodes};
+use crate::input::Part;
+use crate::{Arguments, Failure, cut, reencodes};
 
 /// A capture may begin after `frame_max` was negotiated.
 const FRAME_MAX: u32 = 16 << 20;
 /// After this time without input, a live capture is idle. tcpdump itself holds packets back for up to a second.
 const IDLE: Duration = Duration::from_secs(2);
 
-pub(crate) fn run(arguments: &Arguments, input: impl Read + Send + 'static) -> Result<(), Failure> {
+pub(crate) fn run(arguments: &Arguments, parts: Vec<Part>) -> Result<(), Failure> {
     let limits = Limits::default().frame_max(arguments.frame_max.unwrap_or(FRAME_MAX));
     let mut printer = Printer {
         arguments,
@@ -28,38 +30,53 @@ pub(crate) fn run(arguments: &Arguments, input: impl Read + Send + 'static) -> R
         failure: None,
     };
     let mut reader = Reader::new(limits);
-    let chunks = read_in_background(input);
-    let mut read = Ok(());
-    while read.is_ok() {
-        let mut print = |event: Event<'_>| printer.print(event);
-        match chunks.recv_timeout(IDLE) {
-            Ok(Ok(chunk)) => read = reader.read(&chunk, &mut print).map_err(Failure::from),
-            Ok(Err(error)) => read = Err(error.into()),
-            Err(RecvTimeoutError::Timeout) => reader.idle(&mut print),
-            Err(RecvTimeoutError::Disconnected) => break,
+    let mut snapshot_length: Option<usize> = None;
+    // A damaged file is only a gap for those after it, so its error waits for the end.
+    let mut all_read: Result<(), Failure> = Ok(());
+    for part in parts {
+        let path: Option<PathBuf> = part.path();
+        let chunks = read_in_background(part);
+        let mut read: Result<(), Failure> = Ok(());
+        while read.is_ok() {
+            let mut print = |event: Event<'_>| printer.print(event);
+            match chunks.recv_timeout(IDLE) {
+                Ok(Ok(chunk)) => read = reader.read(&chunk, &mut print).map_err(Failure::from),
+                Ok(Err(error)) => read = Err(error.into()),
+                Err(RecvTimeoutError::Timeout) => reader.idle(&mut print),
+                Err(RecvTimeoutError::Disconnected) => break,
+            }
+            printer.flush()?;
+            if let (None, Some(length)) = (snapshot_length, reader.snapshot_length()) {
+                eprintln!(
+                    "packets were cut to a snapshot length of {length} bytes: `tcpdump -s 0` keeps all"
+                );
+                snapshot_length = Some(length);
+            }
         }
-        printer.flush()?;
+        read = read.and(reader.end_file().map_err(Failure::from));
+        all_read = all_read.and(read.map_err(|failure| failure.in_file(path.as_deref())));
     }
-    let finished = reader.finish(&mut |event| printer.print(event));
+    reader.finish(&mut |event| printer.print(event));
     printer.flush()?;
-    read?;
-    finished?;
+    all_read?;
     printer.end()
 }
 
 /// Reads in a thread, so that the wait for input can time out.
-fn read_in_background(mut input: impl Read + Send + 'static) -> Receiver<io::Result<Vec<u8>>> {
+fn read_in_background(part: Part) -> Receiver<io::Result<Vec<u8>>> {
     let (sender, receiver) = mpsc::sync_channel(1);
     thread::spawn(move || {
+        let mut input = match part.open() {
+            Ok(input) => input,
+            Err(error) => return sender.send(Err(error)),
+        };
         let mut buffer = vec![0; 64 << 10];
         loop {
             let chunk = match input.read(&mut buffer) {
-                Ok(0) => return,
+                Ok(0) => return Ok(()),
                 read => read.map(|length| buffer[..length].to_vec()),
             };
-            if sender.send(chunk).is_err() {
-                return;
-            }
+            sender.send(chunk)?;
         }
     });
     receiver
@@ -102,6 +119,14 @@ impl<W: Write> Printer<'_, W> {
                     Err(error) => invalid(error),
                 }
             }
+            Kind::Cut { start, .. } => {
+                channel = start.channel;
+                match cut::describe(&start) {
+                    Some(method) => method,
+                    None => return Ok(()),
+                }
+            }
+            Kind::Gap => return Ok(()),
             Kind::Invalid(error) => invalid(error),
             Kind::ProtocolHeader(header) => Described::protocol_header(header),
             Kind::Addresses { client, broker } => {

@@ -7,16 +7,19 @@
 //! ```
 
 mod capture;
+mod cut;
+mod input;
 mod stream;
 
-use std::fs::File;
-use std::io::{self, Cursor, Read};
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use amqp_codec::{ContentError, DecodeError, Frame, RawFrame};
 use clap::Parser;
 use thiserror::Error;
+
+use input::Input;
 
 /// Prints the AMQP 0-9-1 frames in a capture (pcap or pcapng) or in a recorded byte stream of one direction, a line a
 /// frame. Passwords are hidden, but header values and the beginning of each body are shown.
@@ -27,8 +30,9 @@ use thiserror::Error;
     after_help = "To watch a broker: tcpdump -U -i any -w - tcp port 5672 | amqp-decode"
 )]
 struct Arguments {
-    /// The capture or recording; standard input if there is none.
-    file: Option<PathBuf>,
+    /// The capture or recording, or the files of a rotated capture in any order; standard input if
+    /// there is none.
+    files: Vec<PathBuf>,
     /// Print a JSON object for each frame.
     #[arg(long)]
     json: bool,
@@ -72,50 +76,35 @@ enum Failure {
     MismatchInCapture { connection: u64 },
     #[error("{0}")]
     Unreadable(&'static str),
+    #[error(
+        "the input is compressed with {format}: unpack it first, as in `{command} FILE | amqp-decode`"
+    )]
+    Compressed {
+        format: &'static str,
+        command: &'static str,
+    },
+    #[error("{0:?}: {1}")]
+    InFile(PathBuf, Box<Failure>),
     #[error(transparent)]
     Capture(#[from] amqp_capture::Error),
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
-fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let mut input: Box<dyn Read + Send> = match &arguments.file {
-        Some(path) => Box::new(File::open(path)?),
-        None => Box::new(io::stdin()),
-    };
-    // No frame is shorter, so this wait delays nothing.
-    let mut start = Vec::new();
-    input.by_ref().take(7).read_to_end(&mut start)?;
-    if let Some(reason) = unreadable(&start) {
-        return Err(Failure::Unreadable(reason));
-    }
-    let is_capture = amqp_capture::is_capture(&start);
-    let input = Cursor::new(start).chain(input);
-    match is_capture {
-        true => capture::run(arguments, input),
-        false => stream::run(arguments, input, io::stdout().lock()),
+impl Failure {
+    fn in_file(self, path: Option<&Path>) -> Self {
+        match path {
+            Some(path) => Self::InFile(path.into(), Box::new(self)),
+            None => self,
+        }
     }
 }
 
-/// Names the input that people mistake for a capture or a stream. No frame begins like any of these.
-fn unreadable(start: &[u8]) -> Option<&'static str> {
-    Some(match start {
-        [20..=23, 3, 0..=4, ..] => "the stream is encrypted with TLS",
-        [0x1f, 0x8b, ..] => {
-            "the input is compressed with gzip: unpack it first, as in `zcat FILE | amqp-decode`"
-        }
-        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x04, 0x22, 0x4d, 0x18, ..] | [b'P', b'K', 3, 4, ..] => {
-            "the input is compressed: unpack it first"
-        }
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0xef, 0xbb, 0xbf, ..] => {
-            "the input was saved as text, as PowerShell's `>` does: write the capture with `-w FILE` instead"
-        }
-        // The first bytes of pcapng are \n\r\r\n.
-        [b'\r', b'\n', b'\r', b'\r', ..] | [b'\n', b'\r', b'\n', ..] => {
-            "the capture is damaged: its line ends were converted, so copy it again as a binary file"
-        }
-        _ => return None,
-    })
+fn run(arguments: &Arguments) -> Result<(), Failure> {
+    match input::open(&arguments.files)? {
+        Input::Capture(parts) => capture::run(arguments, parts),
+        Input::Stream(source) => stream::run(arguments, source, io::stdout().lock()),
+    }
 }
 
 /// Whether a decoded frame encodes to the bytes that it came from.

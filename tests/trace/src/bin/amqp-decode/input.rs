@@ -1,0 +1,129 @@
+//! Opens the input, tells what it is, and puts the files of a rotated capture in order.
+
+use std::fs::File;
+use std::io::{self, Cursor, Read};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crate::Failure;
+
+/// The first packet of a file is looked for in so many bytes. tcpdump keeps at most 256 KiB of one.
+const HEAD: u64 = 512 << 10;
+
+/// The first bytes of each format, its name, and a command that unpacks it.
+const COMPRESSIONS: [(&[u8], &str, &str); 11] = [
+    (b"\x1f\x8b", "gzip", "zcat"),
+    (b"\x1f\x9d", "compress", "zcat"),
+    (b"\xfd7zXZ\0", "xz", "xzcat"),
+    (b"\x5d\0\0", "lzma", "xzcat"),
+    (b"BZh", "bzip2", "bzcat"),
+    (b"\x28\xb5\x2f\xfd", "zstd", "zstdcat"),
+    (b"\x04\x22\x4d\x18", "lz4", "lz4cat"),
+    (b"LZIP", "lzip", "lzip -dc"),
+    (b"\x89LZO", "lzop", "lzop -dc"),
+    (b"PK\x03\x04", "zip", "unzip -p"),
+    (b"7z\xbc\xaf\x27\x1c", "7-Zip", "7z x -so"),
+];
+
+pub(crate) type Source = Box<dyn Read + Send>;
+
+pub(crate) enum Input {
+    /// The files of a capture, the earliest first.
+    Capture(Vec<Part>),
+    /// The bytes that one side sent.
+    Stream(Source),
+}
+
+/// One file of a capture.
+pub(crate) enum Part {
+    Only(Source),
+    /// It stays closed until its turn, because there can be thousands.
+    File(PathBuf),
+    Pipe(PathBuf, Source),
+}
+
+impl Part {
+    /// The path, if an error has to say which file it is about.
+    pub(crate) fn path(&self) -> Option<PathBuf> {
+        match self {
+            Self::Only(_) => None,
+            Self::File(path) | Self::Pipe(path, _) => Some(path.clone()),
+        }
+    }
+
+    pub(crate) fn open(self) -> io::Result<Source> {
+        match self {
+            Self::Only(source) | Self::Pipe(_, source) => Ok(source),
+            Self::File(path) => Ok(Box::new(File::open(path)?)),
+        }
+    }
+}
+
+pub(crate) fn open(paths: &[PathBuf]) -> Result<Input, Failure> {
+    let source: Source = match paths {
+        [] => Box::new(io::stdin()),
+        [path] => Box::new(File::open(path)?),
+        _ => return in_order(paths).map(Input::Capture),
+    };
+    // No frame is shorter, so this wait delays nothing.
+    let (start, source) = peek(source, 7)?;
+    Ok(match amqp_capture::is_capture(&start) {
+        true => Input::Capture(vec![Part::Only(source)]),
+        false => Input::Stream(source),
+    })
+}
+
+/// The names do not tell the order: a shell puts 10 before 2, and `tcpdump -W` reuses names.
+fn in_order(paths: &[PathBuf]) -> Result<Vec<Part>, Failure> {
+    let mut parts: Vec<(Option<Duration>, Part)> = Vec::new();
+    for path in paths {
+        parts.push(with_first_time(path).map_err(|failure| failure.in_file(Some(path)))?);
+    }
+    parts.sort_by_key(|(time, _)| *time);
+    Ok(parts.into_iter().map(|(_, part)| part).collect())
+}
+
+fn with_first_time(path: &Path) -> Result<(Option<Duration>, Part), Failure> {
+    let (start, source) = peek(Box::new(File::open(path)?), HEAD)?;
+    // The newest file is empty until tcpdump flushes it.
+    if !start.is_empty() && !amqp_capture::is_capture(&start) {
+        return Err(Failure::Unreadable(
+            "this is no capture, and only captures can be read together",
+        ));
+    }
+    let part: Part = match path.is_file() {
+        true => Part::File(path.into()),
+        false => Part::Pipe(path.into(), source),
+    };
+    Ok((amqp_capture::first_time(&start), part))
+}
+
+/// Returns the first bytes, and a source that still has them.
+fn peek(mut source: Source, length: u64) -> Result<(Vec<u8>, Source), Failure> {
+    let mut start: Vec<u8> = Vec::new();
+    source.by_ref().take(length).read_to_end(&mut start)?;
+    for (magic, format, command) in COMPRESSIONS {
+        if start.starts_with(magic) {
+            return Err(Failure::Compressed { format, command });
+        }
+    }
+    match unreadable(&start) {
+        Some(reason) => Err(Failure::Unreadable(reason)),
+        None => Ok((start.clone(), Box::new(Cursor::new(start).chain(source)))),
+    }
+}
+
+/// Names the input that people mistake for a capture or a stream. No frame begins like any of these.
+fn unreadable(start: &[u8]) -> Option<&'static str> {
+    Some(match start {
+        [20..=23, 3, 0..=4, ..] => "the stream is encrypted with TLS",
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0xef, 0xbb, 0xbf, ..] => {
+            "the input was saved as text, as PowerShell's `>` does: write the capture with `-w FILE` instead"
+        }
+        // The first bytes of pcapng are \n\r\r\n.
+        [b'\r', b'\n', b'\r', b'\r', ..] | [b'\n', b'\r', b'\n', ..] => {
+            "the capture is damaged: its line ends were converted, so copy it again as a binary file"
+        }
+        _ => return None,
+    })
+}
