@@ -16,7 +16,7 @@ fn read(input: &[u8], size: usize) -> (Vec<String>, Result<(), Error>) {
         match event.kind {
             Kind::Addresses { .. } if event.connection == connections + 1 => connections += 1,
             Kind::Frame(frame) => framed += frame.encoded_len(),
-            Kind::Cut { start, size } => assert!(start.payload.len() <= size),
+            Kind::Cut(start) => framed += start.payload.len(),
             Kind::Skipped { bytes, missing } => assert!(bytes > 0 && missing <= bytes),
             _ => {}
         }

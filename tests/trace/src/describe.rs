@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use amqp_codec::{Frame, LongStr, ProtocolHeader};
+use amqp_codec::{Frame, LongStr, ProtocolHeader, ShortStr};
 use serde_json::{Map, Value};
 
 use crate::fields::{self, Field};
@@ -59,19 +59,32 @@ impl Described {
     /// Describes an event with any number of fields, for `amqp-decode`.
     #[doc(hidden)]
     pub fn with_fields<const N: usize>(name: &str, fields: [(&'static str, Value); N]) -> Self {
-        let empty = Self {
-            name: name.to_owned(),
-            fields: Vec::new(),
-        };
+        let empty = Self::named(name);
         fields.into_iter().fold(empty, |described, (name, value)| {
             described.with(name, value)
         })
     }
 
+    pub(crate) fn named(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            fields: Vec::new(),
+        }
+    }
+
+    /// Adds a peer's string, if there is one, in the form that it has in a frame.
+    pub(crate) fn with_string<'a>(
+        mut self,
+        name: &'static str,
+        value: impl Into<Option<&'a ShortStr<'a>>>,
+    ) -> Self {
+        self.fields
+            .extend(value.into().map(|string| Field::new(name, string)));
+        self
+    }
+
     /// Adds a field, unless its value is null.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
+    pub(crate) fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
         let json: Value = value.into();
         let text: String = match &json {
             Value::Null => return self,

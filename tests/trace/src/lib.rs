@@ -3,11 +3,21 @@
 
 #![forbid(unsafe_code)]
 
+mod cut;
 mod describe;
+#[doc(hidden)]
+pub mod event;
 mod fields;
+#[doc(hidden)]
+pub mod interrupt;
 #[doc(hidden)]
 pub mod line;
 mod proxy;
+#[doc(hidden)]
+pub mod summary;
 
 pub use describe::Described;
-pub use proxy::{Format, serve};
+pub use line::Format;
+pub use proxy::serve;
+#[doc(hidden)]
+pub use proxy::summarize;

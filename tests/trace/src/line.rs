@@ -5,7 +5,16 @@ use std::time::Duration;
 use anstyle::AnsiColor;
 use serde_json::{Value, json};
 
-use crate::{Described, Format};
+use crate::Described;
+
+/// How frames are printed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Format {
+    /// A line for people, with colours on a terminal.
+    Text,
+    /// A JSON object on a line.
+    Json,
+}
 
 /// Something that one end of a connection did.
 #[derive(Debug, Clone, Copy)]

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use amqp_trace::{Format, serve};
+use amqp_trace::{Format, interrupt, serve, summarize};
 use clap::Parser;
 use tokio::net::TcpListener;
 
@@ -18,6 +18,10 @@ struct Arguments {
     /// Print a JSON object for each frame.
     #[arg(long)]
     json: bool,
+    /// Instead of frames, print the messages that were not confirmed, nacked, returned or not
+    /// settled, each close and each broken rule. Ctrl-C prints the totals.
+    #[arg(long)]
+    summary: bool,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -26,16 +30,17 @@ async fn main() -> Result<(), Box<dyn Error>> {
         broker,
         listen,
         json,
+        summary,
     } = Arguments::parse();
     let listener = TcpListener::bind(&listen)
         .await
         .map_err(|error| format!("cannot listen on {listen}: {error}"))?;
+    let stop = summary.then(interrupt::watch).transpose()?;
     eprintln!("connect clients to {}", listener.local_addr()?);
-    serve(
-        listener,
-        broker,
-        if json { Format::Json } else { Format::Text },
-    )
-    .await?;
+    let format: Format = if json { Format::Json } else { Format::Text };
+    match stop {
+        Some(stop) => summarize(listener, broker, format, stop).await?,
+        None => serve(listener, broker, format).await?,
+    }
     Ok(())
 }

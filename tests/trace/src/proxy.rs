@@ -1,24 +1,20 @@
 //! The proxy: passes bytes on as they are, and prints the frames in them.
 
-use std::io;
+use std::io::{self, Stdout};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use amqp_capture::{Event, Kind, Role};
 use amqp_codec::{Limits, ProtocolHeader, RawFrame};
+use anstream::AutoStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::Described;
 use crate::line::Line;
-
-/// How frames are printed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Format {
-    /// A line for people, with colours on a terminal.
-    Text,
-    /// A JSON object on a line.
-    Json,
-}
+use crate::summary::Summary;
+use crate::{Described, Format, event};
 
 /// Larger frames are passed on, and end the printing. RabbitMQ agrees to 128 KiB unless it is configured otherwise.
 const FRAME_MAX: u32 = 16 << 20;
@@ -26,51 +22,90 @@ const FRAME_MAX: u32 = 16 << 20;
 /// The pause after a client could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
+type SharedSummary = Arc<Mutex<Summary<AutoStream<Stdout>>>>;
+
 /// Connects each client of the listener to the broker, and prints what both send.
 ///
 /// # Errors
 /// The socket does not listen. Other errors, such as a lack of file descriptors, are waited out.
 pub async fn serve(listener: TcpListener, broker: String, format: Format) -> io::Result<()> {
+    listen(listener, broker, format, None).await
+}
+
+/// Like [`serve`], but prints a summary, which ends when `stop` does.
+///
+/// # Errors
+/// The socket does not listen, or the output fails.
+pub async fn summarize(
+    listener: TcpListener,
+    broker: String,
+    format: Format,
+    stop: impl Future,
+) -> io::Result<()> {
+    let summary: SharedSummary =
+        Arc::new(Summary::new(limits(), format, anstream::stdout()).into());
+    tokio::select! {
+        ended = listen(listener, broker, format, Some(summary.clone())) => ended?,
+        _ = stop => {}
+    }
+    let mut summary = summary.lock().unwrap_or_else(PoisonError::into_inner);
+    summary.finish(Some(now()))
+}
+
+async fn listen(
+    listener: TcpListener,
+    broker: String,
+    format: Format,
+    summary: Option<SharedSummary>,
+) -> io::Result<()> {
     for connection in 1_u64.. {
-        let client: TcpStream = accept(&listener).await?;
-        let broker = broker.clone();
-        tokio::spawn(async move {
-            let side = |sender| Side {
-                connection,
-                sender,
-                format,
-                started: false,
-                received: Some(Vec::new()),
-            };
-            let server = match TcpStream::connect(&broker).await {
-                Ok(server) => server,
-                Err(error) => {
-                    let text = format!("cannot connect to {broker}: {error}");
-                    return side("broker").print(0, &Described::event("error", "text", &text));
-                }
-            };
-            for stream in [&client, &server] {
-                // Otherwise a frame that gets no reply holds up the next one until TCP acknowledges
-                // it. If this fails, the proxy is only slower.
-                let _ = stream.set_nodelay(true);
-            }
-            let ((from_client, to_client), (from_server, to_server)) =
-                (client.into_split(), server.into_split());
-            // When one side ends, the other one is told, and can still send.
-            let _ = tokio::join!(
-                relay(from_client, to_server, side("client")),
-                relay(from_server, to_client, side("broker")),
-            );
+        let (client, address) = accept(&listener).await?;
+        let sides: [Side; 2] = [Role::Client, Role::Broker].map(|role| Side {
+            connection,
+            role,
+            format,
+            summary: summary.clone(),
+            started: false,
+            received: Some(Vec::new()),
         });
+        tokio::spawn(connect(client, address, broker.clone(), sides));
     }
     Ok(())
 }
 
-async fn accept(listener: &TcpListener) -> io::Result<TcpStream> {
+async fn connect(client: TcpStream, address: SocketAddr, broker: String, sides: [Side; 2]) {
+    let [mut client_side, mut broker_side] = sides;
+    let connected: io::Result<TcpStream> = TcpStream::connect(&broker).await;
+    let (broker, server) = match connected.and_then(|server| Ok((server.peer_addr()?, server))) {
+        Ok(connected) => connected,
+        Err(error) => return broker_side.error(&format!("cannot connect to {broker}: {error}")),
+    };
+    for stream in [&client, &server] {
+        // Otherwise a frame that gets no reply holds up the next one until TCP acknowledges it. If
+        // this fails, the proxy is only slower.
+        let _ = stream.set_nodelay(true);
+    }
+    if client_side.summary.is_some() {
+        client_side.report(Kind::Addresses {
+            client: address,
+            broker,
+        });
+    }
+    let ((from_client, to_client), (from_server, to_server)) =
+        (client.into_split(), server.into_split());
+    // When one side ends, the other one is told, and can still send.
+    let _ = tokio::join!(
+        relay(from_client, to_server, &mut client_side),
+        relay(from_server, to_client, &mut broker_side),
+    );
+    client_side.report(Kind::Ended);
+}
+
+async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
     let mut has_told: bool = false;
     loop {
         match listener.accept().await {
-            Ok((client, _)) => return Ok(client),
+            Ok(client) => return Ok(client),
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => return Err(error),
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(error) => {
@@ -85,13 +120,13 @@ async fn accept(listener: &TcpListener) -> io::Result<TcpStream> {
 }
 
 /// Prints each frame before it is passed on, so that a request comes before its reply.
-async fn relay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut side: Side) -> io::Result<()> {
+async fn relay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, side: &mut Side) -> io::Result<()> {
     let mut buffer = vec![0; 64 << 10];
     loop {
         // A connection that is reset has ended too.
         let length = from.read(&mut buffer).await.unwrap_or(0);
         if length == 0 {
-            side.print(0, &Described::event("closed", "by", side.sender));
+            side.report(Kind::Closed);
             return to.shutdown().await;
         }
         side.received(&buffer[..length]);
@@ -102,8 +137,9 @@ async fn relay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut side: Side) 
 /// What one side of a connection sends.
 struct Side {
     connection: u64,
-    sender: &'static str,
+    role: Role,
     format: Format,
+    summary: Option<SharedSummary>,
     /// Whether something was decoded. A protocol header can only come first.
     started: bool,
     /// The start of a frame. `None` after bytes that are no frame.
@@ -113,15 +149,15 @@ struct Side {
 impl Side {
     fn received(&mut self, bytes: &[u8]) {
         let Some(mut received) = self.received.take() else {
-            return;
+            return self.report(Kind::Gap);
         };
         received.extend_from_slice(bytes);
         let mut rest = received.as_slice();
         match self.decode(&mut rest) {
             Ok(()) => self.received = Some(rest.to_vec()),
             Err(error) => {
-                let text = format!("not printed from here on: {error}");
-                self.print(0, &Described::event("error", "text", &text));
+                self.error(&format!("not printed from here on: {error}"));
+                self.report(Kind::Gap);
             }
         }
     }
@@ -132,27 +168,51 @@ impl Side {
             let Some(header) = ProtocolHeader::parse(rest) else {
                 return Ok(());
             };
-            self.print(0, &Described::protocol_header(header));
+            self.report(Kind::ProtocolHeader(header));
             *rest = &rest[header.to_bytes().len()..];
         }
         self.started = true;
-        let limits = Limits::default().frame_max(FRAME_MAX);
+        let limits: Limits = limits();
         while let Some((raw, length)) = RawFrame::parse(rest, &limits)? {
-            self.print(raw.channel, &Described::new(&raw.decode(&limits)?));
+            raw.decode(&limits)?;
+            self.report(Kind::Frame(raw));
             *rest = &rest[length..];
         }
         Ok(())
     }
 
-    fn print(&self, channel: u16, frame: &Described) {
-        let time = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-        let line = Line {
-            time: time.unwrap_or_default(),
+    fn report(&self, kind: Kind<'_>) {
+        let event = Event {
+            time: now(),
             connection: self.connection,
-            sender: self.sender,
-            channel,
-            frame,
+            from: self.role,
+            kind,
+        };
+        if let Some(summary) = &self.summary {
+            let mut summary = summary.lock().unwrap_or_else(PoisonError::into_inner);
+            // A failing output is no reason to cut the clients off.
+            let _ = summary.add(&event);
+        } else if let Some(line) = event::line(&event, &limits(), self.format) {
+            anstream::println!("{line}");
+        }
+    }
+
+    fn error(&self, text: &str) {
+        let line = Line {
+            time: now(),
+            connection: self.connection,
+            sender: event::sender(self.role),
+            channel: 0,
+            frame: &Described::event("error", "text", text),
         };
         anstream::println!("{}", line.format(self.format));
     }
+}
+
+fn limits() -> Limits {
+    Limits::default().frame_max(FRAME_MAX)
+}
+
+fn now() -> Duration {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }

@@ -136,6 +136,32 @@ async fn control_characters_are_escaped_and_none_is_dropped() {
     assert_eq!(text.concat().matches(escaped).count(), 4, "{text:#?}");
 }
 
+#[cfg(unix)]
+#[tokio::test]
+async fn ends_its_summary_at_a_signal() {
+    let broker = Broker::start().await.unwrap();
+    let (mut program, proxy, _log) = start(Command::new(PROXY).arg("--summary"), &broker);
+    let client = Client::connect(format!("amqp://{proxy}")).await.unwrap();
+    let (publisher, message) = (client.publisher(), Message::new("tea").message_id("m1"));
+    publisher.publish("", "nowhere", message).await.unwrap_err();
+    client.close().await.unwrap();
+
+    let interrupt = format!("kill -INT {}", program.0.id());
+    Command::new("sh")
+        .args(["-c", &interrupt])
+        .status()
+        .unwrap();
+    let output = std::io::read_to_string(program.0.stdout.take().unwrap()).unwrap();
+    assert!(program.0.wait().unwrap().success());
+    for part in [
+        r#"returned number=1 reply_code=312 exchange="" routing_key="nowhere" message_id="m1" body_size=3"#,
+        "client channel 0  connection-closed reply_code=200",
+        "publishes total=1 acked=1 ",
+    ] {
+        assert!(output.contains(part), "{output}");
+    }
+}
+
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn keeps_serving_without_descriptors() {

@@ -25,6 +25,7 @@ pub(crate) struct Connection {
     retry: (Duration, usize),
     /// The time of the last piece.
     time: Duration,
+    has_ended: bool,
 }
 
 impl Connection {
@@ -36,6 +37,7 @@ impl Connection {
             reporter: Reporter::new(addresses),
             retry: Default::default(),
             time: Duration::ZERO,
+            has_ended: false,
         }
     }
 
@@ -46,13 +48,23 @@ impl Connection {
 
     /// When [`advance`](Self::advance) has more to do, even without another segment.
     pub(crate) fn deadline(&self) -> Option<Duration> {
-        let deadlines = [self.tcp.deadline(), self.search_deadline()];
+        let deadlines = [
+            self.tcp.deadline(),
+            self.search_deadline(),
+            self.end_deadline(),
+        ];
         deadlines.into_iter().flatten().min()
     }
 
     fn search_deadline(&self) -> Option<Duration> {
         let first = self.queue.pieces.front()?;
         Some(self.retry.0.max(first.time + WAIT))
+    }
+
+    /// After a reset, the other side can still have messages on their way.
+    fn end_deadline(&self) -> Option<Duration> {
+        let is_drained: bool = self.tcp.memory() == 0 && self.queue.pieces.is_empty();
+        (self.tcp.is_closed() && is_drained && !self.has_ended).then_some(self.time + WAIT)
     }
 
     pub(crate) fn add(&mut self, side: usize, time: Duration, segment: &Segment<'_>) {
@@ -81,6 +93,17 @@ impl Connection {
         }
         self.queue = Queue::default();
         self.retry = Default::default();
+        if self.end_deadline().is_some_and(|due| due <= now) {
+            self.has_ended = true;
+            self.report_missing_ends(context);
+            self.reporter.emit(context, self.time, 0, Kind::Ended);
+        }
+    }
+
+    fn report_missing_ends(&mut self, context: &mut Context<'_>) {
+        for side in (0..2).filter(|&side| self.tcp.lacks_end_of(side)) {
+            self.reporter.emit(context, self.time, side, Kind::Gap);
+        }
     }
 
     /// Reports or skips everything that takes memory.
@@ -95,12 +118,9 @@ impl Connection {
     pub(crate) fn finish(mut self, last: Option<Kind<'_>>, context: &mut Context<'_>) {
         self.advance(Duration::MAX, context);
         for (side, framer) in self.framers.iter_mut().enumerate() {
-            let mut emit = |kind: Kind<'_>| self.reporter.emit(context, self.time, side, kind);
-            if self.tcp.lacks_end_of(side) {
-                emit(Kind::Gap);
-            }
-            framer.end(emit);
+            framer.end(|kind| self.reporter.emit(context, self.time, side, kind));
         }
+        self.report_missing_ends(context);
         if let Some(kind) = last {
             self.reporter.emit(context, self.time, 0, kind);
         }

@@ -139,9 +139,9 @@ impl Framer {
         self.skipped += begun.len() as u64;
         match begun_frame(&begun) {
             _ if begun.is_empty() => {}
-            Some((start, size)) if begun.len() >= frame::FRAME_OVERHEAD => {
+            Some((start, _)) if begun.len() >= frame::FRAME_OVERHEAD => {
                 self.skip = frame::needed(&begun) as u64;
-                emit(Kind::Cut { start, size });
+                emit(Kind::Cut(start));
             }
             _ => {
                 self.state = State::Lost;

@@ -127,12 +127,7 @@ pub enum Kind<'a> {
     /// A frame, whose payload has not been checked.
     Frame(RawFrame<'a>),
     /// A frame whose end the capture lacks. Its bytes also count as [`Skipped`](Self::Skipped).
-    Cut {
-        /// The frame, with the start of its payload.
-        start: RawFrame<'a>,
-        /// The length of the whole payload.
-        size: usize,
-    },
+    Cut(RawFrame<'a>),
     /// Frames of this end may be missing here. Unlike [`Skipped`](Self::Skipped), which waits for
     /// the next frame, this comes before the other end's answers to them.
     Gap,
@@ -149,6 +144,10 @@ pub enum Kind<'a> {
     Tls,
     /// A FIN or a reset.
     Closed,
+    /// The connection is closed, and the segments that were on their way have had time to arrive.
+    Ended,
+    /// Another connection begins between the same ports.
+    Replaced,
     /// There are too many connections. If this one goes on, it gets a new number.
     Forgotten,
 }

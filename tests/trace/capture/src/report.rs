@@ -67,7 +67,7 @@ impl Reporter {
     ) {
         match kind {
             Kind::ProtocolHeader(_) => self.learn_client(side),
-            Kind::Frame(frame) | Kind::Cut { start: frame, .. } if is_plausible(&frame) => {
+            Kind::Frame(frame) | Kind::Cut(frame) if is_plausible(&frame) => {
                 self.learn_from(side, &frame)
             }
             Kind::Tls => {}

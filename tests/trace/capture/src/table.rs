@@ -61,7 +61,7 @@ impl Table {
         let tick = self.ticks.get(&key).copied();
         let mut connection = match tick.and_then(|tick| self.remove(tick)) {
             Some((_, old)) if old.tcp.is_replaced_by(side, segment) => {
-                old.finish(None, &mut self.context(sink));
+                old.finish(Some(Kind::Replaced), &mut self.context(sink));
                 Box::new(Connection::new(key))
             }
             Some((_, connection)) => connection,

@@ -1,18 +1,19 @@
 //! Prints the connections of a capture in the lines of `amqp-trace`, and goes on after gaps and violations.
 
-use std::io::{self, BufWriter, Read, Write};
+use std::io::{self, BufWriter, Read, Stdout, Write};
 use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-use amqp_capture::{Event, Kind, Reader, Role};
-use amqp_codec::{DecodeError, Limits};
-use amqp_trace::line::Line;
-use amqp_trace::{Described, Format};
+use amqp_capture::{Event, Kind, Reader};
+use amqp_codec::Limits;
+use amqp_trace::summary::Summary;
+use amqp_trace::{Format, event, interrupt};
+use anstream::AutoStream;
 
 use crate::input::Part;
-use crate::{Arguments, Failure, cut, reencodes};
+use crate::{Arguments, Failure, reencodes};
 
 /// A capture may begin after `frame_max` was negotiated.
 const FRAME_MAX: u32 = 16 << 20;
@@ -21,19 +22,13 @@ const IDLE: Duration = Duration::from_secs(2);
 
 pub(crate) fn run(arguments: &Arguments, parts: Vec<Part>) -> Result<(), Failure> {
     let limits = Limits::default().frame_max(arguments.frame_max.unwrap_or(FRAME_MAX));
-    let mut printer = Printer {
-        arguments,
-        limits,
-        output: BufWriter::new(anstream::stdout().lock()),
-        connections: 0,
-        frames: 0,
-        failure: None,
-    };
+    let mut printer = Printer::new(arguments, limits);
+    let mut stop = arguments.summary.then(interrupt::watch).transpose()?;
     let mut reader = Reader::new(limits);
-    let mut snapshot_length: Option<usize> = None;
+    let mut has_told_of_cuts: bool = false;
     // A damaged file is only a gap for those after it, so its error waits for the end.
     let mut all_read: Result<(), Failure> = Ok(());
-    for part in parts {
+    'parts: for part in parts {
         let path: Option<PathBuf> = part.path();
         let chunks = read_in_background(part);
         let mut read: Result<(), Failure> = Ok(());
@@ -46,11 +41,15 @@ pub(crate) fn run(arguments: &Arguments, parts: Vec<Part>) -> Result<(), Failure
                 Err(RecvTimeoutError::Disconnected) => break,
             }
             printer.flush()?;
-            if let (None, Some(length)) = (snapshot_length, reader.snapshot_length()) {
+            if !has_told_of_cuts && let Some(length) = reader.snapshot_length() {
                 eprintln!(
                     "packets were cut to a snapshot length of {length} bytes: `tcpdump -s 0` keeps all"
                 );
-                snapshot_length = Some(length);
+                has_told_of_cuts = true;
+            }
+            if stop.as_mut().is_some_and(|stop| stop.try_recv().is_ok()) {
+                eprintln!("interrupted: the summary covers what was read so far");
+                break 'parts;
             }
         }
         read = read.and(reader.end_file().map_err(Failure::from));
@@ -58,6 +57,9 @@ pub(crate) fn run(arguments: &Arguments, parts: Vec<Part>) -> Result<(), Failure
     }
     reader.finish(&mut |event| printer.print(event));
     printer.flush()?;
+    if let Some(summary) = &mut printer.summary {
+        summary.finish(None)?;
+    }
     all_read?;
     printer.end()
 }
@@ -82,17 +84,39 @@ fn read_in_background(part: Part) -> Receiver<io::Result<Vec<u8>>> {
     receiver
 }
 
-struct Printer<'a, W> {
+struct Printer<'a> {
     arguments: &'a Arguments,
     limits: Limits,
-    output: W,
+    format: Format,
+    output: BufWriter<AutoStream<Stdout>>,
+    /// It takes the place of the frames.
+    summary: Option<Summary<AutoStream<Stdout>>>,
     connections: u64,
     frames: u64,
     /// The first failure. Nothing is printed after it.
     failure: Option<Failure>,
 }
 
-impl<W: Write> Printer<'_, W> {
+impl<'a> Printer<'a> {
+    fn new(arguments: &'a Arguments, limits: Limits) -> Self {
+        let format: Format = match arguments.json {
+            true => Format::Json,
+            false => Format::Text,
+        };
+        Self {
+            arguments,
+            limits,
+            format,
+            output: BufWriter::new(anstream::stdout()),
+            summary: arguments
+                .summary
+                .then(|| Summary::new(limits, format, anstream::stdout())),
+            connections: 0,
+            frames: 0,
+            failure: None,
+        }
+    }
+
     fn print(&mut self, event: Event<'_>) {
         if self.failure.is_none() {
             self.failure = self.try_print(event).err();
@@ -102,61 +126,22 @@ impl<W: Write> Printer<'_, W> {
     fn try_print(&mut self, event: Event<'_>) -> Result<(), Failure> {
         let connection = event.connection;
         self.connections = self.connections.max(connection);
-        let sender = match event.from {
-            Role::Client => "client",
-            Role::Broker => "broker",
-        };
-        let (mut channel, mut is_same) = (0, true);
-        let frame = match event.kind {
-            Kind::Frame(raw) => {
-                channel = raw.channel;
-                match raw.decode(&self.limits) {
-                    Ok(frame) => {
-                        self.frames += 1;
-                        is_same = !self.arguments.reencode || reencodes(&frame, &raw);
-                        Described::new(&frame)
-                    }
-                    Err(error) => invalid(error),
-                }
-            }
-            Kind::Cut { start, .. } => {
-                channel = start.channel;
-                match cut::describe(&start) {
-                    Some(method) => method,
-                    None => return Ok(()),
-                }
-            }
-            Kind::Gap => return Ok(()),
-            Kind::Invalid(error) => invalid(error),
-            Kind::ProtocolHeader(header) => Described::protocol_header(header),
-            Kind::Addresses { client, broker } => {
-                let [client, broker] = [client, broker].map(|address| address.to_string().into());
-                Described::with_fields("addresses", [("client", client), ("broker", broker)])
-            }
-            Kind::Skipped { bytes, missing } => {
-                let fields = [("bytes", bytes.into()), ("missing", missing.into())];
-                Described::with_fields("skipped", fields)
-            }
-            Kind::Tls => Described::event("tls", "text", "the connection is encrypted with TLS"),
-            Kind::Closed => Described::event("closed", "by", sender),
-            Kind::Forgotten => Described::event("forgotten", "text", "too many open connections"),
-        };
-        let line = Line {
-            time: event.time,
-            connection,
-            sender,
-            channel,
-            frame: &frame,
-        };
-        let format = match self.arguments.json {
-            true => Format::Json,
-            false => Format::Text,
-        };
-        writeln!(self.output, "{}", line.format(format))?;
-        match is_same {
-            true => Ok(()),
-            false => Err(Failure::MismatchInCapture { connection }),
+        if let Some(summary) = &mut self.summary {
+            return Ok(summary.add(&event)?);
         }
+        if let Some(line) = event::line(&event, &self.limits, self.format) {
+            writeln!(self.output, "{line}")?;
+        }
+        if self.arguments.reencode
+            && let Kind::Frame(raw) = event.kind
+            && let Ok(frame) = raw.decode(&self.limits)
+        {
+            self.frames += 1;
+            if !reencodes(&frame, &raw) {
+                return Err(Failure::MismatchInCapture { connection });
+            }
+        }
+        Ok(())
     }
 
     fn flush(&mut self) -> Result<(), Failure> {
@@ -173,9 +158,4 @@ impl<W: Write> Printer<'_, W> {
         }
         self.flush()
     }
-}
-
-fn invalid(error: DecodeError) -> Described {
-    let text = format!("{error} of the frame ({})", error.reply_code());
-    Described::event("error", "text", &text)
 }

@@ -113,7 +113,7 @@ fn peek(mut source: Source, length: u64) -> Result<(Vec<u8>, Source), Failure> {
     }
 }
 
-/// Names the input that people mistake for a capture or a stream. No frame begins like any of these.
+/// Names the input that people mistake for a capture or a stream. No frame begins like these.
 fn unreadable(start: &[u8]) -> Option<&'static str> {
     Some(match start {
         [20..=23, 3, 0..=4, ..] => "the stream is encrypted with TLS",

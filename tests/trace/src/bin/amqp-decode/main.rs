@@ -7,7 +7,6 @@
 //! ```
 
 mod capture;
-mod cut;
 mod input;
 mod stream;
 
@@ -36,6 +35,10 @@ struct Arguments {
     /// Print a JSON object for each frame.
     #[arg(long)]
     json: bool,
+    /// Instead of frames, print the messages that were not confirmed, nacked, returned or not
+    /// settled, each close and each broken rule. The totals follow at the end, or on Ctrl-C.
+    #[arg(long, conflicts_with = "reencode")]
+    summary: bool,
     /// Check that encoding each frame anew gives the same bytes.
     #[arg(long)]
     reencode: bool,
@@ -103,6 +106,9 @@ impl Failure {
 fn run(arguments: &Arguments) -> Result<(), Failure> {
     match input::open(&arguments.files)? {
         Input::Capture(parts) => capture::run(arguments, parts),
+        Input::Stream(_) if arguments.summary => Err(Failure::Unreadable(
+            "a summary needs both directions, so the input must be a pcap or pcapng file",
+        )),
         Input::Stream(source) => stream::run(arguments, source, io::stdout().lock()),
     }
 }

@@ -1,6 +1,8 @@
 //! Runs `amqp-decode` on captures: those of tcpdump, which `captures/record.py` makes, and faulty ones that are built here.
 #![allow(clippy::unwrap_used)]
 
+mod summary;
+
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -223,9 +225,12 @@ fn shows_the_method_and_the_cause_of_a_cut_close() {
     frame::encode_method(3, &close, &mut wire).unwrap();
     // Each of them follows bytes that are missing.
     let packets = [0, 500].map(|offset| packet(BROKER, offset, None, &wire));
-    let (output, _) = decode(&pcap_with(101, 0, 40 + 14 + 7, &packets), &[]);
+    let capture = pcap_with(101, 0, 40 + 14 + 7, &packets);
+    let (output, _) = decode(&capture, &[]);
     let line = r#"channel 3  cut method="channel.close" reply_code=404 reply_text="no \u{1b} ex…""#;
     assert_eq!(output.matches(line).count(), 2, "{output}");
+    let (output, _) = decode(&capture, &["--summary"]);
+    assert!(output.contains("channel-closed reply_code=404"), "{output}");
 }
 
 #[test]
