@@ -104,11 +104,7 @@ impl Uri {
 
     /// Returns the whole URI as a string, including the password. Parsing the string gives an equal `Uri`.
     pub fn to_string_with_password(&self) -> String {
-        let password = self
-            .password
-            .as_ref()
-            .map(|password| encode_bytes(password.reveal()));
-        self.text(password.as_deref())
+        self.text(|secret| encode_bytes(secret.reveal()))
     }
 
     /// Makes one URI with the addresses of all `uris`, which must be equal in everything else.
@@ -137,8 +133,9 @@ impl Uri {
             rest.map(Piece::split_first)
         });
         Uri::join(pieces.map(|(piece, _)| Uri::parse_one(piece))).or_else(|error| {
-            // The value of a parameter may contain `,amqp://`. With an `@` it may hold a password, and values are shown.
-            match rest.text.contains('@') {
+            // The value of a parameter may contain `,amqp://`. But it must not hold a password, as
+            // values are shown.
+            match rest.text.contains('@') || rest.text.contains("?password=") {
                 true => Err(error),
                 false => Uri::parse_one(whole).or(Err(error)),
             }
@@ -175,16 +172,16 @@ impl Uri {
         })
     }
 
-    fn text(&self, password: Option<&str>) -> String {
+    fn text(&self, show: fn(&Secret) -> String) -> String {
         let mut text = format!("{}://", self.scheme.name());
         if let Some(username) = &self.username {
             text.push_str(&encode(username));
         }
-        if let Some(password) = password {
+        if let Some(password) = &self.password {
             text.push(':');
-            text.push_str(password);
+            text.push_str(&show(password));
         }
-        if self.username.is_some() || password.is_some() {
+        if self.username.is_some() || self.password.is_some() {
             text.push('@');
         }
         let addresses: Vec<String> = self.addresses.iter().map(Address::to_string).collect();
@@ -198,13 +195,16 @@ impl Uri {
             text.push_str(&format!("{separator}{name}={}", encode(&value)));
             separator = '&';
         }
+        if let Some(passphrase) = &self.parameters.password {
+            text.push_str(&format!("{separator}password={}", show(passphrase)));
+        }
         text
     }
 }
 
 impl fmt::Display for Uri {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text(self.password.as_ref().map(|_| "***")))
+        f.write_str(&self.text(|_| "***".to_owned()))
     }
 }
 

@@ -43,7 +43,7 @@ fn check_accepted(uri: &Uri) {
     assert_eq!(two.to_string(), shown);
     assert_eq!(format!("{one:?}"), format!("{uri:?}"));
     assert_eq!(format!("{two:?}"), format!("{uri:?}"));
-    if uri.password().is_none() {
+    if uri.password().is_none() && uri.parameters().password.is_none() {
         assert_eq!(whole, shown);
     }
 

@@ -30,13 +30,15 @@ use crate::error::NoControls;
 ///
 /// Certificates and keys can be in [PEM or DER](crate::guide::security#certificates-and-keys). Files are read again for
 /// each connection, so new connections pick up a renewed certificate. `Debug` shows the file paths, but never a
-/// certificate or key.
+/// certificate, key or passphrase.
 #[derive(Debug, Clone, Default)]
 #[must_use]
 pub struct Tls {
     pub(crate) roots: Vec<Pem>,
+    pub(crate) pins: Vec<Pem>,
     pub(crate) certificate: Option<Pem>,
     pub(crate) key: Option<Pem>,
+    pub(crate) passphrase: Option<Secret>,
     pub(crate) verify: Verify,
     pub(crate) server_name: Option<ServerName>,
     pub(crate) min_version: TlsVersion,
@@ -56,6 +58,8 @@ pub enum Verify {
     Peer,
     /// `verify_none`: **any certificate is accepted.** An attacker between client and server can read and change the
     /// password and every message. Use this setting only for experiments. Each unverified connection is logged.
+    ///
+    /// If a certificate cannot be verified, [pin it](Tls::pin_file) instead.
     None,
 }
 
@@ -82,13 +86,9 @@ pub enum TlsVersion {
 }
 
 /// The source of PEM-encoded certificates or a PEM-encoded key.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Pem {
     File(PathBuf),
-    #[cfg_attr(
-        not(feature = "rustls"),
-        expect(dead_code, reason = "only rustls reads it")
-    )]
     Memory(Arc<Secret>),
 }
 
@@ -117,8 +117,11 @@ pub enum TlsConfigError {
         /// A description of the problem.
         text: String,
     },
-    /// A file is in a format that must be converted first, such as PKCS#12.
-    #[error("{origin} is in {format}: convert it with `{command}`")]
+    /// A file is in a format that must be converted first, such as PKCS#7.
+    #[error(
+        "{origin} is in {format}: convert it with `{command}`{}",
+        feature_for(format)
+    )]
     #[non_exhaustive]
     Format {
         /// The file's path, or "the PEM in memory".
@@ -134,9 +137,10 @@ pub enum TlsConfigError {
         /// The file's path, or "the PEM in memory".
         origin: String,
     },
-    /// The PEM has no private key, or only an encrypted one.
+    /// The PEM has no private key, or only an encrypted one that this build cannot read.
     #[error(
-        "there is no unencrypted private key in {origin}: decrypt an encrypted one with `openssl pkey -in FILE -out plain.key`"
+        "there is no unencrypted private key in {origin}: for an encrypted one, use \
+         `Tls::passphrase` of the feature `encrypted-keys`, or `openssl pkey -in FILE -out plain.key`"
     )]
     NoKey {
         /// The file's path, or "the PEM in memory".
@@ -178,6 +182,30 @@ pub enum TlsConfigError {
     /// A configuration from `Tls::from_rustls` is combined with options that it would override.
     #[error("a custom rustls configuration allows no other TLS option except the server name")]
     RustlsConfigConflict,
+    /// A key or a PKCS #12 file is encrypted, and no passphrase is set.
+    #[error(
+        "{origin} is encrypted: give its passphrase to `Tls::passphrase` or the URI parameter `password`"
+    )]
+    #[non_exhaustive]
+    NoPassphrase {
+        /// The file's path, or "the PEM in memory".
+        origin: String,
+    },
+    /// The passphrase does not decrypt a key or a PKCS #12 file.
+    #[error("the passphrase for {origin} is wrong, or the file is damaged")]
+    #[non_exhaustive]
+    WrongPassphrase {
+        /// The file's path, or "the PEM in memory".
+        origin: String,
+    },
+}
+
+/// Names the feature that reads a format, if there is one.
+fn feature_for(format: &str) -> &'static str {
+    match format {
+        "PKCS#12" => ", or enable the feature `encrypted-keys` of amqp-client",
+        _ => "",
+    }
 }
 
 impl Tls {
@@ -203,6 +231,9 @@ impl Tls {
 
     /// Trusts the certificate authorities in this PEM file instead of the platform's authorities. Each further call to
     /// this method or to [`ca_pem`](Self::ca_pem) adds more authorities.
+    ///
+    /// The file may also have the server's own certificate, such as a self-signed one. Its dates
+    /// and its name are still checked. If it has no subjectAltName, its common name counts.
     pub fn ca_file(mut self, path: impl AsRef<Path>) -> Self {
         self.roots.push(Pem::file(path));
         self
@@ -214,8 +245,30 @@ impl Tls {
         self
     }
 
-    /// Sets the PEM files that contain the client's certificate and its unencrypted private key. Any intermediate
-    /// certificates belong in the file of the client's certificate, in any order. Both paths may name the same file.
+    /// Accepts only a server whose own certificate is in this file. Each further call to this
+    /// method or to [`pin_pem`](Self::pin_pem) adds more, for other nodes or for a renewal.
+    ///
+    /// The certificate must be within its dates, and the server must have its key. Its names,
+    /// issuer and X.509 version do not matter. With any other certificate, connecting fails with
+    /// [`TlsReason::NotPinned`](crate::error::TlsReason::NotPinned), whatever
+    /// [`ca_file`](Self::ca_file) and [`verify`](Self::verify) say.
+    pub fn pin_file(mut self, path: impl AsRef<Path>) -> Self {
+        self.pins.push(Pem::file(path));
+        self
+    }
+
+    /// Like [`pin_file`](Self::pin_file), but takes the PEM data instead of a path.
+    pub fn pin_pem(mut self, pem: impl Into<Vec<u8>>) -> Self {
+        self.pins.push(Pem::memory(pem.into()));
+        self
+    }
+
+    /// Sets the PEM files that contain the client's certificate and its private key. Any
+    /// intermediate certificates belong in the file of the client's certificate, in any order. Both
+    /// paths may name the same file.
+    ///
+    /// An [encrypted key](crate::guide::security#encrypted-keys) needs the feature
+    /// `encrypted-keys`.
     pub fn client_certificate_files(
         mut self,
         certificate: impl AsRef<Path>,
@@ -234,6 +287,32 @@ impl Tls {
     ) -> Self {
         self.certificate = Some(Pem::memory(certificate.into()));
         self.key = Some(Pem::memory(key));
+        self
+    }
+
+    /// Sets the PKCS #12 file (`.p12`, `.pfx`) that contains the client's certificates and key. Of
+    /// several keys, the first is used. Most such files need a [`passphrase`](Self::passphrase).
+    #[cfg(feature = "encrypted-keys")]
+    pub fn client_pkcs12_file(self, path: impl AsRef<Path>) -> Self {
+        self.client_certificate_files(&path, &path)
+    }
+
+    /// Like [`client_pkcs12_file`](Self::client_pkcs12_file), but takes the data instead of a path.
+    #[cfg(feature = "encrypted-keys")]
+    pub fn client_pkcs12(mut self, data: impl Into<Vec<u8>>) -> Self {
+        self.certificate = Some(Pem::memory(data.into()));
+        self.key = self.certificate.clone();
+        self
+    }
+
+    /// Sets the passphrase, in UTF-8, of an encrypted PKCS #8 key and of all PKCS #12 files. It has
+    /// no effect on other files.
+    ///
+    /// If it is wrong, connecting fails with [`TlsConfigError::WrongPassphrase`]. The guide lists
+    /// the [ciphers and limits](crate::guide::security#encrypted-keys).
+    #[cfg(feature = "encrypted-keys")]
+    pub fn passphrase(mut self, passphrase: impl Into<Secret>) -> Self {
+        self.passphrase = Some(passphrase.into());
         self
     }
 
@@ -273,6 +352,8 @@ impl Tls {
         #[cfg(feature = "rustls")]
         if self.rustls_config.is_some()
             && (!self.roots.is_empty()
+                || !self.pins.is_empty()
+                || self.passphrase.is_some()
                 || self.certificate.is_some()
                 || self.verify != Verify::default()
                 || self.min_version != TlsVersion::default())

@@ -3,9 +3,9 @@
 //! If the program has installed a default rustls cryptography provider, the client uses that provider. Otherwise the
 //! client uses the provider of the Cargo feature `aws-lc` or `ring`.
 //!
-//! rustls itself verifies the server's certificate, even when the root certificates come from the platform. The errors
-//! are therefore the same on every platform. To use the operating system's verifier instead, a program passes its own
-//! rustls configuration.
+//! rustls itself verifies the server's chain, even when the root certificates come from the
+//! platform. The errors are therefore the same on every platform. To use the operating system's
+//! verifier instead, a program passes its own rustls configuration.
 
 use std::io;
 use std::pin::Pin;
@@ -27,10 +27,13 @@ use tokio_rustls::rustls::{
 use crate::config::{Tls, TlsConfigError};
 use crate::error::{CloseCause, NO_COMMON_ALGORITHM, TlsError, TlsReason};
 
-mod der;
+mod certificate;
+#[cfg(feature = "encrypted-keys")]
+mod encrypted;
 mod identity;
 mod pem;
 mod setup;
+mod verifier;
 
 /// The name that a server's certificate must be valid for.
 pub(super) type Name = ServerName<'static>;
@@ -150,18 +153,25 @@ fn advice_for(error: &CertificateError) -> Option<&'static str> {
             "give the authority's certificate to `Tls::ca_file` or `cacertfile`"
         }
         CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
-            "it has no subjectAltName, and the common name does not count: reissue it with one"
+            "it has no subjectAltName: get the server's own certificate from its operator, and give it \
+             to `Tls::pin_file` or `cacertfile`"
+        }
+        CertificateError::NotValidForName => {
+            "give its common name to `Tls::server_name` or `server_name_indication`, or the \
+             certificate to `Tls::pin_file`"
         }
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
             "its signature algorithm is not supported: an authority on the curve P-521 needs the feature `aws-lc`, and \
-             a certificate with SHA-1 must be reissued"
+             a certificate with SHA-1 can be given to `Tls::pin_file` or `cacertfile`"
         }
         _ if is("CaUsedAsEndEntity") => {
-            "it is marked as a certificate authority: reissue it with `-addext basicConstraints=critical,CA:FALSE`"
+            "it is marked as a certificate authority, and is not itself trusted: get it from the \
+             server's operator, and give it to `Tls::ca_file` or `cacertfile`"
         }
         _ if is("UnsupportedCertVersion") => {
-            "it or an intermediate certificate is of X.509 version 1: reissue it as version 3, with a subjectAltName"
+            "it or an intermediate certificate is of X.509 version 1: get the server's own \
+             certificate from its operator, and give it to `Tls::pin_file` or `cacertfile`"
         }
         _ => return None,
     })
@@ -232,6 +242,9 @@ fn classify_certificate_error(error: &CertificateError) -> TlsReason {
         CertificateError::UnknownIssuer => TlsReason::UnknownAuthority,
         CertificateError::BadSignature => TlsReason::WrongSignature,
         CertificateError::Revoked => TlsReason::CertificateRevoked,
+        CertificateError::Other(other) if other.0.is::<verifier::NotPinned>() => {
+            TlsReason::NotPinned
+        }
         _ => TlsReason::CertificateInvalid,
     }
 }

@@ -50,6 +50,8 @@ pub enum TlsReason {
     Transport,
     /// The peer violated the TLS protocol, or has no algorithm in common with the client.
     Other,
+    /// The server's certificate is none of the [pinned](crate::config::Tls::pin_file) ones.
+    NotPinned,
 }
 
 impl TlsError {
@@ -64,7 +66,8 @@ impl TlsError {
 
     /// Whether the source adds nothing but the internal names of rustls.
     pub(super) fn is_self_explanatory(&self) -> bool {
-        self.reason == TlsReason::CertificateInvalid && self.advice.is_some()
+        self.reason == TlsReason::NotPinned
+            || self.reason == TlsReason::CertificateInvalid && self.advice.is_some()
     }
 
     /// For an alert or another error of the protocol: whether it says that the two ends have no algorithm in common.
@@ -110,7 +113,7 @@ impl fmt::Display for TlsReason {
                 "the server's certificate is from an authority that is not trusted, or the server omits an intermediate one"
             }
             TlsReason::WrongSignature => {
-                "the server's certificate names a trusted issuer, but has an invalid signature, or an RSA key has fewer than 2048 bits"
+                "the server's certificate names a trusted issuer, but has an invalid signature, or the server lacks its key, or an RSA key has fewer than 2048 bits"
             }
             TlsReason::CertificateRevoked => "the server's certificate was revoked",
             TlsReason::CertificateInvalid => "the server's certificate cannot be accepted",
@@ -126,6 +129,9 @@ impl fmt::Display for TlsReason {
             TlsReason::Alert => "the server ended TLS",
             TlsReason::Transport => "the connection ended during the TLS handshake",
             TlsReason::Other => "TLS failed",
+            TlsReason::NotPinned => {
+                "the server's certificate is not a pinned one: if its operator has renewed it, pin the new one"
+            }
         })
     }
 }

@@ -96,9 +96,11 @@ pub enum UriError {
     /// A list of hosts has an empty entry.
     #[error("the list of hosts in the URI has an empty entry: remove the comma, or add the host")]
     EmptyAddress,
-    /// The URI has the parameter `password`. To RabbitMQ, that is the password of an encrypted `keyfile`.
+    /// The URI has the parameter `password`, which is the passphrase of an encrypted file. But it
+    /// names no file, or the crate was built without the feature `encrypted-keys`.
     #[error(
-        "URI parameter `password` is for an encrypted key, which the client cannot read: remove it, and decrypt the key with `openssl pkey -in FILE -out plain.key`"
+        "URI parameter `password` is for an encrypted key, not for the login: it needs amqps, \
+         `certfile` and the feature `encrypted-keys` of amqp-client"
     )]
     KeyPassword,
     /// The URI is faulty, and has a character that cannot be seen or looks like a space.

@@ -82,6 +82,7 @@ fn tls(parameters: &Parameters) -> Tls {
         roots: parameters.cacertfile.iter().map(Pem::file).collect(),
         certificate: certificate.map(Pem::file),
         key: parameters.keyfile.as_ref().or(certificate).map(Pem::file),
+        passphrase: parameters.password.clone(),
         verify: parameters.verify.unwrap_or_default(),
         server_name: parameters.server_name_indication.clone(),
         ..Tls::new()

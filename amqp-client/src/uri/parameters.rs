@@ -4,7 +4,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use super::{Part, Scheme, UriError, decode};
-use crate::auth::Sasl;
+use crate::auth::{Sasl, Secret};
 use crate::config::{ServerName, Verify};
 
 /// How many intermediate certificates rustls allows in the chain of a server.
@@ -12,14 +12,13 @@ const DEPTH: u32 = 6;
 
 /// The query parameters. A parameter that the URI does not have is `None`, or an empty list.
 ///
-/// RabbitMQ's own parser knows four more parameters for `amqps`. They have no field here:
+/// RabbitMQ's own parser knows three more parameters for `amqps`. They have no field here:
 ///
 /// | parameter | what the client does |
 /// |---|---|
 /// | `fail_if_no_peer_cert` | Accepts `true` and `false`. It is a setting for servers, and has no effect on a client. |
 /// | `customize_hostname_check` | Accepts `https`. The client always allows wildcard certificates. |
 /// | `depth` | Accepts 6 or more. The client allows up to 6 intermediate certificates, and refuses a lower limit because it cannot enforce one. |
-/// | `password` | Refuses it, because the client cannot read an encrypted key. |
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Parameters {
@@ -36,10 +35,13 @@ pub struct Parameters {
     /// `cacertfile`: a PEM file with the certificate authorities to trust. This parameter and the following ones
     /// require the scheme `amqps`.
     pub cacertfile: Option<String>,
-    /// `certfile`: a PEM file with the client's certificate chain.
+    /// `certfile`: a PEM file with the client's certificate chain, or a PKCS #12 file.
     pub certfile: Option<String>,
     /// `keyfile`: a PEM file with the client's private key.
     pub keyfile: Option<String>,
+    /// `password`: the passphrase of an encrypted key or a PKCS #12 file. It needs the feature
+    /// `encrypted-keys`.
+    pub password: Option<Secret>,
     /// `verify`: `verify_peer` or `verify_none`.
     pub verify: Option<Verify>,
     /// `server_name_indication`: a name, or `disable`.
@@ -54,6 +56,15 @@ impl Parameters {
             let name = decode(name, Part::Query)?;
             let value = decode(value, Part::Query)?;
             parameters.set(&name, value, scheme)?;
+        }
+        // Without a file to decrypt, it was probably meant for the login.
+        let files: [&Option<String>; 3] = [
+            &parameters.cacertfile,
+            &parameters.certfile,
+            &parameters.keyfile,
+        ];
+        if parameters.password.is_some() && files.into_iter().all(Option::is_none) {
+            return Err(UriError::KeyPassword);
         }
         Ok(parameters)
     }
@@ -129,7 +140,15 @@ impl Parameters {
                 number::<u32>(&value).filter(|depth| *depth >= DEPTH),
                 "6 or more: the client allows 6 intermediate certificates, and cannot enforce a lower limit",
             ),
+            "password" if cfg!(feature = "encrypted-keys") && scheme == Scheme::Amqps => {
+                set_once("password", &mut self.password, || Ok(value.into()))
+            }
             "password" => Err(UriError::KeyPassword),
+            // This may be the rest of a passphrase, so the name must not be shown.
+            _ if self.password.is_some() => Err(UriError::ParameterValue {
+                name: "password",
+                expected: "followed only by known parameters: an `&` in it is written %26",
+            }),
             _ => Err(UriError::UnknownParameter {
                 name: name.to_owned(),
             }),

@@ -486,6 +486,7 @@ fn all_parameters_are_parsed() {
     assert_eq!(
         uri.parameters(),
         &Parameters {
+            password: None,
             heartbeat: Some(5),
             connection_timeout: Some(Duration::from_secs(10)),
             channel_max: Some(100),
@@ -604,12 +605,30 @@ fn parameters_that_ask_for_what_the_client_does_anyway_change_nothing() {
 }
 
 #[test]
-fn the_password_of_a_key_is_refused_with_the_remedy() {
-    for scheme in ["amqp", "amqps"] {
-        let error: UriError = error(&format!("{scheme}://host?password=hunter2\u{a0}&hunter3"));
-        let shown: String = format!("{error} {error:?}");
-        assert!(shown.contains("openssl pkey"), "{shown}");
+fn a_misplaced_passphrase_is_refused_and_not_shown() {
+    for uri in [
+        "amqp://host?password=hunter2",
+        "amqps://host?password=hunter2",
+        "amqps://host?certfile=a&password=hunter2\u{a0}&hunter3",
+        "amqps://host?certfile=a&password=hunter2&password=hunter3",
+        "amqps://one?certfile=a,amqps://two?password=hunter2",
+    ] {
+        let shown: String = format!("{0} {0:?}", error(uri));
+        assert!(shown.contains("`password`"), "{shown}");
         assert!(!shown.contains("hunter"), "{shown}");
+    }
+}
+
+#[test]
+fn a_passphrase_needs_its_feature_and_is_shown_only_on_request() {
+    let text = "amqps://host?certfile=a&password=hunter%262";
+    if cfg!(feature = "encrypted-keys") {
+        let uri = parse(text);
+        assert_eq!(uri.parameters().password, Some("hunter&2".into()));
+        assert_eq!(uri.to_string(), "amqps://host?certfile=a&password=***");
+        assert_eq!(uri.to_string_with_password(), text);
+    } else {
+        assert_eq!(error(text), UriError::KeyPassword);
     }
 }
 
@@ -736,6 +755,7 @@ prop_compose! {
     ) -> Parameters {
         let connection_timeout = connection_timeout.map(|ms| Duration::from_millis(ms.into()));
         Parameters {
+password: None,
             heartbeat, connection_timeout, channel_max, frame_max, auth_mechanisms,
             cacertfile, certfile, keyfile, verify, server_name_indication,
         }

@@ -40,12 +40,12 @@ fn chain(pem: &str) -> Chain {
 }
 
 /// A server that asks for a certificate from `clients`, and does not check its own.
-fn server(files: &Certified, clients: &Authority) -> TlsAcceptor {
+fn server(files: &Certified, clients: &str) -> TlsAcceptor {
     let key: PrivateKeyDer<'_> = PrivateKeyDer::from_pem_file(&files.key).unwrap();
     let key = provider().key_provider.load_private_key(key).unwrap();
     let own: CertifiedKey = CertifiedKey::new(chain(&text(&files.certificate)), key);
     let mut roots: RootCertStore = RootCertStore::empty();
-    roots.add_parsable_certificates(chain(clients.ca_pem()));
+    roots.add_parsable_certificates(chain(clients));
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider());
     let config: ServerConfig = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
@@ -91,7 +91,7 @@ impl Stage {
         Stage {
             _directory: directory,
             other_root: other.ca_pem().to_owned(),
-            server: server(&root.server(&["localhost"], Validity::Now), &root),
+            server: server(&root.server(&["localhost"], Validity::Now), root.ca_pem()),
             chain: [&own, middle.ca_pem(), root.ca_pem()].map(str::to_owned),
             key: text(&client.key),
             root,
@@ -101,6 +101,11 @@ impl Stage {
 
     fn trusting(&self) -> Tls {
         Tls::new().ca_pem(self.root.ca_pem())
+    }
+
+    fn serve_samples(&mut self, certificate: &str, clients: &str) {
+        let (certificate, key) = (sample(certificate), sample("p256.key"));
+        self.server = server(&Certified { certificate, key }, &text(&sample(clients)));
     }
 
     /// Expects a handshake in which the client sends these certificates.
@@ -136,7 +141,8 @@ fn forms(pem: &str) -> Vec<(&'static str, Vec<u8>)> {
         let text: String = format!("\u{feff}{}", pem.replace('\n', "\r\n"));
         text.encode_utf16().flat_map(bytes).collect()
     };
-    let der = <(_, Vec<u8>)>::pem_slice_iter(pem.as_bytes()).flat_map(|it| it.unwrap().1);
+    let known = pem.replace("ENCRYPTED ", "");
+    let der = <(_, Vec<u8>)>::pem_slice_iter(known.as_bytes()).flat_map(|it| it.unwrap().1);
     let is_body = |line: &&str| !line.starts_with('-');
     let bodies: Vec<&str> = pem.lines().filter(is_body).collect();
     let before = |text: &str| pem.replace("-----BEGIN", &format!("{text}-----BEGIN"));
@@ -272,17 +278,19 @@ async fn an_authority_that_is_commented_out_is_not_trusted() {
 #[tokio::test]
 async fn a_file_that_cannot_be_used_names_the_remedy() {
     let mut stage: Stage = Stage::new();
-    let encrypted: [&str; 2] = ["no unencrypted private key", "openssl pkey -in"];
+    let encrypted: [&str; 2] = ["is encrypted", "`Tls::passphrase`"];
     #[rustfmt::skip]
-    let files: [(&str, &str, [&str; 2]); 10] = [
-        ("self-signed.pem", "encrypted-pkcs1.key", encrypted),
+    let files: [(&str, &str, [&str; 2]); 12] = [
+        ("self-signed.pem", "encrypted-pkcs1.key", ["no unencrypted private key", "openssl pkey -in"]),
         ("self-signed.pem", "encrypted-pkcs8.key", encrypted),
         ("self-signed.pem", "encrypted-pkcs8.der", encrypted),
-        ("client.p12", "client.p12", ["client.p12 is in PKCS#12", "openssl pkcs12"]),
+        ("client.p12", "client.p12", encrypted),
         ("bundle.p7b", "p256.key", ["is in PKCS#7", "openssl pkcs7"]),
         ("bundle-der.p7b", "p256.key", ["is in PKCS#7", "-inform DER"]),
         ("p521.pem", "p521.key", ["curve P-521", "`aws-lc`"]),
-        ("v1.pem", "p256.key", ["X.509 version 1", "reissue"]),
+        ("self-signed.pem", "slow.key", ["1,000,000 iterations", "openssl pkcs8"]),
+        ("slow.p12", "slow.p12", ["1,000,000 iterations", "openssl pkcs12"]),
+        ("self-signed.pem", "camellia.key", ["unsupported", "openssl pkcs8"]),
         ("p521.pem", "p256.key", ["no certificate in", "belongs to the key in"]),
         ("self-signed.pem", "p256.key\n", ["cannot read", "p256.key\\n"]),
     ];
@@ -292,6 +300,17 @@ async fn a_file_that_cannot_be_used_names_the_remedy() {
         let case: String = format!("{certificate} {key}");
         stage.fails(&case, tls, &says).await;
     }
+    let key = sample("encrypted-pkcs1.key");
+    let tls = stage
+        .trusting()
+        .client_certificate_files(sample("self-signed.pem"), key);
+    stage
+        .fails(
+            "traditional",
+            tls.passphrase("sample"),
+            &["openssl pkcs8 -topk8"],
+        )
+        .await;
     let trusted: String = stage.chain[2].replace("CERT", "TRUSTED CERT");
     let tls: Tls = Tls::new().ca_pem(trusted);
     stage.fails("trust settings", tls, &["openssl x509"]).await;
@@ -306,19 +325,89 @@ async fn a_server_certificate_that_cannot_be_used_names_the_remedy() {
     #[rustfmt::skip]
     let servers: [(&str, &str, &[&str]); 5] = [
         ("self-signed.pem", "self-signed.pem", &[]),
-        ("own-ca.pem", "own-ca.pem", &["is marked as a certificate authority", "CA:FALSE"]),
-        ("v1.pem", "v1.pem", &["X.509 version 1", "reissue"]),
-        ("common-name-only.pem", "common-name-only.pem", &["no subjectAltName", "reissue"]),
+        ("own-ca.pem", "p521.pem", &["is marked as a certificate authority", "`Tls::ca_file`"]),
+        ("v1.pem", "own-ca.pem", &["X.509 version 1", "`Tls::pin_file`"]),
+        ("common-name-only.pem", "own-ca.pem", &["no subjectAltName", "`Tls::pin_file`"]),
         ("by-p521.pem", "p521.pem", &["P-521", "`aws-lc`"]),
     ];
     for (name, ca, says) in servers {
-        let (certificate, key) = (sample(name), sample("p256.key"));
-        stage.server = server(&Certified { certificate, key }, &stage.root);
+        stage.serve_samples(name, "self-signed.pem");
         let tls: Tls = Tls::new().ca_file(sample(ca));
         match says {
             [] => stage.works(name, tls, "").await,
             says => stage.fails(name, tls, says).await,
         }
+    }
+    stage.end();
+}
+
+#[tokio::test]
+async fn a_pin_is_the_whole_certificate_with_its_dates() {
+    let mut stage = Stage::new();
+    let early = stage.root.server(&["localhost"], Validity::Future);
+    stage.server = server(&early, stage.root.ca_pem());
+    let tls = Tls::new().pin_file(&early.certificate);
+    stage.fails("early", tls, &["not valid yet"]).await;
+    stage
+        .fails("empty", Tls::new().pin_pem(""), &["no certificate"])
+        .await;
+    stage.serve_samples("v1.pem", "self-signed.pem");
+    let tls = Tls::new().pin_file(sample("own-ca.pem"));
+    stage.fails("same key", tls, &["not a pinned one"]).await;
+    stage.end();
+}
+
+#[tokio::test]
+async fn a_store_from_keytool_has_the_key_and_what_to_trust() {
+    let mut stage = Stage::new();
+    stage.serve_samples("own-ca.pem", "keytool.pem");
+    let store = sample("keytool.p12");
+    let tls = Tls::new().ca_file(&store).client_pkcs12_file(&store);
+    let sent = text(&sample("keytool.pem"));
+    stage.works("store", tls.passphrase("sample"), &sent).await;
+    stage.end();
+}
+
+#[tokio::test]
+async fn each_form_of_an_encrypted_file_is_read() {
+    let mut stage = Stage::new();
+    stage.serve_samples("own-ca.pem", "self-signed.pem");
+    let own = text(&sample("self-signed.pem"));
+    let trusting = Tls::new()
+        .ca_file(sample("own-ca.pem"))
+        .passphrase("sample");
+    let key = text(&sample("encrypted-pkcs8.key"));
+    for (form, bytes) in forms(&(key + &own)) {
+        let tls = trusting
+            .clone()
+            .client_certificate_pem(bytes.clone(), bytes);
+        stage.works(form, tls, &own).await;
+    }
+    let store = fs::read(sample("client.p12")).unwrap();
+    for bytes in [base64(&store).into(), [&store[..], b"\r\n"].concat()] {
+        let tls = trusting.clone().client_pkcs12(bytes);
+        stage.works("PKCS #12", tls, &own).await;
+    }
+    stage.end();
+}
+
+/// One of these changes sets scrypt's cost to 0, at which the crate `pkcs5` panics.
+#[tokio::test]
+async fn damaged_parameters_of_an_encrypted_key_are_an_error() {
+    let mut stage = Stage::new();
+    let own = text(&sample("self-signed.pem"));
+    let key = fs::read(sample("scrypt.der")).unwrap();
+    for at in (0..70).filter(|at| key[*at] != 0) {
+        let mut damaged = key.clone();
+        damaged[at] = 0;
+        let tls = stage.trusting().client_certificate_pem(&*own, damaged);
+        stage
+            .fails(
+                &format!("byte {at}"),
+                tls.passphrase("sample"),
+                &["in memory"],
+            )
+            .await;
     }
     stage.end();
 }

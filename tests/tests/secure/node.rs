@@ -1,7 +1,7 @@
 //! A node of each version with all login mechanisms. Each test can open its own TLS listeners.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use amqp_client::Error;
 use amqp_client::{ConnectOptions, Connection, Message, Outcome, QueueDeclare};
@@ -21,6 +21,7 @@ pub(crate) struct Listener {
     certified: Certified,
     client_certificates: ClientCertificates,
     versions: &'static str,
+    authority: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,6 +72,7 @@ impl Node {
             certified,
             client_certificates,
             versions,
+            authority,
         } = listener;
         let (verify, required) = match client_certificates {
             ClientCertificates::Ignored => ("verify_none", false),
@@ -81,7 +83,7 @@ impl Node {
         let options = format!(
             "[{{cacertfile, \"{}\"}}, {{certfile, \"{}\"}}, {{keyfile, \"{}\"}}, {{verify, {verify}}}, \
               {{fail_if_no_peer_cert, {required}}}, {{versions, {versions}}}]",
-            path(&self.authority.ca()),
+            path(&authority.unwrap_or(self.authority.ca())),
             path(&certified.certificate),
             path(&certified.key),
         );
@@ -121,11 +123,18 @@ impl Listener {
             certified,
             client_certificates: ClientCertificates::Ignored,
             versions: "['tlsv1.2', 'tlsv1.3']",
+            authority: None,
         }
     }
 
     pub(crate) fn client_certificates(mut self, client_certificates: ClientCertificates) -> Self {
         self.client_certificates = client_certificates;
+        self
+    }
+
+    /// Trusts the clients of this authority instead of the node's.
+    pub(crate) fn authority(mut self, file: PathBuf) -> Self {
+        self.authority = Some(file);
         self
     }
 

@@ -39,7 +39,7 @@ fn trusting(node: &Node, address: SocketAddr) -> (ConnectOptions, Tls) {
 }
 
 /// The error of a connection that fails in TLS. It must contain all of these texts.
-async fn refused(options: ConnectOptions, reason: TlsReason, says: &[&str]) -> Error {
+pub(crate) async fn refused(options: ConnectOptions, reason: TlsReason, says: &[&str]) -> Error {
     let error = connect(options).await.expect_err("this is refused");
     assert_eq!(error.kind(), ErrorKind::Tls, "{error}");
     let tls = error.tls().expect("TLS is why");

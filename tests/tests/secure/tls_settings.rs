@@ -141,6 +141,8 @@ async fn settings_that_do_not_go_together() {
     let ready = || Tls::from_rustls(ready_config(&authority));
     for tls in [
         ready().ca_file("ca.pem"),
+        ready().pin_file("server.pem"),
+        ready().passphrase("sample"),
         ready().verify(Verify::None),
         ready().min_version(TlsVersion::V1_3),
         ready().client_certificate_files("c", "k"),

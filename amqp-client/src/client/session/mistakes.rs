@@ -53,6 +53,7 @@ fn is_wrong_tls(error: &TlsError) -> bool {
         TlsReason::CertificateExpired
         | TlsReason::WrongName
         | TlsReason::UnknownAuthority
+        | TlsReason::NotPinned
         | TlsReason::WrongSignature
         | TlsReason::CertificateRevoked
         | TlsReason::CertificateInvalid

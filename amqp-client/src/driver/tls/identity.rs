@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use der::asn1::{AnyRef, BitStringRef};
+use der::{Decode, Encode, Tag, TagNumber};
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::{CertifiedKey, SigningKey};
-use tokio_rustls::rustls::{Error, InconsistentKeys};
+use zeroize::Zeroizing;
 
-use super::der::Certificate;
+use super::certificate::{Certificate, first_fields};
 use super::pem::Contents;
 use crate::config::{Pem, Tls, TlsConfigError};
 
@@ -23,37 +25,35 @@ pub(super) fn client_certificate(
     let (Some(chain), Some(key)) = (&tls.certificate, &tls.key) else {
         return Ok(None);
     };
-    let (mut chain, mut key) = (Contents::read(chain)?, Contents::read(key)?);
+    let mut chain: Contents<'_> = Contents::read(chain, tls.passphrase.as_ref())?;
+    // Decrypting is slow on purpose, so a file that has both is read once.
+    let mut key: Contents<'_> = match key == chain.origin {
+        true => chain.clone(),
+        false => Contents::read(key, tls.passphrase.as_ref())?,
+    };
     if !chain.has_certificate() && key.has_certificate() {
         std::mem::swap(&mut chain, &mut key);
     }
     let (chain_file, key_file): (&Pem, &Pem) = (chain.origin, key.origin);
-    let chain: Chain = chain.certificates()?;
-    let key: Arc<dyn SigningKey> = load(key.key()?, key_file, provider)?;
+    let is_pkcs12: bool = chain.is_pkcs12;
+    let mut rest: Chain = chain.certificates()?;
+    let key: Arc<dyn SigningKey> = load(key.key()?, &rest, key_file, provider)?;
     let chain: Option<Chain> = match key.public_key() {
-        Some(public_key) => in_order(chain, &public_key),
-        None => Some(chain),
+        Some(public_key) => take_chain(&mut rest, &public_key),
+        None => Some(std::mem::take(&mut rest)),
     };
     let foreign = || format!("no certificate in {chain_file} belongs to the key in {key_file}");
-    let chain: Chain = chain.ok_or_else(|| unusable(foreign()))?;
-    let own: Option<Certificate<'_>> = chain.first().and_then(|it| Certificate::parse(it));
-    if own.is_some_and(|it| it.is_version_1) {
-        return Err(unusable(format!(
-            "{chain_file} is of X.509 version 1: reissue it as version 3, with an extension such as \
-             extendedKeyUsage=clientAuth"
-        )));
+    let mut chain: Chain = chain.ok_or_else(|| unusable(foreign()))?;
+    // A key store also has unrelated certificates, for which RabbitMQ 4.0 would refuse the client.
+    if !is_pkcs12 {
+        chain.append(&mut rest);
     }
-    let certified: CertifiedKey = CertifiedKey::new(chain, key);
-    match certified.keys_match() {
-        Ok(()) | Err(Error::InconsistentKeys(InconsistentKeys::Unknown)) => {
-            Ok(Some(Arc::new(certified)))
-        }
-        Err(error) => Err(unusable(error.to_string())),
-    }
+    Ok(Some(Arc::new(CertifiedKey::new(chain, key))))
 }
 
 fn load(
     key: PrivateKeyDer<'static>,
+    certificates: &Chain,
     origin: &Pem,
     provider: &CryptoProvider,
 ) -> Result<Arc<dyn SigningKey>, TlsConfigError> {
@@ -62,15 +62,36 @@ fn load(
             "is on the curve P-521: enable the feature `aws-lc` of amqp-client, or reissue it on P-256 or P-384"
         }
         false => {
-            "is damaged or of an unsupported type: use RSA with 2048 to 4096 bits, Ed25519, or the named curve P-256 or P-384 with its public key"
+            "is damaged or of an unsupported type: use RSA with 2048 to 4096 bits, Ed25519, or the named curve P-256 or P-384, with the key's own certificate"
         }
     };
-    let loaded = provider.key_provider.load_private_key(key);
-    loaded.map_err(|_| unusable(format!("the key in {origin} {problem}")))
+    let der: Zeroizing<Vec<u8>> = key.secret_der().to_vec().into();
+    let completed = certificates
+        .iter()
+        .filter_map(|certificate| with_public_key(&der, certificate));
+    std::iter::once(key)
+        .chain(completed)
+        .find_map(|key| provider.key_provider.load_private_key(key).ok())
+        .ok_or_else(|| unusable(format!("the key in {origin} {problem}")))
 }
 
-/// Puts the certificate of `public_key` first, and each issuer after what it has issued. Others stay at the end.
-fn in_order(mut rest: Chain, public_key: &[u8]) -> Option<Chain> {
+/// Adds the public key of `certificate` to an elliptic curve key (RFC 5915, section 3). Java omits
+/// that field. ring needs it, and checks that it belongs to the private key.
+fn with_public_key(pkcs8: &[u8], certificate: &[u8]) -> Option<PrivateKeyDer<'static>> {
+    let [_version, algorithm, key] = first_fields(AnyRef::from_der(pkcs8).ok()?)?;
+    let [version, private_key] = first_fields(AnyRef::from_der(key.value()).ok()?)?;
+    let (certified_algorithm, public_key) = Certificate::parse(certificate)?.key_parts()?;
+    if certified_algorithm != algorithm.value() {
+        return None;
+    }
+    let bits: Vec<u8> = BitStringRef::from_bytes(public_key).ok()?.to_der().ok()?;
+    let tag: Tag = TagNumber(1).context_specific(true);
+    let fields: Vec<AnyRef<'_>> = vec![version, private_key, AnyRef::new(tag, &bits).ok()?];
+    Some(PrivateKeyDer::Sec1(fields.to_der().ok()?.into()))
+}
+
+/// Takes the certificate of `public_key`, and then each issuer after what it has issued.
+fn take_chain(rest: &mut Chain, public_key: &[u8]) -> Option<Chain> {
     let mut take = |fits: &dyn Fn(Certificate<'_>) -> bool| {
         let at: usize = (rest.iter()).position(|it| Certificate::parse(it).is_some_and(fits))?;
         Some(rest.remove(at))
@@ -79,9 +100,11 @@ fn in_order(mut rest: Chain, public_key: &[u8]) -> Option<Chain> {
     while let Some(last) = chain.last().and_then(|it| Certificate::parse(it))
         && let Some(issuer) = take(&|it| it.subject == last.issuer)
     {
-        chain.push(issuer);
+        // keytool stores an authority both in a chain and as an entry of its own.
+        if !chain.contains(&issuer) {
+            chain.push(issuer);
+        }
     }
-    chain.append(&mut rest);
     Some(chain)
 }
 

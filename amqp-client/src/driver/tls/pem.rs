@@ -6,13 +6,20 @@
 use std::fs;
 use std::sync::Arc;
 
+use der::asn1::AnyRef;
+use der::{Decode, Tag, Tagged};
 use tokio_rustls::rustls::pki_types::pem::{PemObject, SectionKind};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use zeroize::Zeroizing;
 
-use super::der::{self, Certificate, INTEGER, OCTET_STRING, SEQUENCE};
+use super::certificate::{Certificate, first_fields};
+#[cfg(feature = "encrypted-keys")]
+use super::encrypted::Encrypted;
 use crate::auth::Secret;
 use crate::config::{Pem, TlsConfigError};
+
+const INTEGER: u8 = 0x02;
+const SEQUENCE: u8 = 0x30;
 
 const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";
@@ -21,7 +28,12 @@ const DASHES: &str = "-----";
 /// The name of a format that is not read, and a command that converts it.
 type Format = (&'static str, &'static str);
 
+#[cfg(not(feature = "encrypted-keys"))]
 const PKCS_12: Format = ("PKCS#12", "openssl pkcs12 -in FILE -nodes -out client.pem");
+const TRADITIONAL: Format = (
+    "OpenSSL's traditional encrypted format",
+    "openssl pkcs8 -topk8 -in FILE -out new.key",
+);
 const PKCS_7: Format = (
     "PKCS#7",
     "openssl pkcs7 -in FILE -print_certs -out certs.pem",
@@ -37,23 +49,36 @@ const TRUSTED: Format = (
 );
 const JKS: Format = (
     "the format of a Java key store",
-    "keytool -exportcert -rfc -keystore FILE -alias NAME",
+    "keytool -importkeystore -srckeystore FILE -destkeystore store.p12 -deststoretype PKCS12",
 );
 
 /// What one file, or one value in memory, contains.
+#[derive(Clone)]
 pub(super) struct Contents<'p> {
     pub(super) origin: &'p Pem,
+    passphrase: Option<&'p Secret>,
     certificates: Vec<CertificateDer<'static>>,
     /// The first key that is not encrypted.
     key: Option<Secret>,
+    /// The first encrypted PKCS #8 key. It is decrypted only if it is needed.
+    encrypted_key: Option<Secret>,
+    has_traditional_encryption: bool,
+    pub(super) is_pkcs12: bool,
 }
 
 impl<'p> Contents<'p> {
-    pub(super) fn read(origin: &'p Pem) -> Result<Self, TlsConfigError> {
+    pub(super) fn read(
+        origin: &'p Pem,
+        passphrase: Option<&'p Secret>,
+    ) -> Result<Self, TlsConfigError> {
         let mut contents: Contents<'p> = Contents {
             origin,
+            passphrase,
             certificates: Vec::new(),
             key: None,
+            encrypted_key: None,
+            has_traditional_encryption: false,
+            is_pkcs12: false,
         };
         let bytes: Arc<Secret> = bytes_of(origin)?;
         let text: Zeroizing<String> = plain_text(bytes.reveal());
@@ -77,7 +102,15 @@ impl<'p> Contents<'p> {
         }
     }
 
-    pub(super) fn key(self) -> Result<PrivateKeyDer<'static>, TlsConfigError> {
+    pub(super) fn key(mut self) -> Result<PrivateKeyDer<'static>, TlsConfigError> {
+        if self.key.is_none()
+            && let Some(der) = self.encrypted_key.take()
+        {
+            self.add_encrypted_key(der.reveal())?;
+        }
+        if self.key.is_none() && self.has_traditional_encryption && self.passphrase.is_some() {
+            return Err(self.needs_converting(TRADITIONAL));
+        }
         let origin: String = self.origin.to_string();
         let key: Secret = self.key.ok_or(TlsConfigError::NoKey { origin })?;
         let key = PrivateKeyDer::try_from(key.reveal()).map(|key| key.clone_key());
@@ -97,7 +130,7 @@ impl<'p> Contents<'p> {
         // These two formats may have an indefinite length, so only their first field is read.
         let header: usize = 2 + rest.get(1).map_or(0, |it| it.saturating_sub(0x80).into());
         match rest.get(header..).unwrap_or_default() {
-            [INTEGER, 1, 3, ..] => return Err(self.needs_converting(PKCS_12)),
+            [INTEGER, 1, 3, ..] => return self.add_pkcs12(rest),
             [6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 7, ..] => {
                 return Err(self.needs_converting(PKCS_7_DER));
             }
@@ -110,18 +143,19 @@ impl<'p> Contents<'p> {
                     "its DER is damaged, or is neither a certificate nor a key",
                 )
             };
-            let value: der::Value<'_> = der::take(&mut rest).ok_or_else(damaged)?;
-            match der::fields(value.content).map(|fields| fields.map(|it| it.tag)) {
-                Some([INTEGER, _]) => {
-                    _ = self.key.get_or_insert_with(|| value.whole.to_vec().into())
+            let (value, after) = AnyRef::from_der_partial(rest).map_err(|_| damaged())?;
+            let whole: &[u8] = rest.get(..rest.len() - after.len()).ok_or_else(damaged)?;
+            match first_fields(value).map(|fields| fields.map(|field| field.tag())) {
+                Some([Tag::Integer, _]) => _ = self.key.get_or_insert(whole.to_vec().into()),
+                Some([Tag::Sequence, Tag::OctetString]) => {
+                    self.encrypted_key.get_or_insert(whole.to_vec().into());
                 }
-                // An encrypted key.
-                Some([SEQUENCE, OCTET_STRING]) => {}
-                _ if Certificate::parse(value.whole).is_some() => {
-                    self.certificates.push(value.whole.to_vec().into());
+                _ if Certificate::parse(whole).is_some() => {
+                    self.certificates.push(whole.to_vec().into());
                 }
                 _ => return Err(damaged()),
             }
+            rest = after;
         }
         Ok(())
     }
@@ -149,10 +183,12 @@ impl<'p> Contents<'p> {
                     self.certificates.push(der.reveal().to_vec().into());
                 }
                 // RFC 1421 marks an encrypted key with a header.
-                "PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY"
-                    if self.key.is_none() && !body.contains(",ENCRYPTED") =>
-                {
+                _ if body.contains(",ENCRYPTED") => self.has_traditional_encryption = true,
+                "PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY" if self.key.is_none() => {
                     self.key = Some(decoded()?);
+                }
+                "ENCRYPTED PRIVATE KEY" if self.key.is_none() && self.encrypted_key.is_none() => {
+                    self.encrypted_key = Some(decoded()?);
                 }
                 "PKCS7" => return Err(self.needs_converting(PKCS_7)),
                 "TRUSTED CERTIFICATE" => return Err(self.needs_converting(TRUSTED)),
@@ -161,7 +197,7 @@ impl<'p> Contents<'p> {
                         "is a certificate, but its label is not CERTIFICATE",
                     ));
                 }
-                // Parameters, requests, revocation lists, and encrypted or further keys.
+                // Parameters, requests, revocation lists, and further keys.
                 _ => {}
             }
             gap = rest;
@@ -182,6 +218,57 @@ impl<'p> Contents<'p> {
             format,
             command,
         }
+    }
+}
+
+#[cfg(feature = "encrypted-keys")]
+impl Contents<'_> {
+    fn add_pkcs12(&mut self, der: &[u8]) -> Result<(), TlsConfigError> {
+        // An editor or a shell may have added a line break.
+        let der: &[u8] = match AnyRef::from_der_partial(der) {
+            Ok((_, after)) if after.trim_ascii().is_empty() => {
+                der.strip_suffix(after).unwrap_or(der)
+            }
+            _ => der,
+        };
+        self.add_archive(&self.encrypted(der).pkcs12()?);
+        self.is_pkcs12 = true;
+        Ok(())
+    }
+
+    fn add_encrypted_key(&mut self, der: &[u8]) -> Result<(), TlsConfigError> {
+        self.add_archive(&self.encrypted(der).pkcs8()?);
+        Ok(())
+    }
+
+    fn encrypted<'a>(&'a self, der: &'a [u8]) -> Encrypted<'a> {
+        Encrypted {
+            der,
+            origin: self.origin,
+            passphrase: self.passphrase,
+        }
+    }
+
+    fn add_archive(&mut self, archive: &p12_keystore::Pkcs12Archive) {
+        self.key = archive
+            .keys
+            .first()
+            .map(|bag| bag.key.as_der().to_vec().into());
+        for bag in &archive.certs {
+            self.certificates.push(bag.cert.as_der().to_vec().into());
+        }
+    }
+}
+
+#[cfg(not(feature = "encrypted-keys"))]
+impl Contents<'_> {
+    fn add_pkcs12(&mut self, _der: &[u8]) -> Result<(), TlsConfigError> {
+        Err(self.needs_converting(PKCS_12))
+    }
+
+    fn add_encrypted_key(&mut self, _der: &[u8]) -> Result<(), TlsConfigError> {
+        let origin: String = self.origin.to_string();
+        Err(TlsConfigError::NoKey { origin })
     }
 }
 

@@ -5,18 +5,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio_rustls::rustls::client::Resumption;
-use tokio_rustls::rustls::client::danger::{
-    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
-};
-use tokio_rustls::rustls::crypto::{self, CryptoProvider};
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+#[cfg(any(feature = "ring", feature = "aws-lc"))]
+use tokio_rustls::rustls::crypto;
+use tokio_rustls::rustls::crypto::CryptoProvider;
+use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::version::{TLS12, TLS13};
-use tokio_rustls::rustls::{
-    ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
-};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use super::identity::client_certificate;
 use super::pem::{Contents, malformed};
+use super::verifier::{Roots, Trust, Verifier};
 use super::{CertificateRequest, Connector};
 use crate::config::{self, Pem, Tls, TlsConfigError, TlsVersion, Verify};
 
@@ -92,45 +90,66 @@ fn client_config(
         .map_err(|error| TlsConfigError::Provider {
             text: error.to_string(),
         })?;
-    let builder = match tls.verify {
-        Verify::Peer => builder.with_root_certificates(roots(tls)?),
-        Verify::None => {
-            tracing::warn!(
-                "the server's certificate is not verified: an attacker can impersonate the server"
-            );
-            let verifier = Arc::new(AcceptAnyCertificate(provider));
-            builder
-                .dangerous()
-                .with_custom_certificate_verifier(verifier)
-        }
+    let verifier: Verifier = Verifier {
+        trust: trust(tls)?,
+        algorithms: provider.signature_verification_algorithms,
     };
-    let mut config = builder.with_client_cert_resolver(request);
+    let mut config: ClientConfig = builder
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_client_cert_resolver(request);
     // Each connection builds its own configuration in order to pick up renewed certificates and keys, so there is never
     // a TLS session to resume. Disabling resumption saves the memory of the large default session cache.
     config.resumption = Resumption::disabled();
     Ok(config)
 }
 
-// ----- root certificates -----
+// ----- trusted certificates -----
 
-fn roots(tls: &Tls) -> Result<Arc<RootCertStore>, TlsConfigError> {
+fn trust(tls: &Tls) -> Result<Trust, TlsConfigError> {
+    match tls.verify {
+        _ if !tls.pins.is_empty() => pins(tls).map(Trust::Pins),
+        Verify::Peer => roots(tls).map(Trust::Roots),
+        Verify::None => {
+            tracing::warn!(
+                "the server's certificate is not verified: an attacker can impersonate the server"
+            );
+            Ok(Trust::Any)
+        }
+    }
+}
+
+fn pins(tls: &Tls) -> Result<Vec<CertificateDer<'static>>, TlsConfigError> {
+    let mut pins: Vec<CertificateDer<'static>> = Vec::new();
+    for pem in &tls.pins {
+        pins.extend(Contents::read(pem, tls.passphrase.as_ref())?.certificates()?);
+    }
+    Ok(pins)
+}
+
+fn roots(tls: &Tls) -> Result<Arc<Roots>, TlsConfigError> {
     if tls.roots.is_empty() {
         return platform_roots();
     }
-    let mut roots = RootCertStore::empty();
+    let mut roots: Roots = Roots {
+        store: RootCertStore::empty(),
+        certificates: Vec::new(),
+    };
     for pem in &tls.roots {
-        for (number, certificate) in (1..).zip(Contents::read(pem)?.certificates()?) {
+        let contents: Contents<'_> = Contents::read(pem, tls.passphrase.as_ref())?;
+        for (number, certificate) in (1..).zip(contents.certificates()?) {
             let damaged = |_| malformed(pem, format!("certificate {number} is damaged"));
-            roots.add(certificate).map_err(damaged)?;
+            roots.store.add(certificate.clone()).map_err(damaged)?;
+            roots.certificates.push(certificate);
         }
     }
     Ok(Arc::new(roots))
 }
 
-/// Returns the platform's root certificates. Connections share a cached copy, because the certificates take about a
-/// hundred kilobytes.
-fn platform_roots() -> Result<Arc<RootCertStore>, TlsConfigError> {
-    static ROOTS: Mutex<Option<(Instant, Arc<RootCertStore>)>> = Mutex::new(None);
+/// Returns the platform's root certificates. Connections share a cached copy, because the
+/// certificates take a few hundred kilobytes.
+fn platform_roots() -> Result<Arc<Roots>, TlsConfigError> {
+    static ROOTS: Mutex<Option<(Instant, Arc<Roots>)>> = Mutex::new(None);
     let mut cache = ROOTS.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some((loaded_at, roots)) = &*cache
         && loaded_at.elapsed() < ROOTS_MAX_AGE
@@ -140,16 +159,20 @@ fn platform_roots() -> Result<Arc<RootCertStore>, TlsConfigError> {
     let mut found = rustls_native_certs::load_native_certs();
     // This variable names a user's file, of which the crate may miss a part, such as a certificate after a BOM.
     if let Some(path) = std::env::var_os("SSL_CERT_FILE")
-        && let Ok(mut more) = Contents::read(&Pem::file(path)).and_then(Contents::certificates)
+        && let Ok(mut more) =
+            Contents::read(&Pem::file(path), None).and_then(Contents::certificates)
     {
         more.retain(|certificate| !found.certs.contains(certificate));
         found.certs.append(&mut more);
     }
-    let mut roots = RootCertStore::empty();
+    let mut store = RootCertStore::empty();
     // Skips the platform certificates that rustls cannot parse.
-    let (_, unusable) = roots.add_parsable_certificates(found.certs);
-    let roots = Arc::new(roots);
-    *cache = (!roots.is_empty()).then(|| (Instant::now(), roots.clone()));
+    let (_, unusable) = store.add_parsable_certificates(found.certs.iter().cloned());
+    let roots = Arc::new(Roots {
+        store,
+        certificates: found.certs,
+    });
+    *cache = (!roots.store.is_empty()).then(|| (Instant::now(), roots.clone()));
     // Unlocks before logging, because the program's `tracing` subscriber may open a connection and need this lock.
     drop(cache);
     let errors = found.errors;
@@ -160,56 +183,13 @@ fn platform_roots() -> Result<Arc<RootCertStore>, TlsConfigError> {
             "some of the platform's authorities cannot be used"
         );
     }
-    if roots.is_empty() {
+    if roots.store.is_empty() {
         let errors: Vec<_> = errors.iter().map(|error| format!(": {error}")).collect();
         return Err(TlsConfigError::PlatformRoots {
             text: errors.concat(),
         });
     }
     Ok(roots)
-}
-
-// ----- disabled certificate verification -----
-
-/// A verifier that accepts any certificate. The server must still prove that it has the certificate's private key.
-#[derive(Debug)]
-struct AcceptAnyCertificate(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for AcceptAnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _server_name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        _now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        crypto::verify_tls12_signature(message, certificate, signature, algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        crypto::verify_tls13_signature(message, certificate, signature, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
 }
 
 #[cfg(all(test, not(any(feature = "ring", feature = "aws-lc"))))]

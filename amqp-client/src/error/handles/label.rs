@@ -57,6 +57,8 @@ pub(super) fn config(error: &ConfigError) -> &'static str {
                 "certificate missing"
             }
             TlsConfigError::NoKey { .. } => "key missing or encrypted",
+            TlsConfigError::NoPassphrase { .. } => "passphrase missing",
+            TlsConfigError::WrongPassphrase { .. } => "wrong passphrase",
             TlsConfigError::ClientCertificate { .. } => "bad client certificate or key",
             TlsConfigError::PlatformRoots { .. } => "nothing to trust",
             TlsConfigError::NoProvider | TlsConfigError::Provider { .. } => "no cryptography",
@@ -95,6 +97,7 @@ fn tls(reason: TlsReason) -> &'static str {
         TlsReason::CertificateNotYetValid => "server certificate from the future",
         TlsReason::WrongName => "wrong server name",
         TlsReason::UnknownAuthority => "untrusted server certificate",
+        TlsReason::NotPinned => "server certificate not pinned",
         TlsReason::WrongSignature => "wrongly signed server certificate",
         TlsReason::CertificateRevoked => "revoked server certificate",
         TlsReason::CertificateInvalid => "unusable server certificate",

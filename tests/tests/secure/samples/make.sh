@@ -1,5 +1,5 @@
 #!/bin/sh
-# Makes the samples that rcgen cannot make, with OpenSSL 3.0. Their keys protect nothing.
+# Makes the samples that rcgen cannot make, with OpenSSL 3.0 and Java's keytool. Their keys protect nothing.
 set -eu
 cd "$(dirname "$0")"
 curve() { openssl genpkey -algorithm EC -pkeyopt "ec_paramgen_curve:$1" -out "$2"; }
@@ -22,3 +22,13 @@ openssl pkcs8 -topk8 -in p256.key -passout pass:sample -outform DER -out encrypt
 openssl pkcs12 -export -in self-signed.pem -inkey p256.key -passout pass:sample -out client.p12
 openssl crl2pkcs7 -nocrl -certfile self-signed.pem -out bundle.p7b
 openssl crl2pkcs7 -nocrl -certfile self-signed.pem -outform DER -out bundle-der.p7b
+
+openssl pkcs8 -topk8 -in p256.key -passout pass:sample -iter 1000001 -out slow.key
+openssl pkcs12 -export -in self-signed.pem -inkey p256.key -passout pass:sample -iter 1000001 -out slow.p12
+openssl pkcs8 -topk8 -in p256.key -passout pass:sample -scrypt -scrypt_N 2 -scrypt_r 1 -outform DER -out scrypt.der
+openssl pkcs8 -topk8 -in p256.key -passout pass:sample -v2 camellia128 -out camellia.key
+
+rm -f keytool.p12
+keytool -genkeypair -keyalg EC -dname CN=guest -startdate 2020/01/01 -validity 36500 -alias client -keystore keytool.p12 -storepass sample
+keytool -importcert -noprompt -file own-ca.pem -alias server -keystore keytool.p12 -storepass sample
+keytool -exportcert -rfc -alias client -keystore keytool.p12 -storepass sample | openssl x509 -out keytool.pem
