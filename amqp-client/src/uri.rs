@@ -6,6 +6,10 @@
 //!
 //! An absent part differs from an empty part. `amqp://host` names no virtual host, so the client uses `/`.
 //! `amqp://host/` names the virtual host "", and `amqp://host/%2f` names the virtual host `/`.
+//! So does `amqp://host//`, as in other clients.
+//!
+//! An unknown parameter is ignored, with a warning that shows its name. It is an error if it looks
+//! like a setting of TLS or of the login, such as `cacertfle`, `ssl` or `username`.
 //!
 //! A text may also be a list of URIs that differ only in their hosts and ports, separated by commas, semicolons or white
 //! space. A byte order mark, white space and quotation marks around the text are ignored.
@@ -32,6 +36,7 @@ mod invisible;
 mod list;
 mod options;
 mod parameters;
+mod unknown;
 
 use address::Address;
 pub use error::{Part, UriError};
@@ -360,7 +365,7 @@ impl<'a> Components<'a> {
         let Some(segment) = self.path.strip_prefix('/') else {
             return Ok(None);
         };
-        if segment.contains('/') {
+        if segment.contains('/') && segment != "/" {
             return Err(UriError::PathSegments);
         }
         let vhost = decode(segment, Part::VirtualHost)?;

@@ -58,7 +58,8 @@ pub enum UriError {
         "faulty URI: `/`, `?` and `#` in a user name or password are written %2F, %3F and %23, and `@` in a virtual host is written %40"
     )]
     UnescapedUserInfo,
-    /// The URI has an unknown query parameter.
+    /// The URI has an unknown query parameter that may be meant for TLS or for the login. Other
+    /// unknown parameters only cause a warning.
     #[error("unknown URI parameter `{}`", name.escape_debug())]
     UnknownParameter {
         /// The name of the parameter.

@@ -4,6 +4,7 @@
 use super::{Address, Parameters, Scheme, Uri, UriError};
 use crate::auth::Mechanism;
 use crate::config::{ConnectOptions, Pem, Tls};
+use std::str::FromStr;
 use std::sync::Arc;
 
 impl From<Uri> for ConnectOptions {
@@ -86,6 +87,14 @@ fn tls(parameters: &Parameters) -> Tls {
         verify: parameters.verify.unwrap_or_default(),
         server_name: parameters.server_name_indication.clone(),
         ..Tls::new()
+    }
+}
+
+impl FromStr for ConnectOptions {
+    type Err = UriError;
+
+    fn from_str(uri: &str) -> Result<Self, UriError> {
+        ConnectOptions::try_from(uri)
     }
 }
 

@@ -51,11 +51,19 @@ pub struct Parameters {
 impl Parameters {
     pub(super) fn parse(query: &str, scheme: Scheme) -> Result<Self, UriError> {
         let mut parameters = Parameters::default();
+        // Before an `@`, the query may be the rest of a password with an unescaped `?`.
+        let may_be_password: bool = query.contains('@');
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             let name = decode(name, Part::Query)?;
             let value = decode(value, Part::Query)?;
-            parameters.set(&name, value, scheme)?;
+            let may_ignore: bool = !may_be_password && super::unknown::is_harmless(&name, &value);
+            match parameters.set(&name, value, scheme) {
+                Err(UriError::UnknownParameter { name }) if may_ignore => {
+                    super::unknown::warn(&name)
+                }
+                result => result?,
+            }
         }
         // Without a file to decrypt, it was probably meant for the login.
         let files: [&Option<String>; 3] = [

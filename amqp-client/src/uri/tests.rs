@@ -248,7 +248,7 @@ fn ports_are_from_1_to_65535() {
 fn a_path_of_several_segments_is_refused() {
     for text in [
         "amqp://host/a/b",
-        "amqp://host//",
+        "amqp://host///",
         "amqp://host/a/",
         "amqp:////a",
         "amqp://host/./a",
@@ -472,8 +472,8 @@ fn faulty_clusters_are_refused() {
 
 #[test]
 fn an_unknown_parameter_is_shown_on_one_line() {
-    let shown: String = error("amqp://host?a%0Ab%1B=1").to_string();
-    assert_eq!(shown, r"unknown URI parameter `a\nb\u{1b}`");
+    let shown: String = error("amqp://host?ssl%0Ab%1B=1").to_string();
+    assert_eq!(shown, r"unknown URI parameter `ssl\nb\u{1b}`");
 }
 
 #[test]
@@ -579,7 +579,11 @@ fn errors_name_repeated_and_unknown_parameters() {
         let error = error(&format!("amqps://host/?{query}"));
         assert_eq!(error, UriError::RepeatedParameter { name }, "{query}");
     }
-    for name in ["hartbeat", "Heartbeat", "heartbeat[]", ""] {
+    for name in
+        "cacertfle ca_file CACertFile cretfile kyefile vreify verify[] dpeth sni ssl use_tls \
+        sever_name_indication authMechanism auht_mechansim login_method user psasword vhost"
+            .split(' ')
+    {
         let error = error(&format!("amqps://host/?{name}=5"));
         assert_eq!(
             error,
@@ -587,6 +591,38 @@ fn errors_name_repeated_and_unknown_parameters() {
                 name: name.to_owned()
             }
         );
+    }
+}
+
+#[test]
+fn the_uris_of_other_clients_are_accepted() {
+    let clean = "amqp://host:5672/%2f".parse::<Uri>().expect("valid");
+    for end in [
+        "//",
+        "/%2f?timeout=10",
+        "//?connection_attempts=3&retry_delay=1&locale=en_US&name=a=b",
+        "//?hartbeat=5&routing_key=a&passive&=5&ping",
+    ] {
+        let uri = format!("amqp://host:5672{end}").parse::<Uri>();
+        assert_eq!(uri.as_ref(), Ok(&clean), "{end}");
+    }
+}
+
+#[test]
+fn an_unknown_parameter_hides_no_setting_and_no_password() {
+    let name = "timeout".to_owned();
+    for (text, expected) in [
+        (
+            "amqps://a?timeout=1;cacertfile=ca",
+            UriError::UnknownParameter { name },
+        ),
+        (
+            "amqp://a?timeout=1,amqps://b",
+            UriError::Differs { number: 2 },
+        ),
+        ("amqp://app:12?tail@host", UriError::UnescapedUserInfo),
+    ] {
+        assert_eq!(error(text), expected, "{text}");
     }
 }
 
@@ -686,7 +722,7 @@ fn no_error_shows_a_part_of_a_password() {
         "amqp://user:hunter2@ho|st",
         "amqp://user:hunter2@host:x",
         "amqp://user:hunter2@host/a/b",
-        "amqp://user:hunter2@host?x=1",
+        "amqp://user:hunter2@host?ssl=1",
         "amqp://user:hunter2@host?heartbeat=x",
         "amqp://user:hunter2",
         "amqp://user:hunter2 @host",
