@@ -40,8 +40,8 @@
 //! [`ShortStr`](codec::ShortStr). A string of up to 22 bytes is copied without an allocation. [`short!`] makes a
 //! `ShortStr` from a constant without copying the bytes.
 //!
-//! Publishes are buffered. Before the program exits, await their outcomes or [`Connection::close`]. Otherwise, messages
-//! that are not yet written to the socket are lost.
+//! Publishes and acks are buffered. Before the program exits, await [`Connection::close`] or
+//! [`Connection::flush`]. Otherwise, those that are not yet written are lost, with a warning.
 //!
 //! The futures must be polled in a tokio runtime with time enabled. Outside such a runtime, a call panics as soon as it
 //! has to wait, as tokio's timers do.
@@ -129,13 +129,15 @@ mod outcome;
 pub mod prelude;
 pub mod proto;
 pub mod uri;
+mod when;
 
 pub use amqp_codec as codec;
 pub use amqp_codec::{short, table};
 #[cfg(feature = "tokio")]
 pub use api::{
-    Acker, Channel, Committed, Confirm, ConfirmChannel, Connection, Consume, Consumer,
-    DIRECT_REPLY_TO, Delivery, Events, Got, Missed, NoWait, Publish, Returns, TxChannel,
+    Acker, Canceller, Channel, ChannelDeliveryBuilder, Committed, Confirm, ConfirmChannel,
+    Connection, Consume, Consumer, DIRECT_REPLY_TO, Delivery, Events, Got, Missed, NoWait, Publish,
+    Returns, SettlementProbe, TxChannel,
 };
 /// The modes of a [`Channel`].
 #[cfg(feature = "tokio")]
@@ -143,6 +145,9 @@ pub mod mode {
     pub use crate::api::{Confirms, Mode, Plain, Tx};
 }
 pub use auth::{AuthError, Credentials, Login, Mechanism, Sasl, Secret};
+/// The type of message bodies.
+#[doc(no_inline)]
+pub use bytes::Bytes;
 #[cfg(feature = "client")]
 pub use client::{Client, ClientOptions, Publisher, Subscription, Topology};
 pub use codec::connection::TuneOk;

@@ -8,6 +8,8 @@ use amqp_codec::content::{Property, PropertyBuf};
 use amqp_codec::{Array, DecodeError, Limits, RawTable, ShortStr, Table, TooLong, Value};
 use bytes::Bytes;
 
+use crate::when::when;
+
 /// The longest TTL that brokers accept for messages and queues: ten years.
 pub(crate) const MAX_TTL: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
 
@@ -100,6 +102,8 @@ impl Message {
         self.invalid = Some(property);
         self
     }
+
+    when!();
 
     /// Asks the broker to return the message if it cannot be routed to any queue (basic.publish `mandatory`). Without
     /// this flag, the broker drops an unroutable message.

@@ -22,7 +22,8 @@ use crate::proto::{Behaviour, ServerInfo};
 ///
 /// The background close runs in a task on the runtime. If the program exits before that task has finished, messages
 /// that are not yet written to the socket are lost. Before `main` returns, await the outcomes of your publishes, and
-/// then await [`close`](Self::close).
+/// then await [`close`](Self::close). Code that must leave the connection open can await
+/// [`flush`](Self::flush).
 #[derive(Clone)]
 pub struct Connection {
     core: Arc<ConnectionCore>,
@@ -127,6 +128,20 @@ impl Connection {
         Ok(())
     }
 
+    /// Waits until the broker has read the earlier publishes, acks, requeues and rejects of all
+    /// channels, including those that are dropped or closing. [`Channel::flush`] says what that
+    /// promises.
+    ///
+    /// # Errors
+    /// The connection is not open or ends, or a channel gets no reply in time. Errors of channels,
+    /// such as a refused publish, do not make this call fail. [`Channel::flush`] reports them.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. The frames are written even if the future is dropped.
+    pub async fn flush(&self) -> Result<(), Error> {
+        self.core.shared().flush().await
+    }
+
     /// Closes the connection (connection.close with reply code 200), and waits until it has ended.
     ///
     /// The client first ends the consumers as [`Channel::close`] does, and waits for outstanding confirms and commits,
@@ -173,6 +188,9 @@ impl Connection {
     }
 
     /// Waits until the connection has ended, and returns the reason.
+    ///
+    /// A task that waits here holds a handle, and so keeps the connection open after all other
+    /// handles are dropped. [`events`](Self::events) reports the end without doing that.
     ///
     /// # Cancel safety
     /// This method is cancel safe. A later call returns the same reason.

@@ -3,14 +3,14 @@
 mod watch;
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
 use amqp_codec::{ShortStr, TooLong, basic, short};
 use futures_core::Stream;
 
-use super::Delivery;
 use super::delivery::OnDrop;
+use super::{Canceller, Delivery};
 use crate::declare::StreamOffset;
 use crate::declare::builder::{FirstError, argument_setters};
 use crate::declare::checked::check_finite;
@@ -19,6 +19,7 @@ use crate::driver::{
 };
 use crate::error::{Error, UsageError};
 use crate::proto::{ConsumerId, STREAM_OFFSET};
+use crate::when::when;
 
 /// The name of RabbitMQ's pseudo-queue for direct reply-to. Replies go straight to the channel that sent the request.
 ///
@@ -139,6 +140,7 @@ impl Consume {
     }
 
     argument_setters!();
+    when!();
 
     /// Sets the budget, which is the memory limit for this consumer's unread deliveries. `overflow` sets what happens
     /// when the budget is exceeded. Memory use may briefly reach twice the budget. The defaults are
@@ -322,6 +324,19 @@ impl Consumer {
     pub fn cancel_no_wait(&mut self) -> Result<(), UsageError> {
         // Dropping the `Call` does not stop basic.cancel from being sent.
         self.start_cancel().map(drop)
+    }
+
+    /// Returns a handle with which another task can cancel the consumer. As after
+    /// [`cancel_no_wait`](Self::cancel_no_wait), the stream returns the deliveries that arrive
+    /// before the broker's reply, and then ends.
+    pub fn canceller(&self) -> Canceller {
+        let core: Weak<ChannelCore> = Arc::downgrade(&self.core);
+        let (id, tag) = (self.id, self.tag.clone());
+        Canceller::new(move || {
+            if let Some(core) = core.upgrade() {
+                core.cancel_once(id, tag.clone());
+            }
+        })
     }
 
     /// Starts the basic.cancel call. Returns `None` if the consumer was already cancelled.

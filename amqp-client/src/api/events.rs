@@ -1,10 +1,15 @@
 //! The stream of a connection's events.
 
 use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use futures_core::Stream;
 
 use crate::driver::{Event, Watcher};
 
 /// A subscription to the events of a connection. It yields only the events that occur after it was created.
+/// It implements [`Stream`], and does not keep the connection open.
 pub struct Events {
     /// The source of the events. `None` once no more events can arrive.
     watcher: Option<Watcher>,
@@ -20,12 +25,22 @@ impl Events {
     /// # Cancel safety
     /// This method is cancel safe. Dropping the future does not lose an event.
     pub async fn next(&mut self) -> Option<Event> {
-        let watcher = self.watcher.as_ref()?;
-        let event = poll_fn(|cx| watcher.poll(cx)).await;
+        poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
+    }
+}
+
+impl Stream for Events {
+    type Item = Event;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Event>> {
+        let Some(watcher) = &self.watcher else {
+            return Poll::Ready(None);
+        };
+        let event: Event = ready!(watcher.poll(cx));
         if let Event::Closed(_) = event {
             self.watcher = None;
         }
-        Some(event)
+        Poll::Ready(Some(event))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use amqp_codec::{ReplyCode, ShortStr, TooLong, basic};
+use amqp_codec::{ReplyCode, ShortStr, TooLong, basic, channel};
 
 use super::delivery::OnDrop;
 use super::{Acker, Channel, Consume, Consumer, Delivery, Got, NoWait, Returns};
@@ -43,6 +43,35 @@ impl<M> Channel<M> {
     /// error while the program closes the channel, that error replaces the reason "closed by the client".
     pub fn close_reason(&self) -> Option<Arc<Closed>> {
         self.core.closed()
+    }
+
+    /// Waits until the broker has read the channel's earlier publishes, acks, requeues and rejects.
+    /// Those calls only fill a buffer, which is lost if the program exits. A flush takes one round
+    /// trip: a channel.flow that changes nothing.
+    ///
+    /// A flush is not a confirm. The broker can still drop a message that is unroutable or meets a
+    /// full queue, or lose it in a crash. In transaction mode, nothing takes effect without a commit.
+    ///
+    /// RabbitMQ holds back the settlements for a busy quorum queue, and no reply tells for how long.
+    /// Once more than 15 settlements have added up, a flush therefore also waits 200 milliseconds,
+    /// so do not flush after each ack. A queue that needs longer may deliver those messages again.
+    /// [`close`](Self::close) is safer, because it cancels the consumers first.
+    ///
+    /// # Errors
+    /// The channel or connection is not open or ends, for example because the broker refuses a
+    /// publish (404). Or no reply came within the RPC deadline, as on a blocked connection.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. The frames are written even if the future is dropped.
+    pub async fn flush(&self) -> Result<(), Error> {
+        let call = self.core.send(|view, request| {
+            view.check_open()?;
+            view.flush(request);
+            Ok(())
+        })?;
+        call.reply::<channel::Flow>().await?;
+        self.core.shared().pause_after_flush(&[self.id()]).await;
+        Ok(())
     }
 
     /// Closes the channel (channel.close). First waits for the outcomes of the channel's publishes in confirm mode,
@@ -260,6 +289,9 @@ impl<M> Channel<M> {
     /// Limits the total number of unsettled deliveries across all consumers of the channel (basic.qos with `global`). A
     /// value of 0 means no limit. [`Consume::prefetch`] limits each consumer separately. Neither limit applies to
     /// consumers without acks.
+    ///
+    /// Each consumer keeps its own limit beside this one, **100 by default**. For a shared limit
+    /// above that, also raise the prefetch of each consumer.
     ///
     /// RabbitMQ 4.3 does not share this limit: it applies the value to each consumer separately. In earlier versions,
     /// this limit is briefly lifted when a consumer starts with a different prefetch than the previous consumer. To

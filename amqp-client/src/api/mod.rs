@@ -1,10 +1,12 @@
 //! The handles of one connection: connections, channels, consumers and confirms.
 
+mod canceller;
 mod channel;
 mod confirm;
 mod connection;
 mod consume;
 mod delivery;
+mod delivery_builder;
 mod events;
 mod methods;
 mod no_wait;
@@ -13,11 +15,13 @@ mod returns;
 mod settling;
 mod tx;
 
+pub use canceller::Canceller;
 pub use channel::{Channel, ConfirmChannel, Confirms, Mode, Plain, Tx, TxChannel};
 pub use confirm::Confirm;
 pub use connection::Connection;
 pub use consume::{Consume, Consumer, DIRECT_REPLY_TO};
 pub use delivery::{Acker, Delivery, Got};
+pub use delivery_builder::{ChannelDeliveryBuilder, SettlementProbe};
 pub use events::Events;
 pub use no_wait::NoWait;
 pub use publish::Publish;

@@ -422,6 +422,23 @@ impl Client {
         self.parts.consume.late_settlements.load(Ordering::Relaxed)
     }
 
+    /// Waits until the broker has read the earlier acks, requeues and rejects, and the messages of
+    /// [`FireAndForget`]. Await it before the program exits without [`close`](Self::close).
+    /// [`Channel::flush`](crate::Channel::flush) says what a flush promises.
+    ///
+    /// It covers the client's current connections, and does not report what was lost with an
+    /// earlier connection or channel. For the messages of a [`Publisher`], await their outcomes.
+    ///
+    /// # Errors
+    /// The client is closed or not connected, a connection ends, or the broker does not reply in
+    /// time. The call does not wait for a reconnect, which could not save the frames.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. The frames are written even if the future is dropped.
+    pub async fn flush(&self) -> Result<(), Error> {
+        self.parts.connections.flush().await
+    }
+
     /// Closes the client gracefully.
     ///
     /// The subscriptions hand out no more deliveries, and the client waits until the application has settled or dropped
@@ -518,6 +535,7 @@ mod tests {
         is_send(client.consume_tx(Consume::new("queue")));
         is_send(delivery.commit(Verdict::Ack));
         is_send(client.get("queue"));
+        is_send(client.flush());
         is_send(client.close());
         is_send(subscription.next());
         is_send(subscription.next_item());

@@ -1,6 +1,6 @@
 use amqp_codec::{ShortStr, TooLong, exchange};
 
-use super::builder::{FirstError, argument_setters};
+use super::builder::{FirstError, argument_setters, partial_eq};
 use crate::error::UsageError;
 
 /// A binding, which routes messages from an exchange to a queue or to another exchange.
@@ -28,8 +28,10 @@ pub struct Binding {
     first_error: FirstError,
 }
 
+partial_eq!(Binding: destination, first_error);
+
 /// The type of the destination.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Destination {
     Queue,
     Exchange,

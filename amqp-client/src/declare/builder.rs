@@ -31,8 +31,26 @@ macro_rules! argument_setters {
 }
 pub(crate) use argument_setters;
 
+/// Implements `PartialEq` for a builder with arguments, given its fields other than `method`.
+macro_rules! partial_eq {
+    ($builder:ident: $($field:ident),+) => {
+        /// The arguments are compared [as a map](amqp_codec::Table::eq_as_map), in any order.
+        impl PartialEq for $builder {
+            fn eq(&self, other: &Self) -> bool {
+                let $builder { mut method, $($field),+ } = self.clone();
+                let arguments: amqp_codec::Table<'_> =
+                    std::mem::replace(&mut method.arguments, other.method.arguments.clone());
+                arguments.eq_as_map(&other.method.arguments)
+                    && method == other.method
+                    $(&& $field == other.$field)+
+            }
+        }
+    };
+}
+pub(super) use partial_eq;
+
 /// The error for the first invalid value that a builder was given. The call that uses the builder returns this error.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct FirstError(Option<Box<UsageError>>);
 
 impl FirstError {

@@ -1,7 +1,8 @@
 use amqp_codec::{ShortStr, TooLong, exchange, short};
 
-use super::builder::{FirstError, argument_setters};
+use super::builder::{FirstError, argument_setters, partial_eq};
 use crate::error::UsageError;
+use crate::when::when;
 
 /// An exchange to declare (exchange.declare). By default it is not durable, not deleted automatically, and not
 /// internal.
@@ -22,6 +23,8 @@ pub struct ExchangeDeclare {
     pub(crate) method: exchange::Declare<'static>,
     first_error: FirstError,
 }
+
+partial_eq!(ExchangeDeclare: first_error);
 
 impl ExchangeDeclare {
     /// Creates a declaration with the given name and type. An empty name refers to the default exchange, which cannot
@@ -81,6 +84,7 @@ impl ExchangeDeclare {
     }
 
     argument_setters!();
+    when!();
 
     /// Returns the exchange.declare method. Fails if the builder was given an invalid value.
     pub(crate) fn method(&self) -> Result<&exchange::Declare<'static>, UsageError> {
@@ -90,7 +94,7 @@ impl ExchangeDeclare {
 }
 
 /// An exchange to delete (exchange.delete). By default it is deleted even if something is bound to it.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq)]
 #[must_use]
 pub struct ExchangeDelete {
     method: exchange::Delete<'static>,
@@ -116,6 +120,8 @@ impl ExchangeDelete {
         self.method.if_unused = true;
         self
     }
+
+    when!();
 
     /// Returns the exchange.delete method. Fails if the builder was given an invalid value.
     pub(crate) fn method(&self) -> Result<&exchange::Delete<'static>, UsageError> {

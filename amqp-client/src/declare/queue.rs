@@ -2,9 +2,10 @@ use std::time::Duration;
 
 use amqp_codec::{ShortStr, TooLong, Value, queue, short};
 
-use super::builder::{FirstError, argument_setters, length, millis};
+use super::builder::{FirstError, argument_setters, length, millis, partial_eq};
 use super::{DeadLetterStrategy, LeaderLocator, QueueOverflow, QueueType};
 use crate::error::UsageError;
+use crate::when::when;
 
 /// A queue to declare (queue.declare). By default it is not durable, not exclusive, and not deleted automatically.
 ///
@@ -46,6 +47,8 @@ pub struct QueueDeclare {
     pub(crate) method: queue::Declare<'static>,
     pub(crate) first_error: FirstError,
 }
+
+partial_eq!(QueueDeclare: first_error);
 
 impl QueueDeclare {
     /// Creates a declaration for the queue `name`. If the name is empty, the server chooses a name and returns it in
@@ -199,6 +202,7 @@ impl QueueDeclare {
     }
 
     argument_setters!();
+    when!();
 
     fn checked_argument<'v>(
         mut self,
@@ -242,7 +246,7 @@ pub struct QueueInfo {
 }
 
 /// A queue to delete (queue.delete). By default the queue is deleted even if it has messages or consumers.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq)]
 #[must_use]
 pub struct QueueDelete {
     method: queue::Delete<'static>,
@@ -280,6 +284,8 @@ impl QueueDelete {
         self.method.if_empty = true;
         self
     }
+
+    when!();
 
     /// Returns the queue.delete method. Fails if the builder was given an invalid value.
     pub(crate) fn method(&self) -> Result<&queue::Delete<'static>, UsageError> {

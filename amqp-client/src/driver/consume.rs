@@ -83,6 +83,11 @@ impl ChannelCore {
             .map(Some)
     }
 
+    pub(crate) fn cancel_once(&self, consumer: ConsumerId, tag: ShortStr<'static>) {
+        self.shared()
+            .with(|state| state.cancel_once(self.id(), consumer, tag));
+    }
+
     /// Returns the next delivery, and moves further deliveries to the consumer's [`DeliveryBatch`] buffer,
     /// which must be empty.
     pub(crate) fn poll_deliveries(

@@ -40,7 +40,7 @@ impl ConnectionCore {
         }
     }
 
-    pub(crate) fn shared(&self) -> &Shared {
+    pub(crate) fn shared(&self) -> &Arc<Shared> {
         &self.shared
     }
 
@@ -67,14 +67,7 @@ impl ConnectionCore {
             Ok((id, state.add_channel(id)))
         };
         let (request, (id, slot)) = self.shared.with(|state| state.request(open))?;
-        let channel = Arc::new(ChannelCore {
-            connection: self.clone(),
-            id,
-            slot,
-            drop_logged: AtomicBool::new(false),
-            settled_up_to: AtomicU64::new(0),
-            _span: channel_span(&self.span, id),
-        });
+        let channel: Arc<ChannelCore> = ChannelCore::new(self.clone(), id, slot);
         Ok((channel, Call::new(self.shared.clone(), request, id)))
     }
 
@@ -163,6 +156,17 @@ pub(crate) struct ChannelCore {
 }
 
 impl ChannelCore {
+    pub(super) fn new(connection: Arc<ConnectionCore>, id: ChannelId, slot: usize) -> Arc<Self> {
+        Arc::new(ChannelCore {
+            _span: channel_span(&connection.span, id),
+            connection,
+            id,
+            slot,
+            drop_logged: AtomicBool::new(false),
+            settled_up_to: AtomicU64::new(0),
+        })
+    }
+
     pub(crate) fn shared(&self) -> &Arc<Shared> {
         &self.connection.shared
     }

@@ -11,10 +11,12 @@ mod consume;
 #[cfg(feature = "opentelemetry")]
 mod context;
 mod event;
+mod flush;
 mod gather;
 mod handle;
 mod ids;
 mod later;
+mod offline;
 mod room;
 mod state;
 mod task;

@@ -18,6 +18,7 @@ use super::gather::Gather;
 use super::later::Later;
 use super::state::{Shared, State};
 use crate::error::{CloseCause, Closed, IoError};
+use crate::proto::unwritten::moves_messages;
 use crate::proto::{Authenticator, Batch, Input, trace_received, trace_sent};
 
 /// The initial and the largest size of a read. The size doubles after each read that filled the buffer.
@@ -441,12 +442,20 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Future for Task<T> {
 impl<T> Drop for Task<T> {
     fn drop(&mut self) {
         let written = self.written;
-        let closed = self.shared.with_task(&mut self.later, |state| {
+        let (unwritten, closed) = self.shared.with_task(&mut self.later, |state| {
+            let unwritten: Batch = state.conn.take_unwritten();
             state
                 .conn
                 .handle_transport_end(written, CloseCause::Abandoned);
-            state.conn.closed().cloned()
+            (unwritten, state.conn.closed().cloned())
         });
+        let was_writing: bool = !self.batch.is_empty() || self.unflushed;
+        if moves_messages(&unwritten) || (was_writing && moves_messages(&self.batch)) {
+            tracing::warn!(
+                "unwritten publishes or acks were dropped with their connection: if the program \
+                 is exiting, await `flush` or `close` first"
+            );
+        }
         let abandoned = || Arc::new(Closed::by_transport(CloseCause::Abandoned));
         self.shared.end(closed.unwrap_or_else(abandoned));
     }

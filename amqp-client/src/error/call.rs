@@ -6,7 +6,7 @@ use std::time::Duration;
 use amqp_codec::content::Property;
 use amqp_codec::{DecodeError, EncodeError, MethodId, ShortStr, TooLong};
 
-use super::{Closed, MessageTooLarge};
+use super::{BrokerText, Closed, MessageTooLarge};
 use crate::message::Publication;
 
 /// An invalid call. Nothing was sent.
@@ -141,7 +141,7 @@ pub enum NotSent {
 
 /// The error for a publish that was not sent. It contains the unsent message.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
-#[error("the message was not sent")]
+#[error("the message was not sent{}", BrokerText(.reason.closed()))]
 pub struct PublishError {
     /// Why the message was not sent.
     #[source]
@@ -149,6 +149,17 @@ pub struct PublishError {
     /// The message, with its exchange and routing key. A name that was too long is replaced, as [`Publication`]
     /// describes.
     pub publication: Box<Publication>,
+}
+
+impl UsageError {
+    pub(crate) fn closed(&self) -> Option<&Closed> {
+        match self {
+            UsageError::ConnectionClosed(closed) | UsageError::ChannelClosed(closed) => {
+                Some(closed)
+            }
+            _ => None,
+        }
+    }
 }
 
 impl NotSent {
@@ -163,12 +174,8 @@ impl NotSent {
     /// Returns how the channel or connection ended, or `None` if the publish failed for another reason.
     pub fn closed(&self) -> Option<&Closed> {
         match self {
-            NotSent::Usage(
-                UsageError::ConnectionClosed(closed) | UsageError::ChannelClosed(closed),
-            ) => Some(closed),
-            NotSent::Usage(_) | NotSent::Full | NotSent::Unconfirmed { .. } | NotSent::Blocked => {
-                None
-            }
+            NotSent::Usage(error) => error.closed(),
+            NotSent::Full | NotSent::Unconfirmed { .. } | NotSent::Blocked => None,
         }
     }
 }
@@ -188,7 +195,7 @@ impl PublishError {
 #[non_exhaustive]
 pub enum RequestError {
     /// The channel ended before the reply arrived.
-    #[error("{method} was not answered before the channel ended")]
+    #[error("{method} was not answered before the channel ended{}", BrokerText(Some(.closed)))]
     ChannelClosed {
         /// The request's method.
         method: MethodId,
@@ -197,7 +204,7 @@ pub enum RequestError {
         closed: Arc<Closed>,
     },
     /// The connection ended before the reply arrived.
-    #[error("{method} was not answered before the connection ended")]
+    #[error("{method} was not answered before the connection ended{}", BrokerText(Some(.closed)))]
     ConnectionClosed {
         /// The request's method.
         method: MethodId,

@@ -9,7 +9,7 @@ use amqp_codec::{DecodeError, MethodId, ReplyCode, ShortStr};
 
 use super::reason::{Reason, Subject};
 use super::reply_text;
-use super::text::{OneLine, short_text};
+use super::text::{BROKER_SAYS, OneLine, short_text};
 use crate::message::Publication;
 
 /// A protocol violation by the peer. The client closes the channel with [`Violation::code`]. If the violation is not
@@ -361,6 +361,21 @@ impl fmt::Display for Closed {
             // If the initiator is the library, the cause is omitted because `text` already describes it.
             (None, Some(cause)) if self.initiator != Initiator::Library => write!(f, ": {cause}"),
             (None, _) => Ok(()),
+        }
+    }
+}
+
+/// Ends the text of an error with the reply text, if it was the broker that closed. Most programs
+/// print an error without its sources.
+pub(crate) struct BrokerText<'a>(pub(crate) Option<&'a Closed>);
+
+impl fmt::Display for BrokerText<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Some(closed) if closed.initiator == Initiator::Server && !closed.text.is_empty() => {
+                write!(f, "{BROKER_SAYS}{}", OneLine(&closed.text))
+            }
+            Some(_) | None => Ok(()),
         }
     }
 }

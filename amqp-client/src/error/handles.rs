@@ -1,13 +1,14 @@
 use std::fmt;
+use std::str::Utf8Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use amqp_codec::MethodId;
+use amqp_codec::{DecodeError, MethodId};
 
 use super::connect::list;
 use super::{
-    Attempt, AttemptError, Chain, Closed, ConnectError, HandshakeError, MessageTooLarge, NotSent,
-    STALLED, TlsError, UsageError,
+    Attempt, AttemptError, BrokerText, Chain, Closed, ConnectError, HandshakeError,
+    MessageTooLarge, NotSent, STALLED, TlsError, UsageError,
 };
 use crate::config::ConfigError;
 use crate::counts::Counts;
@@ -25,6 +26,7 @@ pub use commit::CommitError;
 /// category of the error, and [`source`](std::error::Error::source) returns the typed cause.
 ///
 /// `{}` shows what has failed and names the cause in a few words, as in "the call cannot be made (reserved name)".
+/// If the broker has closed an open channel or connection, its reply text follows.
 /// `{:#}` appends the causes in full, on the same line.
 pub struct Error(Box<Repr>);
 
@@ -63,6 +65,9 @@ pub enum ErrorKind {
     /// A delivery exceeds the limits, and was skipped. Its channel stays open. Source:
     /// [`MessageTooLarge`].
     MessageTooLarge,
+    /// A part of a message cannot be read: its headers are malformed, or a name is not UTF-8.
+    /// Source: [`DecodeError`] or [`Utf8Error`].
+    Decode,
 }
 
 /// An operation that has a deadline.
@@ -127,6 +132,10 @@ enum Repr {
     },
     #[error("a delivery was skipped (message too large)")]
     MessageTooLarge(#[source] MessageTooLarge),
+    #[error("a value cannot be read (malformed or too large)")]
+    Decode(#[source] DecodeError),
+    #[error("a value cannot be read (not UTF-8)")]
+    Utf8(#[source] Utf8Error),
     #[error("the call cannot be made ({})", .0.label())]
     Usage(#[source] UsageError),
     #[error("the message was not sent ({})", label::not_sent(.reason))]
@@ -254,6 +263,7 @@ impl Error {
             }
             Repr::MessageTooLarge(_) => ErrorKind::MessageTooLarge,
             Repr::Reworded(reworded) => reworded.error.kind(),
+            Repr::Decode(_) | Repr::Utf8(_) => ErrorKind::Decode,
             Repr::Usage(_) => ErrorKind::Usage,
             Repr::NotSent { .. } => ErrorKind::NotSent,
             #[cfg(feature = "serde")]
@@ -312,6 +322,8 @@ impl Error {
             | Repr::Timeout { .. }
             | Repr::Stalled { .. }
             | Repr::MessageTooLarge(_)
+            | Repr::Decode(_)
+            | Repr::Utf8(_)
             | Repr::Usage(_)
             | Repr::Commit(CommitError::NotCommitted(_))
             | Repr::NotAcked(_)
@@ -362,7 +374,12 @@ impl Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !f.alternate() {
-            return self.0.fmt(f);
+            self.0.fmt(f)?;
+            return match &*self.0 {
+                // These name the cause in their own words.
+                Repr::Handshake { .. } | Repr::Reworded(_) => Ok(()),
+                _ => BrokerText(self.closed()).fmt(f),
+            };
         }
         Chain(&*self.0).fmt(f)?;
         let last: &Repr = match &*self.0 {

@@ -14,7 +14,7 @@ mod too_large;
 
 pub(crate) use call::STALLED;
 pub use call::{NotSent, PublishError, RequestError, UsageError};
-pub(crate) use closed::Refiner;
+pub(crate) use closed::{BrokerText, Refiner};
 pub use closed::{CloseCause, Closed, Initiator, IoError, Violation};
 pub use handshake::{HandshakeError, Step};
 #[cfg(feature = "tokio")]

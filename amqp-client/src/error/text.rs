@@ -4,17 +4,23 @@ use std::fmt;
 
 use amqp_codec::ShortStr;
 
-/// Displays an error and its causes on one line.
+/// Comes before the broker's reply text, at the end of an error's own text.
+pub(super) const BROKER_SAYS: &str = "; the broker says: ";
+
+/// Displays an error and its causes on one line, with the broker's reply text only once.
 #[cfg(feature = "tokio")]
 pub(crate) struct Chain<'a>(pub(crate) &'a dyn std::error::Error);
 
 #[cfg(feature = "tokio")]
 impl fmt::Display for Chain<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0)?;
-        match self.0.source() {
-            Some(source) => write!(f, ": {}", Chain(source)),
-            None => Ok(()),
+        let Some(source) = self.0.source() else {
+            return write!(f, "{}", self.0);
+        };
+        let (own, causes): (String, String) = (self.0.to_string(), Chain(source).to_string());
+        match own.rsplit_once(BROKER_SAYS) {
+            Some((start, reply)) if causes.contains(reply) => write!(f, "{start}: {causes}"),
+            Some(_) | None => write!(f, "{own}: {causes}"),
         }
     }
 }

@@ -108,7 +108,7 @@ pub(super) struct Channel<P> {
     consumers: Consumers,
     early: Option<Box<Early>>,
     pub(super) unsettled: Unsettled,
-    settlements: Settlements,
+    pub(super) settlements: Settlements,
     acks: Acks,
     /// The channel's outgoing frames that are queued behind a large message body, and the unsent part of that body.
     pub(super) backlog: Backlog,

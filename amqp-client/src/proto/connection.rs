@@ -31,6 +31,7 @@ use crate::config::{BrokerKind, ConnectOptions, Limits};
 use crate::error::{Closed, HandshakeError, UsageError};
 
 mod closing;
+mod offline;
 mod opening;
 mod output;
 mod recv;

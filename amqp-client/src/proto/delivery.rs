@@ -1,6 +1,7 @@
 //! Messages received from a queue, and their delivery tags.
 
 use std::fmt;
+use std::str::Utf8Error;
 use std::time::{Duration, SystemTime};
 
 use amqp_codec::basic::Properties;
@@ -23,6 +24,17 @@ pub struct DeliveryTag {
 }
 
 impl DeliveryTag {
+    /// The tag of a delivery that was built for a test. No channel to a broker accepts it.
+    pub(crate) const OFFLINE: DeliveryTag = DeliveryTag {
+        channel: ChannelId {
+            connection: u64::MAX,
+            incarnation: 0,
+            number: 1,
+        },
+        tag: 1,
+        needs_ack: true,
+    };
+
     /// The channel of the delivery.
     pub fn channel(&self) -> ChannelId {
         self.channel
@@ -238,8 +250,37 @@ impl Delivery {
     }
 
     /// The routing key that the message was published with.
+    /// To keep it as a `&str`, use [`routing_key_str`](Self::routing_key_str).
     pub fn routing_key(&self) -> ShortStr<'_> {
         short(self.content.string(ROUTING_KEY))
+    }
+
+    /// The [exchange](Self::exchange) as text that lives as long as the delivery.
+    ///
+    /// # Errors
+    /// The name is not UTF-8.
+    pub fn exchange_str(&self) -> Result<&str, Utf8Error> {
+        std::str::from_utf8(self.content.string(EXCHANGE))
+    }
+
+    /// The [routing key](Self::routing_key) as text that lives as long as the delivery.
+    ///
+    /// # Errors
+    /// The key is not UTF-8.
+    pub fn routing_key_str(&self) -> Result<&str, Utf8Error> {
+        std::str::from_utf8(self.content.string(ROUTING_KEY))
+    }
+
+    /// A property, such as [`Property::MessageId`], as text that lives as long as the delivery.
+    /// Returns `None` if the property is not set, or is no string, like the priority.
+    ///
+    /// # Errors
+    /// The value is not UTF-8. Some publishers use binary ids.
+    #[doc(alias("message_id_str", "correlation_id", "reply_to", "content_type"))]
+    pub fn property_str(&self, property: Property) -> Result<Option<&str>, Utf8Error> {
+        let value: Option<ShortStr<'_>> = self.content.raw_properties().short_str(property);
+        let bytes: Option<&[u8]> = value.and_then(|value| self.in_properties(value.as_bytes()));
+        bytes.map(std::str::from_utf8).transpose()
     }
 
     /// Replaces the exchange and the routing key.
@@ -252,7 +293,7 @@ impl Delivery {
         }
     }
 
-    /// The message id.
+    /// The message id. To keep it as a `&str`, use [`property_str`](Self::property_str).
     #[inline]
     pub fn message_id(&self) -> Option<ShortStr<'_>> {
         self.content.raw_properties().short_str(Property::MessageId)
@@ -274,11 +315,15 @@ impl Delivery {
     /// Like [`header`](Self::header), for a header whose value is text: a string or a byte array in UTF-8. Returns
     /// `None` for any other value.
     pub fn header_str(&self, name: impl AsRef<[u8]>) -> Option<&str> {
-        let value = self.header(name)?;
-        // The value lends its bytes only for its own lifetime, but they are a part of the encoded properties.
-        let (text, encoded) = (value.as_bytes()?, self.content.encoded_properties());
-        let start = text.as_ptr().addr().checked_sub(encoded.as_ptr().addr())?;
-        std::str::from_utf8(encoded.get(start..)?.get(..text.len())?).ok()
+        std::str::from_utf8(self.in_properties(self.header(name)?.as_bytes()?)?).ok()
+    }
+
+    /// Borrows a part of the encoded properties from the delivery. A decoded value lends these
+    /// bytes only for its own lifetime.
+    fn in_properties(&self, part: &[u8]) -> Option<&[u8]> {
+        let encoded: &[u8] = self.content.encoded_properties();
+        let start: usize = part.as_ptr().addr().checked_sub(encoded.as_ptr().addr())?;
+        encoded.get(start..)?.get(..part.len())
     }
 
     /// Returns the properties, which are decoded again on each call. If you need only the message id or one header,

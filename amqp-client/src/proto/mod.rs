@@ -151,6 +151,7 @@ mod tags;
 mod trace;
 mod transaction;
 mod unsettled;
+pub(crate) mod unwritten;
 mod view;
 
 pub use crate::error::RequestError;

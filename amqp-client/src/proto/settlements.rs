@@ -1,12 +1,14 @@
-//! Decides how long a graceful close waits for acks, nacks and rejects to take effect.
+//! Decides how long a graceful close or a flush waits for acks, nacks and rejects to take effect.
 //!
 //! A RabbitMQ channel holds back settlements while a quorum queue has 32 of its commands pending, and discards them
 //! when it closes (`rabbit_fifo_client.erl`). basic.cancel and basic.get go through the queue's log, so their replies
 //! prove that earlier settlements are in effect. No method without side effects proves that for later ones.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use amqp_codec::MethodId;
+
+use super::after;
 
 /// So many settlements are never held back. Each can cause a second command: the return of a delivery that arrives at
 /// the channel after basic.cancel.
@@ -26,6 +28,9 @@ pub(super) struct Settlements {
     /// Whether a cancel may have crossed many deliveries. The broker's channel returns each of them
     /// with a command of its own. Those that it still holds back at the close count as failed.
     may_return_many: bool,
+    /// How many of `sent` came before the last pause of a flush.
+    before_pause: u64,
+    pause_ends: Option<Instant>,
 }
 
 /// What a graceful close waits for.
@@ -53,6 +58,16 @@ impl Settlements {
             MethodId::BASIC_GET => *self = Settlements::default(),
             _ => {}
         }
+    }
+
+    /// Returns until when a flush pauses, once the broker has read the settlements.
+    pub(super) fn pause_after_flush(&mut self, now: Instant) -> Option<Instant> {
+        let in_effect: u64 = self.before_cancel.max(self.before_pause);
+        if self.sent.saturating_sub(in_effect) > NEVER_HELD_BACK {
+            self.before_pause = self.sent;
+            self.pause_ends = Some(after(now, PAUSE));
+        }
+        self.pause_ends.filter(|end| *end > now)
     }
 
     pub(super) fn may_be_held_back(&self) -> bool {

@@ -1,6 +1,7 @@
 //! The operations on one channel.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use amqp_codec::connection::TuneOk;
 use amqp_codec::frame::{FRAME_MIN_SIZE, method_frame_len};
@@ -239,6 +240,17 @@ impl<P: PublishData> ChannelView<'_, P> {
         self.channel
             .commit_or_rollback(request, &tx::Rollback {}, self.shared);
         Ok(())
+    }
+
+    /// Answers `request` when the broker has read the earlier frames of an open or closing channel.
+    pub(crate) fn flush(&mut self, request: RequestId) {
+        self.channel.flush(request, self.shared);
+    }
+
+    /// Returns until when the broker may hold back the settlements that it has just read.
+    pub(crate) fn pause_after_flush(&mut self, now: Instant) -> Option<Instant> {
+        let end: Option<Instant> = self.channel.settlements.pause_after_flush(now);
+        end.filter(|_| self.shared.broker.holds_back_settlements)
     }
 
     /// Abandons a request, so that its reply causes no event. When the reply arrives, the client undoes the request: it

@@ -627,7 +627,11 @@ async fn rule_24_a_406_says_which_queue_and_which_argument() {
     assert_eq!(error.what, "the queue 'changed'");
     assert_eq!(error.argument.as_deref(), Some("x-message-ttl"));
     assert_eq!(
-        error.to_string(),
+        error
+            .to_string()
+            .split_once("; the broker says: ")
+            .unwrap()
+            .0,
         "the queue 'changed' cannot be declared because its argument 'x-message-ttl' differs"
     );
 }

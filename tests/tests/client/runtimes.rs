@@ -149,3 +149,55 @@ fn all_parts_tell_that_the_runtime_of_the_client_has_ended() {
         assert!(failures.iter().all(|it| has_id(&it.publication.message)));
     });
 }
+
+#[test]
+fn what_is_flushed_survives_the_end_of_the_runtime() {
+    let brokers = running();
+    let broker = brokers.block_on(restartable());
+    let work = broker.queue("work");
+    assert!(work.declare());
+    let start = || connect(options(broker.address()).separate_connections());
+    resting().block_on(async {
+        let client = start().await;
+        for _ in 0..30 {
+            client
+                .fire_and_forget()
+                .publish("", "work", message("tea"))
+                .await
+                .unwrap();
+        }
+        client.flush().await.unwrap();
+    });
+    assert_eq!(work.ready(), 30);
+    let client = resting().block_on(async {
+        let client = start().await;
+        let mut subscription = consume(&client, "work").await;
+        for _ in 0..30 {
+            next(&mut subscription).await.ack();
+        }
+        client.flush().await.unwrap();
+        client
+    });
+    assert_eq!((work.unacked(), work.ready()), (0, 0));
+    assert!(brokers.block_on(client.flush()).is_err());
+}
+
+#[tokio::test]
+async fn a_thread_without_a_runtime_cancels_a_subscription() {
+    let (broker, client) = stage().await;
+    let work = broker.queue("work");
+    client
+        .publisher()
+        .publish_again(publication())
+        .await
+        .unwrap();
+    let mut subscription = consume(&client, "work").await;
+    let (held, canceller) = (next(&mut subscription).await, subscription.canceller());
+    let cancel = async { std::thread::spawn(move || canceller.cancel()) };
+    let (end, _) = tokio::join!(soon("the end", subscription.next()), cancel);
+    assert!(end.is_none() && subscription.error().is_none());
+    held.ack();
+    until("the cancel", || work.consumers() + work.unacked() == 0).await;
+    assert_eq!(work.ready(), 0);
+    assert!(client.health().is_ready());
+}

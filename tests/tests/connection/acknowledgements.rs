@@ -22,6 +22,7 @@ on_each_broker!(
     tags_of_another_channel_are_refused_here,
     consumers_end,
     recover_delivers_again,
+    what_is_flushed_survives_an_exit,
 );
 
 async fn publish(connection: &Connection, queue: &str, bodies: &[&'static str]) {
@@ -372,4 +373,49 @@ async fn recover_delivers_again(broker: &'static Broker) {
     let mut raw = raw(broker.address(), &vhost).await;
     assert_eq!(raw.message_count(1, key.as_str().unwrap()).await, 0);
     connection.close().await.unwrap();
+}
+
+/// Runs `main` on one thread, and then drops its runtime, as the return from a program does.
+async fn run_and_exit(main: impl Future<Output = ()> + Send + 'static) {
+    let run = || {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.enable_all().build().unwrap().block_on(main);
+    };
+    tokio::task::spawn_blocking(run).await.unwrap();
+}
+
+async fn what_is_flushed_survives_an_exit(broker: &'static Broker) {
+    let vhost = broker.vhost("flush").await;
+    let connection = connect(&vhost.uri).await;
+    declare(&connection, "q").await;
+    let uri = vhost.uri.clone();
+    run_and_exit(async move {
+        let channel = channel(&connect(&uri).await).await;
+        for number in 0..=30 {
+            channel
+                .publish("", "q", Message::new(vec![number]))
+                .await
+                .unwrap();
+        }
+        channel.flush().await.unwrap();
+    })
+    .await;
+    let uri = vhost.uri.clone();
+    run_and_exit(async move {
+        let connection = connect(&uri).await;
+        let mut consumer = channel(&connection)
+            .await
+            .consume(Consume::new("q"))
+            .await
+            .unwrap();
+        for _ in 0..30 {
+            next_delivery(&mut consumer).await.ack().unwrap();
+        }
+        connection.flush().await.unwrap();
+    })
+    .await;
+    assert_eq!(
+        got_back(&channel(&connection).await, "q").await.body(),
+        [30]
+    );
 }

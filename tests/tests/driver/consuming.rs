@@ -30,6 +30,24 @@ async fn consuming(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_canceller_cancels_once_and_keeps_nothing_open() {
+    let (mut peer, connection) = connected().await;
+    let (_, on, consumer) = consuming(&mut peer, &connection, Consume::new("q")).await;
+    let canceller = consumer.canceller();
+    let reader = tokio::spawn(futures_util::StreamExt::count(consumer));
+    settle().await;
+    canceller.cancel();
+    canceller.cancel();
+    let basic::Cancel { consumer_tag, .. } = peer.expect(on).await;
+    peer.send_deliver(on, "c", 1, &Properties::EMPTY, b"m")
+        .await;
+    peer.send(on, basic::CancelOk { consumer_tag }).await;
+    assert_eq!(reader.await.unwrap(), 1);
+    canceller.cancel();
+    peer.accept_channel_close(on).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn consumer_that_the_server_cancels() {
     for no_wait in [true, false] {
         let (mut peer, connection) = connected().await;

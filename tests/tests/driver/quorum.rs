@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use amqp_client::codec::basic::{self, Properties};
-use amqp_client::codec::{short, table};
+use amqp_client::codec::{channel, short, table};
 use amqp_client::{Channel, ConnectOptions, Connection, Consume, Consumer};
 use amqp_tests::peer::Greeting;
 
@@ -109,4 +109,24 @@ async fn timed_out_deliveries_are_not_returned() {
         .await;
     settle().await;
     assert!(consumer.next().await.unwrap().is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flush_pauses_when_many_acks_have_added_up() {
+    let (mut peer, connection, channel, mut consumer) = consuming(50).await;
+    for tag in 1..=32 {
+        consumer.next().await.unwrap().unwrap().ack().unwrap();
+        let flush = async {
+            match tag < 20 {
+                true => channel.flush().await.unwrap(),
+                false => connection.flush().await.unwrap(),
+            }
+        };
+        let (((), took), ()) = tokio::join!(timed(flush), async {
+            peer.expect::<basic::Ack>(1).await;
+            peer.expect::<channel::Flow>(1).await;
+            peer.send(1, channel::FlowOk::default()).await;
+        });
+        assert_eq!(took.as_millis() >= 200, tag % 16 == 0, "{tag}");
+    }
 }

@@ -52,6 +52,7 @@ pub(super) enum Cause {
     /// Its worker stops, or its client closes.
     Asked,
     Failed,
+    /// The application has dropped or cancelled it.
     Dropped,
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
 use amqp_codec::ShortStr;
@@ -10,12 +10,12 @@ use futures_core::Stream;
 use tokio::time::timeout;
 
 use super::delivery::Delivery;
-use super::feed::Acks;
+use super::feed::{Acks, Feed};
 use super::life::{Cause, Phase, Trigger};
 use super::owner;
 use super::reader::{Item, Reader};
 use super::state::ConsumeState;
-use crate::api::Consume;
+use crate::api::{Canceller, Consume};
 use crate::client::session::connections::Handle;
 use crate::error::Error;
 
@@ -82,6 +82,19 @@ impl Subscription {
         &self.reader.feed.consume.method.consumer_tag
     }
 
+    /// Returns a handle with which another task can end the subscription, with the same effect as
+    /// dropping it. The stream ends at once. Unread deliveries are requeued, or with
+    /// [`no_ack`](Consume::no_ack) they are [lost](crate::client::ClientEvent::MessagesLost).
+    pub fn canceller(&self) -> Canceller {
+        let client: Weak<ConsumeState> = Arc::downgrade(&self.reader.client);
+        let feed: Weak<Feed> = Arc::downgrade(&self.reader.feed);
+        Canceller::new(move || {
+            if let (Some(client), Some(feed)) = (client.upgrade(), feed.upgrade()) {
+                cancel(&client, &feed);
+            }
+        })
+    }
+
     /// Changes the [prefetch limit](Consume::prefetch), in the background and for all later connections. 0 means no
     /// limit, or 65,535 on a stream. The call does nothing for a consumer without acks.
     ///
@@ -133,7 +146,7 @@ impl Subscription {
     }
 
     /// Returns the error that ended the subscription. Returns `None` if the subscription is still running, or if it
-    /// ended because the application closed the client.
+    /// ended because the application cancelled it or closed the client.
     pub fn error(&self) -> Option<Arc<Error>> {
         let Reader { client, feed } = &self.reader;
         let abandoned = || client.connections.check_runtime().err().map(Arc::new);
@@ -172,11 +185,14 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        let Reader { client, feed } = &self.reader;
-        feed.advance(Trigger::Stop(Cause::Dropped));
-        if client.subscriptions.note_drop(feed.queue()) {
-            client.topology.forget_if_auto_delete(feed.queue());
-        }
+        cancel(&self.reader.client, &self.reader.feed);
+    }
+}
+
+fn cancel(client: &ConsumeState, feed: &Feed) {
+    feed.advance(Trigger::Stop(Cause::Dropped));
+    if client.subscriptions.note_drop(feed.queue()) {
+        client.topology.forget_if_auto_delete(feed.queue());
     }
 }
 

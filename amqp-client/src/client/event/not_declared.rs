@@ -3,12 +3,12 @@
 use std::fmt::Display;
 
 use crate::client::broker_errors::refuses_transient_queues;
-use crate::error::Error;
 use crate::error::reason::Reason;
+use crate::error::{BrokerText, Error};
 
 /// A part of a topology that could not be declared.
 #[derive(Debug, thiserror::Error)]
-#[error("{what} cannot be declared{}", because(.argument, .error))]
+#[error("{what} cannot be declared{}{}", because(.argument, .error), BrokerText(.error.closed()))]
 #[non_exhaustive]
 pub struct NotDeclared {
     /// The type and name of the part, for example `the queue 'billing'`.

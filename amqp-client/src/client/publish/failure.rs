@@ -9,7 +9,7 @@ use amqp_codec::{ReplyCode, ShortStr, TooLong};
 
 use crate::api::Connection;
 use crate::client::session::pool::Pool;
-use crate::error::{Chain, CloseCause, Closed, Error, NotSent, OneLine, UsageError};
+use crate::error::{BrokerText, Chain, CloseCause, Closed, Error, NotSent, OneLine, UsageError};
 use crate::message::{Message, Publication};
 use crate::names::owned;
 use crate::outcome::{Outcome, Returned, UnknownReason};
@@ -267,7 +267,8 @@ impl fmt::Display for FailureReason {
             }
             FailureReason::NotSent(reason) => write!(f, "the message was not sent: {reason}"),
             FailureReason::Invalid(error) => {
-                write!(f, "the message cannot be published ({})", error.label())
+                write!(f, "the message cannot be published ({})", error.label())?;
+                BrokerText(error.closed()).fmt(f)
             }
         }
     }

@@ -39,7 +39,8 @@ impl FireAndForget {
     }
 
     /// Puts a message into the outgoing buffer. Even if this method returns `Ok`, the message can still be lost on the
-    /// way to the broker, or be dropped as unroutable.
+    /// way to the broker, or be dropped as unroutable. Before the program exits, await
+    /// [`Client::flush`](crate::Client::flush) or [`Client::close`](crate::Client::close).
     ///
     /// The publish first waits for an open channel, and for a repair of its exchange or for the broker's disk, each at most until the [RPC
     /// deadline](crate::ConnectOptions::rpc_deadline). It then waits at most 30 seconds for room in the buffer.

@@ -140,6 +140,22 @@ impl Connections {
         self.state.replace_if(|state| !state.is_closed(), new)
     }
 
+    pub(in crate::client) async fn flush(&self) -> Result<(), Error> {
+        let session: Option<Arc<Session>> = self.session.borrow().clone();
+        let Some(session) = session else {
+            let state: State = self.state.borrow().clone();
+            return Err(match state {
+                State::Closed => self.why_closed(),
+                State::Recovering(closed) => UsageError::ConnectionClosed(closed).into(),
+                State::Connecting | State::Ready(_) => UsageError::NotConnected.into(),
+            });
+        };
+        for pool in session.publishing_pools().chain(session.spare.pool()) {
+            pool.connection.flush().await?;
+        }
+        Ok(())
+    }
+
     /// Closes the client. Returns its main, second and spare connection.
     pub(in crate::client) fn close(&self) -> [Option<Connection>; 3] {
         let old = self.state.replace(State::Closed);

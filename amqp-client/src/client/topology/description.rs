@@ -3,7 +3,7 @@
 #[cfg(feature = "serde")]
 mod definitions;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +36,17 @@ pub struct Topology {
     items: Vec<Item>,
 }
 
-#[derive(Debug, Clone)]
+/// Topologies are equal if they declare the same parts, in any order.
+impl PartialEq for Topology {
+    fn eq(&self, other: &Self) -> bool {
+        let parts = |topology: &Topology| -> HashMap<Key, Arc<Item>> {
+            topology.clone().into_items().into_iter().collect()
+        };
+        parts(self) == parts(other)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq)]
 pub(in crate::client) enum Item {
     Exchange(ExchangeDeclare),
     Queue {

@@ -2,7 +2,7 @@
 
 use std::task::{Poll, Waker};
 
-use amqp_codec::MethodId;
+use amqp_codec::{MethodId, ShortStr};
 
 use super::State;
 use crate::driver::later::Wakeup;
@@ -60,6 +60,25 @@ impl State {
     pub(in crate::driver) fn add_cancel(&mut self, request: RequestId, consumer: ConsumerId) {
         self.cancels.insert(request, consumer);
         self.raise_consumer_budget(consumer);
+    }
+
+    /// Cancels a consumer, unless that has begun. A second cancel could hit a successor with its tag.
+    pub(in crate::driver) fn cancel_once(
+        &mut self,
+        channel: ChannelId,
+        consumer: ConsumerId,
+        tag: ShortStr<'static>,
+    ) {
+        if self.is_cancelled(consumer) || self.cancels.values().any(|other| *other == consumer) {
+            return;
+        }
+        let request: RequestId = self.conn.next_request();
+        // If the channel is not open, the consumer ends with it.
+        if let Ok(mut view) = self.conn.channel(channel)
+            && view.cancel(request, tag).is_ok()
+        {
+            self.add_cancel(request, consumer);
+        }
     }
 
     /// Abandons a request whose caller no longer waits, even if the reply has arrived. Releases what the caller would

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use amqp_codec::MethodId;
 
 use super::Error;
-use crate::error::{Chain, Closed, Initiator, RequestError, UsageError};
+use crate::error::{BrokerText, Chain, Closed, Initiator, RequestError, UsageError};
 
 /// Why a commit did not succeed. `{:#}` also shows the causes.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -57,10 +57,15 @@ impl fmt::Display for CommitError {
         match self {
             _ if f.alternate() => Chain(self).fmt(f),
             CommitError::NotCommitted(error) => {
-                write!(f, "the transaction was not committed ({})", error.label())
+                write!(f, "the transaction was not committed ({})", error.label())?;
+                BrokerText(error.closed()).fmt(f)
             }
             CommitError::NotSent(_) => f.write_str("the commit was not sent"),
-            CommitError::Refused(_) => f.write_str("the broker refused the commit"),
+            CommitError::Refused(closed) => write!(
+                f,
+                "the broker refused the commit{}",
+                BrokerText(Some(closed))
+            ),
             CommitError::Unknown(_) => {
                 f.write_str("it is unknown whether the transaction was committed")
             }

@@ -1,8 +1,9 @@
 //! Conversions into [`Error`].
 
+use std::str::Utf8Error;
 use std::sync::Arc;
 
-use amqp_codec::TooLong;
+use amqp_codec::{DecodeError, TooLong};
 
 use super::{CommitError, Error, NotAcked, Operation, Repr};
 use crate::config::ConfigError;
@@ -76,6 +77,18 @@ impl From<CommitError> for Error {
 impl From<MessageTooLarge> for Error {
     fn from(message: MessageTooLarge) -> Self {
         Repr::MessageTooLarge(message).into()
+    }
+}
+
+impl From<DecodeError> for Error {
+    fn from(error: DecodeError) -> Self {
+        Repr::Decode(error).into()
+    }
+}
+
+impl From<Utf8Error> for Error {
+    fn from(error: Utf8Error) -> Self {
+        Repr::Utf8(error).into()
     }
 }
 

@@ -98,6 +98,31 @@ fn an_error_does_not_repeat_its_source() {
 }
 
 #[test]
+fn an_error_without_its_sources_has_the_text_of_the_broker() {
+    let usage = || UsageError::ChannelClosed(closed());
+    let unsent = PublishError {
+        reason: usage().into(),
+        publication: publication(),
+    };
+    let says = "; the broker says: NOT_FOUND - no exchange 'x'";
+    for (shown, start) in [
+        (
+            Error::from(usage()).to_string(),
+            "the channel is not open (code 404)",
+        ),
+        (unsent.to_string(), "the message was not sent"),
+        (
+            CommitError::Refused(closed()).to_string(),
+            "the broker refused the commit",
+        ),
+    ] {
+        assert_eq!(shown, format!("{start}{says}"));
+    }
+    let lost = Error::from(closed_by_reset()).to_string();
+    assert_eq!(lost, "the channel is not open (connection lost)");
+}
+
+#[test]
 fn a_failed_commit_tells_how_its_channel_ended() {
     for usage in [
         UsageError::ChannelClosed(closed()),

@@ -237,7 +237,10 @@ impl<P: PublishData> Channel<P> {
         if [ReplyCode::PRECONDITION_FAILED, ReplyCode::CONTENT_TOO_LARGE].contains(&closed.code)
             && self.has_only_published
             && self.publishes_in_flight() > 0
-            && self.rpcs.awaited().is_none()
+            && self
+                .rpcs
+                .awaited()
+                .is_none_or(|rpc| rpc.method == MethodId::CHANNEL_FLOW)
         {
             closed.method.get_or_insert(MethodId::BASIC_PUBLISH);
         }

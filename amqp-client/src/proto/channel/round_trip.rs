@@ -1,12 +1,15 @@
-//! The round trip that shows that no basic.return follows an ack or a commit-ok.
+//! The round trip that shows that no basic.return follows an ack or a commit-ok, or that the broker
+//! has read all earlier frames of the channel.
 //!
 //! The method is channel.flow with the value that the channel already has. The specification requires a reply, and it
 //! needs no permission. A second confirm.select is not harmless: GarageMQ starts another task for each.
 
-use amqp_codec::{Method, MethodId, channel};
+use amqp_codec::{Method, MethodId, ReplyCode, ShortStr, channel};
 
+use super::life::Life;
 use super::{Channel, Mode, Shared, encode};
 use crate::error::Violation;
+use crate::proto::ids::RequestId;
 use crate::proto::publishes::PublishData;
 use crate::proto::rpc::Rpc;
 
@@ -15,6 +18,23 @@ impl<P: PublishData> Channel<P> {
         channel::Flow {
             active: self.wants_deliveries,
             ..Default::default()
+        }
+    }
+
+    /// Whether the channel may have sent something that the broker has not answered.
+    pub(in crate::proto) fn may_need_flush(&self) -> bool {
+        !matches!(self.life, Life::Reserved | Life::Free)
+            && (!self.has_only_published || self.published_without_confirms || self.has_unsettled())
+    }
+
+    /// Answers `request` when the broker has read the channel's earlier frames. A channel that is
+    /// closing can send no more, but its close-ok proves the same.
+    pub(in crate::proto) fn flush(&mut self, request: RequestId, shared: &mut Shared<P>) {
+        if self.is_open() {
+            self.call(request, &self.unchanged_flow(), shared);
+        } else {
+            let code: ReplyCode = ReplyCode::REPLY_SUCCESS;
+            self.close(Some(request), false, code, ShortStr::EMPTY, shared);
         }
     }
 

@@ -6,10 +6,11 @@ use amqp_codec::link::Batch;
 use bytes::Buf;
 
 use super::{Connection, State, index};
+use crate::error::UsageError;
 use crate::proto::after;
 use crate::proto::channel::{Channel, Mode};
 use crate::proto::event::Event;
-use crate::proto::ids::PublishSeq;
+use crate::proto::ids::{ChannelId, PublishSeq};
 use crate::proto::publishes::{PublishData, PublishState};
 
 /// What the connection knows about the batch of its owner.
@@ -54,6 +55,25 @@ impl<P: PublishData> Connection<P> {
     pub fn bytes_written(&self, batch: &Batch) -> u64 {
         let handed_out: u64 = self.shared.outgoing.handed_out();
         handed_out.saturating_sub(batch.remaining() as u64)
+    }
+
+    /// The channels on which the broker may not have read a publish or a settlement yet.
+    pub(crate) fn channels_to_flush(&self) -> Result<Vec<ChannelId>, UsageError> {
+        self.check_open()?;
+        let channels = self.channels.iter().flatten();
+        let used = channels.filter(|channel| channel.may_need_flush());
+        Ok(used.map(|channel| channel.id).collect())
+    }
+
+    /// Takes the next frames, for an owner that will never write them. That includes those that
+    /// wait behind a request.
+    pub(crate) fn take_unwritten(&mut self) -> Batch {
+        for channel in self.channels.iter_mut().flatten() {
+            channel.send_all_deferred(&mut self.shared);
+        }
+        let mut batch = Batch::new();
+        self.poll_transmit(self.shared.now, &mut batch);
+        batch
     }
 
     /// The next deadline of a connection that has ended.

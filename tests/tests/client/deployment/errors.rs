@@ -287,7 +287,7 @@ async fn a_commit_that_had_no_effect_shows_the_reply() {
     let error: CommitError = transaction.commit().await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        "the transaction was not committed (code 404)"
+        "the transaction was not committed (code 404); the broker says: NOT_FOUND - no exchange 'none' in vhost '/'"
     );
     let all: String = format!("{error:#}");
     assert!(all.contains("404 NOT_FOUND - no exchange 'none'"), "{all}");

@@ -226,7 +226,11 @@ async fn a_transient_queue_fails_once_with_advice_on_v4_3() {
     let topology = durable("lasting").queue(QueueDeclare::new("q"));
     let error = client.declare(topology).await.unwrap_err();
     assert_eq!(
-        error.to_string(),
+        error
+            .to_string()
+            .split_once("; the broker says: ")
+            .unwrap()
+            .0,
         "the queue 'q' cannot be declared because the broker refuses transient queues: make it durable() or exclusive()"
     );
     assert!(matches!(error, TopologyError::Connection(_)));

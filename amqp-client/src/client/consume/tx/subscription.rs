@@ -9,7 +9,7 @@ use futures_core::Stream;
 
 use super::delivery::TxDelivery;
 use super::precheck::Precheck;
-use crate::api::Consume;
+use crate::api::{Canceller, Consume};
 use crate::client::consume::feed::Acks;
 use crate::client::consume::state::ConsumeState;
 use crate::client::consume::subscription::Subscription;
@@ -75,6 +75,12 @@ impl TxSubscription {
     )]
     pub fn next(&mut self) -> impl Future<Output = Option<TxDelivery>> + Send + Unpin {
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx))
+    }
+
+    /// Returns a handle with which another task can end the subscription, as
+    /// [`Subscription::canceller`] does.
+    pub fn canceller(&self) -> Canceller {
+        self.subscription.canceller()
     }
 
     /// Returns the error that ended the subscription, as [`Subscription::error`] does. The subscription also ends with an

@@ -14,6 +14,7 @@ use crate::client::publish::prepare::Defaults;
 use crate::client::session::connections::Route;
 use crate::config::{ConfirmOptions, NEVER};
 use crate::message::Publication;
+use crate::when::when;
 
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(30);
 
@@ -172,6 +173,8 @@ impl Publisher {
     pub fn without_return_numbers(self) -> Self {
         self.with(|options| options.confirm = options.confirm.clone().without_return_numbers())
     }
+
+    when!();
 
     /// Publishes without the mandatory flag, so the broker drops unroutable messages. You can still
     /// set the flag on individual messages with [`Message::mandatory`](crate::Message::mandatory).

@@ -1,0 +1,62 @@
+//! Waits until the broker has read what the program has sent.
+//!
+//! It is not enough that the socket has taken the bytes. A process that exits with unread input
+//! resets the connection, and that discards what is still on its way.
+
+use std::sync::Arc;
+
+use amqp_codec::MethodId;
+use tokio::time::{Instant, sleep_until};
+
+use super::call::Call;
+use super::state::{Shared, State};
+use crate::error::{Error, RequestError, UsageError};
+use crate::proto::ChannelId;
+
+impl Shared {
+    /// Makes a round trip on each channel that needs one, all at the same time.
+    pub(crate) async fn flush(self: &Arc<Self>) -> Result<(), Error> {
+        let mut channels: Vec<ChannelId> = self.read(|state| state.conn.channels_to_flush())?;
+        let mut flushed: Vec<ChannelId> = Vec::new();
+        // If a close ends the round trip of a channel, the second pass waits for its close-ok.
+        for _ in 0..2 {
+            let mut calls: Vec<(ChannelId, Call)> = Vec::new();
+            for channel in channels.drain(..) {
+                match self.start_flush(channel) {
+                    Ok(call) => calls.push((channel, call)),
+                    Err(UsageError::NoChannel) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
+            for (channel, call) in calls {
+                match call.answer(MethodId::CHANNEL_FLOW).await {
+                    Ok(_) => flushed.push(channel),
+                    Err(RequestError::ChannelClosed { .. }) => channels.push(channel),
+                    Err(error) => return Err(error.into()),
+                }
+            }
+        }
+        self.pause_after_flush(&flushed).await;
+        Ok(())
+    }
+
+    /// Gives the queues time for the settlements that the broker's channels may hold back.
+    pub(crate) async fn pause_after_flush(&self, channels: &[ChannelId]) {
+        let now: std::time::Instant = Instant::now().into_std();
+        let end_of_pause = |channel: &ChannelId| {
+            self.with(|state| state.conn.channel(*channel).ok()?.pause_after_flush(now))
+        };
+        if let Some(end) = channels.iter().filter_map(end_of_pause).max() {
+            sleep_until(end.into()).await;
+        }
+    }
+
+    fn start_flush(self: &Arc<Self>, channel: ChannelId) -> Result<Call, UsageError> {
+        let flush = |state: &mut State, request| {
+            state.conn.channel(channel)?.flush(request);
+            Ok(())
+        };
+        let (request, ()) = self.with(|state| state.request(flush))?;
+        Ok(Call::new(self.clone(), request, channel))
+    }
+}
