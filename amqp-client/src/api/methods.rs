@@ -50,9 +50,9 @@ impl<M> Channel<M> {
     /// trip: a channel.flow that changes nothing.
     ///
     /// A flush is not a confirm. The broker can still drop a message that is unroutable or meets a
-    /// full queue, or lose it in a crash. In transaction mode, nothing takes effect without a commit.
+    /// full queue, or lose it in a crash. In a transaction, nothing takes effect without a commit.
     ///
-    /// RabbitMQ holds back the settlements for a busy quorum queue, and no reply tells for how long.
+    /// RabbitMQ holds back settlements for a busy quorum queue, and no reply tells for how long.
     /// Once more than 15 settlements have added up, a flush therefore also waits 200 milliseconds,
     /// so do not flush after each ack. A queue that needs longer may deliver those messages again.
     /// [`close`](Self::close) is safer, because it cancels the consumers first.

@@ -22,7 +22,7 @@ impl<M: Mode> Channel<M> {
     /// of their calls, but a new publish may overtake them.
     ///
     /// When the call succeeds, the message is in the outgoing buffer. The message may be lost if the program exits
-    /// before [`flush`](Self::flush) or [`Connection::close`](super::Connection::close) has returned.
+    /// before [`flush`](Self::flush) or [`Connection::close`](super::Connection::close) returns.
     ///
     /// In confirm mode the result is a [`Confirm`](super::Confirm), a future that resolves to the outcome of the
     /// publish. You can await each `Confirm` immediately, or collect many and await them later. In other modes a

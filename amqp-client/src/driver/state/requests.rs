@@ -62,7 +62,7 @@ impl State {
         self.raise_consumer_budget(consumer);
     }
 
-    /// Cancels a consumer, unless that has begun. A second cancel could hit a successor with its tag.
+    /// Cancels a consumer, unless that has begun. A second cancel could hit its successor.
     pub(in crate::driver) fn cancel_once(
         &mut self,
         channel: ChannelId,
