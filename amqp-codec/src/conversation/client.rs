@@ -129,7 +129,10 @@ impl Client {
                     Phase::Finishing => self.finish(),
                     Phase::Reading(count) => self.read(count, referee),
                     Phase::Searching => self.clean_up(),
-                    Phase::Closing => wire.method(0, close()),
+                    Phase::Closing => {
+                        self.leftovers.clear();
+                        wire.method(0, close());
+                    }
                 }
             }
             self.follow(wire, referee);
@@ -295,9 +298,6 @@ impl Client {
                 self.phase = Phase::Reading(0);
             }
             (_, Method::ChannelCloseOk(_)) => self.queues.closed(number),
-            (request, _) if self.phase == Phase::Closing => {
-                self.leftovers.retain(|delete| *delete != request)
-            }
             _ => {}
         }
     }

@@ -96,7 +96,8 @@ impl Channel {
 
     /// Reports all that is still open.
     pub(super) fn end(mut self, events: &mut Vec<Event>) {
-        self.end_messages(events);
+        self.cut_short(Side::Client, events);
+        self.cut_short(Side::Server, events);
         for ending in self.endings {
             let state: PublishState = match ending.reply {
                 MethodId::TX_COMMIT_OK => PublishState::Unknown,
@@ -117,7 +118,8 @@ impl Channel {
         self.past = Past::Unknown;
         self.publishes
             .end_up_to(u64::MAX, PublishState::Unknown, events);
-        self.end_messages(events);
+        self.cut_short(Side::Client, events);
+        self.cut_short(Side::Server, events);
         self.deliveries.end(DeliveryState::Unknown, events);
     }
 }

@@ -1,7 +1,7 @@
 //! The public calls, and the opening and closing of channels.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
@@ -18,8 +18,8 @@ const DEFAULT_LIMIT: usize = 1_000_000;
 #[derive(Debug, Clone)]
 pub struct Observer {
     channels: BTreeMap<u16, Box<Channel>>,
-    /// The numbers on which frames for an ended channel may still come.
-    overlapping: BTreeSet<u16>,
+    /// What later channels inherit from their number, unless that is `Past::Known`.
+    pasts: BTreeMap<u16, Past>,
     /// Channels may be open that are not in `channels`.
     has_gap: bool,
     /// The side that has sent the first connection.close.
@@ -40,7 +40,7 @@ impl Observer {
     pub fn new() -> Self {
         Self {
             channels: BTreeMap::new(),
-            overlapping: BTreeSet::new(),
+            pasts: BTreeMap::new(),
             has_gap: false,
             closed_by: None,
             frames: 0,
@@ -126,9 +126,18 @@ impl Observer {
     }
 
     fn entries_of(&self, number: u16) -> usize {
+        let past: usize = self.pasts.contains_key(&number).into();
         self.channels
             .get(&number)
-            .map_or(0, |channel| channel.len())
+            .map_or(past, |channel| channel.len())
+    }
+
+    fn past_of(&self, number: u16) -> Past {
+        match self.pasts.get(&number) {
+            Some(past) => *past,
+            None if self.has_gap => Past::Overlapping,
+            None => Past::Known,
+        }
     }
 
     fn drain(&mut self, end: fn(Channel, &mut Vec<Event>)) -> Vec<Event> {
@@ -136,6 +145,7 @@ impl Observer {
         for channel in mem::take(&mut self.channels).into_values() {
             end(*channel, &mut events);
         }
+        self.pasts.clear();
         self.entries = 0;
         self.has_gap = true;
         events
@@ -174,12 +184,13 @@ impl Observer {
             }
             _ => {}
         }
-        if self.has_gap && !self.channels.contains_key(&number) {
+        let past: Past = self.past_of(number);
+        if (self.has_gap || past == Past::Unknown) && !self.channels.contains_key(&number) {
             self.replace(number, Past::Unknown, events);
         }
         let Some(channel) = self.channels.get_mut(&number) else {
             return match id {
-                Some(MethodId::BASIC_DELIVER) if self.overlapping.contains(&number) => Ok(()),
+                Some(MethodId::BASIC_DELIVER) if past == Past::Overlapping => Ok(()),
                 Some(id) => Err(Rule::ChannelNotOpen(id)),
                 None => Ok(()),
             };
@@ -197,10 +208,8 @@ impl Observer {
             Frame::Body { payload, .. } => return channel.body(side, payload, events),
             Frame::Heartbeat => return Ok(()),
         };
-        match channel.content(side) {
-            Some(_) => return Err(Rule::ContentOrder),
-            content => *content = Content::begin(side, method, number, self.frames, time),
-        }
+        let content: Option<Content> = Content::begin(side, method, number, self.frames, time);
+        channel.begin(side, content, events)?;
         match side {
             Side::Client => channel.client_sends(method, events),
             Side::Server => channel.server_sends(number, method, events),
@@ -208,14 +217,15 @@ impl Observer {
     }
 
     fn open(&mut self, number: u16, events: &mut Vec<Event>) -> Result<(), Rule> {
-        let past: Past = match self.channels.get(&number) {
-            Some(earlier) if earlier.past != Past::Unknown && earlier.closed_by.is_none() => {
-                return Err(Rule::ChannelOpenedTwice);
+        match self.channels.get(&number) {
+            // The client has not waited for the close-ok, so any answer may be for either channel.
+            Some(earlier) if earlier.closed_by.is_some() => {
+                self.pasts.insert(number, Past::Unknown);
             }
-            None if !self.has_gap && !self.overlapping.contains(&number) => Past::Known,
-            _ => Past::Overlapping,
-        };
-        self.replace(number, past, events);
+            Some(earlier) if earlier.past != Past::Unknown => return Err(Rule::ChannelOpenedTwice),
+            Some(_) | None => {}
+        }
+        self.replace(number, self.past_of(number), events);
         Ok(())
     }
 
@@ -225,7 +235,7 @@ impl Observer {
             .channels
             .get(&number)
             .is_none_or(|channel| channel.closed_by == Some(Side::Server));
-        if seems_closed && self.overlapping.contains(&number) {
+        if seems_closed && self.past_of(number) != Past::Known {
             self.replace(number, Past::Unknown, events);
         }
     }
@@ -236,7 +246,7 @@ impl Observer {
             return;
         };
         if (side, method) == (Side::Server, MethodId::CHANNEL_CLOSE) {
-            self.overlapping.insert(number);
+            self.pasts.entry(number).or_insert(Past::Overlapping);
         }
         match channel.closed_by {
             None if method == MethodId::CHANNEL_CLOSE => channel.closed_by = Some(side),
@@ -256,13 +266,12 @@ impl Observer {
     }
 
     fn broken(&mut self, breach: Breach, events: &mut Vec<Event>) {
-        if self
-            .channels
-            .get(&breach.channel)
-            .is_none_or(|channel| channel.past != Past::Unknown)
+        if let Some(channel) = self.channels.get(&breach.channel)
+            && channel.past == Past::Unknown
         {
-            events.push(Event::Broken(breach));
+            return;
         }
+        events.push(Event::Broken(breach));
         // Nobody can say what the other side makes of these, so it must not be blamed for it.
         if matches!(
             (breach.side, breach.rule),
@@ -272,6 +281,7 @@ impl Observer {
                     Rule::ChannelOpenedTwice | Rule::ContentOrder | Rule::WrongMode(_)
                 )
         ) {
+            self.pasts.insert(breach.channel, Past::Unknown);
             self.replace(breach.channel, Past::Unknown, events);
         }
     }

@@ -53,7 +53,7 @@ pub(super) struct Consumers {
     /// The tags of those that have ended, the oldest first, and whether the server has said so.
     ended: VecDeque<(Tag, bool)>,
     /// The channel has had consumers that are not listed here.
-    is_incomplete: bool,
+    pub(super) is_incomplete: bool,
     /// Each prefetch limit that is higher than all later ones, by the count of its basic.qos.
     limits: BTreeMap<u64, u32>,
 }
@@ -110,17 +110,23 @@ impl Consumers {
         self.by_tag.insert(tag, consumer);
     }
 
-    /// The server uses a tag. A stream can deliver before its consume-ok.
-    pub(super) fn named(&mut self, tag: &ShortStr<'_>) -> Option<Source> {
-        if let Some(consumer) = self.by_tag.get(tag.as_bytes()) {
-            return Some(consumer.source.clone());
+    pub(super) fn consume_ok(&mut self, tag: &ShortStr<'_>) {
+        if !self.by_tag.contains_key(tag.as_bytes())
+            && let Some(consumer) = self.unnamed.pop_front()
+        {
+            self.by_tag.insert(tag.clone().into_owned(), consumer);
         }
-        let Some(consumer) = self.unnamed.pop_front() else {
-            return self.is_incomplete.then_some(Source::UNKNOWN);
-        };
-        let source: Source = consumer.source.clone();
-        self.by_tag.insert(tag.clone().into_owned(), consumer);
-        Some(source)
+    }
+
+    pub(super) fn source(&mut self, tag: &Tag) -> Option<Source> {
+        // A stream can deliver before its consume-ok.
+        if !self.is_incomplete {
+            self.consume_ok(tag);
+        }
+        match self.by_tag.get(tag) {
+            Some(consumer) => Some(consumer.source.clone()),
+            None => self.is_incomplete.then_some(Source::UNKNOWN),
+        }
     }
 
     /// The client has settled a delivery of this consumer, so its deliveries need acks.

@@ -65,7 +65,7 @@ impl Deliveries {
         match &envelope.consumer {
             Some(consumer) => self
                 .consumers
-                .named(consumer)
+                .source(consumer)
                 .ok_or(Rule::UnknownConsumer(envelope.tag)),
             None => self
                 .gets

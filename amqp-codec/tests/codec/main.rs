@@ -8,6 +8,8 @@ mod conversions;
 mod display;
 mod hostile;
 mod metadata;
+#[cfg(feature = "observer")]
+mod observer;
 mod properties;
 mod roundtrip;
 mod routing;

@@ -51,7 +51,7 @@ impl Client {
                 );
             }
             8 if !has_uncommitted => {
-                self.forget(&queue);
+                self.topology.remove(&queue);
                 self.send(
                     number,
                     queue::Delete {
@@ -62,7 +62,7 @@ impl Client {
                 );
             }
             9 if !is_in_use => {
-                self.forget(&exchange);
+                self.topology.remove(&exchange);
                 self.send(
                     number,
                     exchange::Delete {
@@ -187,13 +187,6 @@ impl Client {
                 },
             );
         }
-    }
-
-    fn forget(&mut self, name: &Name) {
-        self.topology.remove(name);
-        let deletes: [Method<'static>; 2] =
-            [delete_queue(name.clone()), delete_exchange(name.clone())];
-        self.leftovers.retain(|delete| !deletes.contains(delete));
     }
 
     /// Where a message goes: to the queue, to one of the exchanges, or nowhere.

@@ -3,6 +3,7 @@
 
 use super::Client;
 use super::channel::{Channel, Mode};
+use super::ending::{delete_exchange, delete_queue};
 use super::routes::Name;
 use crate::conversation::message::Message;
 use crate::conversation::violation::{Violation, flow};
@@ -87,6 +88,7 @@ impl Client {
             ),
             Violation::ReservedName => {
                 let queue = name(format_args!("amq.{unused}"));
+                self.leftovers.push(delete_queue(queue.clone()));
                 self.send(
                     number,
                     queue::Declare {
@@ -98,6 +100,7 @@ impl Client {
             }
             Violation::UnknownExchangeType => {
                 let (exchange, kind) = (unused, short!("unknown"));
+                self.leftovers.push(delete_exchange(exchange.clone()));
                 self.send(
                     number,
                     exchange::Declare {

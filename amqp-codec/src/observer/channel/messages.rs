@@ -11,10 +11,26 @@ use crate::observer::rule::{Rule, Side};
 use crate::{ContentHeader, Limits};
 
 impl Channel {
-    pub(in crate::observer) fn content(&mut self, side: Side) -> &mut Option<Content> {
+    fn content(&mut self, side: Side) -> &mut Option<Content> {
         match side {
             Side::Client => &mut self.from_client,
             Side::Server => &mut self.from_server,
+        }
+    }
+
+    /// A method has come, with the message that it begins.
+    pub(in crate::observer) fn begin(
+        &mut self,
+        side: Side,
+        content: Option<Content>,
+        events: &mut Vec<Event>,
+    ) -> Result<(), Rule> {
+        let is_inside_message: bool = self.content(side).is_some();
+        self.cut_short(side, events);
+        *self.content(side) = content;
+        match is_inside_message {
+            true => Err(Rule::ContentOrder),
+            false => Ok(()),
         }
     }
 
@@ -54,9 +70,23 @@ impl Channel {
     }
 
     fn complete(&mut self, side: Side, events: &mut Vec<Event>) -> Result<(), Rule> {
-        let Some(content) = self.content(side).take_if(|content| content.is_complete()) else {
-            return Ok(());
-        };
+        match self.content(side).take_if(|content| content.is_complete()) {
+            Some(content) => self.record(content, events),
+            None => Ok(()),
+        }
+    }
+
+    /// Records the message that has begun, if any. A part of a message is not judged.
+    pub(super) fn cut_short(&mut self, side: Side, events: &mut Vec<Event>) {
+        if side == Side::Server {
+            let _ = self.deliver(events);
+        }
+        if let Some(content) = self.content(side).take() {
+            let _ = self.record(content, events);
+        }
+    }
+
+    fn record(&mut self, content: Content, events: &mut Vec<Event>) -> Result<(), Rule> {
         match content.purpose {
             Purpose::Publish { .. } => self.publish(content, events),
             Purpose::Return(code) => return self.publishes.returned(content, code, events),
@@ -107,15 +137,6 @@ impl Channel {
             Err(rule) if !may_be_late => Err(rule),
             _ => held,
         }
-    }
-
-    /// Records the messages that were cut short.
-    pub(super) fn end_messages(&mut self, events: &mut Vec<Event>) {
-        if let Some(content) = self.from_client.take() {
-            self.publish(content, events);
-        }
-        // Without its header, a delivery cannot be judged.
-        let _ = self.deliver(events);
     }
 }
 

@@ -28,6 +28,9 @@ impl Channel {
                 self.end_transaction(method.id(), events)?
             }
             Method::BasicQos(qos) => self.deliveries.consumers.qos(qos.prefetch_count),
+            Method::BasicConsume(consume) if consume.no_wait && consume.consumer_tag.is_empty() => {
+                self.deliveries.consumers.is_incomplete = true;
+            }
             Method::BasicConsume(consume) => {
                 let source = Source::new(&consume.queue, consume.no_ack);
                 self.deliveries
@@ -97,7 +100,7 @@ impl Channel {
             Method::TxRollbackOk(_) => {
                 self.transaction_ended(method.id(), PublishState::RolledBack, events)?
             }
-            Method::BasicConsumeOk(ok) => drop(self.deliveries.consumers.named(&ok.consumer_tag)),
+            Method::BasicConsumeOk(ok) => self.deliveries.consumers.consume_ok(&ok.consumer_tag),
             Method::BasicCancel(cancel) => self.deliveries.consumers.cancel(&cancel.consumer_tag),
             Method::BasicCancelOk(ok) => self.deliveries.consumers.cancel_ok(&ok.consumer_tag),
             Method::BasicGetEmpty(_) => {

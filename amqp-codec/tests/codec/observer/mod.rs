@@ -1,0 +1,100 @@
+//! The observer, with transcripts written by hand.
+
+mod script;
+
+use amqp_codec::MethodId;
+use amqp_codec::observer::{Event, Observer, Side};
+use proptest::prelude::*;
+
+use self::script::{describe, play};
+
+fn cases() -> Vec<(&'static str, &'static str)> {
+    let lines = include_str!("cases.txt").lines().map(str::trim);
+    let lines: Vec<_> = lines
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
+        .collect();
+    lines.chunks(2).map(|case| (case[0], case[1])).collect()
+}
+
+fn opened() -> Observer {
+    let mut observer = Observer::new();
+    play(&mut observer, "open, <open-ok");
+    observer
+}
+
+#[test]
+fn each_transcript_has_its_events() {
+    for (script, expected) in cases() {
+        let events = describe(&play(&mut opened(), script));
+        assert_eq!(events, expected.replace("nothing", ""), "{script}");
+    }
+}
+
+#[test]
+fn a_close_names_its_side_and_method_even_after_a_gap() {
+    let events = play(&mut opened(), "gap, <close, quit");
+    let [Event::Closed(first), Event::Closed(second)] = &events[..] else {
+        panic!("{events:?}");
+    };
+    assert_eq!(
+        (first.channel, first.side, first.method),
+        (1, Side::Server, Some(MethodId::BASIC_PUBLISH))
+    );
+    assert_eq!(
+        (second.channel, second.side, second.method),
+        (0, Side::Client, None)
+    );
+}
+
+#[test]
+fn only_what_is_open_is_kept() {
+    let mut observer = opened();
+    play(&mut observer, "confirms");
+    for n in 1..=1000 {
+        play(
+            &mut observer,
+            &format!("publish A mandatory, <ack {n}, qos 5, consume C{n}"),
+        );
+        play(
+            &mut observer,
+            &format!("<deliver {n} C{n}, ack {n}, cancel C{n}"),
+        );
+    }
+    // The channel, its prefetch limit, and the last consumers.
+    assert_eq!(observer.entries(), 1 + 1 + 64);
+    play(&mut observer, "close, <close-ok");
+    assert_eq!(observer.entries(), 0);
+}
+
+#[test]
+fn beyond_the_limit_nothing_is_claimed() {
+    let events = play(
+        &mut opened().limit(2),
+        "confirms, publish, publish, <ack 1, <ack 9",
+    );
+    assert_eq!(describe(&events), "limit, p1 Unknown, p2 Unknown");
+}
+
+fn any_script() -> impl Strategy<Value = Vec<&'static str>> {
+    let steps = cases()
+        .into_iter()
+        .flat_map(|(script, _)| script.split(", "));
+    prop::collection::vec(prop::sample::select(steps.collect::<Vec<_>>()), 1..60)
+}
+
+proptest! {
+    #[test]
+    fn whatever_the_frames_are_each_message_ends_once(steps in any_script()) {
+        let events = play(&mut opened().limit(12), &(steps.join(",") + ",end"));
+        let count = |kind: fn(&Event) -> bool| events.iter().filter(|event| kind(event)).count();
+        prop_assert_eq!(
+            count(|event| matches!(event, Event::Delivered(_))),
+            count(|event| matches!(event, Event::DeliveryEnded(_)))
+        );
+        let refused = describe(&events).matches("ChannelNotOpen(basic.publish)").count();
+        prop_assert_eq!(
+            count(|event| matches!(event, Event::PublishEnded(_))) + refused,
+            steps.iter().filter(|step| step.starts_with("publish")).count()
+        );
+    }
+}
