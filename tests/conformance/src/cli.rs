@@ -18,6 +18,7 @@ use crate::check::Check;
 use crate::checks;
 use crate::control::Control;
 use crate::escape;
+use crate::input;
 use crate::preflight::preflight;
 use crate::report::{self, CheckResult, Report};
 use crate::runner::{self, BROKER_GONE, Options, UNDER_WAY};
@@ -53,7 +54,7 @@ enum Command {
     Client(Box<client::ClientArguments>),
     /// Makes one HTML page of several results: brokers by checks.
     Matrix {
-        /// What `--json` has written.
+        /// What `--json` has written, up to 128 MiB each.
         #[arg(required = true)]
         results: Vec<PathBuf>,
         /// The page.
@@ -63,7 +64,7 @@ enum Command {
     /// Makes a first profile of a broker from a result: what it does not pass, to be gone through by a person. If
     /// the run had a profile, its reasons are kept.
     Profile {
-        /// What `--json` has written.
+        /// What `--json` has written, up to 128 MiB.
         result: PathBuf,
         /// The profile; printed where none is named.
         #[arg(short, long, value_name = "FILE")]
@@ -218,9 +219,13 @@ struct Stored<R> {
     edition: Option<u32>,
 }
 
+/// A whole run with `--chop` writes less than a tenth of this.
+const RESULT_MAX_MIB: u64 = 128;
+
 fn read(path: &Path) -> Result<Stored<Report>, Complaint> {
-    let text = std::fs::read(path).map_err(|error| Complaint::file(path, error))?;
-    serde_json::from_slice(&text).map_err(|error| {
+    let text: String =
+        input::read(path, RESULT_MAX_MIB).map_err(|error| Complaint::file(path, error))?;
+    serde_json::from_str(&text).map_err(|error| {
         let error = format!("not a report that --json has written: {error}");
         Complaint::file(path, error)
     })

@@ -1,12 +1,14 @@
 //! The operator of the broker under test: does to it what no client can.
 
 use std::fmt;
-use std::process::Stdio;
+use std::io;
+use std::process::{ExitStatus, Stdio};
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use tokio::process::Command;
+use tokio::io::AsyncReadExt as _;
+use tokio::process::{Child, Command};
 
 /// Asked by name for what is to be done, and on which virtual host: `raise-alarm`, `clear-alarm`, `close-connections`,
 /// `restart`.
@@ -17,6 +19,8 @@ type Ask = dyn Fn(String, String) -> LocalBoxFuture<'static, Result<(), String>>
 
 /// How long the operator may take: a broker that starts on a busy machine, for one.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// How many bytes of a program's standard error are kept.
+const COMPLAINT_MAX: u64 = 64 << 10;
 
 impl Control {
     /// Whoever does it in this process.
@@ -36,18 +40,10 @@ impl Control {
                 .arg(what)
                 .arg(vhost)
                 .stdin(Stdio::null())
+                .stdout(Stdio::null())
+                .stderr(Stdio::piped())
                 .kill_on_drop(true);
-            async move {
-                let output = command.output().await.map_err(|error| error.to_string())?;
-                match output.status.success() {
-                    true => Ok(()),
-                    false => Err(format!(
-                        "{}: {}",
-                        output.status,
-                        String::from_utf8_lossy(&output.stderr).trim()
-                    )),
-                }
-            }
+            async move { run(command).await.map_err(|error| error.to_string()) }
         })
     }
 
@@ -79,6 +75,25 @@ impl Control {
             .await
             .unwrap_or_else(|_| Err(format!("not done within {PATIENCE:?}")))
     }
+}
+
+/// The error of a program that fails has the beginning of its standard error.
+async fn run(mut command: Command) -> io::Result<()> {
+    let mut child: Child = command.spawn()?;
+    let mut complaint: Vec<u8> = Vec::new();
+    if let Some(stderr) = &mut child.stderr {
+        stderr
+            .take(COMPLAINT_MAX)
+            .read_to_end(&mut complaint)
+            .await?;
+        tokio::io::copy(stderr, &mut tokio::io::sink()).await?;
+    }
+    let status: ExitStatus = child.wait().await?;
+    if status.success() {
+        return Ok(());
+    }
+    let text: String = format!("{status}: {}", String::from_utf8_lossy(&complaint).trim());
+    Err(io::Error::other(text))
 }
 
 impl fmt::Debug for Control {

@@ -18,7 +18,7 @@ struct Edition {
 }
 
 /// The editions from 2 on. Every other check is of edition 1.
-const EDITIONS: [Edition; 3] = [
+const EDITIONS: [Edition; 4] = [
     Edition {
         added: "queue.{classic,quorum,stream}/* */in-teardown
             {basic.cancel,basic.consume,basic.qos,channel.open,queue.bind,tx.select}/answered
@@ -45,6 +45,14 @@ const EDITIONS: [Edition; 3] = [
         added: "races/*",
         // The client may wait for the server's close-ok before it sends its own.
         changed: "endings/channel-closes-cross",
+        changed_like: None,
+    },
+    Edition {
+        added: "basic.qos/holds-after-* confirm/none-from-an-earlier-channel returns/pause-before-the-ack",
+        // A client may hold a call until its confirm has come. The others no longer mind frame_max.
+        changed: "confirms/during-a-call
+            transactions/{commit,rollback} frames/concurrent-publishes returns/large-body
+            connection/tune-without-limits endings/close-sends-* races/channel-close-within-a-publish",
         changed_like: None,
     },
 ];
@@ -94,9 +102,9 @@ mod tests {
             let of_edition = |edition| checks.iter().filter(|it| of(it.name) == edition).count();
             (1..=LATEST).map(of_edition).collect::<Vec<_>>()
         };
-        assert_eq!(added(checks::all()), [523, 144, 1, 0], "{hint}");
+        assert_eq!(added(checks::all()), [523, 144, 1, 0, 3], "{hint}");
         // No profile of a client is older than the first 123 checks, so they can count as the oldest.
-        assert_eq!(added(client::all()), [123, 0, 0, 10], "{hint}");
+        assert_eq!(added(client::all()), [123, 0, 0, 10, 1], "{hint}");
     }
 
     #[test]

@@ -3,8 +3,12 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::LazyLock;
+
+use globset::GlobSet;
 
 use crate::failure::Failure;
+use crate::names;
 
 /// What is [found](Failure::found) of a check whose extension the broker does not have.
 pub(crate) const NOT_ANNOUNCED: &str = "capability not announced";
@@ -34,6 +38,32 @@ pub(crate) const PRIORITIES: Extension =
     extension("consumer_priorities", "basic.consume/higher-priority-first");
 pub(crate) const REPLY_TO: Extension =
     extension("direct_reply_to", "basic.consume/direct-reply-to");
+
+/// What each capability promises: the checks that need its extension, and no other feature of
+/// RabbitMQ.
+#[rustfmt::skip]
+const PROMISES: [(&str, &str); 9] = [
+    (BLOCKED.capability, "connection.blocked/*"),
+    (CANCEL_NOTIFY.capability, "basic.cancel/*from-the-server-*"),
+    (CONFIRMS.capability, "
+        confirm.select/* confirm/{404,acked,counts,none,numbers,persistent,queue,thousand,unroutable}-*
+        basic.publish/{confirmed-when-routed,*-returned-before-ack} basic.return/acked-after-it"),
+    (EXCHANGE_BINDINGS.capability, "exchange.bind/*"),
+    (NACK.capability, "basic.nack/* basic.qos/holds-after-a-nack"),
+    (PRIORITIES.capability, PRIORITIES.check),
+    (REPLY_TO.capability, "*/direct-reply-to*"),
+    ("authentication_failure_close", "*/{wrong-password,unknown-user}-refused-with-403"),
+    ("per_consumer_qos", "basic.qos/each-consumer-has-its-own"),
+];
+
+/// The capability by which a broker promises to pass this check.
+pub(crate) fn promised_by(check: &str) -> Option<&'static str> {
+    static CHECKS: LazyLock<[(&str, GlobSet); PROMISES.len()]> =
+        LazyLock::new(|| PROMISES.map(|(capability, checks)| (capability, names::set(checks))));
+    CHECKS
+        .iter()
+        .find_map(|(capability, checks)| checks.is_match(check).then_some(*capability))
+}
 
 /// The failure of a check that needs this capability.
 pub(crate) fn not_announced(capability: &str) -> Failure {
@@ -80,7 +110,10 @@ mod tests {
     fn the_names_are_those_of_checks() {
         let shared = [CONFIRMS, EXCHANGE_BINDINGS, NACK, REPLY_TO];
         for extension in shared.iter().chain(&[BLOCKED, CANCEL_NOTIFY, PRIORITIES]) {
-            crate::names::assert_all_match(extension.check);
+            names::assert_all_match(extension.check);
+        }
+        for (_, checks) in PROMISES {
+            names::assert_all_match(checks);
         }
     }
 }

@@ -25,7 +25,7 @@ const MESSAGES: &str = "
     basic.nack/{one-*,multiple-*,zero-*} basic.recover/requeues-* basic.reject/{discards,requeues}
     basic.publish/{confirmed-when-routed,mandatory-*} basic.return/{acked-after-it,channel-goes-on,not-when-*}
     channel.close/{publishes-before-it-count,unacked-come-back} connection.close/what-went-before-counts
-    confirm/{acked-when-*,counts-*,nack-*,numbers-*,thousand-in-flight}
+    confirm/{acked-when-*,counts-*,nack-*,none-from-*,numbers-*,thousand-in-flight}
     content/{incomplete-at-the-end-is-none,of-two-channels-interleaved} limits/body-*
     exchange.bind/{cycle-ends,twice-is-once} exchange.declare/alternate-exchange-takes-*
     queue/messages-in-order queue.bind/twice-is-once queue.declare/outlives-its-connection
@@ -41,7 +41,7 @@ const MESSAGES: &str = "
 const VALID: &str = "
     */exclusive-*refused* authentication/{amqplain-accepted,refused-once-*} queue.delete/if-unused-*
     exchange.delete/if-unused-* content/{*-amid-frames,another-*,empty-*,in-frames-*}
-    framing/{many-frames-*,method-octet-by-octet} handshake/frame-of-4096-octets
+    framing/{many-frames-*,method-octet-by-octet} handshake/frame-of-4096-octets basic.qos/holds-*
 
     connection/refused-* races/*";
 const INVALID: &str = "

@@ -25,6 +25,7 @@ mod extension;
 pub mod failure;
 mod harm;
 pub mod incident;
+mod input;
 mod names;
 pub mod preflight;
 pub mod profile;

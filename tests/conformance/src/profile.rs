@@ -1,6 +1,7 @@
 //! Profiles: the known deviations of a broker, as data.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::num::NonZeroU32;
 use std::path::Path;
 
@@ -10,6 +11,7 @@ use crate::check::Check;
 use crate::edition;
 use crate::escape;
 use crate::extension::NOT_ANNOUNCED;
+use crate::input;
 use crate::runner::Action;
 
 /// The known deviations of a broker.
@@ -132,17 +134,11 @@ impl Profile {
     /// A built-in profile by its name, or a file by its path.
     ///
     /// # Errors
-    /// There is none, it cannot be read, or it names what is no check.
+    /// There is none, it cannot be read, it is larger than 4 MiB, or it names what is no check.
     pub fn load(name: &str, checks: &[Check]) -> Result<Self, ProfileError> {
         let text = match BUILT_IN.iter().find(|(it, _)| *it == name) {
             Some((_, text)) => (*text).to_owned(),
-            None => std::fs::read_to_string(Path::new(name)).map_err(|error| {
-                ProfileError::NotFound {
-                    name: name.to_owned(),
-                    known: BUILT_IN.map(|(it, _)| it).join(", "),
-                    error,
-                }
-            })?,
+            None => read(name)?,
         };
         Self::parse(name, &text, checks)
     }
@@ -206,6 +202,23 @@ impl Profile {
             .is_none_or(|it| it.covers(NOT_ANNOUNCED));
         gave_up && self.edition() < edition::TRIES_EXTENSIONS
     }
+}
+
+/// A profile that lists every check has less than a tenth of this.
+const PROFILE_MAX_MIB: u64 = 4;
+
+fn read(path: &str) -> Result<String, ProfileError> {
+    input::read(Path::new(path), PROFILE_MAX_MIB).map_err(|error| match error.kind() {
+        ErrorKind::FileTooLarge => ProfileError::Toml {
+            name: path.to_owned(),
+            error: Box::new(serde::de::Error::custom(error)),
+        },
+        _ => ProfileError::NotFound {
+            name: path.to_owned(),
+            known: BUILT_IN.map(|(name, _)| name).join(", "),
+            error,
+        },
+    })
 }
 
 /// `"a"` or `["a", "b"]`.

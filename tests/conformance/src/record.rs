@@ -1,10 +1,11 @@
 //! What a check leaves to the runner, however it ends: transcripts, endings, names to delete, open connections.
 
 use std::cell::{Cell, RefCell};
+use std::io::ErrorKind;
 use std::rc::Rc;
 use std::time::Instant;
 
-use amqp_codec::{Method, ShortStr};
+use amqp_codec::{Method, ShortStr, Table};
 use amqp_wire::frames;
 use bytes::Bytes;
 
@@ -12,9 +13,12 @@ use crate::basics::Usage;
 use crate::ending::{Ended, Ending};
 use crate::event::Event;
 use crate::extension::Trials;
-use crate::failure::Failure;
+use crate::failure::{Failure, ensure};
 use crate::transcript::Transcript;
 use crate::wire::Wire;
+
+/// How much a broker may send on one connection. No check asks for a tenth of it.
+pub(crate) const INPUT_MAX_MIB: u64 = 64;
 
 /// What the context and the connections of one check write down while it runs. The runner has it too, so that it
 /// survives a check that fails, panics or runs out of time.
@@ -25,6 +29,10 @@ pub(crate) struct Record {
     connections: Cell<usize>,
     /// The broker accepted a connection of the check: it can have done something to the broker.
     reached: Cell<bool>,
+    /// A connection was given up at [`INPUT_MAX_MIB`].
+    flooded: Cell<bool>,
+    /// From the properties of the broker.
+    capabilities: RefCell<Table<'static>>,
     endings: RefCell<Vec<Ended>>,
     observed: RefCell<Option<String>>,
     pub(crate) usage: Usage,
@@ -68,6 +76,8 @@ impl Record {
             transcript: Transcript::new(),
             connections: Cell::new(0),
             reached: Cell::new(false),
+            flooded: Cell::new(false),
+            capabilities: RefCell::default(),
             endings: RefCell::default(),
             observed: RefCell::default(),
             usage: Usage::default(),
@@ -109,11 +119,33 @@ impl Record {
             self.life.spoke.set(now);
             match frame.method() {
                 Some(Method::QueueDeclareOk(_)) => self.life.served.set(now),
+                Some(Method::ConnectionStart(start)) => {
+                    let announced: Option<Table<'_>> =
+                        start.server_properties.get_table("capabilities");
+                    self.capabilities
+                        .replace(announced.unwrap_or_default().into_owned());
+                }
                 Some(method) => self.usage.passes(connection, frame.channel, &method),
                 None => {}
             }
         }
+        if let Event::Reset(ErrorKind::QuotaExceeded) = event {
+            self.flooded.set(true);
+        }
         self.transcript.line(&connection, '<', event);
+    }
+
+    /// A check takes a flood for the end of the stream, which may even be what it expects.
+    pub(crate) fn ensure_no_flood(&self) -> Result<(), Failure> {
+        ensure(
+            !self.flooded.get(),
+            format_args!("at most {INPUT_MAX_MIB} MiB on a connection"),
+            "a flood of bytes",
+        )
+    }
+
+    pub(crate) fn announces(&self, capability: &str) -> bool {
+        self.capabilities.borrow().get_bool(capability) == Some(true)
     }
 
     pub(crate) fn note(&self, connection: usize, note: &str) {

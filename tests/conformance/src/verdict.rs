@@ -23,6 +23,7 @@ pub enum Verdict {
     /// A SHOULD is not kept; or the broker has no answer where the specification leaves the answer open.
     NonStrict,
     /// An extension or a promise of RabbitMQ that the broker does not have. It counts for a broker that has a profile.
+    /// In a run, an extension that the broker announces has [`Failed`](Self::Failed) instead.
     Extension,
     /// Nothing is known: the broker went away before, or the user asked for the end.
     NotRun,

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::event::Event;
 use crate::failure::{Failure, NO_CONNECTION, NOT_READ, REFUSED};
-use crate::record::Record;
+use crate::record::{INPUT_MAX_MIB, Record};
 
 /// A framed connection of which every byte is in the check's hands.
 #[derive(Debug)]
@@ -69,6 +69,7 @@ impl Wire {
         record.accepted();
         let mut framed = Framed::new(stream, Limits::UNLIMITED);
         framed.aside_max = ASIDE;
+        framed.quota = INPUT_MAX_MIB << 20;
         Ok(Self {
             framed,
             patience,

@@ -4,6 +4,7 @@
 mod event;
 
 use std::collections::VecDeque;
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use amqp_codec::{Limits, OwnedFrame, ProtocolHeader, frame};
@@ -24,6 +25,8 @@ pub struct Framed<S> {
     pub limits: Limits,
     /// How many frames may wait for their turn. The next one is returned, wanted or not.
     pub aside_max: usize,
+    /// How many more bytes may be read. Then the stream ends with [`ErrorKind::QuotaExceeded`].
+    pub quota: u64,
     input: BytesMut,
     aside: VecDeque<OwnedFrame>,
     /// The end of the connection, which is returned again to whoever asks again.
@@ -39,6 +42,7 @@ impl<S: AsyncRead + Unpin> Framed<S> {
             stream,
             limits,
             aside_max: usize::MAX,
+            quota: u64::MAX,
             input: BytesMut::new(),
             aside: VecDeque::new(),
             end: None,
@@ -123,9 +127,12 @@ impl<S: AsyncRead + Unpin> Framed<S> {
             if let Some(event) = self.parse() {
                 return event;
             }
+            if self.quota == 0 {
+                return Event::Reset(ErrorKind::QuotaExceeded);
+            }
             match self.stream.read_buf(&mut self.input).await {
                 Ok(0) => return Event::Eof,
-                Ok(_) => {}
+                Ok(read) => self.quota = self.quota.saturating_sub(read as u64),
                 Err(error) => return Event::Reset(error.kind()),
             }
         }

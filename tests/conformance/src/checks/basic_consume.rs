@@ -1,7 +1,7 @@
 //! Consumers, prefetch, and their ends.
 
 use amqp_codec::basic::Properties;
-use amqp_codec::{ReplyCode, ShortStr, basic, queue, short, table};
+use amqp_codec::{MethodFields, ReplyCode, ShortStr, basic, queue, short, table};
 
 use super::steps::{comes_back, delivered, filled, shared};
 use crate::check::Source::{Spec, Text};
@@ -518,6 +518,27 @@ fn prefetch(prefetch_count: u16, global: bool) -> basic::Qos {
     }
 }
 
+/// With a prefetch of 2, requeues three deliveries in turn. Each makes room for one, and no more.
+async fn prefetch_holds<M: MethodFields>(
+    client: &mut Connection,
+    queue: &ShortStr<'static>,
+    requeue: impl Fn(u64) -> M,
+) -> Result<(), Failure> {
+    client.call::<basic::QosOk>(1, prefetch(2, false)).await?;
+    client.consume(1, queue, "only", false).await?;
+    for _ in 0..3 {
+        let tag: u64 = client.expect_delivery(1).await?.method.delivery_tag;
+        client.send(1, requeue(tag)).await?;
+    }
+    client.expect_delivery(1).await?;
+    let further: usize = delivered(client, 1, queue).await?.len();
+    ensure(
+        further <= 1,
+        "two outstanding deliveries at most",
+        "more than two",
+    )
+}
+
 fn qos() -> Vec<Check> {
     vec![
         check("basic.qos/withholds-until-acked")
@@ -540,6 +561,25 @@ fn qos() -> Vec<Check> {
                     bodies.push(next(&mut client, 1).await?.1);
                 }
                 ensure_eq("bodies", &bodies, &["1", "2", "3"])
+            }),
+        check("basic.qos/holds-after-a-reject")
+            .must(Spec("basic.qos.prefetch-count"), "a message that is requeued by basic.reject makes room for one delivery")
+            .sends("basic.qos 2; eight messages to a consumer; three times basic.reject with requeue; queue.declare passive")
+            .expects("one or two outstanding deliveries at queue.declare-ok")
+            .run(async |cx| {
+                let (mut client, queue) = filled(cx, &["body"; 8]).await?;
+                let reject = |delivery_tag: u64| basic::Reject { delivery_tag, requeue: true, ..Default::default() };
+                prefetch_holds(&mut client, &queue, reject).await
+            }),
+        check("basic.qos/holds-after-a-nack")
+            .rabbitmq("Consumer Prefetch", "a message that is requeued by basic.nack makes room for one delivery")
+            .sends("basic.qos 2; eight messages to a consumer; three times basic.nack with requeue; queue.declare passive")
+            .expects("one or two outstanding deliveries at queue.declare-ok")
+            .run(async |cx| {
+                let (mut client, queue) = filled(cx, &["body"; 8]).await?;
+                client.uses(extension::NACK)?;
+                let nack = |delivery_tag: u64| basic::Nack { delivery_tag, requeue: true, ..Default::default() };
+                prefetch_holds(&mut client, &queue, nack).await
             }),
         check("basic.qos/answered")
             .must(Spec("basic.qos"), "basic.qos is answered by qos-ok")

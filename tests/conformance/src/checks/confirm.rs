@@ -1,11 +1,11 @@
 //! Publisher confirms: an extension of RabbitMQ's.
 
 use amqp_codec::basic::{self, Properties};
-use amqp_codec::{Method, ReplyCode, ShortStr, confirm, queue, table, tx};
+use amqp_codec::{Method, ReplyCode, ShortStr, channel, confirm, content, frame, queue, table, tx};
 
 use super::steps::dead_end;
 use crate::connection::Confirm;
-use crate::{Check, Connection, Failure, check, ensure, ensure_eq, extension};
+use crate::{Check, Connection, Context, Failure, check, ensure, ensure_eq, extension};
 
 pub(super) fn checks() -> Vec<Check> {
     [select(), numbering(), settling()]
@@ -162,7 +162,64 @@ fn numbering() -> Vec<Check> {
                 client.publish(1, "", &queue, "body").await?;
                 client.expect_acks(1, 1).await
             }),
+        check("confirm/none-from-an-earlier-channel")
+            .rabbitmq(CONFIRMS, "the confirms that a closed channel was owed do not reach the next channel with its number")
+            .sends("five times: 20 persistent publishes and channel.close in one write, channel.open, confirm.select, a publish")
+            .expects("basic.ack 1 on each new channel, and no other")
+            .run(none_from_an_earlier_channel),
     ]
+}
+
+async fn none_from_an_earlier_channel(cx: &mut Context) -> Result<(), Failure> {
+    let queue: ShortStr<'static> = cx.queue("durable");
+    let mut client: Connection = cx.open_channel().await?;
+    client.confirm_select(1).await?;
+    client.declare_shared_queue(1, &queue).await?;
+    let publish = basic::Publish {
+        routing_key: queue,
+        ..Default::default()
+    };
+    let persistent = Properties {
+        delivery_mode: Some(2),
+        ..Properties::EMPTY
+    };
+    let mut message: Vec<u8> = Vec::new();
+    content::encode(
+        1,
+        &publish,
+        &persistent,
+        b"body",
+        client.frame_max(),
+        &mut message,
+    )?;
+    let mut burst: Vec<u8> = message.repeat(20);
+    frame::encode_method(
+        1,
+        &channel::Close::new(ReplyCode::REPLY_SUCCESS, ""),
+        &mut burst,
+    )?;
+    // The new channel has to be faster than the broker's disk, so there are several attempts.
+    for _ in 0..5 {
+        client.send_bytes(&burst).await?;
+        client.skip_to::<channel::CloseOk>(1).await?;
+        let reopened = async {
+            client.open_channel(1).await?;
+            client.confirm_select(1).await?;
+            client.send_bytes(&message).await?;
+            client.expect_acks(1, 1).await?;
+            client.barrier(1).await
+        };
+        // Which confirm comes, and at which step, differs from run to run.
+        reopened
+            .await
+            .map_err(|failure| match failure.found.starts_with("basic.ack") {
+                true => {
+                    Failure::new("one confirm, of publish 1", "another confirm").detail(failure)
+                }
+                false => failure,
+            })?;
+    }
+    Ok(())
 }
 
 /// Reads confirms up to `last`, each tag once and for all: a tag that was settled one by one must not be settled again

@@ -17,9 +17,9 @@ use crate::report::{self, Report};
 
 #[derive(Debug, Args)]
 pub(super) struct Common {
-    /// Known deviations: the path of a file; for a broker also rabbitmq-3.10, rabbitmq-4.0 or rabbitmq-4.3. Without a
-    /// profile, an extension of RabbitMQ that a broker lacks is reported and does not count. For a client, the extensions that
-    /// it offers always count.
+    /// Known deviations: the path of a file of up to 4 MiB; for a broker also rabbitmq-3.10,
+    /// rabbitmq-4.0 or rabbitmq-4.3. Without a profile, an extension of RabbitMQ counts only if
+    /// the broker announces it, or the client offers it.
     #[arg(long, value_name = "NAME|PATH")]
     pub(super) profile: Option<String>,
     /// Only checks whose names match one of these: `*/empty*`. The name of a group, as in --list, stands for all its checks.

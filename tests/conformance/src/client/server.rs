@@ -96,6 +96,8 @@ pub(super) struct Server<'a> {
     /// Whether it takes the client's bytes from the socket.
     pub(super) reads: bool,
     pub(super) sends_heartbeats: bool,
+    /// Whether a frame above `frame_max` is a failure. It is only in the checks about that.
+    pub(super) enforces_frame_max: bool,
     /// Whether each byte is written alone.
     pub(super) trickles: bool,
     /// What no check has taken yet, in its order.
@@ -142,6 +144,7 @@ impl<'a> Server<'a> {
             before_open_ok: BTreeMap::new(),
             reads: true,
             sends_heartbeats: true,
+            enforces_frame_max: false,
             trickles: false,
             heard: Vec::new(),
             settled: Vec::new(),
@@ -322,7 +325,7 @@ impl<'a> Server<'a> {
             "a few frames",
             "a flood of frames",
         )?;
-        if frame_max > 0 && size > frame_max as usize {
+        if self.enforces_frame_max && frame_max > 0 && size > frame_max as usize {
             let failure = Failure::new("frames within frame_max", "a larger frame");
             return Err(
                 failure.detail(format_args!("{size} bytes, where frame_max is {frame_max}"))

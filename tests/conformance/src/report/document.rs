@@ -71,7 +71,7 @@ them. What a check counts for depends on its level:
 |---|---|---|
 | must | a MUST of the specification, or follows from one | always |
 | should | recommended by the specification | with `--strict` |
-| RabbitMQ | an extension or a promise of RabbitMQ's | with `--strict`, and with `--profile` |
+| RabbitMQ | an extension or a promise of RabbitMQ's | with `--strict`, with `--profile`, and if the broker announces the extension |
 | silent | left open by the specification: the answer is observed | with `--strict`, if there is no answer |
 
 Deviations that the profile knows do not count. Neither does what the broker says it does not implement (540), or a body

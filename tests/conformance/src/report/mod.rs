@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::check::{Check, Level};
 use crate::ending::{Ended, Ending};
 use crate::event::END;
-use crate::extension::NOT_ANNOUNCED;
+use crate::extension::{NOT_ANNOUNCED, promised_by};
 use crate::failure::Failure;
 use crate::harm::Harm;
 use crate::incident::Incident;
@@ -168,6 +168,13 @@ impl CheckResult {
             Harm::Messages if harmless => Harm::Valid,
             harm => harm,
         }
+    }
+
+    /// The broker may simply not have the feature. With a capability, the run has found that out.
+    pub(crate) fn is_not_built(&self) -> bool {
+        let lacks: bool = self.verdict == Verdict::Unimplemented
+            || (self.verdict == Verdict::Extension && promised_by(&self.check).is_none());
+        lacks && !self.has_internal_error()
     }
 
     /// The broker closed a connection or a channel with 541.

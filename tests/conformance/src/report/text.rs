@@ -69,8 +69,9 @@ impl Cause<'_> {
     }
 }
 
-/// What the broker does not survive comes first, and the rest by its [`Harm`]. Of equal harm, what keeps other checks from
-/// running comes first, then what fails the run, then the most frequent.
+/// What the broker does not survive comes first, then wrong behaviour, then features that are not
+/// built, each by its [`Harm`]. Of equal harm, what keeps other checks from running comes first,
+/// then what fails the run, then the most frequent.
 fn by_cause<'a>(results: impl Iterator<Item = &'a CheckResult>) -> Vec<Cause<'a>> {
     let (blocked, mut own): (Vec<_>, Vec<_>) = results.partition(|it| it.needs().is_some());
     own.sort_by_cached_key(|it| it.harm());
@@ -107,6 +108,7 @@ fn by_cause<'a>(results: impl Iterator<Item = &'a CheckResult>) -> Vec<Cause<'a>
         let first = it.results[0];
         Reverse((
             is_fatal(first),
+            !it.results.iter().all(|result| result.is_not_built()),
             Reverse(it.harm()),
             it.blocked.len(),
             first.has_internal_error(),

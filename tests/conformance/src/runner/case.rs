@@ -12,12 +12,13 @@ use crate::basics::{Stumble, Usage};
 use crate::check::Check;
 use crate::context::Context;
 use crate::ending::Ended;
-use crate::extension::{NOT_ANNOUNCED, Trials};
+use crate::extension::{NOT_ANNOUNCED, Trials, promised_by};
 use crate::failure::{Failure, NOT_CLEANED_UP, TIMEOUT};
 use crate::incident::Lost;
 use crate::profile::Profile;
 use crate::record::{Leftover, Record};
 use crate::report::{AFTER, CheckResult, label};
+use crate::verdict::Verdict;
 use crate::wire::Chop;
 
 /// Whether the broker is asked if it still serves, after the check and after each part of its teardown. The answers
@@ -64,6 +65,7 @@ impl Run {
         };
         let began = Instant::now();
         let outcome = attempt(&case.check, self.context(&record, chop), self.factor()).await;
+        let outcome: Result<(), Failure> = record.ensure_no_flood().and(outcome);
         let took = began.elapsed();
         if outcome.is_ok() {
             record.passed();
@@ -95,6 +97,7 @@ impl Run {
         // They refer to the record, which would keep them open.
         record.open.take();
         Ran {
+            promised: promised_by(case.check.name).is_some_and(|name| record.announces(name)),
             case,
             outcome,
             stumble,
@@ -175,6 +178,8 @@ pub(super) struct Ran {
     pub(super) used: Vec<&'static str>,
     /// It used an extension that the broker does not announce.
     pub(super) unannounced: bool,
+    /// It is about an extension that the broker announces.
+    promised: bool,
     /// The broker was lost over the check itself.
     pub(super) lost: Option<Lost>,
     pub(super) fault: Option<Fault>,
@@ -250,12 +255,18 @@ impl Ran {
             }
             (None, outcome) => outcome.err(),
         };
+        let result =
+            CheckResult::unexcused(self.case.order, check, failure, self.observed, profile);
         CheckResult {
+            verdict: match result.verdict {
+                Verdict::Extension if self.promised => Verdict::Failed,
+                verdict => verdict,
+            },
             chopped: self.case.chop,
             endings: self.endings,
             seconds: self.took.as_secs_f64(),
             transcript: self.transcript,
-            ..CheckResult::unexcused(self.case.order, check, failure, self.observed, profile)
+            ..result
         }
     }
 }

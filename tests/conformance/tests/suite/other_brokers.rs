@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex};
 
 use amqp_broker::Broker;
 use amqp_codec::{
-    MethodId, ReplyCode, Table, basic, channel, confirm, connection, exchange, queue, table, tx,
+    MethodId, OwnedFrame, ReplyCode, Table, basic, channel, confirm, connection, exchange, frame,
+    queue, table, tx,
 };
 use amqp_conformance::Verdict;
 use amqp_conformance::report::{CheckResult, Report};
@@ -136,6 +137,59 @@ async fn extensions_are_tried_without_an_announcement() {
 }
 
 #[tokio::test]
+async fn an_announced_extension_counts_without_a_profile() {
+    let broker = broker([rewrites(|ack: &mut basic::Ack| ack.delivery_tag += 1000)]).await;
+    let found = run(&broker.url, None, "--filter confirm/unroutable-acked").await;
+    found.exits(1).says("1. failed: confirm/unroutable-acked");
+}
+
+#[tokio::test]
+async fn wrong_behaviour_ranks_above_a_feature_that_is_not_built() {
+    let broker = broker([
+        misreads(|declare: &mut queue::Declare<'static>| declare.arguments = Table::EMPTY),
+        rewrites(|got: &mut basic::GetOk<'static>| got.message_count = 77),
+    ])
+    .await;
+    let found = run(
+        &broker.url,
+        None,
+        "--filter confirm/nack-* basic.get/counts-*",
+    )
+    .await;
+    let screen = [
+        "failed: basic.get/counts-what-is-left",
+        // It needs a length limit, which the capability for confirms does not promise.
+        "extension: confirm/nack-concerns-its-own-message; messages are at risk",
+    ];
+    assert_eq!(found.screen(), screen, "{}", found.out);
+}
+
+#[tokio::test]
+async fn a_flood_ends_at_the_limit() {
+    let floods = client(|_, _: tx::Select, out| {
+        let mut unit = Unit::method(2, &tx::SelectOk {});
+        let body = OwnedFrame {
+            kind: frame::BODY,
+            channel: 2,
+            payload: vec![0; 100_000].into(),
+        };
+        unit.frames = vec![body; 700];
+        out.tell_client(&unit);
+    });
+    let broker = broker([floods]).await;
+    let found = run(
+        &broker.url,
+        None,
+        "--timeout-factor 15 --filter tx.select/answered",
+    )
+    .await;
+    assert_eq!(
+        found.report.results[0].found.as_deref(),
+        Some("a flood of bytes")
+    );
+}
+
+#[tokio::test]
 async fn an_extension_that_is_missing_fails_no_check_and_is_asked_for_once() {
     let broker = broker([
         refuses::<confirm::Select>(ReplyCode::COMMAND_INVALID),
@@ -164,17 +218,17 @@ async fn an_extension_that_is_missing_fails_no_check_and_is_asked_for_once() {
 #[tokio::test]
 async fn an_internal_error_is_shown_whatever_the_verdict() {
     let broker = broker([
-        refuses::<exchange::Bind<'static>>(ReplyCode::INTERNAL_ERROR),
+        refuses::<connection::UpdateSecret<'static>>(ReplyCode::INTERNAL_ERROR),
         refuses::<tx::Select>(ReplyCode::INTERNAL_ERROR),
         refuses::<basic::Cancel<'static>>(ReplyCode::INTERNAL_ERROR),
         replaces(MethodId::BASIC_RETURN, || {
             closing(ReplyCode::INTERNAL_ERROR)
         }),
-        refuses::<confirm::Select>(ReplyCode::COMMAND_INVALID),
+        refuses::<confirm::Select>(ReplyCode::NOT_IMPLEMENTED),
     ])
     .await;
     let shown = [
-        "extension: exchange.bind/routes-on",
+        "extension: connection.update-secret/answered",
         "informational: basic.cancel/unknown-tag-is-fine",
         "non-strict: basic.return/empty-body",
         "unimplemented: tx.select/answered",
@@ -284,7 +338,7 @@ async fn newer_checks_fail_a_run_only_on_request() {
 
     // The way that the report names: the new profile has the old reasons and the latest edition.
     let adopted = &found.profile;
-    assert!(adopted.contains("\nedition = 4\n"), "{adopted}");
+    assert!(adopted.contains("\nedition = 5\n"), "{adopted}");
     assert!(adopted.contains("mine") && !adopted.contains("newer"));
     let again = run(&broker.url, Some(adopted), &asked).await;
     assert!(!again.exits(0).out.contains("checks are newer"));

@@ -75,6 +75,8 @@ async fn wrong_arguments() {
             &["document", "-o", "/no/such/file"],
             "error: /no/such/file: No such",
         ),
+        (&["matrix", "/dev/zero"], "the limit of 128 MiB"),
+        (&["--profile", "/dev/zero"], "the limit of 4 MiB"),
         (&["--no-such-argument"], "unexpected argument"),
     ] {
         let (status, out, text) = outputs(arguments).await;

@@ -1,7 +1,8 @@
 use amqp_codec::{MethodId, Table, basic, connection, short, table};
 
 use amqp_tests::wrong::{
-    WrongBroker, answers, drops, misreads, misreads_properties, postpones, rewrites, wrong,
+    Fault, Out, Passing, WrongBroker, answers, drops, fault, method_frame, misreads,
+    misreads_properties, postpones, rewrites, typed, wrong,
 };
 
 type Consume = basic::Consume<'static>;
@@ -156,6 +157,14 @@ fn qos() -> Vec<WrongBroker> {
             "basic.qos/each-consumer-has-its-own",
             "basic.qos/global-is-for-the-channel",
         ]),
+        wrong(
+            "basic.qos/grows-with-a-requeue",
+            delivers_twice_after_a_requeue(),
+        )
+        .caught_by([
+            "basic.qos/holds-after-a-reject",
+            "basic.qos/holds-after-a-nack",
+        ]),
         wrong("basic.qos/takes-0-for-1", {
             misreads(|it: &mut basic::Qos| it.prefetch_count = it.prefetch_count.max(1))
         })
@@ -179,4 +188,28 @@ fn qos() -> Vec<WrongBroker> {
             "basic.publish/direct-reply-to-without-consumer-refused",
         ]),
     ]
+}
+
+/// A second consumer, with a prefetch of its own, begins at the first requeue.
+fn delivers_twice_after_a_requeue() -> Fault {
+    fault(|| {
+        let mut second = None;
+        move |passing, out: &mut Out| {
+            if let Passing::Client(frame) = &passing {
+                if let Some(consume) = typed::<Consume>(frame) {
+                    second = Some(Consume {
+                        consumer_tag: short!("second"),
+                        no_wait: true,
+                        ..consume
+                    });
+                }
+                let requeues = typed::<basic::Reject>(frame).is_some()
+                    || typed::<basic::Nack>(frame).is_some();
+                if let Some(consume) = second.take_if(|_| requeues) {
+                    out.tell_server(&method_frame(frame.channel, &consume));
+                }
+            }
+            out.pass(passing);
+        }
+    })
 }

@@ -2,7 +2,7 @@ use amqp_codec::{MethodId, basic, confirm, tx};
 
 use amqp_tests::wrong::{
     Fault, Out, Passing, Unit, WrongBroker, answers, client, drops, duplicates, fault,
-    method_frame, misreads, replaces, rewrites, wrong,
+    method_frame, misreads, replaces, rewrites, typed, wrong,
 };
 
 pub(crate) fn brokers() -> Vec<WrongBroker> {
@@ -105,6 +105,33 @@ fn numbering() -> Vec<WrongBroker> {
             })
         })
         .caught_by(["confirm/numbers-begin-anew-with-the-channel"]),
+        wrong("confirm/outlives-the-channel", {
+            fault(|| {
+                let (mut published, mut confirmed) = (0, 0);
+                move |passing, out: &mut Out| match passing {
+                    Passing::Client(ref frame) => {
+                        published += u64::from(typed::<basic::Publish>(frame).is_some());
+                        out.pass(passing);
+                    }
+                    Passing::Server(unit) => {
+                        out.tell_client(&unit);
+                        if let Some(ack) = unit.typed::<basic::Ack>() {
+                            confirmed = ack.delivery_tag;
+                        } else if unit.id() == Some(MethodId::CONFIRM_SELECT_OK)
+                            && confirmed < published
+                        {
+                            let late = basic::Ack {
+                                delivery_tag: published,
+                                ..Default::default()
+                            };
+                            out.tell_client(&Unit::method(unit.channel, &late));
+                        }
+                    }
+                    passing => out.pass(passing),
+                }
+            })
+        })
+        .caught_by(["confirm/none-from-an-earlier-channel"]),
     ]
 }
 

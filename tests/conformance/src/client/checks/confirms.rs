@@ -8,6 +8,7 @@ use crate::client::Stop;
 use crate::client::application::{Offer, Told};
 use crate::client::frames::method;
 use crate::client::steps::{ACKED, REFUSED, ack, declared, message, nack, on_queue, with};
+use crate::event::SILENCE;
 
 pub(super) fn checks() -> Vec<Check> {
     [sequences(), numbers(), invalid()]
@@ -194,7 +195,15 @@ fn numbers() -> Vec<Check> {
             .play(async |s| {
                 s.begin("confirm").await?;
                 let publish = s.publish("a", "1").await?;
-                let (call, heard) = s.unanswered("declare", on_queue("a"), MethodId::QUEUE_DECLARE).await?;
+                let (call, heard) = match s.unanswered("declare", on_queue("a"), MethodId::QUEUE_DECLARE).await {
+                    // A client may hold the call until the confirm has come.
+                    Err(Stop::Failed(failure)) if failure.found == SILENCE => {
+                        s.send([publish.ack()]).await?;
+                        s.reply(publish.heard.channel, MethodId::QUEUE_DECLARE).await?;
+                        return Err(Stop::Unsupported("a call while a confirm is due".to_owned()));
+                    }
+                    asked => asked?,
+                };
                 s.send([publish.ack(), declared(heard.channel, 0)]).await?;
                 s.expect(call, Told::Ok).await?;
                 s.outcomes([&publish], &[ACKED]).await

@@ -49,6 +49,7 @@ fn sending() -> Vec<Check> {
             .expects("bodies of 8,184, 8,185, 8,192 and 20,000 bytes arrive whole, in frames within that size")
             .play(async |s| {
                 s.server.tune.frame_max = 8192;
+                s.server.enforces_frame_max = true;
                 s.begin("plain").await?;
                 for size in [8184, 8185, 8192, 20_000] {
                     s.publish("a", large(size)).await?;
@@ -94,6 +95,7 @@ fn sending() -> Vec<Check> {
             .expects("a publish with 20,000 bytes of headers fails, and no part of it is sent")
             .play(async |s| {
                 s.server.tune.frame_max = 8192;
+                s.server.enforces_frame_max = true;
                 s.begin("plain").await?;
                 let size = (s.server.tuned.frame_max as usize).clamp(8192, 200_000) + 11_808;
                 refuses(s, with(message("a", "1"), "headers", json!({"large": "x".repeat(size)}))).await

@@ -1,7 +1,7 @@
 //! Frames that come early, late, twice or never. Several processes of RabbitMQ write to one socket,
 //! so the beginnings and ends of its channels and consumers are less tidy than the specification.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use amqp_codec::{DecodedFrame, MethodId, ReplyCode, channel};
 
@@ -11,16 +11,13 @@ use crate::client::application::{Answer, Call, Offer, Seen, Told};
 use crate::client::frames::method;
 use crate::client::server::{Heard, Mode, Product, Settled};
 use crate::client::steps::{
-    Consumer, MOMENT, QUEUE, channel_close, declared, large, message, on, on_queue,
+    Consumer, HEAD_START, MOMENT, QUEUE, channel_close, declared, large, message, on, on_queue,
 };
 use crate::client::{Session, Stop};
 use crate::event::SILENCE;
 use crate::failure::{ensure, ensure_eq};
 
 const CHANNEL: &str = "rabbit_channel.erl";
-/// Time for a step that a client may take at once, or may put off until the server has answered.
-/// Where it is too short, a check can miss a fault.
-const HEAD_START: Duration = Duration::from_secs(1);
 
 pub(super) fn checks() -> Vec<Check> {
     [closed_channels(), crossing_closes(), consumers()]
@@ -108,7 +105,7 @@ async fn channel_close_within_a_publish(s: &mut Session<'_>) -> Result<(), Stop>
     let fields: serde_json::Value = message("a", large(1_000_000));
     for _ in 0..6 {
         let publish: Call = s.call("publish", fields.clone())?;
-        if !ends_within(s, 2 * HEAD_START, publish).await? {
+        if !s.ends_within(2 * HEAD_START, publish).await? {
             break;
         }
     }
@@ -205,7 +202,7 @@ async fn close_ok_before_open_ok(s: &mut Session<'_>) -> Result<(), Stop> {
     let (close, number): (Call, u16) = s.cross_closes().await?;
     let close_ok: DecodedFrame = method(number, channel::CloseOk {});
     s.server.before_open_ok.insert(number, vec![close_ok]);
-    if ends_within(s, HEAD_START, close).await? {
+    if s.ends_within(HEAD_START, close).await? {
         return reopen(s, number).await.map(drop);
     }
     if let Some(close_ok) = s.server.before_open_ok.remove(&number) {
@@ -250,11 +247,6 @@ async fn close_during_a_refused_commit(s: &mut Session<'_>) -> Result<(), Stop> 
         true => s.round_trip("b").await.map(drop),
         false => only_the_channel_ends(s, number).await,
     }
-}
-
-async fn ends_within(s: &mut Session<'_>, time: Duration, call: Call) -> Result<bool, Stop> {
-    let ended = |session: &mut Session<'_>| session.application.answer(call).map(drop);
-    Ok(s.watch(time, ended).await?.is_some())
 }
 
 fn consumers() -> Vec<Check> {

@@ -1,13 +1,15 @@
 //! Mandatory publishes: the application learns of each message that comes back, and of no other.
 
-use amqp_codec::table;
+use amqp_codec::{MethodId, table};
 use serde_json::json;
 
 use super::CONFIRMS;
 use crate::check::Source::{RabbitMq, Spec};
 use crate::check::{Builder, Check, check};
-use crate::client::application::{Offer, Seen, Told};
-use crate::client::steps::{ACKED, MOMENT, Publish, ack, large, message, with};
+use crate::client::application::{Call, Offer, Seen, Told};
+use crate::client::steps::{
+    ACKED, HEAD_START, MOMENT, Publish, REFUSED, ack, large, message, nack, with,
+};
 use crate::client::{Session, Stop};
 
 const RETURNED: &[Told] = &[Told::Returned];
@@ -91,6 +93,11 @@ fn one_message() -> Vec<Check> {
                 s.send([second.ack()]).await?;
                 s.told(second.call, "publish 2", ACKED).await
             }),
+        check("returns/pause-before-the-ack")
+            .rabbitmq(CONFIRMS, "the ack of a returned message can take its time, and says nothing about the next publish")
+            .sends("basic.return; a pause, in which the application publishes again if its call has ended; ack 1, nack 2")
+            .expects("2 is nacked, or an error")
+            .play(pause_before_the_ack),
         check("returns/without-confirms")
             .must(Spec("basic.return"), "a mandatory message that cannot be routed comes back on a channel without confirms too")
             .sends("basic.return")
@@ -117,6 +124,28 @@ fn one_message() -> Vec<Check> {
                 Ok(())
             }),
     ]
+}
+
+async fn pause_before_the_ack(s: &mut Session<'_>) -> Result<(), Stop> {
+    s.begin("confirm").await?;
+    let first: Publish = s.mandatory("a", "1").await?;
+    let channel: u16 = first.heard.channel;
+    s.send(first.returned([])).await?;
+    let second: Call;
+    if s.ends_within(HEAD_START, first.call).await? {
+        second = s.call("publish", message("a", "2"))?;
+        // The client may hold this message until the ack has come.
+        s.comes_within(HEAD_START, channel, MethodId::BASIC_PUBLISH)
+            .await?;
+        s.send([first.ack()]).await?;
+    } else {
+        s.send([first.ack()]).await?;
+        s.answer(first.call).await?;
+        second = s.call("publish", message("a", "2"))?;
+    }
+    s.published(second).await?;
+    s.send([nack(channel, 2, false)]).await?;
+    s.told(second, "publish 2", REFUSED).await
 }
 
 /// These are for clients that tie a return to its publish.

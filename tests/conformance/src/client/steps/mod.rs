@@ -28,6 +28,9 @@ pub(super) const REFUSED: &[Told] = &[Told::Nacked, Told::Error];
 pub(super) const ACKED: &[Told] = &[Told::Acked];
 /// Time for what no result and no frame shows. Where it is too short, a check can miss a fault.
 pub(super) const MOMENT: Duration = Duration::from_millis(300);
+/// Time for a step that a client may take at once, or may put off until the server has answered.
+/// Where it is too short, a check can miss a fault.
+pub(super) const HEAD_START: Duration = Duration::from_secs(1);
 
 /// Calls of every kind.
 impl Session<'_> {
@@ -35,6 +38,11 @@ impl Session<'_> {
         let expected = format!("an end of {}", call.name);
         self.until(expected, |it| it.application.answer(call).cloned())
             .await
+    }
+
+    pub(super) async fn ends_within(&mut self, time: Duration, call: Call) -> Result<bool, Stop> {
+        let ended = |session: &mut Session<'_>| session.application.answer(call).map(drop);
+        Ok(self.watch(time, ended).await?.is_some())
     }
 
     /// The call must end with this result.

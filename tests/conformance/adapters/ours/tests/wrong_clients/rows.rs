@@ -116,6 +116,7 @@ fn returns() -> Vec<Row> {
             messages(Client, |it| if it.len() > 3 { vec![Item::End(Client)] } else { it }), "publish 1: error"),
         ("returns/added-header", "matches by equal properties", matches_returns_by_properties(), "publish 1: acked"),
         ("returns/return-then-nack", "keeps a return until an ack", stays_returned(), "publish 2: returned"),
+        ("returns/pause-before-the-ack", "ends a publish at its return, and gives its ack to the next", ends_at_the_return(), "publish 2: acked"),
         ("returns/without-confirms", "keeps a return until a confirm", postpones(Client, Id::BASIC_RETURN), "no: a returned message"),
         ("returns/ack-then-return", "believes the ack", tells("publish", "returned", "acked"), "the publish is acked"),
         ("returns/next-publish-is-acked", "never forgets a return", stays_returned(), "publish 2: returned"),
@@ -392,6 +393,17 @@ fn ties_returns(blamed: fn(u64) -> u64) -> Change {
             .chain([item])
             .collect()
     })
+}
+
+fn ends_at_the_return() -> Change {
+    let ack = basic::Ack {
+        delivery_tag: 1,
+        ..Default::default()
+    };
+    let acks_itself = messages(Client, move |returned| {
+        [returned, vec![Item::method(Client, 1, &ack)]].concat()
+    });
+    misreads(|ack: &mut basic::Ack| ack.delivery_tag += 1).and(acks_itself)
 }
 
 fn matches_returns_by_properties() -> Change {
