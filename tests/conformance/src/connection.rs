@@ -103,6 +103,15 @@ impl Connection {
         &self.record.usage
     }
 
+    /// How many publishes of this channel wait for a confirm or a commit.
+    pub(crate) fn open_publishes(&self, channel: u16) -> usize {
+        self.record
+            .watch(self.number)
+            .observer
+            .publishes(channel)
+            .count()
+    }
+
     /// Writes a remark into the transcript.
     pub fn note(&self, note: &str) {
         self.record.note(self.number, note);

@@ -48,7 +48,8 @@ const EDITIONS: [Edition; 4] = [
         changed_like: None,
     },
     Edition {
-        added: "basic.qos/holds-after-* confirm/none-from-an-earlier-channel returns/pause-before-the-ack",
+        added: "basic.qos/holds-after-* confirm/none-from-an-earlier-channel returns/pause-before-the-ack
+            observer/*",
         // A client may hold a call until its confirm has come. The others no longer mind frame_max.
         changed: "confirms/during-a-call
             transactions/{commit,rollback} frames/concurrent-publishes returns/large-body

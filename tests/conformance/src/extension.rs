@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::LazyLock;
 
+use amqp_codec::Table;
 use globset::GlobSet;
 
 use crate::failure::Failure;
@@ -47,7 +48,8 @@ const PROMISES: [(&str, &str); 9] = [
     (CANCEL_NOTIFY.capability, "basic.cancel/*from-the-server-*"),
     (CONFIRMS.capability, "
         confirm.select/* confirm/{404,acked,counts,none,numbers,persistent,queue,thousand,unroutable}-*
-        basic.publish/{confirmed-when-routed,*-returned-before-ack} basic.return/acked-after-it"),
+        basic.publish/{confirmed-when-routed,*-returned-before-ack} basic.return/acked-after-it
+        observer/{confirms,returns}"),
     (EXCHANGE_BINDINGS.capability, "exchange.bind/*"),
     (NACK.capability, "basic.nack/* basic.qos/holds-after-a-nack"),
     (PRIORITIES.capability, PRIORITIES.check),
@@ -63,6 +65,11 @@ pub(crate) fn promised_by(check: &str) -> Option<&'static str> {
     CHECKS
         .iter()
         .find_map(|(capability, checks)| checks.is_match(check).then_some(*capability))
+}
+
+/// Whether a broker with these capabilities has promised to pass this check.
+pub(crate) fn is_promised(check: &str, capabilities: &Table<'_>) -> bool {
+    promised_by(check).is_some_and(|capability| capabilities.get_bool(capability) == Some(true))
 }
 
 /// The failure of a check that needs this capability.

@@ -34,6 +34,7 @@ const MESSAGES: &str = "
     queue.quorum/{at-least-once-dead-letters,at-least-once-keeps-*,rejected-are-dead-lettered}
     routing/one-copy-* routing.default/* routing.*/every-bound-queue
     tx/*-discards tx.commit/{ack*,next-*,publishes-*,returns-*,then-close-at-once} tx.rollback/{acks-*,publishes-*}
+    observer/{confirms,consumers,content,delivery-tags,returns,settlements}
 
     {confirms,returns,transactions}/* deliveries/{ack*,multiple-ack,reject,tag-*,with-consume-ok,before-cancel-ok}
     endings/{*-ends-confirms,ack-before-*,cut-within-a-delivery,close-sends-*,publish-on-*} frames/long-routing-key

@@ -26,6 +26,7 @@ pub mod failure;
 mod harm;
 pub mod incident;
 mod input;
+mod invariants;
 mod names;
 pub mod preflight;
 pub mod profile;
@@ -36,6 +37,7 @@ pub mod target;
 mod transcript;
 pub mod verdict;
 pub mod verify;
+mod watch;
 mod wire;
 
 pub use check::{Check, Level, Source, check};

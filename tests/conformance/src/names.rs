@@ -15,6 +15,7 @@ pub(crate) fn set(globs: &'static str) -> GlobSet {
 pub(crate) fn assert_all_match(globs: &str) {
     let mut checks = crate::checks::all();
     checks.extend(crate::client::all());
+    checks.extend(crate::invariants::Invariant::ALL.map(|invariant| invariant.rule()));
     for glob in globs.split_whitespace() {
         let (before, rest) = glob.split_once('{').unwrap_or(("", glob));
         let (choices, after) = rest.split_once('}').unwrap_or((rest, ""));

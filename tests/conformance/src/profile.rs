@@ -12,6 +12,7 @@ use crate::edition;
 use crate::escape;
 use crate::extension::NOT_ANNOUNCED;
 use crate::input;
+use crate::invariants::Invariant;
 use crate::runner::Action;
 
 /// The known deviations of a broker.
@@ -159,7 +160,8 @@ impl Profile {
             let mut names = checks
                 .iter()
                 .map(|it| it.name)
-                .chain(Action::ALL.map(Action::name));
+                .chain(Action::ALL.map(Action::name))
+                .chain(Invariant::ALL.map(|invariant| invariant.rule().name));
             if !names.any(|it| it == check) {
                 return Err(ProfileError::UnknownCheck { name, check });
             }

@@ -1,10 +1,11 @@
 //! What a check leaves to the runner, however it ends: transcripts, endings, names to delete, open connections.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::io::ErrorKind;
 use std::rc::Rc;
 use std::time::Instant;
 
+use amqp_codec::observer::{Breach, Side};
 use amqp_codec::{Method, ShortStr, Table};
 use amqp_wire::frames;
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use crate::event::Event;
 use crate::extension::Trials;
 use crate::failure::{Failure, ensure};
 use crate::transcript::Transcript;
+use crate::watch::{Watch, broken};
 use crate::wire::Wire;
 
 /// How much a broker may send on one connection. No check asks for a tenth of it.
@@ -26,13 +28,14 @@ pub(crate) const INPUT_MAX_MIB: u64 = 64;
 pub(crate) struct Record {
     life: Rc<Life>,
     transcript: Transcript,
-    connections: Cell<usize>,
+    /// One for each connection, in the order of their numbers.
+    watches: RefCell<Vec<Watch>>,
     /// The broker accepted a connection of the check: it can have done something to the broker.
     reached: Cell<bool>,
     /// A connection was given up at [`INPUT_MAX_MIB`].
     flooded: Cell<bool>,
     /// From the properties of the broker.
-    capabilities: RefCell<Table<'static>>,
+    pub(crate) capabilities: RefCell<Table<'static>>,
     endings: RefCell<Vec<Ended>>,
     observed: RefCell<Option<String>>,
     pub(crate) usage: Usage,
@@ -74,7 +77,7 @@ impl Record {
         Self {
             life,
             transcript: Transcript::new(),
-            connections: Cell::new(0),
+            watches: RefCell::default(),
             reached: Cell::new(false),
             flooded: Cell::new(false),
             capabilities: RefCell::default(),
@@ -89,8 +92,8 @@ impl Record {
 
     /// The number of a new connection.
     pub(crate) fn connection(&self) -> usize {
-        self.connections.set(self.connections.get() + 1);
-        self.connections.get()
+        self.watches.borrow_mut().push(Watch::new(Side::Server));
+        self.watches.borrow().len()
     }
 
     /// The broker accepted a connection. That is no sign of life: a port forwarder does so too.
@@ -110,11 +113,16 @@ impl Record {
             }
         }
         self.transcript.bytes(&connection, '>', bytes);
+        self.watch(connection).sent(bytes);
         Ok(())
     }
 
     pub(crate) fn received(&self, connection: usize, event: &Event) {
+        self.transcript.line(&connection, '<', event);
         if let Event::Frame(frame) = event {
+            for breach in broken(&self.watch(connection).received(frame)) {
+                self.transcript.line(&connection, '!', breach);
+            }
             let now = Instant::now();
             self.life.spoke.set(now);
             match frame.method() {
@@ -132,7 +140,6 @@ impl Record {
         if let Event::Reset(ErrorKind::QuotaExceeded) = event {
             self.flooded.set(true);
         }
-        self.transcript.line(&connection, '<', event);
     }
 
     /// A check takes a flood for the end of the stream, which may even be what it expects.
@@ -144,8 +151,21 @@ impl Record {
         )
     }
 
-    pub(crate) fn announces(&self, capability: &str) -> bool {
-        self.capabilities.borrow().get_bool(capability) == Some(true)
+    /// What the observer knows of a connection.
+    pub(crate) fn watch(&self, connection: usize) -> RefMut<'_, Watch> {
+        RefMut::map(self.watches.borrow_mut(), |watches| {
+            &mut watches[connection - 1]
+        })
+    }
+
+    /// The rules that the broker has broken, on any connection.
+    pub(crate) fn breaches(&self) -> Vec<Breach> {
+        self.watches
+            .borrow()
+            .iter()
+            .flat_map(|watch| &watch.breaches)
+            .copied()
+            .collect()
     }
 
     pub(crate) fn note(&self, connection: usize, note: &str) {

@@ -15,6 +15,7 @@ const KEPT: usize = 200;
 const LINE: usize = 1000;
 
 /// Each line has the seconds since the start, with whom the suite talks, `>` for sent or `<` for received, and what.
+/// `!` marks a rule that the observer has seen broken.
 #[derive(Debug)]
 pub(crate) struct Transcript {
     began: Instant,

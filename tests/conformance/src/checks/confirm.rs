@@ -1,7 +1,7 @@
 //! Publisher confirms: an extension of RabbitMQ's.
 
 use amqp_codec::basic::{self, Properties};
-use amqp_codec::{Method, ReplyCode, ShortStr, channel, confirm, content, frame, queue, table, tx};
+use amqp_codec::{ReplyCode, ShortStr, channel, confirm, content, frame, queue, table, tx};
 
 use super::steps::dead_end;
 use crate::connection::Confirm;
@@ -225,24 +225,16 @@ async fn none_from_an_earlier_channel(cx: &mut Context) -> Result<(), Failure> {
 /// Reads confirms up to `last`, each tag once and for all: a tag that was settled one by one must not be settled again
 /// one by one.
 async fn settled_once(client: &mut Connection, last: u64) -> Result<(), Failure> {
-    let mut open: std::collections::BTreeSet<u64> = (1..=last).collect();
-    while !open.is_empty() {
-        let event = client.next_on(1).await;
-        let (tag, multiple) = match event.method() {
-            Some(Method::BasicAck(it)) => (it.delivery_tag, it.multiple),
-            _ => return Err(Failure::unexpected("basic.ack on channel 1", &event)),
-        };
-        match multiple {
-            true => open.retain(|it| *it > tag),
-            false => {
-                let expected = format_args!("a confirm of one of {} open publishes", open.len());
-                ensure(
-                    open.remove(&tag),
-                    expected,
-                    "a publish confirmed twice, or never made",
-                )?;
-            }
+    while let open @ 1.. = client.open_publishes(1) {
+        let ack: basic::Ack = client.expect(1).await?;
+        if ack.multiple && ack.delivery_tag >= last {
+            break;
         }
+        ensure(
+            ack.multiple || client.open_publishes(1) < open,
+            format_args!("a confirm of one of {open} open publishes"),
+            "a publish confirmed twice, or never made",
+        )?;
     }
     Ok(())
 }

@@ -12,12 +12,13 @@ mod server;
 mod session;
 mod steps;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::ffi::OsString;
 use std::panic::AssertUnwindSafe;
 use std::time::{Duration, Instant};
 
+use amqp_codec::observer::Breach;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
@@ -25,7 +26,7 @@ use tokio::time::{sleep, timeout};
 use crate::check::{Check, Level};
 use crate::failure::{Failure, TIMEOUT};
 use crate::profile::Profile;
-use crate::report::CheckResult;
+use crate::report::{Breaches, CheckResult};
 use crate::runner::{INTERRUPTED, PANIC};
 use crate::transcript::Transcript;
 use crate::verdict::Verdict;
@@ -60,7 +61,8 @@ impl Run<'_> {
         named.await.map_err(|stop| format!("{stop}\n{transcript}"))
     }
 
-    /// The results, in the order of the checks. `done` is told of each when it is known.
+    /// The results, in the order of the checks, and then the observer's. `done` is told of each
+    /// check when it ends.
     pub(crate) async fn all(
         &self,
         checks: &[Check],
@@ -69,21 +71,25 @@ impl Run<'_> {
         let mut checks: Vec<(usize, &Check)> = checks.iter().enumerate().collect();
         // Those that take long begin first: the others run while they wait.
         checks.sort_by_key(|(_, check)| Reverse(check.deadline));
+        let breaches: RefCell<Breaches> = RefCell::default();
         let results = stream::iter(checks)
-            .map(|(order, check)| self.one(order, check))
+            .map(|(order, check)| self.one(order, check, &breaches))
             .buffer_unordered(self.jobs);
         let mut results: Vec<CheckResult> = results.inspect(done).collect().await;
         results.sort_by_key(|result| result.order);
+        results.extend(breaches.take().into_results(results.len()));
         results
     }
 
-    async fn one(&self, order: usize, check: &Check) -> CheckResult {
+    async fn one(&self, order: usize, check: &Check, breaches: &RefCell<Breaches>) -> CheckResult {
         let (transcript, began) = (Transcript::new(), Instant::now());
         // Heartbeat intervals do not shrink with the factor.
         let deadline = check.deadline.mul_f64(self.timeout_factor.max(1.0));
+        let mut broken: Vec<Breach> = Vec::new();
         let played = self.attempt(&transcript, async |session| {
             let late = || Failure::new(format_args!("an end within {deadline:?}"), TIMEOUT);
             let played = timeout(deadline, check.play(session)).await;
+            broken.append(&mut session.server.watch.breaches);
             played.map_err(|_| late())??;
             Ok(session.observed.take())
         });
@@ -97,11 +103,17 @@ impl Run<'_> {
             () = interrupted => return CheckResult::not_run(order, check, INTERRUPTED),
             played = played => played,
         };
-        CheckResult {
+        let result = CheckResult {
             seconds: began.elapsed().as_secs_f64(),
             transcript: transcript.to_string(),
             ..self.judge(order, check, played)
+        };
+        if check.level != Level::Silent {
+            breaches
+                .borrow_mut()
+                .add(&broken, &result, self.profile, |_| true);
         }
+        result
     }
 
     /// Each attempt has a process of the adapter and a port to itself.
@@ -149,9 +161,7 @@ impl Run<'_> {
         };
         let mut result = CheckResult::judge(order, check, failure, observed, self.profile);
         // A client that lacks an extension says so. One that offers it has to get it right.
-        if result.verdict == Verdict::Extension {
-            result.verdict = Verdict::Failed;
-        }
+        result.count_extension();
         result
     }
 }

@@ -1,12 +1,13 @@
 //! The server that a client talks to. It gives the routine answers by itself, so a client may send whatever else it likes:
 //! basic.qos, further channels, a passive declaration. A check sends the rest.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use amqp_codec::basic::Properties;
+use amqp_codec::observer::{Breach, DeliveryState, Event as Observed, Rule, Side};
 use amqp_codec::{
     Assembler, ContentError, DecodedFrame, Frame, Limits, Method, MethodId, OwnedFrame,
     ProtocolHeader, ReplyCode, ShortStr, Table, basic, channel, confirm, connection, exchange,
@@ -21,6 +22,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::frames::{encode, method};
 use crate::failure::{Failure, NOT_READ, ensure};
 use crate::transcript::Transcript;
+use crate::watch::{Watch, broken};
 
 /// The message count of every queue.
 pub(super) const MESSAGES: u32 = 7;
@@ -39,16 +41,16 @@ pub(super) struct Heard {
     pub(super) body: Bytes,
     /// The state of its channel, with this method counted.
     pub(super) mode: Mode,
+    /// The number of a publish in confirm mode.
+    pub(super) number: Option<u64>,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
     /// Not open, or the server has sent channel.close.
     Closed,
-    #[default]
     Plain,
-    /// With the number of the last publish.
-    Confirm(u64),
+    Confirm,
     Tx,
 }
 
@@ -60,12 +62,6 @@ pub(super) enum Settled {
     Discarded,
     /// The channel has no such delivery.
     Unknown,
-}
-
-#[derive(Debug, Default)]
-struct Channel {
-    mode: Mode,
-    unacked: BTreeSet<u64>,
 }
 
 /// What the server calls itself.
@@ -102,8 +98,10 @@ pub(super) struct Server<'a> {
     pub(super) trickles: bool,
     /// What no check has taken yet, in its order.
     pub(super) heard: Vec<Heard>,
-    /// Channel, tag and fate, in the order of the client's methods.
+    /// Channel, tag and fate, in the order of the client's methods. Those of a transaction are
+    /// added at its commit-ok.
     pub(super) settled: Vec<(u16, u64, Settled)>,
+    pub(super) watch: Watch,
     /// How many frames the client has sent.
     pub(super) frames: usize,
     pub(super) port: u16,
@@ -113,7 +111,7 @@ pub(super) struct Server<'a> {
     socket: Option<Framed<TcpStream>>,
     /// The server has sent connection.close.
     closing: bool,
-    channels: BTreeMap<u16, Channel>,
+    channels: BTreeMap<u16, Mode>,
     contents: BTreeMap<u16, Assembler<Method<'static>>>,
     bytes: usize,
     last_sent: Instant,
@@ -148,6 +146,7 @@ impl<'a> Server<'a> {
             trickles: false,
             heard: Vec::new(),
             settled: Vec::new(),
+            watch: Watch::new(Side::Client),
             frames: 0,
             port: listener.local_addr().map_err(no_port)?.port(),
             client_properties: Table::EMPTY,
@@ -177,9 +176,7 @@ impl<'a> Server<'a> {
     }
 
     pub(super) fn mode(&self, channel: u16) -> Mode {
-        self.channels
-            .get(&channel)
-            .map_or(Mode::Closed, |it| it.mode)
+        self.channels.get(&channel).copied().unwrap_or(Mode::Closed)
     }
 
     /// The longest time without a write, from the agreement on heartbeats to the end of the connection.
@@ -203,13 +200,7 @@ impl<'a> Server<'a> {
             };
             match (method, self.channels.get_mut(channel)) {
                 (Method::ConnectionClose(_), _) => self.closing = true,
-                (Method::ChannelClose(_), Some(channel)) => channel.mode = Mode::Closed,
-                (Method::BasicDeliver(it), Some(channel)) => {
-                    _ = channel.unacked.insert(it.delivery_tag)
-                }
-                (Method::BasicGetOk(it), Some(channel)) => {
-                    _ = channel.unacked.insert(it.delivery_tag)
-                }
+                (Method::ChannelClose(_), Some(mode)) => *mode = Mode::Closed,
                 _ => {}
             }
         }
@@ -219,6 +210,8 @@ impl<'a> Server<'a> {
     /// Sends any bytes. That the client is gone is no failure here.
     pub(super) async fn send_bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         (self.longest_pause, self.last_sent) = (self.longest_pause(), Instant::now());
+        let events: Vec<Observed> = self.watch.sent(bytes);
+        self.note_settlements(&events);
         let Some(socket) = &mut self.socket else {
             return Ok(());
         };
@@ -331,6 +324,11 @@ impl<'a> Server<'a> {
                 failure.detail(format_args!("{size} bytes, where frame_max is {frame_max}"))
             );
         }
+        let events: Vec<Observed> = self.watch.received(&frame);
+        self.note_settlements(&events);
+        for breach in broken(&events) {
+            self.transcript.line(&CLIENT, '!', breach);
+        }
         let Some(mut heard) = self.assemble(&frame)? else {
             return Ok(());
         };
@@ -341,6 +339,14 @@ impl<'a> Server<'a> {
         }
         let answer = self.answer(&mut heard);
         heard.mode = self.mode(heard.channel);
+        if heard.method.id() == MethodId::BASIC_PUBLISH {
+            heard.number = self
+                .watch
+                .observer
+                .publishes(heard.channel)
+                .last()
+                .and_then(|publish| publish.number);
+        }
         let is_due = !heard.method.no_wait() && !self.held.contains(&heard.method.id());
         let answer = answer
             .filter(|_| is_due)
@@ -361,6 +367,7 @@ impl<'a> Server<'a> {
             properties,
             body,
             mode: Mode::Closed,
+            number: None,
         };
         let assembler = self.contents.entry(channel).or_default();
         let content = match frame.decode(&Limits::default()).map_err(invalid)? {
@@ -399,7 +406,7 @@ impl<'a> Server<'a> {
             Method::ConnectionTuneOk(tune_ok) => self.tuned = *tune_ok,
             Method::ConnectionOpen(_) => return Some(connection::OpenOk::default().into()),
             Method::ChannelOpen(_) => {
-                self.channels.insert(heard.channel, Channel::default());
+                self.channels.insert(heard.channel, Mode::Plain);
                 return Some(channel::OpenOk::default().into());
             }
             Method::ChannelClose(_) => {
@@ -415,40 +422,24 @@ impl<'a> Server<'a> {
     }
 
     fn answer_on_channel(&mut self, heard: &mut Heard) -> Option<Method<'static>> {
-        let channel = self
+        let mode: &mut Mode = self
             .channels
             .get_mut(&heard.channel)
-            .filter(|it| it.mode != Mode::Closed)?;
-        let rejected = |requeue: bool| {
-            if requeue {
-                Settled::Requeued
-            } else {
-                Settled::Discarded
-            }
-        };
-        let (tag, multiple, fate) = match &mut heard.method {
-            Method::BasicAck(it) => (it.delivery_tag, it.multiple, Settled::Acked),
-            Method::BasicNack(it) => (it.delivery_tag, it.multiple, rejected(it.requeue)),
-            Method::BasicReject(it) => (it.delivery_tag, false, rejected(it.requeue)),
-            Method::BasicPublish(_) => {
-                if let Mode::Confirm(last) = &mut channel.mode {
-                    *last += 1;
-                }
-                return None;
-            }
+            .filter(|mode| **mode != Mode::Closed)?;
+        match &mut heard.method {
             Method::ConfirmSelect(_) => {
-                if channel.mode == Mode::Plain {
-                    channel.mode = Mode::Confirm(0);
+                if *mode == Mode::Plain {
+                    *mode = Mode::Confirm;
                 }
-                return Some(confirm::SelectOk {}.into());
+                Some(confirm::SelectOk {}.into())
             }
             Method::TxSelect(_) => {
-                channel.mode = Mode::Tx;
-                return Some(tx::SelectOk {}.into());
+                *mode = Mode::Tx;
+                Some(tx::SelectOk {}.into())
             }
-            Method::TxCommit(_) | Method::TxRollback(_) if channel.mode != Mode::Tx => {
+            Method::TxCommit(_) | Method::TxRollback(_) if *mode != Mode::Tx => {
                 let text = "PRECONDITION_FAILED - channel is not transactional";
-                return Some(channel::Close::new(ReplyCode::PRECONDITION_FAILED, text).into());
+                Some(channel::Close::new(ReplyCode::PRECONDITION_FAILED, text).into())
             }
             Method::BasicConsume(consume) => {
                 if consume.consumer_tag.is_empty() {
@@ -456,22 +447,32 @@ impl<'a> Server<'a> {
                         ShortStr::cut(&format!("amq.ctag-{}", self.frames)).into_owned();
                 }
                 let consumer_tag = consume.consumer_tag.clone();
-                return Some(basic::ConsumeOk { consumer_tag }.into());
+                Some(basic::ConsumeOk { consumer_tag }.into())
             }
-            method => return stateless_answer(method),
-        };
-        let all = multiple && tag == 0;
-        if !all && !channel.unacked.contains(&tag) {
-            self.settled.push((heard.channel, tag, Settled::Unknown));
-            return None;
+            method => stateless_answer(method),
         }
-        channel.unacked.retain(|&it| {
-            let is_covered = all || it == tag || multiple && it < tag;
-            self.settled
-                .extend(is_covered.then_some((heard.channel, it, fate)));
-            !is_covered
-        });
-        None
+    }
+
+    /// Keeps what the observer says of settlements, for the checks to take.
+    fn note_settlements(&mut self, events: &[Observed]) {
+        self.settled
+            .extend(events.iter().filter_map(|event| match event {
+                Observed::DeliveryEnded(delivery) => {
+                    let fate: Settled = match delivery.state {
+                        DeliveryState::Acked => Settled::Acked,
+                        DeliveryState::Requeued => Settled::Requeued,
+                        DeliveryState::Discarded => Settled::Discarded,
+                        _ => return None,
+                    };
+                    Some((delivery.message.channel, delivery.tag, fate))
+                }
+                Observed::Broken(Breach {
+                    channel,
+                    rule: Rule::UnknownDelivery(tag),
+                    ..
+                }) => Some((*channel, *tag, Settled::Unknown)),
+                _ => None,
+            }));
     }
 }
 

@@ -1,5 +1,6 @@
 //! What a run has found, for people and for programs.
 
+mod breaches;
 mod document;
 mod html;
 mod junit;
@@ -21,6 +22,7 @@ use crate::incident::Incident;
 use crate::profile::Profile;
 use crate::verdict::Verdict;
 
+pub(crate) use breaches::Breaches;
 pub use document::{document, summary};
 pub use html::matrix;
 pub use junit::junit;
@@ -32,6 +34,8 @@ pub use text::{causes, failure, table};
 const NEEDS: &str = "needs ";
 /// What is observed of a fault in teardown begins with this. The label of the check follows.
 pub(crate) const AFTER: &str = "in the teardown of ";
+/// The same, for a rule that the observer has seen broken.
+const DURING: &str = "during ";
 /// What is found of a check that needs what a client does not offer begins with this.
 pub(crate) const UNSUPPORTED: &str = "unsupported";
 /// The reason for the deviation of a check that the profile cannot know begins with this.
@@ -148,6 +152,13 @@ impl CheckResult {
         self
     }
 
+    /// Whoever announces or offers an extension has to get it right.
+    pub(crate) fn count_extension(&mut self) {
+        if self.verdict == Verdict::Extension {
+            self.verdict = Verdict::Failed;
+        }
+    }
+
     /// The check does not pass, and is newer than the profile.
     pub(crate) fn is_newer(&self) -> bool {
         self.instead.is_none() && self.reason.as_ref().is_some_and(|it| it.starts_with(NEWER))
@@ -243,11 +254,12 @@ impl CheckResult {
     }
 
     /// The check that has this result, and whether it is chopped. For a fault in teardown, the check before it.
+    /// For a result of the observer, the check that it watched.
     pub(crate) fn repeated_by(&self) -> (&str, bool) {
         match self
             .observed
             .as_deref()
-            .and_then(|it| it.strip_prefix(AFTER))
+            .and_then(|it| it.strip_prefix(AFTER).or(it.strip_prefix(DURING)))
         {
             Some(label) => label
                 .split_once(' ')

@@ -3,16 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
+use amqp_codec::Table;
+use amqp_codec::observer::Breach;
+
 use super::case::{Case, Ran};
 use super::teardown::{Action, Fault};
 use super::{Found, Run};
 use crate::basics::{BASICS, Defect, LAST};
 use crate::checks;
 use crate::event::SILENCE;
+use crate::extension::is_promised;
 use crate::failure::FailureKind;
 use crate::incident::Incident;
 use crate::profile::Profile;
-use crate::report::{CheckResult, label};
+use crate::report::{Breaches, CheckResult, label};
 use crate::verdict::Verdict;
 
 /// The name of a check, and whether it is chopped.
@@ -40,6 +44,7 @@ pub(super) struct Book<'a, F> {
     unexcused: BTreeMap<usize, CheckResult>,
     /// The first fault of each action, or the first that the broker did not survive.
     faults: BTreeMap<Action, (Fault, CheckResult)>,
+    breaches: Breaches,
     results: BTreeMap<usize, CheckResult>,
     pub(super) incidents: Vec<Incident>,
 }
@@ -79,6 +84,7 @@ impl<'a, F: FnMut(&CheckResult)> Book<'a, F> {
             judged: BTreeMap::new(),
             unexcused: BTreeMap::new(),
             faults: BTreeMap::new(),
+            breaches: Breaches::default(),
             results: BTreeMap::new(),
             incidents: Vec::new(),
         }
@@ -204,6 +210,8 @@ impl<'a, F: FnMut(&CheckResult)> Book<'a, F> {
         let found = stumble.and_then(|it| it.found);
         let fatal = ran.lost.is_some() && culprit.is_none();
         let older = self.older_profile(&ran);
+        let breaches: Vec<Breach> = ran.breaches.clone();
+        let capabilities: Table<'static> = ran.capabilities.clone();
         let mut result = ran.into_result(self.profile);
         if let Some(culprit) = culprit {
             self.blame(&mut result, culprit, older.is_none());
@@ -212,6 +220,9 @@ impl<'a, F: FnMut(&CheckResult)> Book<'a, F> {
             self.unexcused.insert(result.order, result.clone());
         }
         let result = result.excused(older);
+        self.breaches.add(&breaches, &result, self.profile, |rule| {
+            is_promised(rule, &capabilities)
+        });
         if result.order < self.selected || fatal {
             self.publish(result.clone());
         }
@@ -282,6 +293,9 @@ impl<'a, F: FnMut(&CheckResult)> Book<'a, F> {
             let name = own.label();
             let result = self.shown_by(&fault).unwrap_or(own);
             blamed.insert(name, result.label());
+            self.publish(result);
+        }
+        for result in std::mem::take(&mut self.breaches).into_results(self.next_order) {
             self.publish(result);
         }
         for incident in &mut self.incidents {

@@ -3,6 +3,8 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use amqp_codec::Table;
+use amqp_codec::observer::Breach;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -12,13 +14,12 @@ use crate::basics::{Stumble, Usage};
 use crate::check::Check;
 use crate::context::Context;
 use crate::ending::Ended;
-use crate::extension::{NOT_ANNOUNCED, Trials, promised_by};
+use crate::extension::{NOT_ANNOUNCED, Trials, is_promised};
 use crate::failure::{Failure, NOT_CLEANED_UP, TIMEOUT};
 use crate::incident::Lost;
 use crate::profile::Profile;
 use crate::record::{Leftover, Record};
 use crate::report::{AFTER, CheckResult, label};
-use crate::verdict::Verdict;
 use crate::wire::Chop;
 
 /// Whether the broker is asked if it still serves, after the check and after each part of its teardown. The answers
@@ -97,7 +98,8 @@ impl Run {
         // They refer to the record, which would keep them open.
         record.open.take();
         Ran {
-            promised: promised_by(case.check.name).is_some_and(|name| record.announces(name)),
+            capabilities: record.capabilities.take(),
+            breaches: record.breaches(),
             case,
             outcome,
             stumble,
@@ -178,8 +180,9 @@ pub(super) struct Ran {
     pub(super) used: Vec<&'static str>,
     /// It used an extension that the broker does not announce.
     pub(super) unannounced: bool,
-    /// It is about an extension that the broker announces.
-    promised: bool,
+    /// What the broker announced.
+    pub(super) capabilities: Table<'static>,
+    pub(super) breaches: Vec<Breach>,
     /// The broker was lost over the check itself.
     pub(super) lost: Option<Lost>,
     pub(super) fault: Option<Fault>,
@@ -230,6 +233,8 @@ impl Ran {
             outcome: Err(fault.failure.clone()),
             stumble: None,
             used: Vec::new(),
+            capabilities: Table::EMPTY,
+            breaches: Vec::new(),
             lost: None,
             fault: None,
             observed: Some(format!("{AFTER}{}", self.label())),
@@ -255,18 +260,16 @@ impl Ran {
             }
             (None, outcome) => outcome.err(),
         };
-        let result =
-            CheckResult::unexcused(self.case.order, check, failure, self.observed, profile);
-        CheckResult {
-            verdict: match result.verdict {
-                Verdict::Extension if self.promised => Verdict::Failed,
-                verdict => verdict,
-            },
+        let mut result = CheckResult {
             chopped: self.case.chop,
             endings: self.endings,
             seconds: self.took.as_secs_f64(),
             transcript: self.transcript,
-            ..result
+            ..CheckResult::unexcused(self.case.order, check, failure, self.observed, profile)
+        };
+        if is_promised(check.name, &self.capabilities) {
+            result.count_extension();
         }
+        result
     }
 }

@@ -102,7 +102,8 @@ pub struct Found {
 /// A fault in set-up or teardown has one result. A check that fails at a basic method, such as queue.bind, is compared
 /// with the plainest check of that method. If that one fails in the same way, it is to blame, and the first check
 /// [needs](CheckResult::needs) it. A fault in teardown that no check shows has a result such as
-/// `queue.delete/in-teardown`. Results that were not asked for come after the others.
+/// `queue.delete/in-teardown`, and a rule that only the observer sees broken has one such as
+/// `observer/confirms`. Results that were not asked for come after the others.
 ///
 /// An extension that the broker does not announce is tried, and the plainest check of it decides whether the broker has
 /// it. A check that is [newer than the profile](Profile::with_newer_checks) and does not pass counts as a deviation.

@@ -11,8 +11,8 @@ use amqp_codec::{
 use amqp_conformance::Verdict;
 use amqp_conformance::report::{CheckResult, Report};
 use amqp_tests::wrong::{
-    Fault, Unit, answers, client, ignores, method_frame, misreads, postpones, replaces, rewrites,
-    serve,
+    Fault, Unit, answers, client, duplicates, ignores, method_frame, misreads, postpones, replaces,
+    rewrites, serve,
 };
 use tokio::process::Command;
 
@@ -141,6 +141,31 @@ async fn an_announced_extension_counts_without_a_profile() {
     let broker = broker([rewrites(|ack: &mut basic::Ack| ack.delivery_tag += 1000)]).await;
     let found = run(&broker.url, None, "--filter confirm/unroutable-acked").await;
     found.exits(1).says("1. failed: confirm/unroutable-acked");
+}
+
+#[tokio::test]
+async fn the_observer_reports_once_what_the_checks_overlook() {
+    let broker = broker([duplicates(MethodId::BASIC_ACK)]).await;
+    let checks = "--strict --chop --jobs 1 --filter confirm/unroutable-acked";
+    let found = run(&broker.url, None, checks).await;
+    assert_eq!(
+        found.exits(1).others(),
+        [("observer/confirms", Verdict::Failed)]
+    );
+    found.says("! the server confirmed publish 1 twice");
+    let repeat = found.out.lines().nth(3).expect("a cause");
+    assert!(
+        repeat.ends_with("--filter confirm/unroutable-acked"),
+        "{repeat}"
+    );
+
+    for (profile, status) in [
+        ("broker = 'B'\nedition = 4", 0),
+        ("broker = 'B'\nedition = 5", 1),
+        (&found.profile, 0),
+    ] {
+        run(&broker.url, Some(profile), checks).await.exits(status);
+    }
 }
 
 #[tokio::test]

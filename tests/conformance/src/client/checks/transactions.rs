@@ -71,6 +71,7 @@ pub(super) fn checks() -> Vec<Check> {
                 s.deliver(&consumer, &[1]).await?;
                 s.ack("a", 1).await?;
                 s.unanswered("commit", on("a"), MethodId::TX_COMMIT).await?;
+                s.send([method(consumer.channel, tx::CommitOk {})]).await?;
                 ensure(!s.server.settled.is_empty(), "basic.ack before tx.commit", "tx.commit first")?;
                 s.settled(&[(consumer.channel, 1, Settled::Acked)]).await
             }),

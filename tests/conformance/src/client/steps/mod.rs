@@ -239,7 +239,7 @@ impl Session<'_> {
                 "using the number of a channel again".to_owned(),
             )),
             // The client has opened it again by itself.
-            Mode::Plain | Mode::Confirm(_) | Mode::Tx => Ok("a"),
+            Mode::Plain | Mode::Confirm | Mode::Tx => Ok("a"),
         }
     }
 

@@ -68,7 +68,7 @@ impl Session<'_> {
             "the body that was published",
             "another body",
         )?;
-        let is_counted = matches!(heard.mode, Mode::Confirm(_));
+        let is_counted = heard.mode == Mode::Confirm;
         ensure(
             is_counted || !self.application.has_confirms(name),
             "confirm.select",
@@ -159,10 +159,7 @@ impl Session<'_> {
 
 impl Publish {
     fn number(&self) -> u64 {
-        match self.heard.mode {
-            Mode::Confirm(number) => number,
-            Mode::Closed | Mode::Plain | Mode::Tx => 0,
-        }
+        self.heard.number.unwrap_or(0)
     }
 
     pub(in crate::client) fn ack(&self) -> DecodedFrame {

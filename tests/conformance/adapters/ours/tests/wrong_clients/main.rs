@@ -10,10 +10,13 @@ mod rows;
 
 use std::process::ExitCode;
 
+use amqp_client::codec::{MethodId, basic};
 use amqp_conformance::{Level, Verdict};
 use libtest_mimic::{Arguments, Failed, Trial};
 
-use common::{OURS, PATIENT, checks, ensure, finding, run_one, shim, shim_name, this_program};
+use common::changes::{replaces, sends};
+use common::shim::{Item, To};
+use common::{OURS, PATIENT, checks, ensure, finding, run, run_one, shim, shim_name, this_program};
 
 /// Many wrong clients are caught by their silence, so the first attempt has this timeout factor.
 const HASTY: &str = "0.3";
@@ -34,6 +37,13 @@ fn main() -> ExitCode {
             attempt(HASTY).or_else(|_| attempt(PATIENT))
         }));
     }
+    if wanted.as_deref() == Some("stray-ack") {
+        let stray = Item::method(To::Server, 1, &basic::Ack::default());
+        shim::run(replaces(sends(MethodId::BASIC_PUBLISH), move |publish| {
+            vec![stray.clone(), publish]
+        }));
+    }
+    trials.push(Trial::test("observer", the_observer_sees_a_stray_ack));
     let mut arguments = Arguments::from_args();
     // They wait most of the time.
     arguments.test_threads.get_or_insert(24);
@@ -46,6 +56,24 @@ fn each_check_has_a_wrong_client() -> Result<(), Failed> {
         checks.remove(check);
     }
     assert!(checks.is_empty(), "rows.rs has no row for {checks:?}");
+    Ok(())
+}
+
+fn the_observer_sees_a_stray_ack() -> Result<(), Failed> {
+    let options = ["--filter", "confirms/ack", "--timeout-factor", PATIENT];
+    let (status, results) = run(&options, &[&this_program(), "--shim", "stray-ack"])?;
+    let verdicts: Vec<_> = results
+        .iter()
+        .map(|result| (&*result.check, result.verdict))
+        .collect();
+    assert_eq!(
+        verdicts,
+        [
+            ("confirms/ack", Verdict::Passed),
+            ("observer/settlements", Verdict::Failed)
+        ]
+    );
+    assert_eq!(status, ExitCode::FAILURE);
     Ok(())
 }
 

@@ -1,0 +1,59 @@
+//! Makes results of what the observer has seen. A fault that shows in many checks has one result.
+
+use std::collections::BTreeMap;
+
+use amqp_codec::observer::Breach;
+
+use super::{CheckResult, DURING};
+use crate::check::Check;
+use crate::failure::Failure;
+use crate::invariants::Invariant;
+use crate::profile::Profile;
+use crate::verdict::Verdict;
+
+/// The first result of each invariant.
+#[derive(Debug, Default)]
+pub(crate) struct Breaches(BTreeMap<Invariant, CheckResult>);
+
+impl Breaches {
+    /// `is_promised` tells by its name whether a rule of RabbitMQ counts without a profile.
+    pub(crate) fn add(
+        &mut self,
+        breaches: &[Breach],
+        during: &CheckResult,
+        profile: Option<&Profile>,
+        is_promised: impl Fn(&str) -> bool,
+    ) {
+        for breach in breaches {
+            let (invariant, failure): (Invariant, Failure) = Invariant::broken_by(breach);
+            let rule: Check = invariant.rule();
+            let seen: String = format!("{DURING}{}", during.label());
+            let mut result = CheckResult::judge(0, &rule, Some(failure), Some(seen), profile);
+            if is_promised(rule.name) {
+                result.count_extension();
+            }
+            // A check that does not pass has probably found the same fault.
+            let is_news: bool = match during.verdict {
+                Verdict::Passed | Verdict::Informational => true,
+                Verdict::Unimplemented | Verdict::NonStrict | Verdict::Extension => {
+                    result.fails(false)
+                }
+                Verdict::Deviation
+                | Verdict::NotRun
+                | Verdict::Failed
+                | Verdict::StaleDeviation => false,
+            };
+            if is_news {
+                result.transcript.clone_from(&during.transcript);
+                self.0.entry(invariant).or_insert(result);
+            }
+        }
+    }
+
+    /// The results, in the places from `first` on.
+    pub(crate) fn into_results(self, first: usize) -> impl Iterator<Item = CheckResult> {
+        (first..)
+            .zip(self.0.into_values())
+            .map(|(order, result)| CheckResult { order, ..result })
+    }
+}
