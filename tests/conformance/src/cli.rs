@@ -2,6 +2,7 @@
 
 mod client;
 mod common;
+mod fuzz;
 mod progress;
 mod text;
 
@@ -52,6 +53,11 @@ enum Command {
     /// Exit status: 0 if no check fails; 1 if one does, if the adapter makes a mistake, or if the run was interrupted; 2 for
     /// wrong arguments and files; 3 if the adapter does not start, or the client does not connect.
     Client(Box<client::ClientArguments>),
+    /// Runs generated conversations against a broker, and reduces the first that fails.
+    ///
+    /// Exit status: 0 if all pass; 1 if one fails, or if the run was interrupted; 2 for wrong
+    /// arguments; 3 if there is no broker, or it went away.
+    Fuzz(fuzz::FuzzArguments),
     /// Makes one HTML page of several results: brokers by checks.
     Matrix {
         /// What `--json` has written, up to 128 MiB each.
@@ -160,6 +166,7 @@ pub async fn main(
     let done = match arguments.command {
         None => check(&arguments.run, control, out).await,
         Some(Command::Client(arguments)) => client::check(&arguments, out).await,
+        Some(Command::Fuzz(arguments)) => fuzz::run(&arguments, out).await,
         Some(Command::Matrix { results, output }) => matrix(&results, &output),
         Some(Command::Profile { result, output }) => profile(&result, output.as_deref(), out),
         Some(Command::Document { output }) => document(output.as_deref(), out),
@@ -264,17 +271,9 @@ async fn check(
             "all these checks hurt a broker which others use: --hurt runs them",
         ));
     }
-    let target =
-        Target::parse_with(&arguments.url, std::env::var(PASSWORD).ok()).map_err(|error| {
-            match error {
-                TargetError::Host { .. } => Complaint::unfit(error),
-                error => Complaint::usage(error),
-            }
-        })?;
+    let target: Target = target(&arguments.url)?;
     prepare_files(&arguments.common, &checks)?;
-    let broker = preflight(&target, arguments.common.timeout_factor)
-        .await
-        .map_err(|unfit| Complaint::unfit(format_args!("{target} cannot be checked: {unfit}")))?;
+    let broker: String = broker_at(&target, arguments.common.timeout_factor).await?;
     let options = Options {
         jobs: arguments.common.jobs,
         timeout_factor: arguments.common.timeout_factor,
@@ -285,8 +284,7 @@ async fn check(
         ..Options::default()
     };
     let checks = checks.into_iter().map(Rc::new).collect();
-    let (report, unannounced) =
-        run(arguments, &plan, &target, checks, broker.name, &options).await?;
+    let (report, unannounced) = run(arguments, &plan, &target, checks, broker, &options).await?;
     // A disk may be full: that costs the file, not the report.
     let written = write_files(&arguments.common, &report);
     say(
@@ -302,6 +300,21 @@ async fn check(
     )?;
     written?;
     Ok(status(&report))
+}
+
+fn target(url: &str) -> Result<Target, Complaint> {
+    Target::parse_with(url, std::env::var(PASSWORD).ok()).map_err(|error| match error {
+        TargetError::Host { .. } => Complaint::unfit(error),
+        error => Complaint::usage(error),
+    })
+}
+
+/// The name of the broker, if there is one that can be checked.
+async fn broker_at(target: &Target, timeout_factor: f64) -> Result<String, Complaint> {
+    preflight(target, timeout_factor)
+        .await
+        .map(|broker| broker.name)
+        .map_err(|unfit| Complaint::unfit(format_args!("{target} cannot be checked: {unfit}")))
 }
 
 fn status(report: &Report) -> ExitCode {

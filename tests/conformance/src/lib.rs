@@ -7,7 +7,7 @@
 //!   connections and channels ended.
 //! - [`runner`] and [`preflight`]: run them; [`report`] what was found; [`incident`] when the broker did not survive it.
 //!
-//! The suite for clients is the command `client` of [`cli`].
+//! The suite for clients is the command `client` of [`cli`], and the fuzzer is its command `fuzz`.
 
 mod basics;
 pub mod check;
@@ -23,6 +23,7 @@ mod escape;
 pub mod event;
 mod extension;
 pub mod failure;
+mod fuzz;
 mod harm;
 pub mod incident;
 mod input;

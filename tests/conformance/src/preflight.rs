@@ -163,7 +163,7 @@ pub(crate) async fn takes_pieces(target: &Target, timeout_factor: f64) -> bool {
     }
 }
 
-fn context(target: &Target, timeout_factor: f64, chop: Chop) -> Context {
+pub(crate) fn context(target: &Target, timeout_factor: f64, chop: Chop) -> Context {
     let prefix = format!("amqp-conformance.{:08x}", rand::random::<u32>());
     let record = Rc::new(Record::new(Life::new()));
     Context::new(

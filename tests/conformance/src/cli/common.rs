@@ -71,14 +71,14 @@ fn names(text: &str) -> Result<Glob, globset::Error> {
     }
 }
 
-fn jobs(text: &str) -> Result<usize, String> {
+pub(super) fn jobs(text: &str) -> Result<usize, String> {
     match text.parse::<usize>() {
         Ok(jobs) if (1..=1000).contains(&jobs) => Ok(jobs),
         _ => Err("a number from 1 to 1000".to_owned()),
     }
 }
 
-fn factor(text: &str) -> Result<f64, String> {
+pub(super) fn factor(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
         Ok(factor) if (0.01..=1000.0).contains(&factor) => Ok(factor),
         _ => Err("a number from 0.01 to 1000".to_owned()),

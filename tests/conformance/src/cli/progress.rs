@@ -11,7 +11,7 @@ use crate::report::CheckResult;
 use crate::verdict::Verdict;
 
 /// A run that waits for its broker says so often that it is alive.
-const TICK: Duration = Duration::from_secs(10);
+pub(super) const TICK: Duration = Duration::from_secs(10);
 
 pub(super) struct Progress {
     bar: Option<ProgressBar>,

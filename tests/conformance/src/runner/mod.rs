@@ -36,7 +36,7 @@ use culprits::Loss;
 use teardown::Lessons;
 
 pub use case::PANIC;
-pub(crate) use teardown::Action;
+pub(crate) use teardown::{Action, delete};
 
 /// What is [found](CheckResult::found) of checks that were not run because the broker did not come back.
 pub const BROKER_GONE: &str = "the broker went away";

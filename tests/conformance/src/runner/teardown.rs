@@ -361,7 +361,11 @@ async fn cancel(
     Ok(())
 }
 
-async fn delete(connection: &mut Connection, leftover: &Leftover) -> Result<(), Failure> {
+/// Deletes it on channel 1.
+pub(crate) async fn delete(
+    connection: &mut Connection,
+    leftover: &Leftover,
+) -> Result<(), Failure> {
     let expected = match leftover.clone() {
         Leftover::Queue(queue) => {
             connection

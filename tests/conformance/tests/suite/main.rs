@@ -4,6 +4,7 @@ mod blame;
 mod brokers;
 mod clients;
 mod documents;
+mod fuzz;
 mod lost;
 mod other_brokers;
 mod program;

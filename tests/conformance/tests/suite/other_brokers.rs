@@ -224,7 +224,7 @@ async fn an_extension_that_is_missing_fails_no_check_and_is_asked_for_once() {
     .await;
     let checks = "--jobs 1 --filter confirm basic.nack exchange.bind \
         --exclude */none-without-select";
-    let found = run(&broker.url, Some("broker = 'B'\nedition = 3"), checks).await;
+    let found = run(&broker.url, Some("broker = 'B'\nedition = 5"), checks).await;
     let results = &found.exits(0).report.results;
     for result in results {
         let outcome = (result.verdict, result.found.as_deref());
@@ -243,7 +243,7 @@ async fn an_extension_that_is_missing_fails_no_check_and_is_asked_for_once() {
 #[tokio::test]
 async fn an_internal_error_is_shown_whatever_the_verdict() {
     let broker = broker([
-        refuses::<connection::UpdateSecret<'static>>(ReplyCode::INTERNAL_ERROR),
+        refuses::<basic::Reject>(ReplyCode::INTERNAL_ERROR),
         refuses::<tx::Select>(ReplyCode::INTERNAL_ERROR),
         refuses::<basic::Cancel<'static>>(ReplyCode::INTERNAL_ERROR),
         replaces(MethodId::BASIC_RETURN, || {
@@ -253,7 +253,7 @@ async fn an_internal_error_is_shown_whatever_the_verdict() {
     ])
     .await;
     let shown = [
-        "extension: connection.update-secret/answered",
+        "extension: basic.reject/unknown-tag-refused",
         "informational: basic.cancel/unknown-tag-is-fine",
         "non-strict: basic.return/empty-body",
         "unimplemented: tx.select/answered",

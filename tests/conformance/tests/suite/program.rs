@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-async fn program(arguments: &[&str]) -> (i32, String) {
+pub(crate) async fn program(arguments: &[&str]) -> (i32, String) {
     let (status, out, errors) = outputs(arguments).await;
     (status, out + &errors)
 }
@@ -77,6 +77,17 @@ async fn wrong_arguments() {
         ),
         (&["matrix", "/dev/zero"], "the limit of 128 MiB"),
         (&["--profile", "/dev/zero"], "the limit of 4 MiB"),
+        (&["fuzz", "http://localhost"], "the scheme is http"),
+        (&["fuzz", "x", "--violations=None"], "BadFrameEnd, "),
+        (
+            &[
+                "fuzz",
+                "x",
+                "--violations=AckedTwice",
+                "--exclude=AckedTwice",
+            ],
+            "no violation is left",
+        ),
         (&["--no-such-argument"], "unexpected argument"),
     ] {
         let (status, out, text) = outputs(arguments).await;

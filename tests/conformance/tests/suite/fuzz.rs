@@ -1,0 +1,91 @@
+//! The command `fuzz`, against the broker in memory.
+
+use std::sync::{Arc, Mutex};
+
+use amqp_broker::Broker;
+use amqp_codec::{Method, MethodId, ReplyCode, basic, channel};
+use amqp_tests::wrong::{Fault, drops, frames, nothing, rewrites, serve};
+
+use crate::program::program;
+
+/// Runs the command on a broker with this fault, and checks that it deletes what it declares.
+async fn fuzz(fault: Fault, options: &str) -> (i32, String) {
+    let broker = Broker::start().await.expect("a free port");
+    let declared = Arc::new(Mutex::new(Vec::new()));
+    let names = Arc::clone(&declared);
+    let records = frames(move |frame, out| {
+        let mut names = names.lock().expect("no panic");
+        match frame.method() {
+            Some(Method::QueueDeclare(declare))
+                if declare.durable && !declare.queue.as_bytes().starts_with(b"amq.") =>
+            {
+                names.push(declare.queue)
+            }
+            Some(Method::ExchangeDeclare(declare)) if !declare.passive => {
+                names.push(declare.exchange)
+            }
+            Some(Method::QueueDelete(delete)) => names.retain(|name| *name != delete.queue),
+            Some(Method::ExchangeDelete(delete)) => names.retain(|name| *name != delete.exchange),
+            _ => {}
+        }
+        out.tell_server(&frame);
+    });
+    let address = serve(serve(broker.address(), records).await, fault).await;
+    let line = format!("fuzz amqp://{address} {options}");
+    let (status, text) = program(&line.split(' ').collect::<Vec<_>>()).await;
+    let left = declared.lock().expect("no panic");
+    assert!(left.is_empty(), "{left:?}: {text}");
+    (status, text)
+}
+
+#[tokio::test]
+async fn a_right_broker_passes() {
+    for (options, sum) in [
+        ("--conversations 5 --seconds 600", ": 5 passed, 0 failed\n"),
+        (
+            "--conversations 24 --violations --exclude UnknownExchangeType",
+            ": 24 passed, 0 failed; violations answered correctly: 24\n",
+        ),
+    ] {
+        let (status, text) = fuzz(nothing(), &format!("--timeout-factor 6 {options}")).await;
+        assert!(status == 0 && text.contains(sum), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn a_failure_is_reduced_and_its_command_repeats_it() {
+    let miscounts = || rewrites(|ack: &mut basic::Ack| ack.delivery_tag += 1000);
+    let (status, text) = fuzz(miscounts(), "--jobs 1 --timeout-factor 6").await;
+    assert_eq!(status, 1, "{text}");
+    let choices = text
+        .split_whitespace()
+        .find(|word| word.starts_with("--choices="))
+        .expect(&text);
+    // Whether the confirm comes before the end may depend on timing.
+    let again = format!("{choices} --conversations 20 --jobs 1 --timeout-factor 6");
+    let (status, text) = fuzz(miscounts(), &again).await;
+    assert!(
+        status == 1 && text.contains("which was never sent"),
+        "{text}"
+    );
+}
+
+#[tokio::test]
+async fn a_wrong_answer_to_a_violation_fails_and_is_shown_as_text() {
+    let wrong = rewrites(|close: &mut channel::Close<'static>| {
+        if close.reply_code == ReplyCode::PRECONDITION_FAILED {
+            *close = channel::Close::new(ReplyCode::NOT_FOUND, "\x1b[2J");
+        }
+    });
+    let options = "--seed=7 --conversations=1 --violations=UnknownDeliveryTag --timeout-factor=6";
+    let (status, text) = fuzz(wrong, &format!("{options} --reduce-seconds 0")).await;
+    assert!(status == 1 && text.contains(options), "{text}");
+    assert!(text.contains("[2J") && !text.contains('\x1b'), "{text}");
+}
+
+#[tokio::test]
+async fn silence_has_an_end() {
+    let options = "--choices= --violations=MissingQueue --timeout-factor 0.6";
+    let (status, text) = fuzz(drops(MethodId::CHANNEL_CLOSE), options).await;
+    assert!(status == 1 && text.contains("gave up waiting"), "{text}");
+}
