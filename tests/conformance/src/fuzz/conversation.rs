@@ -91,7 +91,7 @@ async fn talk(client: &mut Peer, socket: &mut TcpStream, patience: Duration) {
         tokio::select! {
             biased;
             written = writer.write_buf(&mut output), if !output.is_empty() => {
-                // After a fatal error the broker may not read any more. Its last frames still count.
+                // After a fatal error the broker may stop reading. Its last frames still count.
                 if written.is_err() {
                     output.clear();
                 }

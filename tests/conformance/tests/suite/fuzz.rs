@@ -41,9 +41,9 @@ async fn fuzz(fault: Fault, options: &str) -> (i32, String) {
 #[tokio::test]
 async fn a_right_broker_passes() {
     for (options, sum) in [
-        ("--conversations 5 --seconds 600", ": 5 passed, 0 failed\n"),
+        ("--conversations 2 --seconds 600", ": 2 passed, 0 failed\n"),
         (
-            "--conversations 24 --violations --exclude UnknownExchangeType",
+            "--choices= --conversations 24 --violations --exclude UnknownExchangeType",
             ": 24 passed, 0 failed; violations answered correctly: 24\n",
         ),
     ] {

@@ -5,14 +5,13 @@ use std::sync::{Arc, Mutex};
 
 use amqp_broker::Broker;
 use amqp_codec::{
-    MethodId, OwnedFrame, ReplyCode, Table, basic, channel, confirm, connection, exchange, frame,
-    queue, table, tx,
+    MethodId, ReplyCode, Table, basic, channel, confirm, connection, exchange, queue, table, tx,
 };
 use amqp_conformance::Verdict;
 use amqp_conformance::report::{CheckResult, Report};
 use amqp_tests::wrong::{
-    Fault, Unit, answers, client, duplicates, ignores, method_frame, misreads, postpones, replaces,
-    rewrites, serve,
+    Action, Fault, Unit, answers, client, duplicates, ignores, method_frame, misreads, postpones,
+    replaces, rewrites, serve,
 };
 use tokio::process::Command;
 
@@ -192,14 +191,9 @@ async fn wrong_behaviour_ranks_above_a_feature_that_is_not_built() {
 #[tokio::test]
 async fn a_flood_ends_at_the_limit() {
     let floods = client(|_, _: tx::Select, out| {
-        let mut unit = Unit::method(2, &tx::SelectOk {});
-        let body = OwnedFrame {
-            kind: frame::BODY,
-            channel: 2,
-            payload: vec![0; 100_000].into(),
-        };
-        unit.frames = vec![body; 700];
-        out.tell_client(&unit);
+        // The beginning of a content header of 1 GiB.
+        out.act(Action::ToClient(vec![2, 0, 1, 0x40, 0, 0, 0]));
+        out.act(Action::ToClient(vec![0; 65 << 20]));
     });
     let broker = broker([floods]).await;
     let found = run(
