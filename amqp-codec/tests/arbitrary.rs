@@ -156,6 +156,31 @@ mod conversations {
     }
 
     #[test]
+    fn a_broker_may_look_up_an_exchange_late() {
+        use amqp_codec::{ReplyCode, channel, frame};
+        let mut client = Peer::client(&[]).violation(Violation::MissingExchange);
+        let mut server = Peer::server(&[]);
+        let mut requests = client.take_output();
+        while !client.transcript().contains("basic.publish") {
+            server.handle_input(&requests);
+            client.handle_input(&server.take_output());
+            requests = client.take_output();
+        }
+        // No request follows whose reply could overtake the close.
+        assert!(client.transcript().ends_with("body bytes=1\n"));
+        let mut close = Vec::new();
+        frame::encode_method(
+            1,
+            &channel::Close::new(ReplyCode::NOT_FOUND, ""),
+            &mut close,
+        )
+        .unwrap();
+        client.handle_input(&close);
+        let verdict = converse(client, server).0.verdict();
+        assert_eq!(verdict.unwrap(), Some(Violation::MissingExchange));
+    }
+
+    #[test]
     fn a_server_checks_the_login_and_the_virtual_host() {
         let is_accepted = |password, host| {
             let client = Peer::client(&[]).login("me", password).virtual_host(host);

@@ -273,16 +273,12 @@ impl Observer {
         }
         events.push(Event::Broken(breach));
         // Nobody can say what the other side makes of these, so it must not be blamed for it.
-        if matches!(
-            (breach.side, breach.rule),
-            (Side::Client, Rule::ChannelNotOpen(_))
-                | (
-                    _,
-                    Rule::ChannelOpenedTwice | Rule::ContentOrder | Rule::WrongMode(_)
-                )
-        ) {
-            self.pasts.insert(breach.channel, Past::Unknown);
-            self.replace(breach.channel, Past::Unknown, events);
-        }
+        let inherited: Past = match (breach.side, breach.rule) {
+            (Side::Client, Rule::ChannelNotOpen(_) | Rule::ChannelOpenedTwice) => Past::Unknown,
+            (_, Rule::ContentOrder | Rule::WrongMode(_)) => Past::Overlapping,
+            _ => return,
+        };
+        self.pasts.insert(breach.channel, inherited);
+        self.replace(breach.channel, Past::Unknown, events);
     }
 }

@@ -98,6 +98,7 @@ mod lifecycle;
 mod methods;
 mod mixed;
 mod overlapping;
+mod planted_bugs;
 mod protocol;
 mod recording;
 mod returns;

@@ -232,7 +232,7 @@ impl Queues {
             PublishState::Acked | PublishState::Committed => Stage::Routed,
             PublishState::Nacked | PublishState::Unconfirmed | PublishState::Unknown => {
                 message.excuse_all();
-                message.may_return = false;
+                message.may_return &= publish.state != PublishState::Nacked;
                 Stage::Routed
             }
         };
