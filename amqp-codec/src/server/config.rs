@@ -6,7 +6,7 @@ use std::vec::Vec;
 use super::feature::capabilities;
 use super::{Feature, Quirk};
 use crate::connection::Tune;
-use crate::frame::FRAME_MIN_SIZE;
+use crate::frame::{FRAME_MIN_SIZE, FRAME_OVERHEAD};
 use crate::link::handshake::ServerHandshake;
 use crate::{Limits, Table, Value};
 
@@ -195,6 +195,11 @@ impl Config {
 
     /// The limits of decoding after tune-ok.
     pub(super) fn limits(&self, frame_max: u32) -> Limits {
-        Limits::server(frame_max).body_max(self.message_max)
+        #[expect(clippy::cast_possible_truncation, reason = "it is 8")]
+        let excess: u32 = match self.imitates(Quirk::FrameMaxCountsPayload) {
+            true => FRAME_OVERHEAD as u32,
+            false => 0,
+        };
+        Limits::server(frame_max.saturating_add(excess)).body_max(self.message_max)
     }
 }

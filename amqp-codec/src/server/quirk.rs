@@ -22,4 +22,7 @@ pub enum Quirk {
     IgnoresTransactions,
     /// Confirms that have not been sent yet end with their channel.
     DropsConfirmsAtClose,
+    /// A client's frame may exceed `frame_max` by the eight bytes around its payload. RabbitMQ
+    /// allows this, and AMQPStorm 3.1.3 relies on it.
+    FrameMaxCountsPayload,
 }

@@ -7,7 +7,7 @@ use tokio::net::TcpListener;
 use super::Broker;
 use super::access::{Permissions, Users};
 use super::definitions::{self, Definitions, DefinitionsError};
-use super::host::Version;
+use super::host::{DeprecatedFeature, Version};
 use super::listener::listen;
 use super::server::Shared;
 use super::transport::Tls;
@@ -24,6 +24,7 @@ pub struct Builder {
     definitions: Definitions,
     memory_max: usize,
     version: Version,
+    permitted: Vec<DeprecatedFeature>,
     tls: Option<Tls>,
 }
 
@@ -64,6 +65,7 @@ impl Broker {
             definitions: Definitions::default(),
             memory_max: 1 << 30,
             version: Version::default(),
+            permitted: Vec::new(),
             tls: None,
         }
     }
@@ -89,6 +91,13 @@ impl Builder {
     /// Chooses the broker to behave like. Default: RabbitMQ 4.0.
     pub fn version(mut self, version: Version) -> Self {
         self.version = version;
+        self
+    }
+
+    /// Permits a feature that RabbitMQ 4.3 denies by default, like `deprecated_features.permit` in
+    /// a node's configuration. The other versions permit them all.
+    pub fn permit_deprecated(mut self, feature: DeprecatedFeature) -> Self {
+        self.permitted.push(feature);
         self
     }
 
@@ -215,6 +224,7 @@ impl Builder {
             &self.hosts,
             self.memory_max,
             self.version,
+            &self.permitted,
         );
         let shared = Arc::new(shared);
         let left_out = self.definitions.apply(&shared);

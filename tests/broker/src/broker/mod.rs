@@ -32,7 +32,7 @@ pub use builder::Builder;
 pub use client::Client;
 pub use definitions::DefinitionsError;
 pub use faults::{Fault, Often, OnConnect, OnDeliver, OnPublish};
-pub use host::{UnknownVersion, Version};
+pub use host::{DeprecatedFeature, UnknownVersion, Version};
 pub use queue::{NotArrived, NotEmpty, Queue};
 pub use refusal::Refusal;
 

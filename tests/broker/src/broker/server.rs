@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 
 use super::access::Users;
 use super::faults::Faults;
-use super::host::{ConnectionId, Gauge, Held, Overdue, Version, VirtualHost};
+use super::host::{ConnectionId, DeprecatedFeature, Gauge, Held, Overdue, Version, VirtualHost};
 use super::link::{Host, Link, Remote};
 use super::passwords::{Passwords, Secret, Validity};
 use super::sync::{lock, now};
@@ -60,18 +60,20 @@ impl Shared {
         hosts: &[String],
         memory_max: usize,
         version: Version,
+        permitted: &[DeprecatedFeature],
     ) -> Self {
         let (gauge, topology) = (Gauge::default(), Gauge::default());
         let timer = Arc::new(Notify::new());
         let started = (now(), SystemTime::now());
         let host = |name: &String| {
             let mut host = VirtualHost::new(name, version, gauge.add(0), topology.add(0), started);
+            host.permitted = permitted.to_vec();
             host.multiply_max = memory_max.saturating_mul(2);
             let host = Host::new(host, Arc::clone(&timer));
             (name.clone(), Arc::new(host))
         };
         Self {
-            config: Arc::new(with_compatibility(config, version)),
+            config: Arc::new(with_compatibility(config, version, permitted)),
             version,
             users,
             passwords: Mutex::default(),
@@ -256,13 +258,21 @@ impl Shared {
 }
 
 /// Tells clients which broker to expect, unless the test has given the broker another product name.
-fn with_compatibility(mut config: Config, version: Version) -> Config {
+fn with_compatibility(
+    mut config: Config,
+    version: Version,
+    permitted: &[DeprecatedFeature],
+) -> Config {
     // The sessions keep transactions themselves, to route each publish when it arrives, and a fault
     // may leave a publish without an answer.
     (config.transaction_max, config.unanswered_max) = (None, None);
     // Some faults and versions confirm before they return.
     config.quirks.push(Quirk::ConfirmsBeforeReturn);
     config.quirks.extend(version.rules().quirks);
+    config.quirks.push(Quirk::FrameMaxCountsPayload);
+    if version.rules().refuses_deprecated && !permitted.contains(&DeprecatedFeature::GlobalQos) {
+        config.quirks.push(Quirk::QosIgnoresGlobal);
+    }
     config.frame_min = config.frame_min.max(version.rules().frame_min);
     let properties = &mut config.server_properties;
     if properties.get_str("product") == Some(env!("CARGO_PKG_NAME")) {

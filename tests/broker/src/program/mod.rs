@@ -54,6 +54,9 @@ async fn start(options: &Options) -> Result<Broker, String> {
     let mut builder = Broker::builder()
         .address(address)
         .version(options.version.unwrap_or_default());
+    for feature in &options.permitted {
+        builder = builder.permit_deprecated(*feature);
+    }
     if let Some(bytes) = options.memory_max {
         builder = builder.memory_max(bytes);
     }

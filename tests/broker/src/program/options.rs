@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use amqp_broker::Version;
+use amqp_broker::{DeprecatedFeature, Version};
 use lexopt::Arg::{Long, Short, Value};
 use lexopt::{Error, Parser, ValueExt as _};
 
@@ -16,6 +16,8 @@ Arguments:
 
 Options:
       --rabbitmq <VERSION>   Behave like RabbitMQ 4.0 or 4.3 [default: 4.0]
+      --permit <FEATURE>     Permit what 4.3 denies: transient_nonexcl_queues, global_qos or
+                             queue_master_locator. May be repeated
       --like <BROKER>        Play some differences of lavinmq or robustmq instead
       --definitions <FILE>   Load an export of RabbitMQ. May be repeated
       --virtual-host <NAME>  Where the export of a single virtual host goes
@@ -42,6 +44,7 @@ pub(crate) enum Task {
 pub(crate) struct Options {
     address: Option<(String, u16)>,
     pub(super) version: Option<Version>,
+    pub(super) permitted: Vec<DeprecatedFeature>,
     pub(super) definitions: Vec<PathBuf>,
     pub(super) virtual_host: Option<String>,
     pub(super) partial: bool,
@@ -74,6 +77,7 @@ impl Task {
                     "--like or --rabbitmq",
                     parser.value()?.parse()?,
                 )?,
+                Long("permit") => options.permitted.push(parser.value()?.parse_with(feature)?),
                 Long("definitions") => options.definitions.push(parser.value()?.into()),
                 Long("virtual-host") => once(
                     &mut options.virtual_host,
@@ -110,6 +114,19 @@ fn once<T>(option: &mut Option<T>, name: &str, value: T) -> Result<(), Error> {
         Some(_) => Err(format!("{name} is given twice").into()),
         None => Ok(()),
     }
+}
+
+fn feature(name: &str) -> Result<DeprecatedFeature, String> {
+    let all: [DeprecatedFeature; 3] = [
+        DeprecatedFeature::TransientQueues,
+        DeprecatedFeature::GlobalQos,
+        DeprecatedFeature::QueueMasterLocator,
+    ];
+    let names: [String; 3] = all.map(|feature| feature.to_string());
+    let index: Option<usize> = names.iter().position(|known| known == name);
+    index
+        .map(|index| all[index])
+        .ok_or_else(|| format!("expected one of {}", names.join(", ")))
 }
 
 fn address(text: &str) -> Result<(String, u16), &'static str> {

@@ -15,7 +15,6 @@ const PASSES: &[&str] = &[
     "field-table/unknown-type-refused",
     "field-table/value-cut-off-refused",
     "framing/body-on-channel-0",
-    "framing/frame-above-frame-max",
     "framing/header-on-channel-0",
     "framing/heartbeat-on-channel-1",
     "framing/unknown-class",

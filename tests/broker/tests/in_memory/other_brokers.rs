@@ -1,4 +1,4 @@
-//! The differences of LavinMQ and RobustMQ, frame by frame. RabbitMQ 4.0 must answer each script differently.
+//! The habits of the imitated brokers, frame by frame.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use amqp_broker::codec::{
     Frame, Limits, Method, MethodFields, RawTable, ShortStr, Table, Value, channel, confirm,
     connection, content, queue, short, table, tx,
 };
-use amqp_broker::{Broker, Permissions, Version};
+use amqp_broker::{Broker, Builder, DeprecatedFeature, Permissions, Version};
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -140,6 +140,7 @@ fn describe(frame: &OwnedFrame) -> Option<String> {
             Method::ChannelClose(it) => {
                 format!("{}/{} {}", it.class_id, it.method_id, it.reply_text)
             }
+            Method::ConnectionClose(close) => close.reply_code.0.to_string(),
             _ => return None,
         },
         Frame::Header { header, .. } => {
@@ -156,9 +157,12 @@ fn describe(frame: &OwnedFrame) -> Option<String> {
 }
 
 async fn play(version: Version, steps: &[Step]) -> String {
+    play_with(Broker::builder().version(version), 4096, steps).await
+}
+
+async fn play_with(builder: Builder, frame_max: u32, steps: &[Step]) -> String {
     let permissions =
         Permissions::new(".*", r"^(amq\.default)?$|^amq\.direct|^x|^q", ".*").unwrap();
-    let builder = Broker::builder().version(version);
     let builder = builder.permissions("guest", "/", permissions);
     let broker = builder.start().await.unwrap();
     let (mut near, far) = tokio::io::duplex(1 << 20);
@@ -170,7 +174,7 @@ async fn play(version: Version, steps: &[Step]) -> String {
     };
     let tune = connection::TuneOk {
         channel_max: 1,
-        frame_max: 4096,
+        frame_max,
         heartbeat: 0,
     };
     let open = connection::Open {
@@ -202,6 +206,7 @@ async fn play(version: Version, steps: &[Step]) -> String {
     seen.join("; ")
 }
 
+/// RabbitMQ 4.0 must answer each script differently.
 async fn check(version: Version, rows: Vec<(Vec<Step>, &str)>) {
     for (steps, expected) in rows {
         assert_eq!(play(version, &steps).await, expected);
@@ -300,5 +305,51 @@ async fn on_lavinmq_the_default_exchange_has_the_empty_name_in_permissions() {
             is_allowed,
             "{write}"
         );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_frame_may_be_eight_bytes_too_large() {
+    for (size, expected) in [(4096, "got, 0 left; 4088; 8"), (4097, "501")] {
+        let publish = basic::Publish {
+            routing_key: short!("q"),
+            ..Default::default()
+        };
+        let (body, mut bytes) = (vec![0; size], Vec::new());
+        content::encode(1, &publish, &Properties::EMPTY, &body, 8192, &mut bytes).unwrap();
+        let steps = [plain("q"), Step::Send(bytes), get("q")];
+        assert_eq!(play(Version::V4_0, &steps).await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn deprecated_features_can_be_permitted() {
+    let locator = table! { "x-queue-master-locator" => "client-local" };
+    let global = send(basic::Qos {
+        prefetch_count: 1,
+        global: true,
+        ..Default::default()
+    });
+    // Only a global prefetch applies to a consumer that is there already.
+    let limited = vec![
+        plain("q"),
+        consume(Table::default()),
+        global,
+        publish("q", 1),
+        publish("q", 2),
+    ];
+    for (feature, steps, denied, permitted) in [
+        (
+            DeprecatedFeature::QueueMasterLocator,
+            vec![declare("q", locator), get("q")],
+            "541",
+            "empty",
+        ),
+        (DeprecatedFeature::GlobalQos, limited, "1; 2", "1"),
+    ] {
+        let builder = Broker::builder().version(Version::V4_3);
+        assert_eq!(play_with(builder.clone(), 8192, &steps).await, denied);
+        let builder = builder.permit_deprecated(feature);
+        assert_eq!(play_with(builder, 8192, &steps).await, permitted);
     }
 }

@@ -45,6 +45,7 @@ async fn mistakes_end_the_program_with_their_cause() {
             2,
             "--rabbitmq is given twice",
         ),
+        ("0 --permit transient", 2, "one of transient_nonexcl_queues"),
         ("0 --partial", 2, "--definitions"),
         ("localhost", 2, "as in localhost:5672"),
         ("0 --\u{202e}", 2, r"--\u{202e}"),
@@ -84,7 +85,18 @@ async fn a_partial_start_lists_what_is_left_out() {
 
 #[tokio::test]
 async fn the_version_of_rabbitmq_is_chosen() {
-    for (version, answer) in [("4.0", "ok"), ("4.3", "error")] {
+    for (version, answer) in [
+        ("4.0", "ok"),
+        ("4.3", "error"),
+        (
+            "4.3 --permit global_qos --permit queue_master_locator",
+            "error",
+        ),
+        (
+            "4.3 --permit transient_nonexcl_queues --permit global_qos",
+            "ok",
+        ),
+    ] {
         let mut program = Program::start(&format!("0 --control --rabbitmq {version}")).await;
         let transient = program
             .line(r#"{"command": "queue.declare_with", "queue": "q"}"#)

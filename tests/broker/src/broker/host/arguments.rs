@@ -6,6 +6,7 @@ use std::time::Duration;
 use amqp_codec::{ReplyCode, ShortStr, Table, Value, queue};
 
 use super::super::refusal::Refusal;
+use super::deprecated::DeprecatedFeature;
 use super::rules::{Order, Rules, Version};
 use super::value::{erlang, plain, same_value, type_name};
 
@@ -200,19 +201,20 @@ impl Subject<'_> {
     pub(super) fn check_new(
         &self,
         declare: &queue::Declare<'_>,
+        permitted: &[DeprecatedFeature],
     ) -> Result<&'static Rules, Refusal> {
         let arguments = &declare.arguments;
         let rules = self.queue_type(arguments)?;
         self.check_arguments(rules, arguments, |rules| rules.arguments)?;
         let is_transient = !declare.durable && !declare.exclusive;
         for (is_used, feature) in [
-            (is_transient, "transient_nonexcl_queues"),
+            (is_transient, DeprecatedFeature::TransientQueues),
             (
                 arguments.contains_key("x-queue-master-locator"),
-                "queue_master_locator",
+                DeprecatedFeature::QueueMasterLocator,
             ),
         ] {
-            if is_used && self.version.rules().refuses_deprecated {
+            if is_used && self.version.rules().refuses_deprecated && !permitted.contains(&feature) {
                 return Err(deprecated(feature));
             }
         }
@@ -312,7 +314,7 @@ fn check_stream(arguments: &Table<'_>, version: Version) -> Result<(), Refusal> 
 }
 
 /// 541. Clients read this text to tell the refusal from a fault of the node.
-fn deprecated(feature: &str) -> Refusal {
+fn deprecated(feature: DeprecatedFeature) -> Refusal {
     let text = format!(
         "Feature `{feature}` is deprecated.\nBy default, this feature is not permitted anymore.\nThe feature will be \
          removed from a future major RabbitMQ version, regardless of the configuration; actual version to be \

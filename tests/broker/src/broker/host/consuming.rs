@@ -102,13 +102,12 @@ impl<S: Subscriber> VirtualHost<S> {
         now: Instant,
     ) {
         self.abandon(queues, |it| it == origin, now);
-        for queue in self
-            .queues
-            .values_mut()
-            .filter(|queue| !queue.publishers.is_empty())
-        {
-            queue.publishers.remove(&origin);
-        }
+        self.with_publishers.retain(|id| {
+            self.queues.get_mut(id).is_some_and(|queue| {
+                queue.publishers.remove(&origin);
+                !queue.publishers.is_empty()
+            })
+        });
     }
 
     /// Removes the consumers of the channels that match, and requeues what they hold.

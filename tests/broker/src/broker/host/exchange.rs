@@ -1,9 +1,9 @@
-use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use amqp_codec::{ShortStr, Table, Value, exchange, routing};
 
 use super::super::refusal::Refusal;
+use super::bindings::{Bindings, Destination};
 use super::gauge::Gauge;
 use super::held::QueueId;
 use super::name::Name;
@@ -19,8 +19,7 @@ pub(super) struct Exchange {
     pub(super) internal: bool,
     /// The exchange for messages that no binding matches.
     pub(super) alternate: Option<Name>,
-    /// By routing key.
-    bindings: BTreeMap<Name, Vec<Binding>>,
+    pub(super) bindings: Bindings,
     pub(super) memory: Gauge,
 }
 
@@ -35,20 +34,6 @@ pub(super) enum Kind {
     LocalRandom,
     /// One destination, by a hash of the routing keys.
     ModulusHash,
-}
-
-/// The destination of a binding.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Destination {
-    Queue(QueueId),
-    Exchange(Name),
-}
-
-#[derive(Debug)]
-struct Binding {
-    destination: Destination,
-    arguments: Table<'static>,
-    _memory: Gauge,
 }
 
 impl Kind {
@@ -87,7 +72,7 @@ impl Exchange {
             auto_delete: false,
             internal,
             alternate: None,
-            bindings: BTreeMap::new(),
+            bindings: Bindings::default(),
             memory: Gauge::default(),
         }
     }
@@ -118,7 +103,7 @@ impl Exchange {
             auto_delete: declare.auto_delete,
             internal: declare.internal,
             alternate,
-            bindings: BTreeMap::new(),
+            bindings: Bindings::default(),
             memory: Gauge::default(),
         })
     }
@@ -185,49 +170,9 @@ impl Exchange {
         }
         let bytes = 512 + 2 * key.len() + arguments.encoded_len();
         let memory = topology.add_topology(bytes)?;
-        let same = self.bindings.entry(key.clone().into_owned()).or_default();
-        if !same
-            .iter()
-            .any(|binding| binding.is(&destination, arguments))
-        {
-            same.push(Binding {
-                destination,
-                arguments: arguments.clone().into_owned(),
-                _memory: memory,
-            });
-        }
+        self.bindings
+            .add((key.clone().into_owned(), destination), arguments, memory);
         Ok(())
-    }
-
-    /// Removes a binding. Returns whether it existed.
-    pub(super) fn unbind(
-        &mut self,
-        key: &ShortStr<'_>,
-        destination: &Destination,
-        arguments: &Table<'_>,
-    ) -> bool {
-        let Some(same) = self.bindings.get_mut(key.as_bytes()) else {
-            return false;
-        };
-        let before = same.len();
-        same.retain(|binding| !binding.is(destination, arguments));
-        let removed = same.len() < before;
-        if same.is_empty() {
-            self.bindings.remove(key.as_bytes());
-        }
-        removed
-    }
-
-    /// Removes all bindings to a queue or exchange that is deleted. Returns whether there were any.
-    pub(super) fn forget(&mut self, destination: &Destination) -> bool {
-        let mut removed = false;
-        self.bindings.retain(|_, same| {
-            let before = same.len();
-            same.retain(|binding| binding.destination != *destination);
-            removed |= same.len() < before;
-            !same.is_empty()
-        });
-        removed
     }
 
     /// Calls `found` with the destination of each matching binding. The same destination can come several times.
@@ -238,29 +183,23 @@ impl Exchange {
         is_up: impl Fn(QueueId) -> bool,
         mut found: impl FnMut(&Destination),
     ) {
-        let all = self.bindings.values().flatten();
-        let mut found = |binding: &Binding| found(&binding.destination);
+        let all = self.bindings.all().map(|(destination, _)| destination);
         match self.kind {
             Kind::Direct => keys
-                .filter_map(|key| self.bindings.get(key))
-                .flatten()
+                .flat_map(|key| self.bindings.with_key(key))
                 .for_each(found),
             Kind::Fanout => all.for_each(found),
-            Kind::Topic => {
-                for key in keys {
-                    let matching = self
-                        .bindings
-                        .iter()
-                        .filter(|(pattern, _)| routing::topic_matches(pattern.as_bytes(), key));
-                    matching.flat_map(|(_, same)| same).for_each(&mut found);
-                }
-            }
-            Kind::Headers => all
-                .filter(|binding| routing::headers_match(&binding.arguments, headers))
-                .for_each(found),
+            Kind::Topic => keys.for_each(|key| self.bindings.match_topic(key, &mut found)),
+            Kind::Headers => self
+                .bindings
+                .all()
+                .filter(|(_, arguments)| routing::headers_match(arguments, headers))
+                .for_each(|(destination, _)| found(destination)),
             Kind::LocalRandom => {
-                let up: Vec<&Binding> = all
-                    .filter(|it| matches!(it.destination, Destination::Queue(id) if is_up(id)))
+                let up: Vec<&Destination> = all
+                    .filter(
+                        |destination| matches!(destination, Destination::Queue(id) if is_up(*id)),
+                    )
                     .collect();
                 fastrand::choice(up).into_iter().for_each(found);
             }
@@ -275,12 +214,6 @@ impl Exchange {
                     .for_each(found);
             }
         }
-    }
-}
-
-impl Binding {
-    fn is(&self, destination: &Destination, arguments: &Table<'_>) -> bool {
-        self.destination == *destination && self.arguments.eq_as_map(arguments)
     }
 }
 

@@ -4,7 +4,8 @@ use amqp_codec::{ReplyCode, ShortStr, Table, exchange as method, queue};
 
 use super::super::access::Right;
 use super::super::refusal::Refusal;
-use super::exchange::{Destination, Exchange, Kind};
+use super::bindings::Destination;
+use super::exchange::{Exchange, Kind};
 use super::name::{Name, cleaned};
 use super::rules::Rules;
 use super::{Client, Subscriber, VirtualHost};
@@ -77,9 +78,7 @@ impl<S: Subscriber> VirtualHost<S> {
             let text = format!("exchange '{name}' in vhost '{}' in use", self.name);
             return Err(Refusal::precondition(text));
         }
-        if self.exchanges.remove(&name).is_some() {
-            self.forget(Destination::Exchange(name));
-        }
+        self.delete_exchange(name);
         Ok(())
     }
 
@@ -179,6 +178,11 @@ impl<S: Subscriber> VirtualHost<S> {
                 false => Ok(()),
             };
         };
+        let bound: (Destination, Name, Name) = (
+            destination.clone(),
+            source.clone(),
+            key.clone().into_owned(),
+        );
         if adds {
             if exchange.kind == Kind::LocalRandom {
                 let queue = match &destination {
@@ -187,27 +191,60 @@ impl<S: Subscriber> VirtualHost<S> {
                 };
                 check_local(key, queue.map(|queue| queue.settings.rules))?;
             }
-            return exchange.bind(key, destination, arguments, &self.topology);
-        }
-        let unbound = exchange.unbind(key, &destination, arguments) && !exchange.is_bound();
-        if unbound && exchange.auto_delete {
-            self.exchanges.remove(source);
-            self.forget(Destination::Exchange(source.clone()));
+            exchange.bind(key, destination, arguments, &self.topology)?;
+            self.bound.insert(bound);
+        } else if exchange
+            .bindings
+            .remove(&(key.clone().into_owned(), destination), arguments)
+        {
+            self.bound.remove(&bound);
+            if exchange.auto_delete && !exchange.is_bound() {
+                self.delete_exchange(source.clone());
+            }
         }
         Ok(())
+    }
+
+    /// Deletes an exchange with the bindings from and to it.
+    pub(super) fn delete_exchange(&mut self, name: Name) {
+        let Some(exchange) = self.exchanges.remove(&name) else {
+            return;
+        };
+        for (key, destination) in exchange.bindings.into_entries() {
+            self.bound.remove(&(destination, name.clone(), key));
+        }
+        self.forget(Destination::Exchange(name));
     }
 
     /// Removes all bindings to a deleted queue or exchange. Deletes auto-delete exchanges that lose their last binding.
     pub(super) fn forget(&mut self, destination: Destination) {
         let mut gone = vec![destination];
         while let Some(destination) = gone.pop() {
-            self.exchanges.retain(|name, exchange| {
-                let lost = exchange.forget(&destination);
-                let ends = lost && exchange.auto_delete && !exchange.is_bound();
-                gone.extend(ends.then(|| Destination::Exchange(name.clone())));
-                !ends
-            });
+            while let Some((source, key)) = self.take_bound(&destination) {
+                let Some(exchange) = self.exchanges.get_mut(&source) else {
+                    continue;
+                };
+                exchange.bindings.remove_all(&(key, destination.clone()));
+                if exchange.auto_delete && !exchange.is_bound() {
+                    self.exchanges.remove(&source);
+                    gone.push(Destination::Exchange(source));
+                }
+            }
         }
+    }
+
+    /// Takes one source of the destination out of `bound`, with its routing key.
+    fn take_bound(&mut self, destination: &Destination) -> Option<(Name, Name)> {
+        let mut later = self
+            .bound
+            .range((destination.clone(), Name::EMPTY, Name::EMPTY)..);
+        let first: (Destination, Name, Name) = later
+            .next()
+            .filter(|(other, ..)| other == destination)?
+            .clone();
+        self.bound
+            .take(&first)
+            .map(|(_, source, key)| (source, key))
     }
 }
 

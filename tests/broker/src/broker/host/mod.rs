@@ -2,10 +2,12 @@
 //! trait.
 
 mod arguments;
+mod bindings;
 mod client;
 mod consumers;
 mod consuming;
 mod dead_letters;
+mod deprecated;
 mod entry;
 mod exchange;
 mod exchanges;
@@ -35,8 +37,10 @@ use amqp_codec::ShortStr;
 use super::refusal::Refusal;
 use crate::protocol::Message;
 use arguments::Subject;
+use bindings::Destination;
 pub(crate) use client::{Client, ConnectionId, Origin, Subscriber};
 pub(crate) use consuming::Prefetch;
+pub use deprecated::DeprecatedFeature;
 use exchange::{Exchange, Kind};
 pub(crate) use gauge::Gauge;
 pub(crate) use held::{Held, QueueId, Settlement};
@@ -64,12 +68,19 @@ pub(crate) struct Counts {
 pub(crate) struct VirtualHost<S> {
     name: String,
     version: Version,
+    pub(crate) permitted: Vec<DeprecatedFeature>,
     /// The type of a queue that is declared without one.
     default_type: &'static str,
     policies: Policies,
     exchanges: BTreeMap<Name, Exchange>,
+    /// The destination, source and routing key of all bindings, to find those of a deleted queue.
+    bound: BTreeSet<(Destination, Name, Name)>,
     queues: BTreeMap<QueueId, Queue<S>>,
     names: HashMap<Name, QueueId>,
+    /// The exclusive queues, by their owners.
+    exclusive: BTreeSet<(ConnectionId, QueueId)>,
+    /// Queues that remember which channels have published to them.
+    with_publishers: BTreeSet<QueueId>,
     replies: Replies<S>,
     /// The deadlines of queues, when messages or the queues themselves expire.
     timers: BTreeSet<(Instant, QueueId)>,
@@ -114,11 +125,15 @@ impl<S: Subscriber> VirtualHost<S> {
         Self {
             name: name.to_owned(),
             version,
+            permitted: Vec::new(),
             default_type: "classic",
             policies: Policies::default(),
             exchanges: exchanges.into(),
+            bound: BTreeSet::new(),
             queues: BTreeMap::new(),
             names: HashMap::new(),
+            exclusive: BTreeSet::new(),
+            with_publishers: BTreeSet::new(),
             replies: Replies::new(),
             timers: BTreeSet::new(),
             with_dead_letters: BTreeSet::new(),
@@ -151,10 +166,9 @@ impl<S: Subscriber> VirtualHost<S> {
     /// Deletes the exclusive queues of a connection that has ended.
     pub(crate) fn disconnected(&mut self, connection: ConnectionId) {
         let owned = self
-            .queues
-            .values()
-            .filter(|queue| queue.owner == Some(connection));
-        for id in owned.map(|queue| queue.id).collect::<Vec<_>>() {
+            .exclusive
+            .range((connection, QueueId(0))..=(connection, QueueId(u64::MAX)));
+        for id in owned.map(|(_, id)| *id).collect::<Vec<_>>() {
             self.delete(id);
         }
     }
@@ -194,6 +208,9 @@ impl<S: Subscriber> VirtualHost<S> {
         queue.advance(now);
         if !queue.dead.is_empty() {
             self.with_dead_letters.insert(id);
+        }
+        if !queue.publishers.is_empty() {
+            self.with_publishers.insert(id);
         }
         let deadline = queue.deadline();
         if deadline != queue.timer {

@@ -5,7 +5,6 @@ use std::time::Instant;
 use amqp_codec::ReplyCode;
 
 use super::super::refusal::Refusal;
-use super::exchange::Destination;
 use super::queue::Queue;
 use super::rules::Outage;
 use super::{QueueId, Subscriber, VirtualHost};
@@ -30,8 +29,7 @@ impl<S: Subscriber> VirtualHost<S> {
             .iter()
             .filter(|(_, exchange)| !exchange.durable);
         for name in transient.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-            self.exchanges.remove(&name);
-            self.forget(Destination::Exchange(name));
+            self.delete_exchange(name);
         }
     }
 

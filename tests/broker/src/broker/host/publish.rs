@@ -6,7 +6,7 @@ use amqp_codec::{ReplyCode, ShortStr, Table};
 
 use super::super::access::Right;
 use super::super::refusal::Refusal;
-use super::exchange::Destination;
+use super::bindings::Destination;
 use super::letter::Posted;
 use super::queue::Sender;
 use super::{Client, Letter, Name, Origin, QueueId, Subscriber, VirtualHost, replies};

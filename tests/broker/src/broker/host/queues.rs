@@ -6,7 +6,7 @@ use amqp_codec::{ShortStr, Table, Value, queue as method, short};
 
 use super::super::access::Right;
 use super::super::refusal::Refusal;
-use super::exchange::Destination;
+use super::bindings::Destination;
 use super::name::{cleaned, unique_name};
 use super::queue::{Queue, count};
 use super::rules::Deletion;
@@ -115,13 +115,14 @@ impl<S: Subscriber> VirtualHost<S> {
                 return Err(Refusal::precondition(text));
             }
         }
-        let rules = subject.check_new(&declare)?;
+        let rules = subject.check_new(&declare, &self.permitted)?;
         let owner = declare.exclusive.then_some(client.connection);
         let settings = Settings::new(rules, declare, self.policies.of_queue(&name, rules));
         let memory = self.topology.add_topology(settings.cost())?;
         let id = QueueId(self.next_id);
         self.next_id += 1;
         self.names.insert(name, id);
+        self.exclusive.extend(owner.map(|owner| (owner, id)));
         self.queues
             .insert(id, Queue::new(id, settings, owner, now, memory));
         Ok(id)
@@ -223,6 +224,10 @@ impl<S: Subscriber> VirtualHost<S> {
         if let Some(deadline) = queue.timer {
             self.timers.remove(&(deadline, id));
         }
+        if let Some(owner) = queue.owner {
+            self.exclusive.remove(&(owner, id));
+        }
+        self.with_publishers.remove(&id);
         self.names.remove(&queue.name);
         self.forget(Destination::Queue(id));
         queue.consumers.cancel_all();

@@ -13,7 +13,7 @@ pub enum Version {
     /// RabbitMQ 4.0.
     #[default]
     V4_0,
-    /// RabbitMQ 4.3. It refuses queues that are neither durable nor exclusive.
+    /// RabbitMQ 4.3. By default it refuses queues that are neither durable nor exclusive.
     V4_3,
     /// RabbitMQ 4.0 with [some differences](crate#lavinmq-and-robustmq) of LavinMQ 2.9.1.
     LavinMq,
@@ -59,8 +59,8 @@ pub(crate) struct NodeRules {
     pub(crate) quirks: &'static [Quirk],
     /// A client that asks for smaller frames is disconnected.
     pub(crate) frame_min: u32,
-    /// Refuses transient queues that are not exclusive, and `x-queue-master-locator`.
-    pub(super) refuses_deprecated: bool,
+    /// Denies each `DeprecatedFeature` that is not permitted.
+    pub(crate) refuses_deprecated: bool,
     /// A passive declaration needs one of the three rights.
     pub(super) guards_passive: bool,
     /// A connection is closed when its credentials expire. Otherwise it loses its rights.
@@ -153,7 +153,7 @@ const NODE_4_0: NodeRules = NodeRules {
 
 const NODE_4_3: NodeRules = NodeRules {
     behaves_like: Some("RabbitMQ 4.3"),
-    quirks: &[Quirk::QosIgnoresGlobal, Quirk::TellsNackFromReject],
+    quirks: &[Quirk::QosEndsChannelPrefetch, Quirk::TellsNackFromReject],
     frame_min: 8192,
     refuses_deprecated: true,
     guards_passive: true,

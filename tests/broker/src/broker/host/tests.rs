@@ -408,6 +408,10 @@ fn what_belongs_to_a_connection_goes_with_it() {
         .exchange_declare(&world.client, &declare)
         .unwrap();
     world.bind("mine", "passing", "");
+    world.bind("mine", "passing", "again");
+    world.bind("mine", "amq.topic", "#");
+    world.host.delete_exchange(short!("amq.topic"));
+    assert_eq!(world.host.bound.len(), 2);
     let other = Client {
         connection: ConnectionId(2),
         ..world.client.clone()
@@ -419,6 +423,7 @@ fn what_belongs_to_a_connection_goes_with_it() {
     assert_eq!(refusal.code, amqp_codec::ReplyCode::RESOURCE_LOCKED);
     world.host.disconnected(ConnectionId(1));
     assert!(world.host.queue_id(b"mine").is_none());
+    assert!(world.host.bound.is_empty() && world.host.exclusive.is_empty());
     let passive = exchange::Declare {
         passive: true,
         ..declare

@@ -31,6 +31,7 @@ fn broker(config: Config) -> Arc<Shared> {
         &["/".to_owned()],
         1 << 20,
         Default::default(),
+        &[],
     ))
 }
 

@@ -1,8 +1,11 @@
 //! How many messages a second go through a broker: published as people send them, confirmed, delivered and acknowledged.
 //!
 //! `rate URL...` measures the brokers in turns and prints the median of each. The program `amqp-broker` starts one.
+//! `rate --bindings URL...` measures them with many bound queues instead.
 
 #![allow(clippy::print_stdout, reason = "printing is what this example is for")]
+
+mod bindings;
 
 use std::error::Error;
 use std::time::Instant;
@@ -22,6 +25,12 @@ type Failure = Box<dyn Error + Send + Sync>;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Failure> {
     let urls: Vec<String> = std::env::args().skip(1).collect();
+    if urls.first().is_some_and(|first| first == "--bindings") {
+        for url in &urls[1..] {
+            bindings::measure(url).await?;
+        }
+        return Ok(());
+    }
     let mut rates = vec![Vec::new(); urls.len()];
     for _ in 0..ROUNDS {
         for (url, rates) in urls.iter().zip(&mut rates) {
@@ -99,5 +108,6 @@ async fn a_round_works_on_the_newest_version() -> Result<(), Failure> {
     let builder = amqp_broker::Broker::builder().version(amqp_broker::Version::V4_3);
     let broker = builder.start().await?;
     assert!(round(&broker.url(), 2 * IN_FLIGHT).await? > 0);
+    bindings::round(&broker.url(), 20).await?;
     Ok(())
 }
