@@ -14,6 +14,7 @@ mod round_trip;
 mod server;
 mod tables;
 mod uri;
+mod watch;
 
 pub use capture::capture;
 pub use connection::{connection, connection_with};

@@ -182,7 +182,11 @@ impl Accounts {
                 assert_eq!(returned.followed_by, FollowedBy::Nothing);
                 assert!(!self.honest || self.words.returned(id.number, 0..self.words.len()));
             }
-            Event::Delivered(consumer, delivery) => self.delivered(consumer, delivery),
+            Event::Delivered(consumer, delivery) => {
+                self.delivered(consumer, delivery.tag().channel());
+                self.deliveries.push(delivery);
+            }
+            Event::MessageTooLarge(consumer, tag, _) => self.delivered(consumer, tag.channel()),
             Event::Recovering(id, tags) => {
                 assert!(!self.channel(id).closed);
                 assert!(tags.is_sorted());
@@ -418,7 +422,7 @@ impl Accounts {
             .expect("one of ours")
     }
 
-    fn delivered(&mut self, id: ConsumerId, delivery: Delivery) {
+    fn delivered(&mut self, id: ConsumerId, channel: ChannelId) {
         // The answer to a consume is reported before the messages that arrive with it.
         let ConsumerId(request) = id;
         if let Some(asked) = self.requests.get(&request)
@@ -430,8 +434,7 @@ impl Accounts {
         }
         let consumer = self.consumer(id);
         assert!(!consumer.ended, "to a consumer that has ended");
-        assert_eq!(delivery.tag().channel(), consumer.channel);
-        self.deliveries.push(delivery);
+        assert_eq!(channel, consumer.channel);
     }
 }
 

@@ -14,6 +14,7 @@ use amqp_client::proto::{Authenticator, Batch, ChannelId, Connection, Event, Inp
 use amqp_client::{BrokerKind, ConnectOptions, Limits};
 use amqp_codec::basic::{self, Properties};
 use amqp_codec::conversation::{Peer, Violation};
+use amqp_codec::observer::{Breach, Side};
 use amqp_codec::{ContentHeader, Frame, ReplyCode, ShortStr, channel, connection, frame, short};
 use arbitrary::Unstructured;
 
@@ -23,6 +24,7 @@ use self::steps::{Ask, Begin, FrameMax, Number, Say, Setup, Step};
 use self::wire::ClientStream;
 use crate::conversation;
 use crate::memory::Memory;
+use crate::watch::Watch;
 
 /// Whatever user and server do, each publish has one outcome, each request its own answer, and each channel one end.
 /// Frames are in a valid order, nothing loops forever, and memory is limited by the bytes that were sent.
@@ -148,6 +150,7 @@ struct Session {
     /// The bytes that the client has handed to its transport.
     written: u64,
     client: ClientStream,
+    watch: Watch,
     server: Server,
     /// The server's bytes that have not arrived yet.
     on_the_way: Vec<u8>,
@@ -183,6 +186,7 @@ impl Session {
             cut_off: false,
             written: 0,
             client: ClientStream::default(),
+            watch: Watch::default(),
             server: Server::new(setup, peer.map(|peer| peer.violation(violation))),
             on_the_way: Vec::new(),
             hold_back: 0,
@@ -401,6 +405,7 @@ impl Session {
         let rest = self.on_the_way.split_off(len);
         let arrived = std::mem::replace(&mut self.on_the_way, rest);
         self.received += arrived.len();
+        self.watch.see(Side::Server, &arrived);
         self.accounts.words.hear(&arrived);
         self.input.buffer().extend_from_slice(&arrived);
         let memory = Memory::now();
@@ -439,7 +444,9 @@ impl Session {
         let before = self.client.received.len();
         self.client
             .take(bytes, negotiated.map(|negotiated| negotiated.frame_max));
+        let breach: Option<Breach> = self.watch.see(Side::Client, bytes);
         if self.accounts.honest {
+            assert_eq!(breach, None);
             self.client.check_turns();
         }
         for message in &self.client.received[before..] {

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use amqp_client::codec::frame::{BODY, OwnedFrame};
+use amqp_client::codec::frame::OwnedFrame;
 use amqp_client::codec::{Method, MethodId, ReplyCode, ShortStr, channel};
+use amqp_codec::observer::Side;
 
 use super::incident::{Cause, Target};
 use super::plan::Kind;
@@ -81,6 +82,12 @@ impl BrokerEnd {
         }
     }
 
+    fn observe(&mut self, side: Side, frame: &OwnedFrame) {
+        if let Some(transfers) = self.channels.get_mut(&frame.channel) {
+            transfers.observe(side, frame);
+        }
+    }
+
     fn ends(&mut self) {
         for transfers in self.channels.values() {
             self.stage.ledger().channels[transfers.channel].ends_with_connection = true;
@@ -101,21 +108,20 @@ impl Watcher for BrokerEnd {
     }
 
     fn reads(&mut self, frame: &OwnedFrame) {
-        match (frame.method(), self.channels.get_mut(&frame.channel)) {
-            (Some(Method::ChannelOpen(_)), _) => {
+        match frame.method() {
+            Some(Method::ChannelOpen(_)) => {
                 let transfers = Transfers::new(self.stage.clone(), self.number);
                 self.channels.insert(frame.channel, transfers);
             }
-            (Some(Method::QueueDeclare(declare)), _) => self.changes(&declare.queue),
-            (Some(Method::QueueDelete(delete)), _) => self.changes(&delete.queue),
-            (Some(Method::QueueBind(bind)), _) => {
+            Some(Method::QueueDeclare(declare)) => self.changes(&declare.queue),
+            Some(Method::QueueDelete(delete)) => self.changes(&delete.queue),
+            Some(Method::QueueBind(bind)) => {
                 let (queue, exchange) = (bind.queue.to_string(), bind.exchange.to_string());
                 self.binds(frame.channel, &queue, &exchange);
             }
-            (Some(method), Some(transfers)) => transfers.client_sends(&method),
-            (None, Some(transfers)) if frame.kind == BODY => transfers.published(&frame.payload),
             _ => {}
         }
+        self.observe(Side::Client, frame);
     }
 
     fn writes(&mut self, frame: &OwnedFrame) {
@@ -146,10 +152,9 @@ impl Watcher for BrokerEnd {
                     self.is_back(&binding);
                 }
             }
-            (Some(method), Some(transfers)) => transfers.broker_sends(&method),
-            (None, Some(transfers)) if frame.kind == BODY => transfers.delivered(&frame.payload),
             _ => {}
         }
+        self.observe(Side::Server, frame);
     }
 }
 

@@ -1,10 +1,14 @@
-//! Follows the publishes and deliveries of one channel at the broker, each until its answer.
+//! Writes the publishes and deliveries of one channel into the ledger, with the answers that the
+//! codec's observer finds for them at the broker.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::mem::take;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
-use amqp_client::codec::{Method, ShortStr};
+use amqp_codec::observer::{
+    Delivery, DeliveryState, Event, Observer, Publish, PublishState, Rule, Side,
+};
+use amqp_codec::{Frame, Limits, Method, OwnedFrame, ShortStr};
 
 use super::incident::{Cause, OPEN, Target};
 use super::ledger::{Answer, Channel, Transfer};
@@ -21,13 +25,17 @@ pub(super) struct Transfers {
     consumers: BTreeMap<ShortStr<'static>, Taker>,
     getter: Taker,
     /// The delivery whose body comes next.
-    next_delivery: Option<(u64, Taker)>,
-    unsettled: BTreeMap<u64, Key>,
+    next_delivery: Option<Delivery>,
+    observer: Observer,
+    /// How many frames the observer has got. It names a message by the number of its first frame.
+    frames: u64,
     last_publish: u64,
-    unconfirmed: BTreeMap<u64, Key>,
-    /// `None` outside transaction mode.
-    transaction: Option<Transaction>,
-    committing: VecDeque<Transaction>,
+    publishes: BTreeMap<u64, Key>,
+    deliveries: BTreeMap<u64, Key>,
+    /// The results of relays, each with its commit.
+    results: BTreeMap<u64, usize>,
+    /// The tags of basic.reject, which RabbitMQ 4.3 tells from basic.nack.
+    rejected: BTreeSet<u64>,
 }
 
 /// A consumer or a basic.get.
@@ -35,15 +43,6 @@ pub(super) struct Transfers {
 struct Taker {
     queue: Option<usize>,
     reader: Option<u64>,
-    no_ack: bool,
-}
-
-#[derive(Default)]
-struct Transaction {
-    settlements: Vec<(u64, bool, Answer)>,
-    last_publish: u64,
-    /// The commit of a relay whose results it has.
-    commit: Option<usize>,
 }
 
 impl Transfers {
@@ -64,16 +63,44 @@ impl Transfers {
             consumers: BTreeMap::new(),
             getter: Taker::default(),
             next_delivery: None,
-            unsettled: BTreeMap::new(),
+            observer: Observer::new(),
+            frames: 0,
             last_publish: 0,
-            unconfirmed: BTreeMap::new(),
-            transaction: None,
-            committing: VecDeque::new(),
+            publishes: BTreeMap::new(),
+            deliveries: BTreeMap::new(),
+            results: BTreeMap::new(),
+            rejected: BTreeSet::new(),
         }
     }
 
-    pub(super) fn client_sends(&mut self, method: &Method<'static>) {
-        let refusal = |requeue: bool, answer: Answer| if requeue { answer } else { Answer::Reject };
+    pub(super) fn observe(&mut self, side: Side, frame: &OwnedFrame) {
+        let frame: Frame<'_> = frame.decode(&Limits::UNLIMITED).unwrap();
+        match (side, &frame) {
+            (Side::Client, Frame::Method { method, .. }) => self.client_sends(method),
+            (Side::Server, Frame::Method { method, .. }) => self.broker_sends(method),
+            (Side::Client, Frame::Body { payload, .. }) => self.published(payload),
+            (Side::Server, Frame::Body { payload, .. }) => self.delivered(payload),
+            (_, Frame::Header { .. } | Frame::Heartbeat) => {}
+        }
+        for event in self.observer.observe(side, &frame, Duration::ZERO) {
+            self.record(event);
+        }
+        self.frames += 1;
+    }
+
+    fn record(&mut self, event: Event) {
+        match event {
+            Event::PublishEnded(publish) => self.publish_ended(&publish),
+            Event::Delivered(delivery) => self.next_delivery = Some(delivery),
+            Event::DeliveryEnded(delivery) => self.delivery_ended(&delivery),
+            // RobustMQ returns a message after its ack, and a fault can return any message.
+            Event::Broken(breach) if breach.rule == Rule::UnexpectedReturn => {}
+            Event::Broken(breach) => self.stage.fault(format_args!("{breach}")),
+            _ => {}
+        }
+    }
+
+    fn client_sends(&mut self, method: &Method<'_>) {
         match method {
             Method::BasicConsume(consume) => {
                 // A successor on the same channel has a tag that the client has chosen.
@@ -81,50 +108,26 @@ impl Transfers {
                 let taker = Taker {
                     queue: self.reads(&consume.queue),
                     reader: consume.consumer_tag.to_string().parse().ok().or(earlier),
-                    no_ack: consume.no_ack,
                 };
                 self.stage.ledger().channels[self.channel].no_ack = consume.no_ack;
-                self.consumers.insert(consume.consumer_tag.clone(), taker);
+                self.consumers
+                    .insert(consume.consumer_tag.clone().into_owned(), taker);
             }
             Method::BasicCancel(_) => {
                 self.stage.ledger().channels[self.channel].cancelled_at = Some(self.stage.now());
             }
             Method::BasicGet(get) => self.gets(&get.queue),
-            Method::BasicPublish(_) => self.last_publish += 1,
-            Method::BasicAck(ack) => self.settles(ack.delivery_tag, ack.multiple, Answer::Ack),
-            Method::BasicNack(nack) => {
-                let answer: Answer = refusal(nack.requeue, Answer::Requeue);
-                self.settles(nack.delivery_tag, nack.multiple, answer);
-            }
-            Method::BasicReject(reject) => {
-                let answer: Answer = refusal(reject.requeue, Answer::RequeueAsFailed);
-                self.settles(reject.delivery_tag, false, answer);
-            }
-            Method::TxSelect(_) | Method::TxRollback(_) => {
-                self.transaction = Some(Transaction::default());
-            }
-            Method::TxCommit(_) => {
-                let mut transaction: Transaction = take(self.transaction.as_mut().unwrap());
-                transaction.last_publish = self.last_publish;
-                self.committing.push_back(transaction);
-                self.look_for_full_queue();
-            }
+            Method::BasicPublish(_) => self.last_publish = self.frames,
+            Method::BasicReject(reject) => _ = self.rejected.insert(reject.delivery_tag),
+            Method::TxRollback(_) => self.rejected.clear(),
+            Method::TxCommit(_) => self.look_for_full_queue(),
             _ => {}
         }
     }
 
-    pub(super) fn broker_sends(&mut self, method: &Method<'static>) {
+    fn broker_sends(&self, method: &Method<'_>) {
         match method {
-            Method::BasicDeliver(deliver) => {
-                let taker = self.consumers.get(&deliver.consumer_tag);
-                self.next_delivery = taker.map(|taker| (deliver.delivery_tag, *taker));
-            }
-            Method::BasicGetOk(ok) => self.next_delivery = Some((ok.delivery_tag, self.getter)),
-            Method::BasicAck(ack) => self.confirm(ack.delivery_tag, ack.multiple, Answer::Ack),
-            Method::BasicNack(nack) => {
-                self.confirm(nack.delivery_tag, nack.multiple, Answer::Reject);
-            }
-            Method::TxCommitOk(_) => self.committed(),
+            Method::TxCommitOk(_) => self.look_for_full_queue(),
             // RabbitMQ 4.3 ends a consumer that has timed out in this way.
             Method::BasicCancel(cancel) => {
                 let taker = self.consumers.get(&cancel.consumer_tag);
@@ -138,39 +141,46 @@ impl Transfers {
         }
     }
 
-    pub(super) fn published(&mut self, body: &[u8]) {
+    fn published(&mut self, body: &[u8]) {
         let connection: usize = self.stage.ledger().channels[self.channel].connection;
         let is_abandoned: bool = !self.stage.wires().all[connection].is_open;
         let (now, mut ledger) = (self.stage.now(), self.stage.ledger());
-        match (Body::of(body), &mut self.transaction) {
-            (Body::Message(id), _) => {
+        match Body::of(body) {
+            Body::Message(id) => {
                 ledger.messages[id].has_arrived_late |= is_abandoned;
                 let publishes = &mut ledger.messages[id].publishes;
                 let key: Key = (id, publishes.len());
                 publishes.push(Transfer::new(self.channel, None, now));
-                self.unconfirmed.insert(self.last_publish, key);
+                self.publishes.insert(self.last_publish, key);
             }
-            (Body::Result { commit }, Some(transaction)) => {
-                transaction.commit = Some(commit);
+            Body::Result { commit } => {
+                self.results.insert(self.last_publish, commit);
                 ledger.commits[commit].at_broker = Some(now..=now);
             }
-            (Body::Result { .. } | Body::Other, _) => {}
+            Body::Other => {}
         }
     }
 
-    pub(super) fn delivered(&mut self, body: &[u8]) {
-        let (Some((tag, taker)), Body::Message(id)) = (self.next_delivery.take(), Body::of(body))
-        else {
+    fn delivered(&mut self, body: &[u8]) {
+        let (Some(seen), Body::Message(id)) = (self.next_delivery.take(), Body::of(body)) else {
+            return;
+        };
+        let taker: Option<&Taker> = match &seen.consumer {
+            Some(tag) => self.consumers.get(tag),
+            None => Some(&self.getter),
+        };
+        let Some(taker) = taker else {
             return;
         };
         let made_at: u64 = self.stage.ledger().made_at(self.channel, self.stage.now());
         let deliveries = &mut self.stage.ledger().messages[id].deliveries;
         let mut delivery = Transfer::new(self.channel, taker.reader, made_at);
-        delivery.tag = tag;
-        if taker.no_ack {
+        delivery.tag = seen.tag;
+        if seen.state == DeliveryState::NoAck {
             delivery.end(Some(Answer::NotNeeded), self.stage.now());
         } else {
-            self.unsettled.insert(tag, (id, deliveries.len()));
+            self.deliveries
+                .insert(seen.message.frame, (id, deliveries.len()));
         }
         deliveries.push(delivery);
     }
@@ -191,53 +201,53 @@ impl Transfers {
         });
     }
 
-    fn settles(&mut self, tag: u64, multiple: bool, answer: Answer) {
-        match &mut self.transaction {
-            Some(transaction) => transaction.settlements.push((tag, multiple, answer)),
-            None => self.settle(tag, multiple, answer),
+    fn delivery_ended(&mut self, delivery: &Delivery) {
+        let is_rejected: bool = self.rejected.remove(&delivery.tag);
+        let answer: Option<Answer> = match delivery.state {
+            DeliveryState::Acked => Some(Answer::Ack),
+            DeliveryState::Requeued if is_rejected => Some(Answer::RequeueAsFailed),
+            DeliveryState::Requeued => Some(Answer::Requeue),
+            DeliveryState::Discarded => Some(Answer::Reject),
+            _ => None,
+        };
+        if let Some((id, place)) = self.deliveries.remove(&delivery.message.frame) {
+            self.stage.ledger().messages[id].deliveries[place].end(answer, self.stage.now());
         }
     }
 
-    fn settle(&mut self, tag: u64, multiple: bool, answer: Answer) {
-        for (id, place) in remove(&mut self.unsettled, tag, multiple) {
-            self.stage.ledger().messages[id].deliveries[place].end(Some(answer), self.stage.now());
-        }
-    }
-
-    fn confirm(&mut self, tag: u64, multiple: bool, answer: Answer) {
+    fn publish_ended(&mut self, publish: &Publish) {
         let stage = &self.stage;
-        for (id, place) in remove(&mut self.unconfirmed, tag, multiple) {
-            stage.ledger().messages[id].publishes[place].end(Some(answer), stage.now());
-            let queue: Option<usize> = stage.ledger().messages[id].queue;
-            if let (Answer::Reject, Some(queue)) = (answer, queue)
-                && stage.plan.queues[queue].max_length.is_some()
-            {
-                stage.strike(Cause::FullQueue, Target::Queue(queue));
-            }
-        }
-    }
-
-    fn committed(&mut self) {
-        self.look_for_full_queue();
-        let transaction: Transaction = self.committing.pop_front().unwrap();
-        self.end_commit(&transaction);
-        self.confirm(transaction.last_publish, true, Answer::Ack);
-        for (tag, multiple, answer) in transaction.settlements {
-            self.settle(tag, multiple, answer);
-        }
-    }
-
-    fn end_commit(&self, transaction: &Transaction) {
-        if let Some(commit) = transaction.commit
-            && let Some(span) = &mut self.stage.ledger().commits[commit].at_broker
+        if let Some(commit) = self.results.remove(&publish.message.frame)
+            && matches!(
+                publish.state,
+                PublishState::Committed | PublishState::Unknown
+            )
+            && let Some(span) = &mut stage.ledger().commits[commit].at_broker
         {
-            *span = *span.start()..=self.stage.now();
+            *span = *span.start()..=stage.now();
+        }
+        let answer: Option<Answer> = match publish.state {
+            PublishState::Acked | PublishState::Committed => Some(Answer::Ack),
+            PublishState::Nacked => Some(Answer::Reject),
+            PublishState::RolledBack => None,
+            // Without an answer, it lasts as long as its channel.
+            _ => return,
+        };
+        let Some((id, place)) = self.publishes.remove(&publish.message.frame) else {
+            return;
+        };
+        stage.ledger().messages[id].publishes[place].end(answer, stage.now());
+        let queue: Option<usize> = stage.ledger().messages[id].queue;
+        if let (Some(Answer::Reject), Some(queue)) = (answer, queue)
+            && stage.plan.queues[queue].max_length.is_some()
+        {
+            stage.strike(Cause::FullQueue, Target::Queue(queue));
         }
     }
 
     /// No frame tells that a queue has had no room for a commit.
     fn look_for_full_queue(&self) {
-        let last = self.unconfirmed.values().next_back();
+        let last = self.publishes.values().next_back();
         let Some(number) = last.and_then(|(id, _)| self.stage.ledger().messages[*id].queue) else {
             return;
         };
@@ -254,25 +264,14 @@ impl Transfers {
     }
 }
 
-fn remove(waiting: &mut BTreeMap<u64, Key>, tag: u64, multiple: bool) -> Vec<Key> {
-    if !multiple {
-        return waiting.remove(&tag).into_iter().collect();
-    }
-    let later = waiting.split_off(&(tag + 1));
-    std::mem::replace(waiting, later).into_values().collect()
-}
-
 impl Drop for Transfers {
     fn drop(&mut self) {
-        for transaction in &self.committing {
-            self.end_commit(transaction);
+        for event in self.observer.end() {
+            self.record(event);
         }
         let (now, mut ledger) = (self.stage.now(), self.stage.ledger());
         ledger.channels[self.channel].ended_at = now;
-        for &(id, place) in self.unsettled.values() {
-            ledger.messages[id].deliveries[place].end(None, now);
-        }
-        for &(id, place) in self.unconfirmed.values() {
+        for &(id, place) in self.publishes.values() {
             ledger.messages[id].publishes[place].end(None, now);
         }
     }

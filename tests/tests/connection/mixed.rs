@@ -182,7 +182,11 @@ async fn forty_thousand(broker: &'static Broker) {
 
     // The broker's answers, read without the client. Matched by content they are the same outcomes. Matched to the next
     // ack, the check finds errors.
-    let frames = recording::confirms(&link.to_client().bytes(), channel.id().number);
+    let frames = recording::confirms(
+        &link.to_server().bytes(),
+        &link.to_client().bytes(),
+        channel.id().number,
+    );
     let by_content = frames.attribute(Rule::Content(&bodies_by_number(&sent)));
     let found = faults(&sent, &by_content);
     assert!(found.is_empty(), "{found:?}");

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use amqp_client::RETURN_NUMBER;
 use amqp_client::codec::basic::Properties;
-use amqp_client::codec::{Frame, Limits, Method, RawFrame, ShortStr, basic, frame};
+use amqp_client::codec::observer::{self, Observer, Side};
+use amqp_client::codec::{Frame, Limits, Method, MethodId, RawFrame, ShortStr};
 use bytes::Bytes;
 
 /// The outcome of a publish.
@@ -54,8 +56,15 @@ pub(crate) enum Rule<'a> {
 }
 
 enum Event {
-    Return { body: Bytes, number: Option<u64> },
-    Confirm { tag: u64, multiple: bool, ack: bool },
+    Return {
+        body: Bytes,
+        number: Option<u64>,
+    },
+    /// An ack or nack, and the publishes that it is the first to answer.
+    Confirm {
+        numbers: Vec<u64>,
+        ack: bool,
+    },
 }
 
 /// A publish in the bytes that the broker received.
@@ -67,33 +76,46 @@ pub(crate) struct Published {
 
 /// Reads the publishes of a channel in confirm mode from the client's bytes. The first one has the delivery tag 1.
 pub(crate) fn publishes(bytes: &[u8], channel: u16) -> Vec<Published> {
-    let limits = Limits::default();
     let mut publishes = Vec::new();
-    // After the protocol header.
-    let mut rest = &bytes[8..];
-    while let Some((raw, len)) = RawFrame::parse(rest, &limits).unwrap() {
-        rest = &rest[len..];
-        if raw.channel != channel || raw.kind == frame::BODY {
-            continue;
-        }
-        match raw.decode(&limits).unwrap() {
-            Frame::Method { method, .. } => match method {
-                // An earlier channel may have had the same number.
-                Method::ConfirmSelect(_) => publishes.clear(),
-                Method::BasicPublish(publish) => publishes.push(Published {
-                    routing_key: publish.routing_key.into_owned(),
-                    number: None,
-                }),
-                _ => {}
-            },
+    for frame in frames(Side::Client, bytes, channel) {
+        match frame {
+            Frame::Method {
+                method: Method::BasicPublish(publish),
+                ..
+            } => publishes.push(Published {
+                routing_key: publish.routing_key.into_owned(),
+                number: None,
+            }),
             Frame::Header { header, .. } => {
                 let publish = publishes.last_mut().expect("a publish before its header");
                 publish.number = number(&header.properties);
             }
-            Frame::Body { .. } | Frame::Heartbeat => {}
+            Frame::Method { .. } | Frame::Body { .. } | Frame::Heartbeat => {}
         }
     }
     publishes
+}
+
+/// The frames that one side has sent on the last channel with this number.
+fn frames(side: Side, bytes: &[u8], channel: u16) -> impl Iterator<Item = Frame<'_>> {
+    let (mut rest, opening) = match side {
+        // After the protocol header.
+        Side::Client => (&bytes[8..], MethodId::CHANNEL_OPEN),
+        Side::Server => (bytes, MethodId::CHANNEL_OPEN_OK),
+    };
+    let (limits, mut frames) = (Limits::default(), Vec::new());
+    while let Some((raw, len)) = RawFrame::parse(rest, &limits).unwrap() {
+        rest = &rest[len..];
+        if raw.channel == channel {
+            if raw.method_id() == Some(opening) {
+                frames.clear();
+            }
+            frames.push(raw);
+        }
+    }
+    frames
+        .into_iter()
+        .map(move |raw| raw.decode(&limits).unwrap())
 }
 
 fn number(properties: &Properties<'_>) -> Option<u64> {
@@ -105,62 +127,37 @@ fn number(properties: &Properties<'_>) -> Option<u64> {
 /// The returns and confirms of one channel, in their order.
 pub(crate) struct Recording(Vec<Event>);
 
-/// Reads them from the server's bytes.
-pub(crate) fn confirms(bytes: &[u8], channel: u16) -> Recording {
-    let limits = Limits::default();
+/// Reads them from the bytes of both sides. The codec's observer says what each confirm covers.
+pub(crate) fn confirms(to_server: &[u8], to_client: &[u8], channel: u16) -> Recording {
+    let mut observer = Observer::new();
+    for frame in frames(Side::Client, to_server, channel) {
+        let _ = observer.observe(Side::Client, &frame, Duration::ZERO);
+    }
     let mut events = Vec::new();
-    // For the return that is being read: its body, the number of missing bytes, and its number.
-    let mut returning: Option<(Vec<u8>, u64, Option<u64>)> = None;
-    let mut rest = bytes;
-    while let Some((raw, len)) = RawFrame::parse(rest, &limits).unwrap() {
-        rest = &rest[len..];
-        if raw.channel != channel {
-            continue;
+    // Only returns have content here.
+    let (mut body, mut in_header) = (Vec::new(), None);
+    for frame in frames(Side::Server, to_client, channel) {
+        match &frame {
+            Frame::Header { header, .. } => in_header = number(&header.properties),
+            Frame::Body { payload, .. } => body.extend_from_slice(payload),
+            Frame::Method { .. } | Frame::Heartbeat => {}
         }
-        match raw.decode(&limits).unwrap() {
-            Frame::Method { method, .. } => match method {
-                // An earlier channel may have had the same number, with its own confirms.
-                Method::ConfirmSelectOk(_) => events.clear(),
-                Method::BasicReturn(_) => returning = Some((Vec::new(), 0, None)),
-                Method::BasicAck(basic::Ack {
-                    delivery_tag: tag,
-                    multiple,
-                    ..
-                }) => events.push(Event::Confirm {
-                    tag,
-                    multiple,
-                    ack: true,
-                }),
-                Method::BasicNack(basic::Nack {
-                    delivery_tag: tag,
-                    multiple,
-                    ..
-                }) => events.push(Event::Confirm {
-                    tag,
-                    multiple,
-                    ack: false,
+        let mut numbers = Vec::new();
+        for event in observer.observe(Side::Server, &frame, Duration::ZERO) {
+            match event {
+                observer::Event::PublishEnded(publish) => numbers.extend(publish.number),
+                observer::Event::Returned(_) => events.push(Event::Return {
+                    body: std::mem::take(&mut body).into(),
+                    number: in_header,
                 }),
                 _ => {}
-            },
-            Frame::Header { header, .. } => {
-                let returning = returning.as_mut().expect("only returns have content here");
-                (returning.1, returning.2) = (header.body_size, number(&header.properties));
             }
-            Frame::Body { payload, .. } => {
-                let (body, missing, _) = returning.as_mut().expect("a return");
-                body.extend_from_slice(payload);
-                *missing -= payload.len() as u64;
-            }
-            Frame::Heartbeat => {}
         }
-        if let Some((body, 0, number)) = &mut returning
-            && raw.kind != frame::METHOD
+        if let Frame::Method { method, .. } = frame
+            && matches!(method, Method::BasicAck(_) | Method::BasicNack(_))
         {
-            events.push(Event::Return {
-                body: std::mem::take(body).into(),
-                number: *number,
-            });
-            returning = None;
+            let ack = method.id() == MethodId::BASIC_ACK;
+            events.push(Event::Confirm { numbers, ack });
         }
     }
     Recording(events)
@@ -179,9 +176,7 @@ impl Recording {
         let overtaken = |at: usize, body: &Bytes| {
             let own = numbers[body];
             self.0[at + 1..].iter().find_map(|event| match event {
-                Event::Confirm { tag, multiple, .. } => {
-                    Some(*tag != own && !(*multiple && *tag > own))
-                }
+                Event::Confirm { numbers, .. } => Some(!numbers.contains(&own)),
                 Event::Return { .. } => None,
             })
         };
@@ -199,7 +194,6 @@ impl Recording {
         let mut said = HashMap::new();
         let mut returned: BTreeMap<u64, Bytes> = BTreeMap::new();
         let mut waiting = Vec::new();
-        let mut settled_through = 0;
         for event in &self.0 {
             match (event, &rule) {
                 (Event::Return { body, .. }, Rule::NextAck) => waiting.push(body.clone()),
@@ -210,22 +204,15 @@ impl Recording {
                     let number = number.expect("what comes back has its number");
                     returned.insert(number, body.clone());
                 }
-                (Event::Confirm { tag, multiple, ack }, _) => {
-                    if let Some(body) = waiting.pop() {
-                        returned.insert(*tag, body);
-                    }
-                    let from = if *multiple { settled_through + 1 } else { *tag };
-                    for tag in from..=*tag {
-                        // The first ack or nack for each publish is final.
-                        said.entry(tag)
-                            .or_insert_with(|| match (returned.remove(&tag), ack) {
-                                (Some(body), _) => Said::Returned(body),
-                                (None, true) => Said::Acked,
-                                (None, false) => Said::Nacked,
-                            });
-                    }
-                    if *multiple {
-                        settled_through = settled_through.max(*tag);
+                (Event::Confirm { numbers, ack }, _) => {
+                    returned.extend(numbers.last().copied().zip(waiting.pop()));
+                    for number in numbers {
+                        let outcome = match (returned.remove(number), ack) {
+                            (Some(body), _) => Said::Returned(body),
+                            (None, true) => Said::Acked,
+                            (None, false) => Said::Nacked,
+                        };
+                        said.insert(*number, outcome);
                     }
                 }
             }
@@ -244,8 +231,7 @@ fn the_next_ack_is_the_wrong_one_when_others_come_between() {
         number: Some(number),
     };
     let single = |tag| Event::Confirm {
-        tag,
-        multiple: false,
+        numbers: vec![tag],
         ack: true,
     };
     let recording = Recording(vec![
@@ -253,15 +239,13 @@ fn the_next_ack_is_the_wrong_one_when_others_come_between() {
         returned("four", 4),
         single(2),
         Event::Confirm {
-            tag: 3,
-            multiple: false,
+            numbers: vec![3],
             ack: false,
         },
         single(4),
         returned("six", 6),
         Event::Confirm {
-            tag: 6,
-            multiple: true,
+            numbers: vec![5, 6],
             ack: true,
         },
     ]);

@@ -88,7 +88,8 @@ async fn what_the_wire_says(broker: &'static Broker) {
     channel.close().await.unwrap();
 
     let published = recording::publishes(&link.to_server().bytes(), on);
-    let truth = recording::confirms(&link.to_client().bytes(), on).attribute(Rule::Number);
+    let truth = recording::confirms(&link.to_server().bytes(), &link.to_client().bytes(), on)
+        .attribute(Rule::Number);
     let words = tally(settled.iter().map(|(_, _, said)| said.word()));
     println!("{words:?}");
     assert_eq!(published.len(), settled.len());

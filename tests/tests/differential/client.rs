@@ -1,58 +1,19 @@
 //! A connection with one working channel. It notes what it receives, and opens again what was closed.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use amqp_codec::basic::Properties;
+use amqp_codec::observer::{self, Side};
 use amqp_codec::{Frame, Method, ShortStr, basic, channel, confirm, connection, queue, tx};
 use amqp_tests::RawClient;
 use amqp_tests::wire::Event;
 
 use crate::seen::{self, Seen};
 use crate::sequence::Mode;
+use crate::working::{Channel, Held, WORK};
 
-const WORK: u16 = 1;
 /// The channel that asks for the counts of queues.
 const PROBE: u16 = 2;
-
-/// A delivery that is not settled.
-#[derive(Debug, Clone)]
-pub(crate) struct Held {
-    /// The step in which it came. The tags of one step have no fixed order between lanes.
-    pub(crate) step: usize,
-    pub(crate) lane: String,
-    pub(crate) tag: u64,
-    pub(crate) body: String,
-}
-
-#[derive(Debug)]
-pub(crate) struct Consumer {
-    pub(crate) queue: String,
-    no_ack: bool,
-}
-
-/// What ends with the working channel.
-#[derive(Debug, Default)]
-pub(crate) struct Channel {
-    pub(crate) consumers: BTreeMap<String, Consumer>,
-    pub(crate) held: Vec<Held>,
-    /// What the open transaction has settled.
-    pub(crate) settled: Vec<Held>,
-    /// Whether all consumers share a prefetch limit.
-    pub(crate) shares_limit: bool,
-    /// The last basic.get takes an acknowledgement.
-    get_is_held: bool,
-    last_tag: u64,
-    published: u64,
-    unconfirmed: BTreeSet<u64>,
-}
-
-impl Channel {
-    /// Whether it has neither consumers nor deliveries.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.consumers.is_empty() && self.held.is_empty() && self.settled.is_empty()
-    }
-}
 
 pub(crate) struct Client {
     pub(crate) name: String,
@@ -111,43 +72,23 @@ impl Client {
                 }
             }
         }
-        self.channel.get_or_insert_default()
+        self.channel.get_or_insert_with(|| Channel::new(self.mode))
     }
 
     pub(crate) async fn send(&mut self, method: Method<'static>, seen: &mut Seen) {
-        let (prefix, mode) = (self.prefix.clone(), self.mode);
+        let prefix = self.prefix.clone();
         let channel = self.open().await;
         match &method {
             Method::BasicConsume(consume) => {
                 let queue = seen::plain(&consume.queue.to_string_lossy(), &prefix);
-                channel.consumers.insert(
-                    (&consume.consumer_tag).into(),
-                    Consumer {
-                        queue,
-                        no_ack: consume.no_ack,
-                    },
-                );
+                channel
+                    .consumers
+                    .insert((&consume.consumer_tag).into(), queue);
             }
-            Method::BasicGet(get) => channel.get_is_held = !get.no_ack,
             Method::BasicQos(qos) => channel.shares_limit = qos.global && qos.prefetch_count > 0,
-            Method::BasicRecover(_) => channel.held.clear(),
-            Method::BasicAck(basic::Ack {
-                delivery_tag,
-                multiple,
-                ..
-            })
-            | Method::BasicNack(basic::Nack {
-                delivery_tag,
-                multiple,
-                ..
-            }) => {
-                channel.settle(*delivery_tag, *multiple, mode);
-            }
-            Method::BasicReject(reject) => channel.settle(reject.delivery_tag, false, mode),
-            Method::TxCommit(_) => channel.settled.clear(),
-            Method::TxRollback(_) => channel.held.append(&mut channel.settled),
             _ => {}
         }
+        channel.sends(&method);
         // Nothing may follow these before their answer.
         let waits = matches!(
             method,
@@ -177,8 +118,7 @@ impl Client {
         body: &str,
     ) {
         let channel = self.open().await;
-        channel.published += 1;
-        channel.unconfirmed.insert(channel.published);
+        channel.observe(Side::Client, publish.clone().into());
         self.raw()
             .await
             .send_content(WORK, publish, properties, body.as_bytes())
@@ -310,19 +250,24 @@ impl Client {
         let mut closed = Channel::default();
         let channel = self.channel.as_mut().unwrap_or(&mut closed);
         let lane = channel.lane(&self.name, method);
-        let held = |tag| Held {
-            step: self.step,
-            lane: lane.clone(),
-            tag,
-            body,
-        };
+        let mut confirmed: Vec<u64> = Vec::new();
+        for event in channel.observe(Side::Server, method.clone()) {
+            match event {
+                observer::Event::PublishEnded(publish) => confirmed.extend(publish.number),
+                observer::Event::Delivered(delivery) => {
+                    let held = Held {
+                        step: self.step,
+                        lane: lane.clone(),
+                        tag: delivery.tag,
+                        body: body.clone(),
+                    };
+                    channel.received.insert(delivery.tag, held);
+                }
+                _ => {}
+            }
+        }
         let events = match method {
             Method::BasicDeliver(deliver) => {
-                let consumer = channel.consumers.get(&String::from(&deliver.consumer_tag));
-                let is_held = consumer.is_some_and(|consumer| !consumer.no_ack);
-                channel
-                    .held
-                    .extend(is_held.then(|| held(deliver.delivery_tag)));
                 let route = route(deliver.redelivered, &deliver.exchange, &deliver.routing_key);
                 vec![format!(
                     "deliver {message} {route}{}",
@@ -330,9 +275,6 @@ impl Client {
                 )]
             }
             Method::BasicGetOk(ok) => {
-                channel
-                    .held
-                    .extend(channel.get_is_held.then(|| held(ok.delivery_tag)));
                 let route = route(ok.redelivered, &ok.exchange, &ok.routing_key);
                 vec![format!(
                     "get-ok {message} {route} left={}{}",
@@ -341,8 +283,8 @@ impl Client {
                 )]
             }
             Method::BasicReturn(_) => vec![format!("{} {message}", seen::method(method))],
-            Method::BasicAck(ack) => channel.confirm("ack", ack.delivery_tag, ack.multiple),
-            Method::BasicNack(nack) => channel.confirm("nack", nack.delivery_tag, nack.multiple),
+            Method::BasicAck(ack) => confirms("ack", ack.delivery_tag, confirmed),
+            Method::BasicNack(nack) => confirms("nack", nack.delivery_tag, confirmed),
             Method::BasicCancel(basic::Cancel { consumer_tag, .. })
             | Method::BasicCancelOk(basic::CancelOk { consumer_tag }) => {
                 channel.consumers.remove(&String::from(consumer_tag));
@@ -398,44 +340,13 @@ fn route(redelivered: bool, exchange: &ShortStr<'_>, key: &ShortStr<'_>) -> Stri
     )
 }
 
-impl Channel {
-    fn lane(&self, client: &str, method: &Method<'_>) -> String {
-        let tag = match method {
-            Method::BasicDeliver(basic::Deliver { consumer_tag, .. })
-            | Method::BasicConsumeOk(basic::ConsumeOk { consumer_tag })
-            | Method::BasicCancel(basic::Cancel { consumer_tag, .. })
-            | Method::BasicCancelOk(basic::CancelOk { consumer_tag }) => String::from(consumer_tag),
-            _ => return client.to_owned(),
-        };
-        let queue = self
-            .consumers
-            .get(&tag)
-            .map_or("unknown", |consumer| &consumer.queue);
-        format!("{client} {tag} {queue}")
-    }
-
-    fn settle(&mut self, tag: u64, multiple: bool, mode: Mode) {
-        let covers = |held: &mut Held| held.tag == tag || multiple && (tag == 0 || held.tag < tag);
-        let settled: Vec<Held> = self.held.extract_if(.., covers).collect();
-        if mode == Mode::Transactions {
-            self.settled.extend(settled);
-        }
-    }
-
-    /// Delivery tags are not compared, but each must follow the one before. Returns a remark if it does not.
-    fn count(&mut self, tag: u64) -> String {
-        match std::mem::replace(&mut self.last_tag, tag) {
-            last if last + 1 == tag => String::new(),
-            last => format!(" tag {tag} after {last}"),
-        }
-    }
-
-    /// One event for each publish, however the broker has grouped the confirms.
-    fn confirm(&mut self, outcome: &str, tag: u64, multiple: bool) -> Vec<String> {
-        let first = if multiple { 0 } else { tag };
-        let mut tags: Vec<u64> = self.unconfirmed.range(first..tag).copied().collect();
-        tags.push(tag);
-        self.unconfirmed.retain(|tag| !tags.contains(tag));
-        tags.iter().map(|tag| format!("{outcome} {tag}")).collect()
-    }
+/// One event for each publish, however the broker has grouped the confirms. The number in the frame
+/// counts even if it was not open.
+fn confirms(outcome: &str, named: u64, mut numbers: Vec<u64>) -> Vec<String> {
+    numbers.push(named);
+    numbers.dedup();
+    numbers
+        .iter()
+        .map(|number| format!("{outcome} {number}"))
+        .collect()
 }

@@ -20,6 +20,7 @@ mod queues;
 mod restart;
 mod seen;
 mod sequence;
+mod working;
 
 use std::ops::Range;
 use std::str::FromStr;

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use amqp_codec::{Method, basic, channel, exchange, queue, table, tx};
 
-use crate::client::{Channel, Client, Held};
+use crate::client::Client;
 use crate::queues::{Kind, Queue, name};
 use crate::seen::{self, Seen};
 use crate::sequence::{Action, Mode, ODD, Sequence, Settlement, Step};
+use crate::working::{Channel, Held};
 
 /// How long to wait for a broker whose queues work in the background.
 #[derive(Debug, Clone, Copy)]
@@ -254,11 +255,11 @@ impl<'s> Player<'s> {
                 multiple,
             } => {
                 let Some((client, channel)) =
-                    channels.find(|(_, channel)| !channel.held.is_empty())
+                    channels.find(|(_, channel)| !channel.held().is_empty())
                 else {
                     return self.fetch(*pick);
                 };
-                let (method, remark) = settle(&channel.held, *pick, *how, *multiple);
+                let (method, remark) = settle(&channel.held(), *pick, *how, *multiple);
                 Some((client, Action::Send(method), remark))
             }
             Action::Send(method) if self.would_race(step.client, method) => None,
@@ -358,7 +359,7 @@ impl<'s> Player<'s> {
                 let queue = seen::plain(&consume.queue.to_string_lossy(), &self.sequence.prefix);
                 let is_limited = channel.is_some_and(|it| it.shares_limit);
                 let mut readers = (self.clients.iter().flat_map(|it| &it.channel))
-                    .filter(|it| it.consumers.values().any(|it| it.queue == queue));
+                    .filter(|it| it.consumers.values().any(|read| *read == queue));
                 is_limited && channel.is_some_and(has_rivals)
                     || readers.any(|it| is_limited || it.shares_limit)
             }
@@ -427,11 +428,6 @@ impl<'s> Player<'s> {
             .collect();
         for client in &mut self.clients {
             client.step += 1;
-            if let Some(channel) = &mut client.channel {
-                channel
-                    .held
-                    .sort_by(|a, b| (a.step, &a.lane, a.tag).cmp(&(b.step, &b.lane, b.tag)));
-            }
         }
     }
 
@@ -489,7 +485,7 @@ const GONE: &str = "gone";
 
 /// The method that settles one of these deliveries, and a remark that names the messages.
 fn settle(
-    held: &[Held],
+    held: &[&Held],
     pick: usize,
     how: Settlement,
     multiple: bool,

@@ -1,11 +1,12 @@
 //! The methods that pass the proxy. Closes are judged here, because the program may have dropped
-//! every handle that could report them.
+//! every handle that could report them. The codec's observer judges confirms, returns and tags.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use amqp_codec::{Method, OwnedFrame, ReplyCode};
+use amqp_codec::observer::{Event, Observer, Rule, Side};
+use amqp_codec::{Limits, Method, OwnedFrame, ReplyCode};
 use amqp_tests::proxy::{Hook, Passing};
 
 use crate::verdict::Verdict;
@@ -22,14 +23,8 @@ pub(crate) struct Frames {
 struct Entry {
     at: Instant,
     connection: usize,
-    sender: Sender,
+    sender: Side,
     frame: OwnedFrame,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Sender {
-    Client,
-    Broker,
 }
 
 impl Frames {
@@ -37,13 +32,14 @@ impl Frames {
     pub(crate) fn hook(&self, verdict: &Verdict) -> Hook {
         let (frames, verdict) = (self.clone(), verdict.clone());
         let connection = self.connections.fetch_add(1, Ordering::Relaxed);
+        let mut observer = Observer::new();
         Box::new(move |passing, out| {
             let sent = match &passing {
-                Passing::Client(frame) => Some((Sender::Client, frame)),
-                Passing::Server(unit) => Some((Sender::Broker, &unit.frames[0])),
+                Passing::Client(frame) => Some((Side::Client, std::slice::from_ref(frame))),
+                Passing::Server(unit) => Some((Side::Server, &unit.frames[..])),
                 Passing::ClientBytes(_) | Passing::ServerBytes(_) | Passing::ServerEnd => None,
             };
-            if let Some((sender, frame)) = sent
+            if let Some((sender, [frame, ..])) = sent
                 && let Some(method) = frame.method()
                 && verdict.finding().is_none()
             {
@@ -55,6 +51,9 @@ impl Frames {
                     frame: frame.clone(),
                 });
                 judge(&verdict, sender, frame.channel, &method);
+            }
+            if let Some((sender, unit)) = sent {
+                observe(&mut observer, &verdict, sender, unit);
             }
             out.pass(passing);
         })
@@ -79,17 +78,31 @@ impl Frames {
     }
 }
 
-fn judge(verdict: &Verdict, sender: Sender, channel: u16, method: &Method<'_>) {
+fn observe(observer: &mut Observer, verdict: &Verdict, sender: Side, frames: &[OwnedFrame]) {
+    for frame in frames {
+        let frame = frame.decode(&Limits::UNLIMITED).unwrap();
+        for event in observer.observe(sender, &frame, Duration::ZERO) {
+            // On 3.10, a quorum queue with a delivery limit can exceed the prefetch after a requeue.
+            if let Event::Broken(breach) = event
+                && !matches!(breach.rule, Rule::PrefetchExceeded(_))
+            {
+                verdict.fault(breach.channel, breach.to_string());
+            }
+        }
+    }
+}
+
+fn judge(verdict: &Verdict, sender: Side, channel: u16, method: &Method<'_>) {
     let (code, text) = match method {
         Method::ChannelClose(close) => (close.reply_code, close.reply_text.to_string_lossy()),
         Method::ConnectionClose(close) => (close.reply_code, close.reply_text.to_string_lossy()),
         _ => return,
     };
     match sender {
-        Sender::Broker => verdict.broker_closed(channel, code, &text),
-        Sender::Client if code == ReplyCode::REPLY_SUCCESS => {}
+        Side::Server => verdict.broker_closed(channel, code, &text),
+        Side::Client if code == ReplyCode::REPLY_SUCCESS => {}
         // `Client` moves its publishers to another connection.
-        Sender::Client if channel != 0 && text.contains("deliveries stall the connection") => {}
-        Sender::Client => verdict.fault(channel, format!("the client blames the broker: {text}")),
+        Side::Client if channel != 0 && text.contains("deliveries stall the connection") => {}
+        Side::Client => verdict.fault(channel, format!("the client blames the broker: {text}")),
     }
 }

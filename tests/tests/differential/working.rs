@@ -1,0 +1,123 @@
+//! What ends with the working channel. The codec's observer follows its messages.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use amqp_codec::observer::{DeliveryState, Event, Observer, Side};
+use amqp_codec::{ContentHeader, Frame, Method, basic, channel, confirm, tx};
+
+use crate::sequence::Mode;
+
+pub(crate) const WORK: u16 = 1;
+
+/// A delivery that is not settled.
+#[derive(Debug, Clone)]
+pub(crate) struct Held {
+    /// The step in which it came. The tags of one step have no fixed order between lanes.
+    pub(crate) step: usize,
+    pub(crate) lane: String,
+    pub(crate) tag: u64,
+    pub(crate) body: String,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Channel {
+    /// The queue of each consumer, by its tag.
+    pub(crate) consumers: BTreeMap<String, String>,
+    /// Whether all consumers share a prefetch limit.
+    pub(crate) shares_limit: bool,
+    /// All deliveries so far, by their tags.
+    pub(crate) received: BTreeMap<u64, Held>,
+    observer: Observer,
+    last_tag: u64,
+}
+
+impl Channel {
+    pub(crate) fn new(mode: Mode) -> Self {
+        let mut new = Self::default();
+        new.called(
+            channel::Open::default().into(),
+            channel::OpenOk::default().into(),
+        );
+        match mode {
+            Mode::Plain => {}
+            Mode::Confirms => new.called(
+                confirm::Select::default().into(),
+                confirm::SelectOk {}.into(),
+            ),
+            Mode::Transactions => new.called(tx::Select {}.into(), tx::SelectOk {}.into()),
+        }
+        new
+    }
+
+    pub(crate) fn sends(&mut self, method: &Method<'_>) {
+        self.observe(Side::Client, method.clone());
+        // A step waits for all its deliveries, so none crosses a settlement of tag 0. The observer
+        // knows that only after a round trip.
+        if matches!(method, Method::BasicAck(_) | Method::BasicNack(_)) {
+            self.called(
+                channel::Flow::default().into(),
+                channel::FlowOk::default().into(),
+            );
+        }
+    }
+
+    fn called(&mut self, request: Method<'_>, reply: Method<'_>) {
+        self.observe(Side::Client, request);
+        self.observe(Side::Server, reply);
+    }
+
+    /// Bodies are compared elsewhere, so the observer gets each message without one.
+    pub(crate) fn observe(&mut self, side: Side, method: Method<'_>) -> Vec<Event> {
+        let header = method.id().carries_content().then(|| Frame::Header {
+            channel: WORK,
+            header: ContentHeader::default(),
+        });
+        let frames = [Frame::Method {
+            channel: WORK,
+            method,
+        }]
+        .into_iter()
+        .chain(header);
+        frames
+            .flat_map(|frame| self.observer.observe(side, &frame, Duration::ZERO))
+            .collect()
+    }
+
+    /// The unsettled deliveries, in an order that is the same on both brokers.
+    pub(crate) fn held(&self) -> Vec<&Held> {
+        let mut held: Vec<&Held> = self
+            .observer
+            .deliveries(WORK)
+            .filter(|delivery| delivery.state != DeliveryState::Uncommitted)
+            .map(|delivery| &self.received[&delivery.tag])
+            .collect();
+        held.sort_by_key(|held| (held.step, &held.lane, held.tag));
+        held
+    }
+
+    /// Whether it has neither consumers nor deliveries.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.consumers.is_empty() && self.observer.deliveries(WORK).next().is_none()
+    }
+
+    pub(crate) fn lane(&self, client: &str, method: &Method<'_>) -> String {
+        let tag = match method {
+            Method::BasicDeliver(basic::Deliver { consumer_tag, .. })
+            | Method::BasicConsumeOk(basic::ConsumeOk { consumer_tag })
+            | Method::BasicCancel(basic::Cancel { consumer_tag, .. })
+            | Method::BasicCancelOk(basic::CancelOk { consumer_tag }) => String::from(consumer_tag),
+            _ => return client.to_owned(),
+        };
+        let queue = self.consumers.get(&tag).map_or("unknown", String::as_str);
+        format!("{client} {tag} {queue}")
+    }
+
+    /// Delivery tags are not compared, but each must follow the one before. Returns a remark if it does not.
+    pub(crate) fn count(&mut self, tag: u64) -> String {
+        match std::mem::replace(&mut self.last_tag, tag) {
+            last if last + 1 == tag => String::new(),
+            last => format!(" tag {tag} after {last}"),
+        }
+    }
+}
