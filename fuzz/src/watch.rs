@@ -1,10 +1,9 @@
 //! Shows the bytes of both sides to the codec's observer.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use amqp_codec::observer::{Breach, Event, Observer, Rule, Side};
-use amqp_codec::{Frame, Limits, Method, OwnedFrame, ProtocolHeader};
+use amqp_codec::{Limits, OwnedFrame, ProtocolHeader};
 use bytes::{Buf, BytesMut};
 
 #[derive(Default)]
@@ -13,8 +12,6 @@ pub(crate) struct Watch {
     /// The incomplete frame of each side.
     from_client: BytesMut,
     from_server: BytesMut,
-    /// The channels that wait for their open-ok.
-    opening: BTreeSet<u16>,
     /// After the first fault, nobody is blamed. The observer still has to survive the frames.
     has_fault: bool,
 }
@@ -39,7 +36,6 @@ impl Watch {
                 self.observer.gap();
                 break;
             };
-            self.has_fault |= is_ambiguous(&mut self.opening, side, &frame);
             for event in self.observer.observe(side, &frame, Duration::ZERO) {
                 // The steps choose what is returned, and when.
                 if let Event::Broken(breach) = event
@@ -51,25 +47,5 @@ impl Watch {
             }
         }
         first
-    }
-}
-
-/// Whether the client goes on without an answer that the observer needs to tell its channels or
-/// consumers apart.
-fn is_ambiguous(opening: &mut BTreeSet<u16>, side: Side, frame: &Frame<'_>) -> bool {
-    let Frame::Method { channel, method } = frame else {
-        return false;
-    };
-    match (side, method) {
-        (Side::Client, Method::ChannelOpen(_)) => !opening.insert(*channel),
-        (Side::Client, Method::ChannelClose(_)) => opening.contains(channel),
-        (Side::Client, Method::BasicConsume(consume)) => {
-            consume.no_wait && consume.consumer_tag.is_empty()
-        }
-        (Side::Server, Method::ChannelOpenOk(_)) => {
-            opening.remove(channel);
-            false
-        }
-        _ => false,
     }
 }
