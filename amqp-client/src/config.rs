@@ -339,6 +339,20 @@ impl ConnectOptions {
     }
 
     /// Connects with TLS. Needs the feature `rustls`.
+    ///
+    /// **This replaces all earlier TLS settings, including those of a URI**, such as `cacertfile`
+    /// and `certfile`. Set them on `tls` instead:
+    ///
+    /// ```
+    /// use amqp_client::ConnectOptions;
+    /// use amqp_client::config::Tls;
+    ///
+    /// let tls = Tls::new()
+    ///     .pin_file("brokers.pem")
+    ///     .client_certificate_files("client.pem", "client.key");
+    /// let options = ConnectOptions::try_from("amqps://mq1?auth_mechanism=external")?.tls(tls);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
         self

@@ -9,7 +9,8 @@
 //! So does `amqp://host//`, as in other clients.
 //!
 //! An unknown parameter is ignored, with a warning that shows its name. It is an error if it looks
-//! like a setting of TLS or of the login, such as `cacertfle`, `ssl` or `username`.
+//! like a setting of TLS or of the login, such as `cacertfle`, `ssl` or `username`, or if it
+//! follows `password=`.
 //!
 //! A text may also be a list of URIs that differ only in their hosts and ports, separated by commas, semicolons or white
 //! space. A byte order mark, white space and quotation marks around the text are ignored.

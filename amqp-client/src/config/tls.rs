@@ -31,6 +31,9 @@ use crate::error::NoControls;
 /// Certificates and keys can be in [PEM or DER](crate::guide::security#certificates-and-keys). Files are read again for
 /// each connection, so new connections pick up a renewed certificate. `Debug` shows the file paths, but never a
 /// certificate, key or passphrase.
+///
+/// [PKCS #12 files (`.p12`, `.pfx`) and encrypted keys](crate::guide::security#encrypted-keys) need
+/// the feature `encrypted-keys`, which adds `client_pkcs12_file`, `client_pkcs12` and `passphrase`.
 #[derive(Debug, Clone, Default)]
 #[must_use]
 pub struct Tls {
@@ -85,11 +88,12 @@ pub enum TlsVersion {
     V1_3,
 }
 
-/// The source of PEM-encoded certificates or a PEM-encoded key.
+/// The source of certificates or a key.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Pem {
     File(PathBuf),
-    Memory(Arc<Secret>),
+    /// The data, and what errors call it.
+    Memory(Arc<Secret>, &'static str),
 }
 
 /// Invalid TLS options, found before connecting.
@@ -112,7 +116,7 @@ pub enum TlsConfigError {
     /// A certificate or key is not valid PEM.
     #[error("{origin} is malformed: {text}")]
     Malformed {
-        /// The file's path, or "the PEM in memory".
+        /// The file's path, or a description such as "the PEM in memory".
         origin: String,
         /// A description of the problem.
         text: String,
@@ -124,7 +128,7 @@ pub enum TlsConfigError {
     )]
     #[non_exhaustive]
     Format {
-        /// The file's path, or "the PEM in memory".
+        /// The file's path, or a description such as "the PEM in memory".
         origin: String,
         /// The name of the format.
         format: &'static str,
@@ -134,7 +138,7 @@ pub enum TlsConfigError {
     /// The PEM has no certificate.
     #[error("there is no certificate in {origin}")]
     NoCertificate {
-        /// The file's path, or "the PEM in memory".
+        /// The file's path, or a description such as "the PEM in memory".
         origin: String,
     },
     /// The PEM has no private key, or only an encrypted one that this build cannot read.
@@ -143,7 +147,7 @@ pub enum TlsConfigError {
          `Tls::passphrase` of the feature `encrypted-keys`, or `openssl pkey -in FILE -out plain.key`"
     )]
     NoKey {
-        /// The file's path, or "the PEM in memory".
+        /// The file's path, or a description such as "the PEM in memory".
         origin: String,
     },
     /// There is a client key, but no certificate.
@@ -188,14 +192,14 @@ pub enum TlsConfigError {
     )]
     #[non_exhaustive]
     NoPassphrase {
-        /// The file's path, or "the PEM in memory".
+        /// The file's path, or a description such as "the PEM in memory".
         origin: String,
     },
     /// The passphrase does not decrypt a key or a PKCS #12 file.
     #[error("the passphrase for {origin} is wrong, or the file is damaged")]
     #[non_exhaustive]
     WrongPassphrase {
-        /// The file's path, or "the PEM in memory".
+        /// The file's path, or a description such as "the PEM in memory".
         origin: String,
     },
 }
@@ -300,7 +304,8 @@ impl Tls {
     /// Like [`client_pkcs12_file`](Self::client_pkcs12_file), but takes the data instead of a path.
     #[cfg(feature = "encrypted-keys")]
     pub fn client_pkcs12(mut self, data: impl Into<Vec<u8>>) -> Self {
-        self.certificate = Some(Pem::memory(data.into()));
+        let data: Secret = Secret::from(data.into());
+        self.certificate = Some(Pem::Memory(Arc::new(data), "PKCS #12 data"));
         self.key = self.certificate.clone();
         self
     }
@@ -382,7 +387,7 @@ impl Pem {
     }
 
     fn memory(pem: impl Into<Secret>) -> Self {
-        Pem::Memory(Arc::new(pem.into()))
+        Pem::Memory(Arc::new(pem.into()), "PEM")
     }
 }
 
@@ -391,7 +396,7 @@ impl fmt::Display for Pem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Pem::File(path) => NoControls(path.display()).fmt(f),
-            Pem::Memory(_) => f.write_str("the PEM in memory"),
+            Pem::Memory(_, name) => write!(f, "the {name} in memory"),
         }
     }
 }
@@ -400,7 +405,7 @@ impl fmt::Debug for Pem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Pem::File(path) => path.fmt(f),
-            Pem::Memory(_) => f.write_str("in memory"),
+            Pem::Memory(..) => f.write_str("in memory"),
         }
     }
 }

@@ -60,7 +60,11 @@ pub enum UriError {
     UnescapedUserInfo,
     /// The URI has an unknown query parameter that may be meant for TLS or for the login. Other
     /// unknown parameters only cause a warning.
-    #[error("unknown URI parameter `{}`", name.escape_debug())]
+    #[error(
+        "unknown URI parameter `{}`: it may hold a setting for TLS or the login, so it is not safe \
+         to ignore",
+        name.escape_debug()
+    )]
     UnknownParameter {
         /// The name of the parameter.
         name: String,
@@ -100,8 +104,11 @@ pub enum UriError {
     /// The URI has the parameter `password`, which is the passphrase of an encrypted file. But it
     /// names no file, or the crate was built without the feature `encrypted-keys`.
     #[error(
-        "URI parameter `password` is for an encrypted key, not for the login: it needs amqps, \
-         `certfile` and the feature `encrypted-keys` of amqp-client"
+        "URI parameter `password` is the passphrase of an encrypted key or a PKCS #12 file, {}",
+        match cfg!(feature = "encrypted-keys") {
+            true => "not the password of the login: it needs amqps and `certfile`",
+            false => "but amqp-client was built without its feature `encrypted-keys`",
+        }
     )]
     KeyPassword,
     /// The URI is faulty, and has a character that cannot be seen or looks like a space.

@@ -473,7 +473,8 @@ fn faulty_clusters_are_refused() {
 #[test]
 fn an_unknown_parameter_is_shown_on_one_line() {
     let shown: String = error("amqp://host?ssl%0Ab%1B=1").to_string();
-    assert_eq!(shown, r"unknown URI parameter `ssl\nb\u{1b}`");
+    assert!(shown.starts_with(r"unknown URI parameter `ssl\nb\u{1b}`"));
+    assert!(shown.contains("TLS or the login"), "{shown}");
 }
 
 #[test]
@@ -581,7 +582,8 @@ fn errors_name_repeated_and_unknown_parameters() {
     }
     for name in
         "cacertfle ca_file CACertFile cretfile kyefile vreify verify[] dpeth sni ssl use_tls \
-        sever_name_indication authMechanism auht_mechansim login_method user psasword vhost"
+        sever_name_indication authMechanism auht_mechansim login_method user psasword vhost \
+        pinfile pinned pins pinning pinSHA256 serverPin thumbprint crlfile pemfile rootca cabundle"
             .split(' ')
     {
         let error = error(&format!("amqps://host/?{name}=5"));
@@ -601,7 +603,7 @@ fn the_uris_of_other_clients_are_accepted() {
         "//",
         "/%2f?timeout=10",
         "//?connection_attempts=3&retry_delay=1&locale=en_US&name=a=b",
-        "//?hartbeat=5&routing_key=a&passive&=5&ping",
+        "//?hartbeat=5&routing_key=a&passive&=5&ping&ping_interval=1&sleep_interval=1",
     ] {
         let uri = format!("amqp://host:5672{end}").parse::<Uri>();
         assert_eq!(uri.as_ref(), Ok(&clean), "{end}");
@@ -665,6 +667,11 @@ fn a_passphrase_needs_its_feature_and_is_shown_only_on_request() {
         assert_eq!(uri.to_string_with_password(), text);
     } else {
         assert_eq!(error(text), UriError::KeyPassword);
+        assert!(
+            error(text)
+                .to_string()
+                .contains("built without its feature")
+        );
     }
 }
 
@@ -791,7 +798,7 @@ prop_compose! {
     ) -> Parameters {
         let connection_timeout = connection_timeout.map(|ms| Duration::from_millis(ms.into()));
         Parameters {
-password: None,
+            password: None,
             heartbeat, connection_timeout, channel_max, frame_max, auth_mechanisms,
             cacertfile, certfile, keyfile, verify, server_name_indication,
         }

@@ -6,16 +6,18 @@
 /// Parts of the names that clients give to such settings.
 #[rustfmt::skip]
 const STEMS: &[&str] = &[
-    "tls", "ssl", "cert", "verif", "trust", "secur", "cipher", "crypt", "pkcs", "key", "cafile",
-    "capath", "servername", "hostname", "fingerprint", "auth", "sasl", "mech", "login", "user",
-    "pass", "credential", "secret", "token", "vhost", "virtualhost",
+    "tls", "ssl", "cert", "verif", "trust", "secur", "cipher", "crypt", "pkcs", "key",
+    "servername", "hostname", "fingerprint", "auth", "sasl", "mech", "login", "user",
+    "pass", "credential", "secret", "token", "vhost", "virtualhost", "thumbprint", "rootca",
+    "pinn", "pinsha", "serverpin", "cafile", "capath",
 ];
 /// Words that contain a stem by chance.
 const EXCEPTIONS: &[&str] = &["routingkey", "bindingkey", "passive"];
-/// These count only as whole words of a name.
+/// These count only as whole words of a name, with one of the `ENDINGS`.
 const WORDS: &[&str] = &[
     "ca", "crl", "crt", "pem", "pfx", "pin", "pw", "pwd", "sni", "usr",
 ];
+const ENDINGS: &[&str] = &["", "s", "file", "path", "dir", "bundle"];
 /// Names in which a typing error can destroy each stem.
 #[rustfmt::skip]
 const NAMES: &[&str] = &[
@@ -48,7 +50,13 @@ fn is_about_security(name: &str) -> bool {
     }
     let is_mistyped =
         |known: &&str| is_near(letters.as_bytes(), known.as_bytes(), MAX_TYPING_ERRORS);
-    words.any(|word| WORDS.contains(&word))
+    let is_listed = |word: &str| {
+        let mut starts = ENDINGS
+            .iter()
+            .filter_map(|ending| word.strip_suffix(ending));
+        starts.any(|start| WORDS.contains(&start))
+    };
+    words.any(is_listed)
         || STEMS.iter().any(|stem| letters.contains(stem))
         || NAMES.iter().any(is_mistyped)
 }

@@ -391,6 +391,20 @@ async fn each_form_of_an_encrypted_file_is_read() {
     stage.end();
 }
 
+#[tokio::test]
+async fn errors_about_pkcs12_do_not_mislead() {
+    let mut stage = Stage::new();
+    for (file, passphrase, says) in [
+        ("no-key.p12", "sample", "there is no private key in"),
+        ("client.p12", "wrong", "PKCS #12 data in memory is wrong"),
+    ] {
+        let data = fs::read(sample(file)).unwrap();
+        let tls = stage.trusting().client_pkcs12(data).passphrase(passphrase);
+        stage.fails(file, tls, &[says]).await;
+    }
+    stage.end();
+}
+
 /// One of these changes sets scrypt's cost to 0, at which the crate `pkcs5` panics.
 #[tokio::test]
 async fn damaged_parameters_of_an_encrypted_key_are_an_error() {

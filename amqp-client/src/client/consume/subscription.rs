@@ -83,7 +83,8 @@ impl Subscription {
     }
 
     /// Returns a handle with which another task can end the subscription, with the same effect as
-    /// dropping it. The stream ends at once. Unread deliveries are requeued, or with
+    /// dropping it. The stream ends at once, but the client waits up to a second for the deliveries
+    /// that you hold before it cancels the consumer. Then unread deliveries are requeued, or with
     /// [`no_ack`](Consume::no_ack) they are [lost](crate::client::ClientEvent::MessagesLost).
     pub fn canceller(&self) -> Canceller {
         let client: Weak<ConsumeState> = Arc::downgrade(&self.reader.client);

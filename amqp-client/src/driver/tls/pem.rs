@@ -108,13 +108,21 @@ impl<'p> Contents<'p> {
         {
             self.add_encrypted_key(der.reveal())?;
         }
-        if self.key.is_none() && self.has_traditional_encryption && self.passphrase.is_some() {
-            return Err(self.needs_converting(TRADITIONAL));
-        }
-        let origin: String = self.origin.to_string();
-        let key: Secret = self.key.ok_or(TlsConfigError::NoKey { origin })?;
+        let key: &Secret = self.key.as_ref().ok_or_else(|| self.why_no_key())?;
         let key = PrivateKeyDer::try_from(key.reveal()).map(|key| key.clone_key());
         key.map_err(|_| malformed(self.origin, "the key is damaged"))
+    }
+
+    fn why_no_key(&self) -> TlsConfigError {
+        let origin: String = self.origin.to_string();
+        if self.passphrase.is_none() && !self.is_pkcs12 {
+            TlsConfigError::NoKey { origin }
+        } else if self.has_traditional_encryption {
+            self.needs_converting(TRADITIONAL)
+        } else {
+            let text: String = format!("there is no private key in {origin}");
+            TlsConfigError::ClientCertificate { text }
+        }
     }
 
     fn add(&mut self, bytes: &[u8], text: &str) -> Result<(), TlsConfigError> {
@@ -279,7 +287,7 @@ fn is_certificate(der: &[u8], label: &str) -> bool {
 
 fn bytes_of(origin: &Pem) -> Result<Arc<Secret>, TlsConfigError> {
     match origin {
-        Pem::Memory(bytes) => Ok(bytes.clone()),
+        Pem::Memory(bytes, _) => Ok(bytes.clone()),
         Pem::File(path) => match fs::read(path) {
             Ok(bytes) => Ok(Arc::new(Secret::from(bytes))),
             Err(error) => Err(TlsConfigError::File {

@@ -20,6 +20,7 @@ openssl genrsa -traditional -aes128 -passout pass:sample -out encrypted-pkcs1.ke
 openssl pkcs8 -topk8 -in p256.key -passout pass:sample -out encrypted-pkcs8.key
 openssl pkcs8 -topk8 -in p256.key -passout pass:sample -outform DER -out encrypted-pkcs8.der
 openssl pkcs12 -export -in self-signed.pem -inkey p256.key -passout pass:sample -out client.p12
+openssl pkcs12 -export -nokeys -in self-signed.pem -passout pass:sample -out no-key.p12
 openssl crl2pkcs7 -nocrl -certfile self-signed.pem -out bundle.p7b
 openssl crl2pkcs7 -nocrl -certfile self-signed.pem -outform DER -out bundle-der.p7b
 
