@@ -12,6 +12,7 @@ use crate::config::ConnectOptions;
 use crate::driver::{self, ConnectionCore, close_result};
 use crate::error::{Closed, Error, UsageError};
 use crate::names::short;
+use crate::proto::losses::Losses;
 use crate::proto::{Behaviour, ServerInfo};
 
 /// An open connection to a broker.
@@ -133,8 +134,11 @@ impl Connection {
     /// promises.
     ///
     /// # Errors
-    /// The connection is not open or ends, or a channel gets no reply in time. Errors of channels,
-    /// such as a refused publish, do not make this call fail. [`Channel::flush`] reports them.
+    /// The connection is not open or ends, or a channel gets no reply in time.
+    ///
+    /// The call also fails if the broker has closed a channel, now or earlier, and so may have
+    /// discarded publishes without confirms, or settlements. The error has the broker's reason, and
+    /// the other channels are still flushed. A flush that starts afterwards does not repeat it.
     ///
     /// # Cancel safety
     /// This method is cancel safe. The frames are written even if the future is dropped.
@@ -219,6 +223,15 @@ impl Connection {
     /// Returns the information that the server sent about itself during the handshake.
     pub fn server(&self) -> ServerInfo {
         self.core.server()
+    }
+
+    pub(crate) fn report_losses_to(&self, losses: Losses) {
+        self.core.shared().report_losses_to(losses);
+    }
+
+    /// Like [`flush`](Self::flush), but leaves the report of losses to the caller.
+    pub(crate) async fn flush_channels(&self) -> Result<(), Error> {
+        self.core.shared().flush_channels().await
     }
 
     pub(crate) fn broker(&self) -> Behaviour {

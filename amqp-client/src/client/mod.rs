@@ -426,12 +426,17 @@ impl Client {
     /// [`FireAndForget`]. Await it before the program exits without [`close`](Self::close).
     /// [`Channel::flush`](crate::Channel::flush) says what a flush promises.
     ///
-    /// It covers the client's current connections, and does not report what was lost with an
-    /// earlier connection or channel. For the messages of a [`Publisher`], await their outcomes.
+    /// For the messages of a [`Publisher`], await their outcomes. A settlement that comes after the
+    /// end of its channel is not sent, and only its own result, a [`Settled`], says so.
     ///
     /// # Errors
     /// The client is closed or not connected, a connection ends, or the broker does not reply in
     /// time. The call does not wait for a reconnect, which could not save the frames.
+    ///
+    /// The call also fails if such frames may have been lost, now or earlier, with a connection or
+    /// with a channel that the broker has closed, as after a publish to a missing exchange. The
+    /// error has the first reason, and all else is still flushed. A flush that starts afterwards,
+    /// on the client or on one of its connections, does not repeat it.
     ///
     /// # Cancel safety
     /// This method is cancel safe. The frames are written even if the future is dropped.

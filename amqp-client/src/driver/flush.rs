@@ -12,10 +12,20 @@ use super::call::Call;
 use super::state::{Shared, State};
 use crate::error::{Error, RequestError, UsageError};
 use crate::proto::ChannelId;
+use crate::proto::losses::Losses;
 
 impl Shared {
-    /// Makes a round trip on each channel that needs one, all at the same time.
+    pub(crate) fn report_losses_to(&self, losses: Losses) {
+        self.with(|state| *state.conn.losses() = losses);
+    }
+
     pub(crate) async fn flush(self: &Arc<Self>) -> Result<(), Error> {
+        let losses: Losses = self.with(|state| state.conn.losses().clone());
+        losses.report_after(self.flush_channels()).await
+    }
+
+    /// Makes a round trip on each channel that needs one, all at the same time.
+    pub(crate) async fn flush_channels(self: &Arc<Self>) -> Result<(), Error> {
         let mut channels: Vec<ChannelId> = self.read(|state| state.conn.channels_to_flush())?;
         let mut flushed: Vec<ChannelId> = Vec::new();
         // If a close ends the round trip of a channel, the second pass waits for its close-ok.

@@ -17,6 +17,7 @@ use super::consumers::Consumers;
 use super::delivery::DeliveryHead;
 use super::event::Events;
 use super::ids::{ChannelId, PublishSeq, RequestId};
+use super::losses::{Losses, Uncovered};
 use super::publication;
 use super::publishes::{ConfirmStatus, PublishData, Publishes, Report};
 use super::rpc::{Abandoned, Deadline, Rpc, RpcQueue};
@@ -57,6 +58,7 @@ pub(super) struct Shared<P> {
     pub(super) joins_acks: bool,
     pub(super) broker: Behaviour,
     pub(super) refiner: Option<Refiner>,
+    pub(super) losses: Losses,
 }
 
 impl<P> Shared<P> {
@@ -127,6 +129,10 @@ pub(super) struct Channel<P> {
     published_without_confirms: bool,
     /// Whether the server can have no late objection but to a publish: it has answered each method, and waits for no ack.
     has_only_published: bool,
+    /// Whether the program has sent a method without a reply. Its refusal can look like that of a
+    /// later request.
+    has_sent_no_wait: bool,
+    uncovered: Uncovered,
 }
 
 // With an explicit discriminant, checking the mode takes about 8 fewer instructions per publish.
@@ -193,6 +199,8 @@ impl<P: PublishData> Channel<P> {
             needs_deadlines: false,
             published_without_confirms: false,
             has_only_published: true,
+            has_sent_no_wait: false,
+            uncovered: Uncovered::default(),
         };
         channel.call(request, &channel::Open::default(), shared);
         channel
@@ -404,6 +412,7 @@ impl<P: PublishData> Channel<P> {
             return Some(publishes.publish(unsent, start, data));
         }
         self.published_without_confirms = true;
+        self.uncovered.after_request = true;
         if let Mode::Tx(transaction) = &mut self.mode {
             transaction.published(&publication.message);
         }

@@ -31,6 +31,8 @@ pub(super) struct Settlements {
     /// How many of `sent` came before the last pause of a flush.
     before_pause: u64,
     pause_ends: Option<Instant>,
+    /// How many of `sent` came before the last call of `take_new`.
+    taken: u64,
 }
 
 /// What a graceful close waits for.
@@ -46,6 +48,11 @@ impl Settlements {
     #[inline]
     pub(super) fn count(&mut self) {
         self.sent = self.sent.wrapping_add(1);
+    }
+
+    /// Returns whether there were settlements since the last call.
+    pub(super) fn take_new(&mut self) -> bool {
+        std::mem::replace(&mut self.taken, self.sent) != self.sent
     }
 
     /// `prefetch` is the limit of the channel's last consumer, or 0 for none.

@@ -45,6 +45,7 @@ mod deployment;
 mod events;
 mod fault_table;
 mod flood;
+mod flush;
 mod frugality;
 mod isolation;
 mod live;

@@ -54,7 +54,7 @@ async fn a_flush_without_a_reply_fails() {
     let refuse = peer.close_channel(on, ReplyCode::NOT_FOUND, "no exchange");
     let (own, all, ()) = tokio::join!(channel.flush(), connection.flush(), refuse);
     assert_eq!(own.unwrap_err().kind(), ErrorKind::ChannelClosed);
-    all.unwrap();
+    assert_eq!(all.unwrap_err().kind(), ErrorKind::ChannelClosed);
     drop(peer);
     connection.closed().await;
     assert_eq!(

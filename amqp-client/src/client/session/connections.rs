@@ -21,6 +21,7 @@ use crate::client::broker_errors::Verdict;
 use crate::client::event::{ClientEvent, State};
 use crate::client::options::ClientOptions;
 use crate::error::{CloseCause, Closed, Error, UsageError};
+use crate::proto::losses::Losses;
 
 /// How long a caller that can do without the second connection waits for it. Only its deadline would end an attempt
 /// that hangs, and that is longer than the caller's.
@@ -77,6 +78,7 @@ pub(in crate::client) struct Connections {
     last_failure: Mutex<Option<Arc<Error>>>,
     /// The last end of a connection whose broker has violated the protocol, and when its report began.
     violation: Mutex<Option<(Instant, Arc<Closed>)>>,
+    losses: Losses,
 }
 
 impl Connections {
@@ -92,10 +94,12 @@ impl Connections {
             closing: tokio::sync::Mutex::default(),
             last_failure: Mutex::new(None),
             violation: Mutex::new(None),
+            losses: Losses::default(),
         }
     }
 
     pub(in crate::client) fn new_pool(&self, connection: Connection) -> Arc<Pool> {
+        connection.report_losses_to(self.losses.clone());
         Pool::new(
             connection,
             self.runtime.clone(),
@@ -141,6 +145,10 @@ impl Connections {
     }
 
     pub(in crate::client) async fn flush(&self) -> Result<(), Error> {
+        self.losses.report_after(self.flush_session()).await
+    }
+
+    async fn flush_session(&self) -> Result<(), Error> {
         let session: Option<Arc<Session>> = self.session.borrow().clone();
         let Some(session) = session else {
             let state: State = self.state.borrow().clone();
@@ -150,10 +158,11 @@ impl Connections {
                 State::Connecting | State::Ready(_) => UsageError::NotConnected.into(),
             });
         };
+        let mut flushed: Result<(), Error> = Ok(());
         for pool in session.publishing_pools().chain(session.spare.pool()) {
-            pool.connection.flush().await?;
+            flushed = flushed.and(pool.connection.flush_channels().await);
         }
-        Ok(())
+        flushed
     }
 
     /// Closes the client. Returns its main, second and spare connection.

@@ -7,7 +7,7 @@ use amqp_codec::{Method, MethodId, ReplyCode, ShortStr, channel};
 
 use super::life::{Answer, Life, Past, Sends, Trigger};
 use super::{Channel, Mode, Shared, encode};
-use crate::error::{CloseCause, Closed, Initiator, Refiner, RequestError, Violation};
+use crate::error::{CloseCause, Closed, Initiator, Refiner, RequestError, UsageError, Violation};
 use crate::outcome::UnknownReason;
 use crate::proto::after;
 use crate::proto::event::{Event, Reply};
@@ -197,6 +197,10 @@ impl<P: PublishData> Channel<P> {
     pub(super) fn recv_close(&mut self, close: &channel::Close<'_>, shared: &mut Shared<P>) {
         let closed: Arc<Closed> = Arc::new(self.describe_close(close, shared));
         let answer: Answer = self.answer_if_crossed(&closed, shared);
+        if closed.is_answer && !self.has_sent_no_wait {
+            self.uncovered.before_request = false;
+        }
+        self.note_loss(UsageError::ChannelClosed(closed.clone()), shared);
         if !self.life.has_ended() {
             self.closed = Some(closed);
         } else if let Some(own) = &mut self.closed
@@ -300,6 +304,9 @@ impl<P: PublishData> Channel<P> {
         alone: bool,
         shared: &mut Shared<P>,
     ) {
+        if connection.initiator != Initiator::Client || connection.cause.is_some() {
+            self.note_loss(UsageError::ConnectionClosed(connection.clone()), shared);
+        }
         if let Mode::Confirm(publishes) = &mut self.mode {
             let unknown_reason = |start| UnknownReason::ConnectionClosed {
                 closed: connection.clone(),

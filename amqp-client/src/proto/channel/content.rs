@@ -251,6 +251,7 @@ impl<P: PublishData> Channel<P> {
         let Some(rpc) = self.rpcs.recv_reply(MethodId::BASIC_GET_OK) else {
             return Err(self.unexpected(MethodId::BASIC_GET_OK));
         };
+        self.uncovered.before_request = false;
         match rpc.request {
             Some(request) if delivery.is_too_large() => {
                 let error = RequestError::MessageTooLarge(Box::new(delivery.to_too_large()));

@@ -79,6 +79,7 @@ impl<P: PublishData> Channel<P> {
 
     /// Sends a method of the program that has no reply.
     pub(in crate::proto) fn send(&mut self, method: &impl MethodFields, shared: &mut Shared<P>) {
+        self.has_sent_no_wait = true;
         self.send_behind(self.request_ahead(), method, shared);
     }
 
@@ -186,8 +187,9 @@ impl<P: PublishData> Channel<P> {
             return;
         };
         self.send_acks(shared);
-        // Its reply says nothing about acks that are deferred.
+        // Its reply says nothing about what is deferred.
         if self.deferred.is_empty() {
+            self.uncovered.before_request = self.take_after_request();
             self.settlements
                 .method_sent(method, self.prefetch.unwrap_or(0));
         }

@@ -161,6 +161,7 @@ impl<P: PublishData> Channel<P> {
     /// Removes and returns the pending RPC that `reply` answers.
     pub(super) fn take_answered_rpc(&mut self, reply: &Method<'_>) -> Result<Rpc, Violation> {
         let rpc = self.rpcs.recv_reply(reply.id());
+        self.uncovered.before_request &= rpc.is_none();
         rpc.ok_or_else(|| self.unexpected(reply.id()))
     }
 

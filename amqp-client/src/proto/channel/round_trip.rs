@@ -8,7 +8,7 @@ use amqp_codec::{Method, MethodId, ReplyCode, ShortStr, channel};
 
 use super::life::Life;
 use super::{Channel, Mode, Shared, encode};
-use crate::error::Violation;
+use crate::error::{UsageError, Violation};
 use crate::proto::ids::RequestId;
 use crate::proto::publishes::PublishData;
 use crate::proto::rpc::Rpc;
@@ -35,6 +35,21 @@ impl<P: PublishData> Channel<P> {
         } else {
             let code: ReplyCode = ReplyCode::REPLY_SUCCESS;
             self.close(Some(request), false, code, ShortStr::EMPTY, shared);
+        }
+    }
+
+    /// Returns whether a publish without a confirm, or a settlement, has followed the last request.
+    pub(super) fn take_after_request(&mut self) -> bool {
+        std::mem::take(&mut self.uncovered.after_request) | self.settlements.take_new()
+    }
+
+    /// Makes the next flush fail if the channel has sent something that no reply has covered.
+    pub(super) fn note_loss(&mut self, reason: UsageError, shared: &Shared<P>) {
+        let is_uncovered: bool =
+            std::mem::take(&mut self.uncovered.before_request) | self.take_after_request();
+        // The commit reports what becomes of a transaction.
+        if is_uncovered && self.may_need_flush() && !matches!(self.mode, Mode::Tx(_)) {
+            shared.losses.add(reason);
         }
     }
 

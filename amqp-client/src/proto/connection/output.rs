@@ -11,6 +11,7 @@ use crate::proto::after;
 use crate::proto::channel::{Channel, Mode};
 use crate::proto::event::Event;
 use crate::proto::ids::{ChannelId, PublishSeq};
+use crate::proto::losses::Losses;
 use crate::proto::publishes::{PublishData, PublishState};
 
 /// What the connection knows about the batch of its owner.
@@ -63,6 +64,10 @@ impl<P: PublishData> Connection<P> {
         let channels = self.channels.iter().flatten();
         let used = channels.filter(|channel| channel.may_need_flush());
         Ok(used.map(|channel| channel.id).collect())
+    }
+
+    pub(crate) fn losses(&mut self) -> &mut Losses {
+        &mut self.shared.losses
     }
 
     /// Takes the next frames, for an owner that will never write them. That includes those that

@@ -1,0 +1,94 @@
+//! What a flush reports about channels and connections that have ended.
+
+use amqp_client::codec::ReplyCode;
+use amqp_client::error::ErrorKind;
+use amqp_client::{Connection, QueueDeclare, Topology};
+
+use crate::support::*;
+
+#[tokio::test]
+async fn a_refused_publish_fails_the_flushes_under_way_and_no_later_one() {
+    let (broker, client) = stage().await;
+    let unconfirmed = client.fire_and_forget();
+    unconfirmed
+        .publish("missing", "", message("tea"))
+        .await
+        .unwrap();
+    let (first, second) = tokio::join!(client.flush(), client.flush());
+    for error in [first.unwrap_err(), second.unwrap_err()] {
+        assert!(
+            error.to_string().contains("no exchange 'missing'"),
+            "{error}"
+        );
+    }
+    unconfirmed
+        .publish("", "work", message("tea"))
+        .await
+        .unwrap();
+    client.flush().await.unwrap();
+    assert_eq!(broker.queue("work").ready(), 1);
+}
+
+#[tokio::test]
+async fn a_lost_connection_fails_one_flush_if_it_may_have_cost_something() {
+    for last in ["publish", "ack", "flush", "confirm", "refusal"] {
+        let (broker, client) = stage().await;
+        let (publisher, unconfirmed) = (client.publisher(), client.fire_and_forget());
+        let mut subscription = consume(&client, "work").await;
+        publisher.publish("", "work", message("tea")).await.unwrap();
+        let delivery = next(&mut subscription).await;
+        if let "publish" | "flush" = last {
+            unconfirmed.publish("", "", message("tea")).await.unwrap();
+        }
+        if let "ack" | "flush" = last {
+            delivery.ack();
+        }
+        if last == "flush" {
+            client.flush().await.unwrap();
+        }
+        if last == "refusal" {
+            let missing = Topology::new().queue(QueueDeclare::new("missing"));
+            client.declare(missing.passive()).await.unwrap_err();
+            publisher
+                .publish("missing", "", message("tea"))
+                .await
+                .unwrap_err();
+        }
+        for _ in 0..2 {
+            reconnected(&client, || cut(&broker)).await;
+        }
+        let expected = matches!(last, "publish" | "ack").then_some(ErrorKind::ConnectionClosed);
+        let error = client.flush().await.err();
+        assert_eq!(error.map(|error| error.kind()), expected, "{last}");
+        client.flush().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_refused_request_fails_a_flush_only_if_something_came_after_it() {
+    for publish_comes in ["before", "after", "after no-wait"] {
+        let (broker, _client) = stage().await;
+        let connection = Connection::open(format!("amqp://{}", broker.address()))
+            .await
+            .unwrap();
+        let channel = connection.open_channel().await.unwrap();
+        let other = connection.open_channel().await.unwrap();
+        let different = || QueueDeclare::new("work").durable().auto_delete();
+        let publish = async { channel.try_publish("", "", message("tea")).unwrap() };
+        let declare = async { channel.queue_declare(different()).await.unwrap_err() };
+        if publish_comes == "after no-wait" {
+            channel.no_wait().queue_declare(different()).unwrap();
+        }
+        match publish_comes {
+            "after" => drop(tokio::join!(declare, publish)),
+            _ => drop(tokio::join!(publish, declare)),
+        }
+        other.try_publish("", "work", message("tea")).unwrap();
+        let error = connection.flush().await.err();
+        let code = error.map(|error| error.closed().unwrap().code);
+        let expected = (publish_comes != "before").then_some(ReplyCode::PRECONDITION_FAILED);
+        assert_eq!(code, expected, "{publish_comes}");
+        assert_eq!(broker.queue("work").ready(), 1);
+        connection.flush().await.unwrap();
+    }
+}
