@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use super::content::Content;
 use super::deliveries::Deliveries;
 use super::event::{DeliveryState, Event, PublishState};
+use super::progress::Progress;
 use super::publishes::Publishes;
 use super::rule::Side;
 use crate::MethodId;
@@ -50,11 +51,7 @@ pub(super) struct Channel {
     endings: VecDeque<Ending>,
     from_client: Option<Content>,
     from_server: Option<Content>,
-    /// The requests and the replies so far, with channel.open and its open-ok.
-    requests: u64,
-    replies: u64,
-    /// Until this reply, deliveries may have crossed a frame that settles them all.
-    crossing_until: u64,
+    pub(super) progress: Progress,
 }
 
 impl Channel {
@@ -71,9 +68,7 @@ impl Channel {
             endings: VecDeque::new(),
             from_client: None,
             from_server: None,
-            requests: 0,
-            replies: 0,
-            crossing_until: 0,
+            progress: Progress::default(),
         }
     }
 
@@ -91,7 +86,7 @@ impl Channel {
 
     /// Whether the server's frames still belong to an earlier channel with this number.
     pub(super) fn hears_predecessor(&self) -> bool {
-        self.past == Past::Overlapping && self.replies == 0
+        self.past == Past::Overlapping && !self.progress.has_reply()
     }
 
     /// Reports all that is still open.

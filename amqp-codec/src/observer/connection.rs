@@ -58,7 +58,7 @@ impl Observer {
     }
 
     /// How many channels, consumers, requests, publishes and deliveries the observer keeps. It keeps
-    /// no bodies, so a message with short names takes about 500 bytes.
+    /// no bodies, so a message with short names takes about 400 bytes.
     pub fn entries(&self) -> usize {
         self.entries
     }
@@ -152,6 +152,12 @@ impl Observer {
     }
 
     fn on_connection(&mut self, side: Side, method: MethodId, events: &mut Vec<Event>) {
+        if (side, method) == (Side::Server, MethodId::CONNECTION_CLOSE)
+            && self.closed_by != Some(side)
+        {
+            let channels = self.channels.iter_mut();
+            events.extend(channels.filter_map(|(number, channel)| channel.progress.doubt(*number)));
+        }
         match (method, self.closed_by) {
             (MethodId::CONNECTION_CLOSE, None) => self.closed_by = Some(side),
             (MethodId::CONNECTION_CLOSE | MethodId::CONNECTION_CLOSE_OK, Some(first))
@@ -247,6 +253,7 @@ impl Observer {
         };
         if (side, method) == (Side::Server, MethodId::CHANNEL_CLOSE) {
             self.pasts.entry(number).or_insert(Past::Overlapping);
+            events.extend(channel.progress.doubt(number));
         }
         match channel.closed_by {
             None if method == MethodId::CHANNEL_CLOSE => channel.closed_by = Some(side),

@@ -30,6 +30,17 @@ pub enum Event {
     /// One side closes a channel or the connection. What is still open ends with the other side's
     /// answer. If two closes cross, both are reported.
     Closed(Close),
+    /// The server closes a channel or its connection, and may have ignored the last frames on it.
+    /// Their messages were already reported as sent or settled, but no reply has followed them.
+    #[non_exhaustive]
+    InDoubt {
+        /// The number of the channel.
+        channel: u16,
+        /// So many of the last publishes without confirms may be lost.
+        publishes: u64,
+        /// So many of the last settled deliveries may be back in their queues.
+        settlements: u64,
+    },
     /// One side has broken a rule.
     Broken(Breach),
     /// More was open than the [limit](super::Observer::limit) allows. This counts as a gap.

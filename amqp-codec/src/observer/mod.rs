@@ -40,10 +40,11 @@
 //! If frames are missing, or the connection began earlier, call [`Observer::gap`]. Channels that
 //! open after that are followed as usual. On the others it reports no broken rule, and the state of
 //! each publish is unknown. It still reports their returns, nacks and closes, and follows a
-//! consumer's deliveries once the client has settled one of them. The same holds for a channel
+//! consumer's later deliveries once the client has settled one. The same holds for a channel
 //! number that the client has opened again without waiting for the close-ok.
 //!
 //! A broker does not answer an ack. So an acked delivery is one whose ack went by before any close.
+//! When the server closes, [`Event::InDoubt`] says how many of the last ones it may have ignored.
 //! If a gap has hidden tx.select, a rollback can still undo the acks before the first commit.
 
 mod channel;
@@ -52,6 +53,7 @@ mod consumers;
 mod content;
 mod deliveries;
 mod event;
+mod progress;
 mod publishes;
 mod rule;
 

@@ -74,7 +74,8 @@ pub enum Rule {
     ///
     /// Brokers read basic.qos in several ways, so the limit is the widest: it counts for each
     /// consumer, and is the highest since that consumer began. Streams are exempt, because RabbitMQ
-    /// delivers their chunks whole.
+    /// delivers their chunks whole. RabbitMQ 3.10 does break this rule, after a message of a quorum
+    /// queue has reached its delivery limit.
     #[error("exceeded a consumer's prefetch limit of {0}")]
     PrefetchExceeded(u16),
     /// The client acked, nacked or rejected this tag, which is not outstanding.

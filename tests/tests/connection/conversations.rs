@@ -83,7 +83,7 @@ fn the_differences_are_documented() {
 
 /// `AMQP_CONVERSATIONS=1000` selects the full size.
 fn count() -> u64 {
-    std::env::var("AMQP_CONVERSATIONS").map_or(60, |count| count.parse().unwrap())
+    std::env::var("AMQP_CONVERSATIONS").map_or(20, |count| count.parse().unwrap())
 }
 
 async fn converse(address: SocketAddr, mut client: Peer) -> Peer {

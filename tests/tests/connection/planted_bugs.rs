@@ -171,7 +171,7 @@ async fn each_is_found() {
 
 #[tokio::test(start_paused = true)]
 async fn a_failure_is_reduced_to_a_short_transcript() {
-    let bug = Bug::Misreads(set!(BasicNack.requeue = true));
+    let bug = Bug::Ignores(MethodId::BASIC_ACK);
     let lines = |failure: &Failure| failure.to_string().lines().count();
     let failure = converse(bug, &seed(0)).await.unwrap_err();
     assert!(lines(&failure) > 200, "{failure}");

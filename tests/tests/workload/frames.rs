@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use amqp_codec::observer::{Event, Observer, Rule, Side};
 use amqp_codec::{Limits, Method, OwnedFrame, ReplyCode};
+use amqp_tests::Version;
 use amqp_tests::proxy::{Hook, Passing};
 
 use crate::verdict::Verdict;
@@ -14,8 +15,9 @@ use crate::verdict::Verdict;
 /// The number of lines in a tail.
 const SHOWN: usize = 80;
 
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(crate) struct Frames {
+    version: Version,
     entries: Arc<Mutex<Vec<Entry>>>,
     connections: Arc<AtomicUsize>,
 }
@@ -28,6 +30,14 @@ struct Entry {
 }
 
 impl Frames {
+    pub(crate) fn new(version: Version) -> Self {
+        Self {
+            version,
+            entries: Arc::default(),
+            connections: Arc::default(),
+        }
+    }
+
     /// A hook that changes nothing, and records until the first finding.
     pub(crate) fn hook(&self, verdict: &Verdict) -> Hook {
         let (frames, verdict) = (self.clone(), verdict.clone());
@@ -53,7 +63,7 @@ impl Frames {
                 judge(&verdict, sender, frame.channel, &method);
             }
             if let Some((sender, unit)) = sent {
-                observe(&mut observer, &verdict, sender, unit);
+                observe(&mut observer, frames.version, &verdict, sender, unit);
             }
             out.pass(passing);
         })
@@ -78,13 +88,22 @@ impl Frames {
     }
 }
 
-fn observe(observer: &mut Observer, verdict: &Verdict, sender: Side, frames: &[OwnedFrame]) {
+fn observe(
+    observer: &mut Observer,
+    version: Version,
+    verdict: &Verdict,
+    sender: Side,
+    frames: &[OwnedFrame],
+) {
     for frame in frames {
         let frame = frame.decode(&Limits::UNLIMITED).unwrap();
         for event in observer.observe(sender, &frame, Duration::ZERO) {
-            // On 3.10, a quorum queue with a delivery limit can exceed the prefetch after a requeue.
+            // On 3.10, a requeue beyond the delivery limit frees two places (`rabbit_fifo:return`).
             if let Event::Broken(breach) = event
-                && !matches!(breach.rule, Rule::PrefetchExceeded(_))
+                && !matches!(
+                    (version, breach.rule),
+                    (Version::V3_10, Rule::PrefetchExceeded(_))
+                )
             {
                 verdict.fault(breach.channel, breach.to_string());
             }

@@ -43,7 +43,7 @@ pub(crate) async fn run(
 ) -> Arc<Seed> {
     let mut rng = Rng::with_seed(number);
     let vhost = broker.vhost("workload").await;
-    let (frames, verdict) = (Frames::default(), Verdict::default());
+    let (frames, verdict) = (Frames::new(broker.version()), Verdict::default());
     let proxy = proxy(broker, &mut rng, frames.clone(), verdict.clone()).await;
     let operator = Operator {
         connection: Connection::open(options(&vhost.uri)).await.unwrap(),

@@ -5,7 +5,7 @@ use super::mistake::Mistake;
 use super::routes::Name;
 use super::{Client, Phase};
 use crate::conversation::referee::Referee;
-use crate::observer::Observer;
+use crate::observer::{Observer, Publish};
 use crate::{Method, basic, exchange, queue};
 
 /// The channel on which the queues are read.
@@ -34,8 +34,9 @@ impl Client {
 
     fn missing_confirm(&self, observer: &Observer) -> Option<Mistake> {
         self.channels.keys().find_map(|channel| {
-            let number: u64 = observer.publishes(*channel).next()?.number?;
-            Some(Mistake::NotConfirmed(number, *channel))
+            let publish: &Publish = observer.publishes(*channel).next()?;
+            let id: Name = publish.message.message_id.clone().unwrap_or_default();
+            Some(Mistake::NotConfirmed(id, publish.number?, *channel))
         })
     }
 

@@ -11,8 +11,8 @@ pub(in crate::conversation) enum Mistake {
         "the broker lost or held back a message: {0:?} never reached a consumer of {1:?} that has room for it"
     )]
     NotDelivered(Name, Name),
-    #[error("the broker never confirmed a publish: number {0} on channel {1}")]
-    NotConfirmed(u64, u16),
+    #[error("the broker never confirmed a publish: {0:?}, number {1} on channel {2}")]
+    NotConfirmed(Name, u64, u16),
     #[error("the broker never returned an unroutable mandatory message: {0:?}")]
     NotReturned(Name),
     #[error("the broker acked an unroutable mandatory message that it had not returned: {0:?}")]

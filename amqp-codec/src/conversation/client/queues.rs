@@ -1,13 +1,13 @@
 //! What the broker's queues must hold, given what the observer has seen. A message is known by its
 //! id, so the few without properties are not followed.
 
+mod judging;
+
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use super::mistake::Mistake;
 use super::routes::{Name, Route, Topology};
 use crate::basic;
-use crate::observer::{Delivery, DeliveryState, Event, Message, Publish, PublishState};
 
 /// ```text
 /// Uncommitted --tx.commit--> Sent --confirm, commit-ok or close-ok--> Routed
@@ -145,8 +145,11 @@ impl Queues {
         }
     }
 
-    pub(super) fn commit(&mut self, channel: u16, settled: impl Iterator<Item = u64>) {
-        self.committing = settled.map(|tag| Place::Held(channel, tag)).collect();
+    pub(super) fn commit(&mut self, channel: u16, settled: &[u64]) {
+        self.committing = settled
+            .iter()
+            .map(|tag| Place::Held(channel, *tag))
+            .collect();
         for message in self.messages.values_mut() {
             if (message.channel, message.stage) == (channel, Stage::Uncommitted) {
                 message.stage = Stage::Sent;
@@ -190,131 +193,6 @@ impl Queues {
                 message.stage = Stage::Routed;
             }
         }
-    }
-}
-
-/// What the broker does.
-impl Queues {
-    pub(super) fn judge(&mut self, event: &Event) -> Result<(), Mistake> {
-        match event {
-            Event::PublishEnded(publish) => self.publish_ended(publish),
-            Event::Returned(returned) => self.returned(&returned.message),
-            Event::Delivered(delivery) => self.delivered(delivery),
-            Event::DeliveryEnded(delivery) => self.delivery_ended(delivery),
-            _ => Ok(()),
-        }
-    }
-
-    /// Compares the body of a delivery or a return with what was published.
-    pub(super) fn compare(&self, id: Name, body: &[u8]) -> Result<(), Mistake> {
-        match self.messages.get(&id) {
-            Some(message) if message.body == body => Ok(()),
-            Some(_) => Err(Mistake::Changed(id)),
-            None => Err(Mistake::NeverPublished(id)),
-        }
-    }
-
-    fn find(&mut self, message: &Message) -> Option<(Name, &mut Published)> {
-        let id: &Name = message.message_id.as_ref()?;
-        Some((id.clone(), self.messages.get_mut(id)?))
-    }
-
-    fn publish_ended(&mut self, publish: &Publish) -> Result<(), Mistake> {
-        let Some((id, message)) = self.find(&publish.message) else {
-            return Ok(());
-        };
-        message.stage = match publish.state {
-            PublishState::Sent => Stage::Sent,
-            PublishState::Uncommitted | PublishState::RolledBack => Stage::Void,
-            PublishState::Acked if message.lacks_return() => {
-                return Err(Mistake::AckedBeforeReturn(id));
-            }
-            PublishState::Acked | PublishState::Committed => Stage::Routed,
-            PublishState::Nacked | PublishState::Unconfirmed | PublishState::Unknown => {
-                message.excuse_all();
-                message.may_return &= publish.state != PublishState::Nacked;
-                Stage::Routed
-            }
-        };
-        Ok(())
-    }
-
-    fn returned(&mut self, returned: &Message) -> Result<(), Mistake> {
-        let Some((id, message)) = self.find(returned) else {
-            return Ok(());
-        };
-        let publish: &basic::Publish<'_> = &message.publish;
-        if !message.may_return || message.channel != returned.channel {
-            return Err(Mistake::UnexpectedReturn(id));
-        }
-        if (&publish.exchange, &publish.routing_key) != (&returned.exchange, &returned.routing_key)
-        {
-            return Err(Mistake::Changed(id));
-        }
-        if message.route.values().any(|must| *must) || !message.delivered.is_empty() {
-            return Err(Mistake::ReturnedThoughRouted(id));
-        }
-        (message.is_returned, message.may_return) = (true, false);
-        Ok(())
-    }
-
-    fn delivered(&mut self, delivery: &Delivery) -> Result<(), Mistake> {
-        let channel: u16 = delivery.message.channel;
-        let (Some(id), Some(queue)) = (delivery.message.message_id.clone(), delivery.queue.clone())
-        else {
-            return Ok(());
-        };
-        let Some(message) = self
-            .messages
-            .get_mut(&id)
-            .filter(|_| !self.closing.contains(&channel))
-        else {
-            return Ok(());
-        };
-        match (message.stage, message.places.get(&queue)) {
-            (Stage::Uncommitted | Stage::Void, _) => return Err(Mistake::NotCommitted(id, queue)),
-            (_, None) => return Err(Mistake::Misrouted(id, queue)),
-            _ if message.is_returned => return Err(Mistake::ReturnedThoughRouted(id)),
-            // Its redelivery on another channel can overtake it.
-            _ if delivery.state == DeliveryState::Unknown => {
-                message.doubt(&queue);
-                return Ok(());
-            }
-            (_, Some(Place::Gone)) => return Err(Mistake::BackAfterSettlement(id, queue)),
-            (_, Some(held @ Place::Held(..))) if !self.committing.contains(held) => {
-                return Err(Mistake::DeliveredTwice(id, queue));
-            }
-            (_, Some(_)) => {}
-        }
-        if !message.delivered.insert(queue.clone()) && !delivery.redelivered {
-            return Err(Mistake::NotMarkedRedelivered(id, queue));
-        }
-        message
-            .places
-            .insert(queue, Place::Held(channel, delivery.tag));
-        Ok(())
-    }
-
-    fn delivery_ended(&mut self, delivery: &Delivery) -> Result<(), Mistake> {
-        let held = Place::Held(delivery.message.channel, delivery.tag);
-        let is_committed: bool = self.committing.contains(&held);
-        let (Some((id, message)), Some(queue)) = (self.find(&delivery.message), &delivery.queue)
-        else {
-            return Ok(());
-        };
-        let next: Place = match delivery.state {
-            DeliveryState::NoAck | DeliveryState::Acked | DeliveryState::Discarded => Place::Gone,
-            DeliveryState::Requeued | DeliveryState::Unsettled => Place::Ready,
-            DeliveryState::Uncommitted | DeliveryState::Unknown => Place::Unknown,
-        };
-        match message.places.get_mut(queue) {
-            Some(place) if *place == held => *place = next,
-            _ if is_committed && next == Place::Gone => {
-                return Err(Mistake::BackAfterSettlement(id, queue.clone()));
-            }
-            _ => {}
-        }
-        Ok(())
     }
 }
 

@@ -306,12 +306,8 @@ impl Client {
 
     fn commit_transaction(&mut self, number: u16, wire: &Wire) {
         if let Some(channel) = self.channels.get(&number) {
-            self.queues.commit(
-                number,
-                channel
-                    .tags(DeliveryState::Uncommitted, &wire.observer)
-                    .into_iter(),
-            );
+            let settled: Vec<u64> = channel.tags(DeliveryState::Uncommitted, &wire.observer);
+            self.queues.commit(number, &settled);
         }
         self.send(number, tx::Commit {});
     }

@@ -100,7 +100,10 @@ impl Channel {
             _ if self.past == Past::Unknown => PublishState::Unknown,
             Mode::Confirms => return self.publishes.add(content, PublishState::Unconfirmed),
             Mode::Transactions => return self.publishes.add(content, PublishState::Uncommitted),
-            Mode::Plain if content.is_complete() && self.closed_by.is_none() => PublishState::Sent,
+            Mode::Plain if content.is_complete() && self.closed_by.is_none() => {
+                self.progress.publish();
+                PublishState::Sent
+            }
             Mode::Plain => PublishState::Unconfirmed,
         };
         self.publishes.pass(content, state, events);
@@ -125,7 +128,7 @@ impl Channel {
                 false => self.deliveries.source(&envelope),
             };
         let mut source: Source = found.clone().unwrap_or(Source::UNKNOWN);
-        if source.state == DeliveryState::Unsettled && self.replies < self.crossing_until {
+        if source.state == DeliveryState::Unsettled && self.progress.may_cross() {
             source.state = DeliveryState::Unknown;
         }
         let held: Result<(), Rule> = match (&envelope.consumer, source.state) {

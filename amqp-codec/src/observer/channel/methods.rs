@@ -18,9 +18,6 @@ impl Channel {
         if self.closed_by.is_some() {
             return Ok(());
         }
-        if !method.id().replies().is_empty() && !method.no_wait() {
-            self.requests = self.requests.saturating_add(1);
-        }
         match method {
             Method::ConfirmSelect(_) => self.select(Mode::Confirms, method.id())?,
             Method::TxSelect(_) => self.select(Mode::Transactions, method.id())?,
@@ -54,15 +51,14 @@ impl Channel {
             Method::BasicReject(reject) => {
                 self.settle(reject.delivery_tag, false, refused(reject.requeue), events)?
             }
-            Method::BasicRecover(_) => {
-                self.crossing_until = self.requests;
-                self.deliveries.recover(events);
-            }
-            Method::BasicRecoverAsync(_) => {
-                self.crossing_until = self.requests.saturating_add(1);
+            Method::BasicRecover(_) | Method::BasicRecoverAsync(_) => {
+                self.progress.settle_all();
                 self.deliveries.recover(events);
             }
             _ => {}
+        }
+        if !method.id().replies().is_empty() && !method.no_wait() {
+            self.progress.request();
         }
         Ok(())
     }
@@ -74,8 +70,7 @@ impl Channel {
         events: &mut Vec<Event>,
     ) -> Result<(), Rule> {
         if is_reply(method.id()) {
-            // RabbitMQ can send cancel-ok and consume-ok twice.
-            self.replies = self.requests.min(self.replies.saturating_add(1));
+            self.progress.reply();
         }
         match method {
             Method::BasicNack(nack) if self.past == Past::Unknown => {
@@ -150,11 +145,12 @@ impl Channel {
         }
         self.deliveries.settle(tag, multiple, outcome)?;
         if tag == 0 {
-            self.crossing_until = self.requests.saturating_add(1);
+            self.progress.settle_all();
         }
         if self.mode != Mode::Transactions {
             let settlements: usize = self.deliveries.commit();
             self.deliveries.committed(settlements, events);
+            self.progress.settle(settlements);
         }
         Ok(())
     }

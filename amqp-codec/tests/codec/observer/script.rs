@@ -132,6 +132,11 @@ pub(super) fn describe(events: &[Event]) -> String {
         Event::UnmatchedNack { number, .. } => Some(format!("nack{number}")),
         Event::DeliveryEnded(delivery) => Some(format!("d{} {:?}", delivery.tag, delivery.state)),
         Event::Broken(breach) => Some(format!("{}: {:?}", breach.side, breach.rule)),
+        Event::InDoubt {
+            publishes,
+            settlements,
+            ..
+        } => Some(format!("doubt {publishes} {settlements}")),
         Event::LimitReached => Some("limit".into()),
         _ => None,
     });

@@ -168,13 +168,15 @@ async fn fuzz(
             None => Duration::from_secs(arguments.reduce_seconds),
         };
         if !time.is_zero() {
-            let _ = writeln!(
-                io::stderr(),
-                "progress: reducing seed {} for up to {time:?}",
-                first.seed
-            );
+            let _ = writeln!(io::stderr(), "progress: reducing for up to {time:?}");
         }
-        let reduced: Option<Finding> = fuzzer.reduce(first, time).await;
+        let reduced: Option<Finding> = fuzzer.reduce(findings, time).await;
+        if reduced.is_none() && !time.is_zero() {
+            say(
+                out,
+                "No shorter conversation failed again. The failure may depend on timing.\n",
+            )?;
+        }
         say(
             out,
             &page(arguments, target, reduced.as_ref().unwrap_or(first)),

@@ -87,8 +87,19 @@ impl<'a> Fuzzer<'a> {
         }
     }
 
-    /// Looks for a shorter conversation with the same failure, for about this long.
-    pub(crate) async fn reduce(&self, finding: &Finding, time: Duration) -> Option<Finding> {
+    /// Looks for a shorter conversation with one of these failures, for about this long.
+    pub(crate) async fn reduce(&self, findings: &[Finding], time: Duration) -> Option<Finding> {
+        let began = Instant::now();
+        for finding in findings {
+            let left: Duration = time.saturating_sub(began.elapsed());
+            if let Some(reduced) = self.reduce_one(finding, left).await {
+                return Some(reduced);
+            }
+        }
+        None
+    }
+
+    async fn reduce_one(&self, finding: &Finding, time: Duration) -> Option<Finding> {
         let began = Instant::now();
         let script = |choices: &[u8]| Script {
             choices: choices.to_vec(),

@@ -91,7 +91,7 @@ impl Connection {
             report.totals.with_gaps += 1;
             let text: &str = match self.has_header {
                 true => "frames are missing, so some outcomes are unknown",
-                false => "the connection began earlier, so some outcomes are unknown",
+                false => "the start or one direction is missing, so some outcomes are unknown",
             };
             report.note(event, Described::event("gap", "text", text))?;
         }

@@ -75,6 +75,17 @@ impl Moment {
                     .with("method", close.method.map(|method| method.to_string()));
                 self.now(close.side, close.channel, what)
             }
+            Event::InDoubt {
+                channel,
+                publishes,
+                settlements,
+                ..
+            } => {
+                let what = Described::named("in-doubt")
+                    .with("publishes", *publishes)
+                    .with("settlements", *settlements);
+                self.now(Side::Client, *channel, what)
+            }
             Event::Broken(breach) => {
                 let text = format!("the {} {}", event::sender(role(breach.side)), breach.rule);
                 let what = Described::event("broken-rule", "text", &text);

@@ -151,6 +151,8 @@ fn tells_each_outcome_and_the_side_at_fault() {
     talk.ack(BROKER, 1, false);
     talk.send(BROKER, &delivered(1, "d"));
     talk.ack(CLIENT, 9, false);
+    talk.send(BROKER, &delivered(2, "ignored"));
+    talk.ack(CLIENT, 2, false);
     talk.close();
     talk.open();
     talk.send(CLIENT, &published("e"));
@@ -164,8 +166,9 @@ client channel 1  nacked number=3 after_ms=0.003 message_id="c"
 broker channel 1  broken-rule text="the broker confirmed publish 1 twice"
 client channel 1  broken-rule text="the client settled delivery 9, which is not outstanding"
 broker channel 1  channel-closed reply_code=404 reply_text="gone" method="basic.publish"
-client channel 1  unconfirmed number=4 after_ms=0.008 message_id="\u{1b}"
-broker channel 1  unsettled delivery_tag=1 after_ms=0.003 queue="q" consumer_tag="c" message_id="d"
+client channel 1  in-doubt publishes=0 settlements=1
+client channel 1  unconfirmed number=4 after_ms=0.01 message_id="\u{1b}"
+broker channel 1  unsettled delivery_tag=1 after_ms=0.005 queue="q" consumer_tag="c" message_id="d"
 client channel 1  pending-publish number=1 after_ms=0.001 message_id="e"
 broker channel 1  pending-delivery delivery_tag=1 after_ms=0.0 queue="q" consumer_tag="c" message_id="f"
 client channel 1  slowest-confirm number=3 after_ms=0.003 message_id="c"
@@ -174,7 +177,7 @@ connections total=1 with_gaps=0
 publishes total=5 acked=2 nacked=1 unconfirmed=1 committed=0 rolled_back=0 uncommitted=0 without_confirms=0 pending=1 unknown=0
 returns total=1
 confirms total=3 min_ms=0.002 median_ms=0.002 p99_ms=0.003 max_ms=0.003 unmatched_nacks=0
-deliveries total=2 acked=0 requeued=0 discarded=0 unsettled=1 no_ack=0 pending=1 unknown=0
+deliveries total=3 acked=1 requeued=0 discarded=0 unsettled=1 no_ack=0 pending=1 unknown=0
 broken_rules total=2 client=1 broker=1
 "#;
     assert_eq!(
