@@ -9,10 +9,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::{Channel, Events};
 use crate::auth::Secret;
 use crate::config::ConnectOptions;
+use crate::driver::discards::Discards;
 use crate::driver::{self, ConnectionCore, close_result};
 use crate::error::{Closed, Error, UsageError};
 use crate::names::short;
-use crate::proto::losses::Losses;
 use crate::proto::{Behaviour, ServerInfo};
 
 /// An open connection to a broker.
@@ -225,11 +225,11 @@ impl Connection {
         self.core.server()
     }
 
-    pub(crate) fn report_losses_to(&self, losses: Losses) {
-        self.core.shared().report_losses_to(losses);
+    pub(crate) fn report_discards_to(&self, discards: Discards) {
+        self.core.shared().report_discards_to(discards);
     }
 
-    /// Like [`flush`](Self::flush), but leaves the report of losses to the caller.
+    /// Like [`flush`](Self::flush), but leaves the report of discards to the caller.
     pub(crate) async fn flush_channels(&self) -> Result<(), Error> {
         self.core.shared().flush_channels().await
     }

@@ -9,19 +9,19 @@ use amqp_codec::MethodId;
 use tokio::time::{Instant, sleep_until};
 
 use super::call::Call;
+use super::discards::Discards;
 use super::state::{Shared, State};
 use crate::error::{Error, RequestError, UsageError};
 use crate::proto::ChannelId;
-use crate::proto::losses::Losses;
 
 impl Shared {
-    pub(crate) fn report_losses_to(&self, losses: Losses) {
-        self.with(|state| *state.conn.losses() = losses);
+    pub(crate) fn report_discards_to(&self, discards: Discards) {
+        self.with(|state| state.discards = discards);
     }
 
     pub(crate) async fn flush(self: &Arc<Self>) -> Result<(), Error> {
-        let losses: Losses = self.with(|state| state.conn.losses().clone());
-        losses.report_after(self.flush_channels()).await
+        let discards: Discards = self.read(|state| state.discards.clone());
+        discards.report_after(self.flush_channels()).await
     }
 
     /// Makes a round trip on each channel that needs one, all at the same time.

@@ -10,6 +10,7 @@ mod connect;
 mod consume;
 #[cfg(feature = "opentelemetry")]
 mod context;
+pub(crate) mod discards;
 mod event;
 mod flush;
 mod gather;

@@ -32,6 +32,7 @@ use self::requests::RequestSlot;
 use self::returns::{ReturnTotals, ReturnsQueue};
 use self::waiting::{EndWaiters, RoomWaiters, SettleWaiters};
 pub(crate) use self::watch::Unread;
+use super::discards::Discards;
 use super::event::Event;
 use super::ids::IdMap;
 use super::later::{self, Later, Wakeup};
@@ -111,6 +112,9 @@ impl Shared {
             let mut state = self.state.lock();
             let result = act(&mut state);
             state.hand_out_events();
+            if let Some(reason) = state.conn.take_discard() {
+                state.discards.add(reason);
+            }
             let State {
                 conn, later: new, ..
             } = &mut *state;
@@ -187,6 +191,7 @@ fn unlock(mut state: MutexGuard<'_, State>, wake_task: bool) {
 
 pub(super) struct State {
     pub(super) conn: Connection<OutcomeWaker>,
+    pub(super) discards: Discards,
     /// Work to do after the state is unlocked.
     later: Later,
     /// A scratch buffer for settled publishes whose futures must be woken. It is kept to reuse its allocation.
@@ -238,6 +243,7 @@ impl State {
         let events = Events::new(conn.limits().events);
         State {
             conn,
+            discards: Discards::default(),
             later: Later::default(),
             settled: VecDeque::new(),
             delivered: VecDeque::new(),

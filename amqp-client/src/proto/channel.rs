@@ -11,13 +11,13 @@ use amqp_codec::{MethodFields, MethodId, basic, channel, confirm, frame, tx};
 use self::deliveries::Early;
 use self::life::{Life, Past};
 use self::order::Deferred;
+use self::round_trip::Uncovered;
 use super::acks::Acks;
 use super::brokers::Behaviour;
 use super::consumers::Consumers;
 use super::delivery::DeliveryHead;
 use super::event::Events;
 use super::ids::{ChannelId, PublishSeq, RequestId};
-use super::losses::{Losses, Uncovered};
 use super::publication;
 use super::publishes::{ConfirmStatus, PublishData, Publishes, Report};
 use super::rpc::{Abandoned, Deadline, Rpc, RpcQueue};
@@ -58,7 +58,8 @@ pub(super) struct Shared<P> {
     pub(super) joins_acks: bool,
     pub(super) broker: Behaviour,
     pub(super) refiner: Option<Refiner>,
-    pub(super) losses: Losses,
+    /// The first failure that may have cost frames which get no answer, until the owner takes it.
+    pub(super) discard: Option<UsageError>,
 }
 
 impl<P> Shared<P> {

@@ -24,7 +24,6 @@ use super::channel::{Bounds, Channel, Mode, Shared};
 use super::event::Events;
 use super::handshake::{self, Handshake, ServerInfo};
 use super::ids::{ChannelId, RequestId};
-use super::losses::Losses;
 use super::publishes::{ConfirmStatus, PublishData, Publishes};
 use super::rpc::{Rpc, RpcQueue};
 use super::view::{ChannelView, Refusal, frame_max};
@@ -166,7 +165,7 @@ impl<P: PublishData> Connection<P> {
                 joins_acks: options.joins_acks,
                 broker: Behaviour::default(),
                 refiner: options.refiner.clone(),
-                losses: Losses::default(),
+                discard: None,
             },
             channels: Vec::new(),
             free: VecDeque::new(),

@@ -140,7 +140,6 @@ mod handshake;
 mod ids;
 mod input;
 mod login;
-pub(crate) mod losses;
 mod methods;
 mod numbers;
 mod publication;

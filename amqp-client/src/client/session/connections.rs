@@ -20,8 +20,8 @@ use crate::client::backoff::{Backoff, pause};
 use crate::client::broker_errors::Verdict;
 use crate::client::event::{ClientEvent, State};
 use crate::client::options::ClientOptions;
+use crate::driver::discards::Discards;
 use crate::error::{CloseCause, Closed, Error, UsageError};
-use crate::proto::losses::Losses;
 
 /// How long a caller that can do without the second connection waits for it. Only its deadline would end an attempt
 /// that hangs, and that is longer than the caller's.
@@ -78,7 +78,7 @@ pub(in crate::client) struct Connections {
     last_failure: Mutex<Option<Arc<Error>>>,
     /// The last end of a connection whose broker has violated the protocol, and when its report began.
     violation: Mutex<Option<(Instant, Arc<Closed>)>>,
-    losses: Losses,
+    discards: Discards,
 }
 
 impl Connections {
@@ -94,12 +94,12 @@ impl Connections {
             closing: tokio::sync::Mutex::default(),
             last_failure: Mutex::new(None),
             violation: Mutex::new(None),
-            losses: Losses::default(),
+            discards: Discards::default(),
         }
     }
 
     pub(in crate::client) fn new_pool(&self, connection: Connection) -> Arc<Pool> {
-        connection.report_losses_to(self.losses.clone());
+        connection.report_discards_to(self.discards.clone());
         Pool::new(
             connection,
             self.runtime.clone(),
@@ -145,7 +145,7 @@ impl Connections {
     }
 
     pub(in crate::client) async fn flush(&self) -> Result<(), Error> {
-        self.losses.report_after(self.flush_session()).await
+        self.discards.report_after(self.flush_session()).await
     }
 
     async fn flush_session(&self) -> Result<(), Error> {

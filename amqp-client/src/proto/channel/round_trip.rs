@@ -13,6 +13,15 @@ use crate::proto::ids::RequestId;
 use crate::proto::publishes::PublishData;
 use crate::proto::rpc::Rpc;
 
+/// Whether a channel has sent publishes without confirms, or settlements, that no reply has covered.
+/// A broker handles a channel's frames in order, so a reply covers all that came before its request.
+#[derive(Debug, Default)]
+pub(super) struct Uncovered {
+    /// The reply to the awaited request will cover these.
+    pub(super) before_request: bool,
+    pub(super) after_request: bool,
+}
+
 impl<P: PublishData> Channel<P> {
     fn unchanged_flow(&self) -> channel::Flow {
         channel::Flow {
@@ -44,12 +53,12 @@ impl<P: PublishData> Channel<P> {
     }
 
     /// Makes the next flush fail if the channel has sent something that no reply has covered.
-    pub(super) fn note_loss(&mut self, reason: UsageError, shared: &Shared<P>) {
+    pub(super) fn note_loss(&mut self, reason: UsageError, shared: &mut Shared<P>) {
         let is_uncovered: bool =
             std::mem::take(&mut self.uncovered.before_request) | self.take_after_request();
         // The commit reports what becomes of a transaction.
         if is_uncovered && self.may_need_flush() && !matches!(self.mode, Mode::Tx(_)) {
-            shared.losses.add(reason);
+            shared.discard.get_or_insert(reason);
         }
     }
 

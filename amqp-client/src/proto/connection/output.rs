@@ -11,7 +11,6 @@ use crate::proto::after;
 use crate::proto::channel::{Channel, Mode};
 use crate::proto::event::Event;
 use crate::proto::ids::{ChannelId, PublishSeq};
-use crate::proto::losses::Losses;
 use crate::proto::publishes::{PublishData, PublishState};
 
 /// What the connection knows about the batch of its owner.
@@ -66,8 +65,8 @@ impl<P: PublishData> Connection<P> {
         Ok(used.map(|channel| channel.id).collect())
     }
 
-    pub(crate) fn losses(&mut self) -> &mut Losses {
-        &mut self.shared.losses
+    pub(crate) fn take_discard(&mut self) -> Option<UsageError> {
+        self.shared.discard.take()
     }
 
     /// Takes the next frames, for an owner that will never write them. That includes those that
