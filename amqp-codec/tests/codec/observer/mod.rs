@@ -84,8 +84,8 @@ fn any_script() -> impl Strategy<Value = Vec<&'static str>> {
 
 proptest! {
     #[test]
-    fn whatever_the_frames_are_each_message_ends_once(steps in any_script()) {
-        let events = play(&mut opened().limit(12), &(steps.join(",") + ",end"));
+    fn whatever_the_frames_are_each_message_ends_once(steps in any_script(), limit in 1..12usize) {
+        let events = play(&mut opened().limit(limit), &(steps.join(",") + ",end"));
         let count = |kind: fn(&Event) -> bool| events.iter().filter(|event| kind(event)).count();
         prop_assert_eq!(
             count(|event| matches!(event, Event::Delivered(_))),
