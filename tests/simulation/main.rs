@@ -72,9 +72,9 @@ fn chosen_seeds() -> Option<Range<u64>> {
     Some(range.expect("AMQP_SIM_SEEDS is FROM..TO, with at least one seed"))
 }
 
-/// Runs the chosen seeds, or the first `usual` ones. Ten times as many must come to all that is to be `reached`.
+/// Runs the chosen seeds, or the first `usual` ones. A run of `many` must come to all that is to be `reached`.
 /// The usual ones must play all these `orders` of frames.
-fn run(simulation: Simulation, usual: u64, reached: &[&str], orders: &[&str]) {
+fn run(simulation: Simulation, usual: u64, many: u64, reached: &[&str], orders: &[&str]) {
     if let Ok(seed) = std::env::var("AMQP_SIM_SEED") {
         let report = (simulation.simulate)(seed.parse().expect("AMQP_SIM_SEED is a number"), true);
         for line in &report.lines {
@@ -94,7 +94,7 @@ fn run(simulation: Simulation, usual: u64, reached: &[&str], orders: &[&str]) {
     }
     for what in reached {
         assert!(
-            summary.seen.contains_key(what) || summary.seeds < 10 * usual,
+            summary.seen.contains_key(what) || summary.seeds < many,
             "in no seed: {what}"
         );
     }
@@ -114,7 +114,7 @@ fn the_client_tells_the_truth_and_ends_every_call() {
         races::LATE_CLOSE,
         races::LOST_CLOSE_OK,
     ];
-    run(CONNECTIONS, 100, &world::REACHED, &orders);
+    run(CONNECTIONS, 100, 1000, &world::REACHED, &orders);
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn services_hold_their_invariants() {
         races::SECOND_CANCEL_OK,
         races::AFTER_CANCEL_OK,
     ];
-    run(SERVICES, 40, service::REACHED, &orders);
+    run(SERVICES, 80, 400, service::REACHED, &orders);
 }
 
 /// The checks find a broker that lies, so that they can fail.
