@@ -4,6 +4,7 @@
 //! | task | page |
 //! |---|---|
 //! | publish without losing messages | [`publishing`] |
+//! | see what confirms and commits guarantee | [`guarantees`] |
 //! | write to a database and publish, so that both happen or neither does | [`outbox`] |
 //! | consume, and handle each message once | [`consuming`] |
 //! | see what slow handlers, large messages and closed channels cost | [`losses`] |
@@ -43,7 +44,7 @@ macro_rules! pages {
 
 pages! {
     publishing outbox consuming losses retries requests running security observing testing tuning queues brokers symptoms
-    channels without_tokio protocol from_lapin from_amqprs
+    guarantees channels without_tokio protocol from_lapin from_amqprs
 }
 
 // The programs on this page need the feature `serde`.

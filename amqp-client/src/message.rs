@@ -122,7 +122,9 @@ impl Message {
         self.mandatory = false;
     }
 
-    /// Asks the broker to keep the message on disk, if its queue is durable (delivery mode 2).
+    /// Asks the broker to keep the message through a restart, if its queue is durable (delivery
+    /// mode 2). Not every queue keeps it through a
+    /// [power cut](crate::guide::guarantees#what-a-confirm-survives).
     #[must_use]
     pub fn persistent(mut self) -> Self {
         self.set_persistent();

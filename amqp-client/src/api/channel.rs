@@ -61,7 +61,7 @@ pub struct Channel<M = Plain> {
 /// by several tasks.
 pub type ConfirmChannel = Channel<Confirms>;
 
-/// A channel whose publishes and acks take effect together, with a [`commit`](TxChannel::commit).
+/// A channel whose publishes and acks take effect with a [`commit`](TxChannel::commit).
 pub type TxChannel = Channel<Tx>;
 
 /// The mode of a new channel: publishes are neither confirmed nor part of a transaction. See [`Channel`].

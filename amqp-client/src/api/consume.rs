@@ -110,6 +110,8 @@ impl Consume {
     /// **Only classic queues do that.** Quorum queues and streams ignore the flag, and report no error. For a quorum
     /// queue, use a [single active consumer](crate::QueueDeclare::single_active_consumer). `Client::consume` logs a
     /// warning if it knows the queue to be a stream, or finds that it already has a consumer.
+    ///
+    /// LavinMQ refuses later consumers, but accepts an exclusive one beside earlier consumers.
     pub fn exclusive(mut self) -> Self {
         self.method.exclusive = true;
         self

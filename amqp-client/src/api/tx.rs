@@ -22,7 +22,8 @@ pub struct Committed {
 /// reply. Acks from an [`Acker`](super::Acker) are held back during that wait. If the channel closes, all publishes and
 /// acks since the last commit are rolled back.
 ///
-/// RabbitMQ does not guarantee that a transaction is atomic if it involves several queues, or if a node fails.
+/// A commit is [not atomic](crate::guide::guarantees#limits-of-transactions): after a lost
+/// connection, a deleted queue or a failed node, only a part of it may be in effect.
 ///
 /// LavinMQ mixes up the bodies of a transaction that contains a direct reply, so such a publish
 /// fails there with [`UsageError::WrongFunction`]. The transaction goes on without it.

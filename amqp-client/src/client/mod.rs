@@ -11,7 +11,7 @@
 //!     .binding(Binding::queue("billing").to("orders").key("order.*"));
 //! client.declare(topology).await?;
 //!
-//! // Messages are persistent and mandatory by default. When `publish` returns `Ok`, a queue has the order on disk.
+//! // Messages are persistent and mandatory by default. When `publish` returns `Ok`, a queue has the order.
 //! let publisher = client.publisher();
 //! publisher.publish("orders", "order.created", Message::new("{}")).await?;
 //!
@@ -61,8 +61,8 @@
 //! |---|---|---|
 //! | [`Publisher`] | a queue has the message | are independent, or keep their [order](crate::guide::publishing#order) through retries |
 //! | [`Batch`] of a publisher | a queue has the message | are in order, but not atomic |
-//! | [`Transaction`] | the broker has routed all messages; a full queue may have dropped them | are atomic if all go to the same queue, except on RobustMQ |
-//! | [`TxDelivery`] | as above, and the delivery is settled | commit together with acks, [within limits](crate::guide::consuming#transactions) |
+//! | [`Transaction`] | the broker has routed all messages; a full queue may have dropped them | wait for one commit, which is [not atomic](crate::guide::guarantees#limits-of-transactions) |
+//! | [`TxDelivery`] | as above, and the delivery is settled | as above, together with acks |
 //! | [`FireAndForget`] | the message is in the outgoing buffer | are independent |
 //!
 //! # Watching a client
@@ -77,10 +77,10 @@
 //!   (`opentelemetry::global::set_text_map_propagator`).
 //!
 //! # Safe messages
-//! Once [`Publisher::publish`] has returned `Ok`, the message survives a broker restart, provided that its queue is
-//! durable. By default a publisher sends mandatory, persistent messages. `Ok` means that the broker confirmed the
-//! message and did not return it, so the message has reached a queue. A durable queue keeps persistent messages across
-//! a restart. A message that is routed through an alternate exchange also counts as routed.
+//! By default a publisher sends mandatory, persistent messages. Once [`Publisher::publish`] has
+//! returned `Ok`, a queue has the message, perhaps through an alternate exchange. A durable queue
+//! keeps it through a restart of the broker, but
+//! [not always through a power cut](crate::guide::guarantees#what-a-confirm-survives).
 
 mod backoff;
 mod broker_errors;
@@ -291,7 +291,7 @@ impl Client {
 
     /// Like [`consume`](Self::consume), but each delivery is settled in a transaction, together with the messages that you
     /// publish for it. The [guide](crate::guide::consuming#transactions) has an example, and lists
-    /// [what brokers do not guarantee](crate::guide::symptoms#a-delivery-is-acked-but-its-result-is-missing).
+    /// [what brokers do not guarantee](crate::guide::guarantees#limits-of-transactions).
     ///
     /// # Errors
     /// Like [`consume`](Self::consume). Also fails with [`no_ack`](Consume::no_ack), with a [`stream_offset`](Consume::stream_offset),
@@ -377,7 +377,7 @@ impl Client {
         self.fire_and_forget.clone()
     }
 
-    /// Returns a transaction, whose messages take effect together. For one that also acks, use
+    /// Returns a transaction, whose messages wait for its commit. For one that also acks, use
     /// [`consume_tx`](Self::consume_tx).
     pub fn transaction(&self) -> Transaction {
         Transaction::new(self.publisher.client.clone())

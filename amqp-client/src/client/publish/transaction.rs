@@ -24,7 +24,7 @@ use crate::error::{CommitError, Error, NotSent};
 use crate::message::{Message, Publication};
 use crate::proto::Behaviour;
 
-/// A broker transaction, whose messages take effect together. Returned by
+/// A broker transaction, whose messages wait for its commit. Returned by
 /// [`Client::transaction`](crate::client::Client::transaction).
 ///
 /// Each message gets an id, and is persistent unless it is marked as [transient](Message::transient). It is mandatory
@@ -35,11 +35,13 @@ use crate::proto::Behaviour;
 /// The transaction has its own channel, which the first publish opens, and which it keeps until it is dropped. After a
 /// failed commit, or if the channel has ended with nothing to commit, the next publish opens a new channel.
 ///
-/// RabbitMQ does not guarantee that a transaction is atomic if it involves several queues, or if a node fails.
-/// **A full queue with `reject-publish` can lose the messages of a transaction, although the commit succeeds.** On
-/// RabbitMQ a quorum queue does that, and on LavinMQ every queue. Use a [`Publisher`](crate::Publisher) for such a queue.
-/// Its confirms are also faster. If the client's topology shows such a queue, the client logs a
-/// warning, and [looks for room](crate::guide::losses#commits-into-a-full-queue) before each commit.
+/// A commit is [not atomic](crate::guide::guarantees#limits-of-transactions): after a lost
+/// connection, a deleted queue or a failed node, only a part of it may be in effect. **A full queue
+/// with `reject-publish` can lose the messages of a transaction, although the commit succeeds.** On
+/// RabbitMQ a quorum queue does that, and on LavinMQ every queue. Use a
+/// [`Publisher`](crate::Publisher) for such a queue. Its confirms are also faster. If the client's
+/// topology shows such a queue, the client logs a warning, and
+/// [looks for room](crate::guide::losses#commits-into-a-full-queue) before each commit.
 ///
 /// RobustMQ applies each publish at once. On every broker that the client does not [know](crate::ConnectOptions::broker),
 /// it therefore keeps the messages until the commit, up to 64 MiB or 65,536 messages. A rollback or a drop then

@@ -47,8 +47,8 @@ use crate::proto::{Behaviour, STREAM_OFFSET};
 /// [an operator has made](crate::guide::retries#queues-that-an-operator-has-made). `NAME` itself must exist.
 ///
 /// To move a failed message, the worker publishes a copy, and acks the original only after the broker has confirmed the
-/// copy. A message may therefore be handled twice, but the move never loses it. A failed message counts towards
-/// [`concurrency`](Self::concurrency) until it has been moved.
+/// copy. A message may therefore be handled twice, but it is always in a queue. A failed message
+/// counts towards [`concurrency`](Self::concurrency) until it has been moved.
 ///
 /// The handler sees the first exchange and routing key at each attempt. If the handler settles a delivery itself, the
 /// worker makes no copy, whatever the handler returns. A message from a stream waits for its retries in the worker, and

@@ -18,8 +18,8 @@ pub enum CommitError {
     /// The broker refused the commit. RabbitMQ may still have applied a part of the transaction: if one queue rejects a
     /// message (`x-overflow=reject-publish`), other queues may have received their messages, and the acks are in effect.
     Refused(#[source] Arc<Closed>),
-    /// It is unknown whether the transaction took effect. The commit was sent, but no reply arrived before the deadline
-    /// passed or the channel or connection ended.
+    /// It is unknown whether the transaction, or a part of it, took effect. The commit was sent,
+    /// but no reply arrived before the deadline passed or the channel or connection ended.
     Unknown(#[source] Arc<Error>),
     /// The commit was not sent: a queue with `reject-publish` has no room for its messages, or a
     /// message that the client had kept for it could not be sent in time, for example on a blocked

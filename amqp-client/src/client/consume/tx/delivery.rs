@@ -91,7 +91,7 @@ impl TxDelivery {
     }
 
     /// Sends the publishes of this delivery, and settles it with `verdict`, in one transaction. The publishes take effect
-    /// with any verdict. The [guide](crate::guide::symptoms#a-delivery-is-acked-but-its-result-is-missing) says what
+    /// with any verdict. The [guide](crate::guide::guarantees#limits-of-transactions) says what
     /// brokers do not guarantee.
     ///
     /// **An unroutable message does not fail the commit.** The delivery is settled, and [`Committed::returned`] has the
@@ -108,7 +108,7 @@ impl TxDelivery {
     /// |---|---|---|
     /// | `NotCommitted` | the broker has taken the delivery back, as after a reconnect or a consumer timeout, or [refuses a publish](crate::guide::losses#results-that-the-broker-refuses) | none; the message comes again |
     /// | `NotSent` | the client could not send a publish in time, or has found [no room in its queue](crate::guide::losses#commits-into-a-full-queue) | the same |
-    /// | `Unknown` | the commit got no answer, or a broker that the client does not [know](crate::ConnectOptions::broker) has got a part of the transaction | the publishes may have taken effect, and the message may be delivered again |
+    /// | `Unknown` | the commit got no answer, or a broker that the client does not [know](crate::ConnectOptions::broker) has got a part of the transaction | any part may have taken effect, and the message may be delivered again |
     /// | `Refused` | a queue has rejected a publish | **RabbitMQ settles the delivery all the same**, and the rejected message is lost unless you have a copy |
     ///
     /// # Cancel safety
@@ -118,8 +118,9 @@ impl TxDelivery {
         TxDelivery::commit_all([(self, verdict)]).await
     }
 
-    /// Commits several deliveries and all their publishes in one transaction, in the given order. A commit waits for the
-    /// broker's disk, so this is much faster than a [`commit`](Self::commit) for each.
+    /// Commits several deliveries and all their publishes in one transaction, in the given order. A
+    /// commit waits for the broker, so this is much faster than a [`commit`](Self::commit) for
+    /// each.
     ///
     /// # Errors
     /// Like [`commit`](Self::commit), for all deliveries together. The error is also `NotCommitted` if they are from

@@ -97,7 +97,8 @@ impl Publisher {
     ///
     /// After a lost connection or channel, the unconfirmed messages are sent again in their order,
     /// before any new one. Some may then arrive twice. Ignoring duplicates, each queue gets the
-    /// messages in order, unless one is rejected or unroutable.
+    /// messages in order, unless one is rejected or unroutable, or the node of a classic queue
+    /// crashes.
     ///
     /// **The first call that returns an error stops the publisher for good**, and so does a call
     /// that is dropped after its first poll. The messages that were already sent get their own
