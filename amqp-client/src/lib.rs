@@ -25,9 +25,10 @@
 //! The [`guide`] has a page for each task, and shows how to port programs from lapin or amqprs.
 //!
 //! - [`Client`] reconnects when its connection is lost. It restores its topology and its consumers, and retries a
-//!   publish until the message reaches a queue. The module [`client`] has a table of what happens after each kind of
-//!   failure. The types below belong to a single connection, and do not reconnect. The [`prelude`] has all the
-//!   names that a program with a `Client` needs, including its own `Delivery`.
+//!   publish until a queue has the message or the deadline passes. The module [`client`] has a
+//!   table of what happens after each kind of failure. The types below belong to a single
+//!   connection, and do not reconnect. The [`prelude`] has all the names that a program with a
+//!   `Client` needs, including its own `Delivery`.
 //! - [`Connection`] opens [`Channel`]s. A channel can be turned into a [`ConfirmChannel`], on which every publish has
 //!   an outcome, or a [`TxChannel`], which supports transactions. Code that mixes the two modes does not compile.
 //! - [`Consumer`] is a stream of [`Delivery`]s. To ack, requeue or reject a delivery, call a method on the delivery or
@@ -46,8 +47,9 @@
 //! The futures must be polled in a tokio runtime with time enabled. Outside such a runtime, a call panics as soon as it
 //! has to wait, as tokio's timers do.
 //!
-//! No call waits forever, because [`ConnectOptions`] sets deadlines for connecting, replies, confirms and closing.
-//! Every future can be dropped before it completes. Each method documents the effect under "Cancel safety".
+//! No call waits forever for an answer, because [`ConnectOptions`] sets deadlines for connecting,
+//! replies, confirms and closing. Every future can be dropped before it completes. Each method
+//! documents the effect under "Cancel safety".
 //!
 //! The library emits spans and events through `tracing`. The spans follow OpenTelemetry's messaging conventions. Each
 //! connection and each channel has a span. A synchronous method has a span until its reply arrives, and a publish has a

@@ -22,8 +22,8 @@ pub struct Committed {
 /// reply. Acks from an [`Acker`](super::Acker) are held back during that wait. If the channel closes, all publishes and
 /// acks since the last commit are rolled back.
 ///
-/// A commit is [not atomic](crate::guide::guarantees#limits-of-transactions): after a lost
-/// connection, a deleted queue or a failed node, only a part of it may be in effect.
+/// A commit is [not atomic](crate::guide::guarantees#limits-of-transactions): a lost connection, a
+/// deleted queue or a failed node can leave it partly applied.
 ///
 /// LavinMQ mixes up the bodies of a transaction that contains a direct reply, so such a publish
 /// fails there with [`UsageError::WrongFunction`]. The transaction goes on without it.

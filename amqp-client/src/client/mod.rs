@@ -25,7 +25,7 @@
 //! ```
 //!
 //! # What happens in each failure
-//! | event | a publish | a delivery that the application holds | a subscription |
+//! | event | a publish of a [`Publisher`] | a delivery that the application holds | a subscription |
 //! |---|---|---|---|
 //! | the broker nacks a publish | is repeated after a delay; fails with `Rejected` at the deadline | stays valid | continues |
 //! | the broker returns a publish | fails immediately with `Unroutable`, unless [`Publisher::on_unroutable`] reroutes it | stays valid | continues |
@@ -39,8 +39,9 @@
 //! | LavinMQ is low on disk space | waits, as when the broker blocks publishers | stays valid | continues |
 //! | the client closes | is confirmed if it is in flight, and otherwise fails with [`NotSentReason::ClientClosed`] | the client waits until its ack is in effect | ends, and requeues its unread deliveries |
 //!
-//! A subscription does not hand out the unread deliveries of a consumer that has ended, unless they need no ack. What
-//! "delivered again" means depends on the queue, and a deleted queue delivers nothing again:
+//! A subscription does not hand out the unread deliveries of a consumer that was interrupted,
+//! unless they need no ack. What "delivered again" means depends on the queue, and a deleted queue
+//! delivers nothing again:
 //!
 //! | queue | an unsettled message |
 //! |---|---|

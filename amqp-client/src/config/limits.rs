@@ -59,8 +59,8 @@ limits! {
         handshake_bytes: u32 = 64 << 10,
         /// The largest body frame in bytes, in both directions, including the 8 bytes around its payload. The client
         /// asks for this size in tune-ok, or for the server's limit if that is smaller. The value must be at least
-        /// 4,096, or 0 to accept the server's limit. Default: 0. If neither side sets a limit, the client uses 1 MiB.
-        /// Before connection.tune the limit is 4,096.
+        /// 4,096, or 0 to accept the server's limit up to 1 MiB. Default: 0. Before connection.tune
+        /// the limit is 4,096.
         ///
         /// An incoming frame that exceeds the current limit closes the connection as soon as its header has arrived,
         /// with [`FrameTooLarge`](amqp_codec::DecodeErrorKind::FrameTooLarge) (501).

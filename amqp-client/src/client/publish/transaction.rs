@@ -35,13 +35,13 @@ use crate::proto::Behaviour;
 /// The transaction has its own channel, which the first publish opens, and which it keeps until it is dropped. After a
 /// failed commit, or if the channel has ended with nothing to commit, the next publish opens a new channel.
 ///
-/// A commit is [not atomic](crate::guide::guarantees#limits-of-transactions): after a lost
-/// connection, a deleted queue or a failed node, only a part of it may be in effect. **A full queue
-/// with `reject-publish` can lose the messages of a transaction, although the commit succeeds.** On
-/// RabbitMQ a quorum queue does that, and on LavinMQ every queue. Use a
-/// [`Publisher`](crate::Publisher) for such a queue. Its confirms are also faster. If the client's
-/// topology shows such a queue, the client logs a warning, and
-/// [looks for room](crate::guide::losses#commits-into-a-full-queue) before each commit.
+/// A commit is [not atomic](crate::guide::guarantees#limits-of-transactions): a lost connection, a
+/// deleted queue or a failed node can leave it partly applied. **A full queue with `reject-publish`
+/// can lose the messages of a transaction, although the commit succeeds.** On RabbitMQ a quorum
+/// queue does that, and on LavinMQ every queue. Use a [`Publisher`](crate::Publisher) for such a
+/// queue. Its confirms are also faster. If the client's topology shows such a queue, the client
+/// logs a warning, and [looks for room](crate::guide::losses#commits-into-a-full-queue) before each
+/// commit.
 ///
 /// RobustMQ applies each publish at once. On every broker that the client does not [know](crate::ConnectOptions::broker),
 /// it therefore keeps the messages until the commit, up to 64 MiB or 65,536 messages. A rollback or a drop then
