@@ -39,26 +39,25 @@
 //! - **A broker**: the module `server` is the whole server side of a connection. To write that
 //!   part yourself, use the same pieces as a proxy.
 //! - **A fuzzer**: the module `conversation` generates what a client or a server sends, either valid or with one
-//!   violation. It needs the feature `arbitrary`.
+//!   violation.
 //! - **A tool that looks for lost messages**: the module `observer` tells from the frames of both
 //!   directions what became of each publish and each delivery.
 //!
 //! # Features
 //!
-//! The feature `observer`, off by default, adds the module `observer`. It needs no `std`, and no
-//! other crate.
+//! Only `std` is on by default. `observer` and `serde` work without it.
 //!
-//! The feature `serde`, off by default, converts tables and message properties to and from the formats of serde, and
-//! tables also to and from Rust types. It needs no `std`.
+//! | feature | adds |
+//! |---|---|
+//! | `std` | the module `link` |
+//! | `server` | the module `server`, without another dependency |
+//! | `observer` | the module `observer`, without another dependency |
+//! | `serde` | tables and message properties in serde's formats, and tables as Rust types |
+//! | `tokio-util` | the module `framed`, with codecs for `tokio_util::codec::Framed` |
+//! | `arbitrary` | the modules `conversation` and `observer`, and values for fuzzers |
 //!
-//! The feature `server`, off by default, adds the module `server`. It needs `std`, and no other
-//! crate.
-//!
-//! The feature `tokio-util`, off by default, adds the module `framed`, with codecs for `tokio_util::codec::Framed`.
-//!
-//! The feature `arbitrary`, off by default, implements `arbitrary::Arbitrary` for frames, methods, properties and
-//! tables, for use in fuzzers. The generated values are limited in size and depth. They are valid, except for raw
-//! tables and raw frames. The feature needs `std`.
+//! With `arbitrary`, frames, methods, properties and tables implement `arbitrary::Arbitrary`. The
+//! values are limited in size and depth. They are valid, except for raw tables and raw frames.
 #![no_std]
 #![forbid(unsafe_code)]
 // Makes docs.rs show which feature an item needs.

@@ -97,14 +97,15 @@
 //! From [`Event::Open`] on, [`negotiated`](Connection::negotiated) returns the values of the handshake.
 //!
 //! What a broker keeps for a delivery, such as the message and the name of its queue, comes back with [`Event::Settled`] or
-//! [`Event::ChannelClosed`]. Messages that were requeued or not settled go back to the front of their queue, in that order.
+//! [`Event::ChannelClosed`]. Both list the deliveries in their order, so that the broker can put
+//! them back at the front of their queue.
 //!
 //! A broker may also [`cancel`](Connection::cancel) a consumer, [`fail`](Connection::fail) a channel or the connection, and
 //! slow down publishers with [`block`](Connection::block) or [`stop_flow`](Connection::stop_flow).
 //!
 //! The connection answers all other methods itself: the broker never sees `channel.open`, `basic.qos`, `basic.ack`,
 //! `confirm.select` or `tx.select`. If a client breaks a rule, the connection closes the channel or itself, with the
-//! reply codes of RabbitMQ 4.0.
+//! reply codes of RabbitMQ 4.0. Malformed frames get those of the specification.
 //!
 //! # Answering late
 //! Each answer may wait for a disk, and answers may come in any order.
@@ -149,7 +150,7 @@
 //!
 //! # Delivering from other tasks
 //! A publish on one connection becomes a delivery on others. [`deliver`](Connection::deliver) only appends to the output
-//! in memory and takes well under a microsecond, so another connection's task may lock this connection and call it. If
+//! in memory, so another connection's task may lock this connection and call it. If
 //! [`take_wake`](Connection::take_wake) then returns true, the task that drives this connection must be woken.
 //!
 //! Do not keep a connection locked while you handle its events: release the lock, change queues, and lock again for the
