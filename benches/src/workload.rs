@@ -113,6 +113,26 @@ pub fn messages(size: usize) -> Vec<(String, Bytes)> {
         .collect()
 }
 
+/// The keys and bodies that a load publishes.
+#[derive(Debug, Clone)]
+pub struct Contents {
+    pub(crate) turns: Vec<(String, Bytes)>,
+    pub(crate) new_bodies: bool,
+}
+
+impl Contents {
+    /// The key and the body of the message with this number. A new body becomes a `Vec` without a
+    /// copy.
+    #[inline]
+    pub fn get(&self, number: u64) -> (&str, Bytes) {
+        let (key, body) = &self.turns[number as usize % VARIETY];
+        match self.new_bodies {
+            true => (key, body.to_vec().into()),
+            false => (key, body.clone()),
+        }
+    }
+}
+
 /// Items that are used in turn, again and again.
 #[derive(Debug, Clone)]
 pub struct Turns<T> {

@@ -11,12 +11,11 @@ use amqprs::connection::{Connection, OpenConnectionArguments};
 use amqprs::error::Error;
 use amqprs::tls::TlsAdaptor;
 use amqprs::{Ack, BasicProperties, Cancel, CloseChannel, FieldValue, Nack, Return};
-use bytes::Bytes;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::publishing::{self, Publish};
 use super::{Failure, Meter, Options, Work};
-use crate::workload::{ATTEMPT_HEADER, CONTENT_TYPE, Ids, Kind, VARIETY};
+use crate::workload::{ATTEMPT_HEADER, CONTENT_TYPE, Contents, Ids, Kind};
 
 /// Does the work of the options.
 ///
@@ -40,7 +39,7 @@ pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(),
     match options.work {
         Work::Confirmed | Work::Tasks | Work::InTurn => confirmed(channel, options, meter).await?,
         Work::Unconfirmed => {
-            let messages = options.messages();
+            let messages = options.contents();
             for numbers in meter.phases() {
                 for number in numbers {
                     send(channel, &messages, number).await?;
@@ -57,8 +56,8 @@ pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(),
     Ok(connection.close().await?)
 }
 
-async fn send(channel: &Channel, messages: &[(String, Bytes)], number: u64) -> Result<(), Failure> {
-    let (key, body) = &messages[number as usize % VARIETY];
+async fn send(channel: &Channel, messages: &Contents, number: u64) -> Result<(), Failure> {
+    let (key, body) = messages.get(number);
     let mut arguments = BasicPublishArguments::new("", key);
     arguments.mandatory(true);
     let mut properties = BasicProperties::default();
@@ -67,7 +66,7 @@ async fn send(channel: &Channel, messages: &[(String, Bytes)], number: u64) -> R
         .with_content_type(CONTENT_TYPE)
         .with_message_id(str::from_utf8(&Ids::of(number))?);
     Ok(channel
-        .basic_publish(properties, body.to_vec(), arguments)
+        .basic_publish(properties, body.into(), arguments)
         .await?)
 }
 
@@ -87,7 +86,7 @@ async fn confirmed(
     channel.confirm_select(Default::default()).await?;
     let orders = Orders {
         channel,
-        messages: options.messages(),
+        messages: options.contents(),
         waiters: Mutex::new(waiters),
     };
     if options.work != Work::Confirmed {
@@ -112,7 +111,7 @@ type Waiter = oneshot::Sender<()>;
 
 struct Orders {
     channel: &'static Channel,
-    messages: Vec<(String, Bytes)>,
+    messages: Contents,
     /// The lock keeps the waiters in the order of the publishes.
     waiters: Mutex<mpsc::UnboundedSender<Waiter>>,
 }

@@ -5,12 +5,11 @@ use std::sync::Arc;
 use amqp_client::client::Delivery;
 use amqp_client::codec::ShortStr;
 use amqp_client::{Client, Consume, Message, Publisher};
-use bytes::Bytes;
 
 use super::amqp_client::connect_options;
 use super::publishing::{self, Publish};
 use super::{Failure, Meter, Options, Work};
-use crate::workload::{ATTEMPT_HEADER, CONTENT_TYPE, Kind, VARIETY};
+use crate::workload::{ATTEMPT_HEADER, CONTENT_TYPE, Contents, Ids, Kind};
 
 /// Does the work of the options.
 ///
@@ -25,7 +24,8 @@ pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(),
         Work::Confirmed | Work::Tasks | Work::InTurn => {
             let orders = Orders {
                 publisher: client.publisher(),
-                messages: options.messages(),
+                messages: options.contents(),
+                own_ids: options.own_ids,
             };
             publishing::run(Box::leak(Box::new(orders)), options, meter).await?;
         }
@@ -58,15 +58,19 @@ pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(),
 
 struct Orders {
     publisher: Publisher,
-    messages: Vec<(String, Bytes)>,
+    messages: Contents,
+    own_ids: bool,
 }
 
 impl Publish for Orders {
     async fn publish(&self, number: u64) -> Result<(), Failure> {
-        let (key, body) = &self.messages[number as usize % VARIETY];
-        // The publisher adds an id, and makes the message persistent and mandatory.
-        let message = Message::new(body.clone()).content_type(CONTENT_TYPE);
-        self.publisher.publish("", key.as_str(), message).await?;
+        let (key, body) = self.messages.get(number);
+        // The publisher adds an id if there is none, and makes the message persistent and mandatory.
+        let mut message = Message::new(body).content_type(CONTENT_TYPE);
+        if self.own_ids {
+            message = message.message_id(Ids::of(number));
+        }
+        self.publisher.publish("", key, message).await?;
         Ok(())
     }
 }

@@ -2,7 +2,6 @@
 
 use std::fs;
 
-use bytes::Bytes;
 use futures_util::stream::{StreamExt, TryStreamExt};
 use lapin::message::{Delivery, DeliveryResult};
 use lapin::options::{BasicAckOptions, BasicConsumeOptions, BasicPublishOptions};
@@ -12,7 +11,7 @@ use lapin::{BasicProperties, Channel, Confirmation, Connection, ConnectionProper
 
 use super::publishing::{self, Publish};
 use super::{Failure, Meter, Options, Work};
-use crate::workload::{ATTEMPT_HEADER, CONTENT_TYPE, Ids, Kind, VARIETY};
+use crate::workload::{ATTEMPT_HEADER, CONTENT_TYPE, Contents, Ids, Kind};
 
 /// Does the work of the options.
 ///
@@ -35,7 +34,7 @@ pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(),
     let channel = connection.create_channel().await?;
     let orders = || Orders {
         channel: channel.clone(),
-        messages: options.messages(),
+        messages: options.contents(),
     };
     match options.work {
         Work::Confirmed | Work::Tasks | Work::InTurn => {
@@ -60,12 +59,12 @@ pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(),
 
 struct Orders {
     channel: Channel,
-    messages: Vec<(String, Bytes)>,
+    messages: Contents,
 }
 
 impl Orders {
     async fn send(&self, number: u64) -> Result<Confirmation, Failure> {
-        let (key, body) = &self.messages[number as usize % VARIETY];
+        let (key, body) = self.messages.get(number);
         let options = BasicPublishOptions {
             mandatory: true,
             ..BasicPublishOptions::default()
@@ -74,10 +73,10 @@ impl Orders {
             .with_delivery_mode(2)
             .with_content_type(CONTENT_TYPE.into())
             .with_message_id(str::from_utf8(&Ids::of(number))?.into());
-        let key = key.as_str().into();
+        let key = key.into();
         let publish = self
             .channel
-            .basic_publish("".into(), key, options, body, properties);
+            .basic_publish("".into(), key, options, &body, properties);
         Ok(publish.await?.await?)
     }
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use clap::{Parser, ValueEnum};
 
-use crate::workload::{self, Kind};
+use crate::workload::{self, Contents, Kind};
 
 /// Does one kind of work with one client, checks all of it, and prints as a line of JSON what it cost.
 #[derive(Debug, Clone, Parser)]
@@ -36,6 +36,14 @@ pub struct Options {
     /// What a published message has besides its body.
     #[arg(long, value_enum, default_value_t)]
     pub message: Kind,
+    /// Allocate and fill a body for each publish, as a service does. Not for a bare channel of
+    /// amqp-client.
+    #[arg(long)]
+    pub new_bodies: bool,
+    /// Give each message an id, instead of leaving that to `Publisher`. With the other clients,
+    /// the program always does.
+    #[arg(long)]
+    pub own_ids: bool,
     /// Most publishes in flight, the number of tasks, or the prefetch count.
     #[arg(long, default_value_t = 1_000)]
     pub window: usize,
@@ -106,6 +114,14 @@ impl Options {
             }
         }
         messages
+    }
+
+    /// The keys and bodies of the messages, by number.
+    pub fn contents(&self) -> Contents {
+        Contents {
+            turns: self.messages(),
+            new_bodies: self.new_bodies,
+        }
     }
 
     /// All messages, with the warm-up.

@@ -14,7 +14,7 @@ use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, Stream
 
 use super::{Failure, Meter, Options, Work};
 use crate::wire::{self, Frame, kind, method};
-use crate::workload::{self, CONFIRM_TIMEOUT, CONTENT_TYPE, Ids, Kind, VARIETY};
+use crate::workload::{self, CONFIRM_TIMEOUT, CONTENT_TYPE, Contents, Ids, Kind};
 
 const CHANNEL: u16 = 1;
 const CONSUMER_TAG: &[u8] = b"socket";
@@ -74,7 +74,7 @@ fn tls(ca: &Path) -> Result<ClientConnection, Failure> {
 
 /// What is published.
 struct Messages {
-    turns: Vec<(String, Bytes)>,
+    contents: Contents,
     properties: Vec<u8>,
     /// Where the id of each message goes into the properties.
     id: Option<Range<usize>>,
@@ -82,12 +82,15 @@ struct Messages {
 
 impl Messages {
     fn new(options: &Options) -> Messages {
-        let mut turns = options.messages();
+        let mut contents = options.contents();
         if options.work == Work::Fill {
             let body = Bytes::from(vec![b'x'; options.size]);
-            turns.iter_mut().for_each(|turn| turn.1 = body.clone());
+            contents
+                .turns
+                .iter_mut()
+                .for_each(|turn| turn.1 = body.clone());
             return Messages {
-                turns,
+                contents,
                 properties: workload::delivered_properties(),
                 id: None,
             };
@@ -99,7 +102,7 @@ impl Messages {
         let id = Ids::of(0);
         wire::put_short(&mut properties, &id);
         Messages {
-            turns,
+            contents,
             id: Some(properties.len() - id.len()..properties.len()),
             properties,
         }
@@ -168,14 +171,14 @@ impl Socket {
     }
 
     fn publish(&mut self, messages: &mut Messages, number: u64) -> io::Result<()> {
-        let (key, body) = &messages.turns[number as usize % VARIETY];
+        let (key, body) = messages.contents.get(number);
         let (properties, output) = (&mut messages.properties, &mut self.output);
         if let Some(id) = messages.id.clone() {
             properties[id].copy_from_slice(&Ids::of(number));
         }
         wire::put_publish_method(output, CHANNEL, b"", key.as_bytes(), wire::MANDATORY);
         if body.len() < LARGE {
-            wire::put_content(output, CHANNEL, properties, body);
+            wire::put_content(output, CHANNEL, properties, &body);
             if output.len() < BUFFER_LEN {
                 return Ok(());
             }
@@ -183,7 +186,7 @@ impl Socket {
         }
         wire::put_content_header(output, CHANNEL, properties, body.len());
         let mut parts = vec![IoSlice::new(output)];
-        let fronts: Vec<_> = wire::body_fronts(CHANNEL, body).collect();
+        let fronts: Vec<_> = wire::body_fronts(CHANNEL, &body).collect();
         for (front, chunk) in &fronts {
             parts.push(IoSlice::new(front));
             parts.push(IoSlice::new(chunk));

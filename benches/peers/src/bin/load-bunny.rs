@@ -4,12 +4,11 @@ use bunny_rs::{
     BasicProperties, Channel, Connection, ConnectionError, ConsumeOptions, Consumer, Delivery,
     FieldValue, PublishOptions,
 };
-use bytes::Bytes;
 use tokio::sync::{Mutex, SetOnce};
 
 use amqp_benches::load::publishing::{self, Publish};
 use amqp_benches::load::{self, Failure, Meter, Options, Work};
-use amqp_benches::workload::{ATTEMPT_HEADER, CONTENT_TYPE, Ids, Kind, VARIETY};
+use amqp_benches::workload::{ATTEMPT_HEADER, CONTENT_TYPE, Contents, Ids, Kind};
 
 fn main() -> Result<(), Failure> {
     load::program(run)
@@ -38,7 +37,7 @@ async fn confirmed(
     channel.confirm_select().await?;
     let orders: &Orders = Box::leak(Box::new(Orders {
         channel: Mutex::new(channel),
-        messages: options.messages(),
+        messages: options.contents(),
     }));
     if options.work == Work::Confirmed {
         // One task takes the lock once.
@@ -56,7 +55,7 @@ async fn confirmed(
 
 struct Orders {
     channel: Mutex<Channel>,
-    messages: Vec<(String, Bytes)>,
+    messages: Contents,
 }
 
 impl Orders {
@@ -66,7 +65,7 @@ impl Orders {
         channel: &mut Channel,
         number: u64,
     ) -> Result<impl Future<Output = Result<(), Failure>> + use<>, Failure> {
-        let (key, body) = &self.messages[number as usize % VARIETY];
+        let (key, body) = self.messages.get(number);
         let options = PublishOptions {
             mandatory: true,
             properties: BasicProperties::default()
@@ -74,7 +73,7 @@ impl Orders {
                 .content_type(CONTENT_TYPE)
                 .message_id(str::from_utf8(&Ids::of(number))?),
         };
-        let confirm = channel.basic_publish("", key, &options, body).await?;
+        let confirm = channel.basic_publish("", key, &options, &body).await?;
         let confirm = confirm.ok_or("the channel has no confirms")?;
         Ok(async { Ok(confirm.wait().await?) })
     }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use cloudamqp::{
     BasicProperties, Channel, Config, Confirmation, Connection, ConsumeOpts, DeliverMessage,
     FieldValue, ShortStr,
@@ -10,7 +9,7 @@ use cloudamqp::{
 
 use amqp_benches::load::publishing::{self, Publish};
 use amqp_benches::load::{self, Failure, Meter, Options, Work};
-use amqp_benches::workload::{ATTEMPT_HEADER, CONTENT_TYPE, Ids, Kind, VARIETY};
+use amqp_benches::workload::{ATTEMPT_HEADER, CONTENT_TYPE, Contents, Ids, Kind};
 
 fn main() -> Result<(), Failure> {
     load::program(run)
@@ -42,7 +41,7 @@ async fn confirmed(
     let mut returns = channel.returns()?;
     let orders: &Orders = Box::leak(Box::new(Orders {
         channel,
-        messages: options.messages(),
+        messages: options.contents(),
     }));
     if options.work == Work::Confirmed {
         let mut pipeline = publishing::Pipeline::new(options, meter);
@@ -58,7 +57,7 @@ async fn confirmed(
 
 struct Orders {
     channel: &'static Channel,
-    messages: Vec<(String, Bytes)>,
+    messages: Contents,
 }
 
 impl Orders {
@@ -67,13 +66,13 @@ impl Orders {
         &self,
         number: u64,
     ) -> Result<impl Future<Output = Result<(), Failure>> + use<>, Failure> {
-        let (key, body) = &self.messages[number as usize % VARIETY];
+        let (key, body) = self.messages.get(number);
         let properties: BasicProperties = BasicProperties::builder()
             .persistent()
             .content_type(CONTENT_TYPE)
             .message_id(str::from_utf8(&Ids::of(number))?)
             .build()?;
-        let sent = (self.channel).basic_publish_confirmed("", key, body.clone(), properties, true);
+        let sent = (self.channel).basic_publish_confirmed("", key, body, properties, true);
         let confirm = sent.await?;
         Ok(async {
             match confirm.await? {
