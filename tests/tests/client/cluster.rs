@@ -183,7 +183,6 @@ async fn probe(node: SocketAddr) -> Instant {
 }
 
 #[tokio::test]
-#[ignore = "starts a cluster of its own"]
 async fn a_stream_continues_when_another_node_loses_its_replica_on_v4_3() {
     let first = Broker::start(Version::V4_3).await;
     let second = first.start_another().await;
