@@ -26,17 +26,17 @@ use actors::Actors;
 use summary::Summary;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn channels_v3_10() {
+async fn random_calls_on_v3_10() {
     run(Version::V3_10).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn channels_v4_0() {
+async fn random_calls_on_v4_0() {
     run(Version::V4_0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn channels_v4_3() {
+async fn random_calls_on_v4_3() {
     run(Version::V4_3).await;
 }
 
