@@ -4,18 +4,24 @@ on:
   push:
     branches: [main]
   pull_request:
+  # The level `full`, each Monday.
+  schedule:
+    - cron: "17 3 * * 1"
   workflow_dispatch:
     inputs:
       level:
         description: The level of scripts/test
         type: choice
         options: [long, full]
+      seed:
+        description: AMQP_SEED for the level full, to repeat a run. Leave it empty for new seeds
+        type: string
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
@@ -30,7 +36,7 @@ jobs:
       - id: list
         shell: bash
         env:
-          LEVEL: ${{ inputs.level || 'long' }}
+          LEVEL: ${{ github.event_name == 'schedule' && 'full' || inputs.level || 'long' }}
         run: |
           list=$(scripts/test --list)
           names=$(sed -n "s/^$LEVEL: *//p" <<< "$list" | jq --raw-input --compact-output --exit-status 'split(" ")')
@@ -65,6 +71,8 @@ jobs:
       - run: scripts/test "$STAGE"
         env:
           STAGE: ${{ matrix.stage }}
+          # Each run has a new number, and a re-run keeps it.
+          AMQP_SEED: ${{ inputs.seed || github.run_number }}
 
   portable:
     name: cargo test on ${{ matrix.os }}
