@@ -1,5 +1,5 @@
-//! The recovering client: what it does in each event ([`events`], the table in its documentation), the rules of recovery
-//! ([`rules`]), its publishers ([`publishing`]), and disorder on a live RabbitMQ ([`chaos`]).
+//! The recovering client: what it does in each event ([`events`], the table in its documentation),
+//! its [`recovery`], its publishers ([`publishing`]), and disorder on a live RabbitMQ ([`chaos`]).
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests")]
 
 /// Makes a test of each function for each version.
@@ -57,7 +57,6 @@ mod publishing;
 mod recovery;
 mod restarts;
 mod returns;
-mod rules;
 mod runtimes;
 mod scripted;
 mod timing;

@@ -1,13 +1,16 @@
 //! The pool of channels.
 
+use std::pin::pin;
+
 use amqp_client::client::{FailureReason, NotReady, RequestFailure};
-use amqp_client::codec::{MethodId, ReplyCode};
+use amqp_client::codec::{MethodId, ReplyCode, channel};
 use amqp_client::{ConnectOptions, Message};
 use amqp_tests::Version;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 
 use super::*;
+use crate::scripted::{accept_requester, connected};
 
 on_each_version!(a_request_that_the_broker_refuses_fails_alone);
 
@@ -174,4 +177,52 @@ async fn health_names_a_server_that_closes_each_publishing_channel() {
     fault.release();
     publish().await.unwrap();
     assert!(client.health().is_ready());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_whose_channel_ends_after_the_ack_has_no_reply() {
+    let (client, mut peer, _servers) = connected().await;
+    let requester = client.requester();
+    let mut request = pin!(requester.request("square", message("2")));
+    let server = async {
+        let channel = accept_requester(&mut peer).await;
+        peer.expect_publish().await;
+        channel
+    };
+    let channel = tokio::select! {
+        reply = &mut request => panic!("{reply:?}"),
+        channel = server => channel,
+    };
+    // Now nothing polls the request until all has come.
+    peer.send_ack(channel, 1, false).await;
+    peer.close_channel(channel, ReplyCode::INTERNAL_ERROR, "sorry")
+        .await;
+    let _: channel::CloseOk = peer.expect(channel).await;
+    // Virtual time passes when all tasks wait.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let failure = request.await.unwrap_err();
+    let RequestFailure::NoReply(Some(closed)) = &failure else {
+        panic!("{failure:?}");
+    };
+    assert_eq!(closed.code, ReplyCode::INTERNAL_ERROR);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_requester_replaces_a_channel_that_is_full_of_unconfirmed_requests() {
+    let (client, mut peer, _servers) = connected().await;
+    let requester = client.requester().deadline(Duration::from_secs(40));
+    // The default limit of a channel.
+    let requests = (0..1024).map(|_| requester.request("square", message("2")));
+    let server = async {
+        accept_requester(&mut peer).await;
+        for _ in 0..1024 {
+            peer.expect_publish().await;
+        }
+    };
+    let (replies, ()) = tokio::join!(join_all(requests), server);
+    assert!(replies.iter().all(Result::is_err));
+    tokio::select! {
+        reply = requester.request("square", message("2")) => panic!("{reply:?}"),
+        _ = accept_requester(&mut peer) => {}
+    }
 }

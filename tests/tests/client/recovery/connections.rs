@@ -1,13 +1,12 @@
-//! The second connection, and the delays between attempts to connect.
+//! The second connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use amqp_client::client::{ClientOptions, Delivery, NotReady};
+use amqp_client::Message;
+use amqp_client::client::{Delivery, NotReady};
 use amqp_client::codec::{MethodId, ReplyCode};
-use amqp_client::{ConnectOptions, Error, Message};
 use amqp_tests::Version;
-use tokio::time::Instant;
 
 use super::*;
 
@@ -143,53 +142,4 @@ async fn separate_connections_are_not_given_up_silently() {
         .publish("", "work", message("tea"))
         .await
         .unwrap();
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_backoff_of_zero_has_a_floor() {
-    for (longest, most) in [(Duration::from_secs(10), 20), (Duration::ZERO, 100)] {
-        let attempts = Arc::<AtomicUsize>::default();
-        let counter = attempts.clone();
-        let options = ClientOptions::new(ConnectOptions::new()).open_with(move |_| {
-            assert!(counter.fetch_add(1, Ordering::SeqCst) < 10_000);
-            async {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-                Err(Error::other("no broker"))
-            }
-        });
-        let _client = Client::start(options.backoff(Duration::ZERO, longest)).unwrap();
-        tokio::time::sleep(Duration::from_secs(3)).await;
-        assert!(
-            (2..most).contains(&attempts.load(Ordering::SeqCst)),
-            "{attempts:?}"
-        );
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_backoff_without_an_upper_limit_starts_again() {
-    let (options, mut servers) = crate::scripted::scripted();
-    let options = options.backoff(Duration::from_millis(100), Duration::MAX);
-    let (_client, mut peer) = tokio::join!(connect(options), servers.accept());
-    for _ in 0..20 {
-        tokio::time::sleep(Duration::from_secs(11)).await;
-        drop(peer);
-        let lost = Instant::now();
-        peer = servers.accept().await;
-        assert!(
-            lost.elapsed() <= Duration::from_millis(110),
-            "{:?}",
-            lost.elapsed()
-        );
-    }
-}
-
-#[tokio::test]
-async fn no_time_for_the_first_connection_means_one_attempt() {
-    let (broker, proxy, _) = proxied(Duration::from_millis(20)).await;
-    let options = options(proxy.address()).first_connect(Duration::ZERO);
-    let cut = broker.on_connect().cut_after(0).once();
-    Client::connect(options.clone()).await.unwrap_err();
-    Client::connect(options).await.unwrap();
-    assert_eq!(cut.times_applied(), 1);
 }

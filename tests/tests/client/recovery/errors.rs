@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use amqp_client::Consume;
-use amqp_client::client::{NotReady, TopologyError};
-use amqp_client::codec::{Method, MethodId, ReplyCode};
-use amqp_tests::Version;
+use amqp_client::client::{ClientEvent, NotReady, TopologyError};
+use amqp_client::codec::{Method, MethodId, ReplyCode, channel, queue};
+use amqp_tests::{Peer, Version};
+use tokio::io::DuplexStream;
 
 use super::*;
+use crate::scripted::{accept_declare, connected, next_declare};
 
 on_each_version!(a_server_named_queue_that_is_down_is_not_replaced);
 
@@ -245,4 +247,133 @@ async fn a_transient_queue_fails_once_with_advice_on_v4_3() {
     client.declare(another).await.unwrap_err();
     healthy(&client).await;
     assert_eq!(client.metrics().reconnects, 1);
+}
+
+/// A client whose queue `changed` has another argument after the restart.
+async fn restarted_with_a_changed_queue() -> (Broker, Client, Arc<amqp_client::client::NotDeclared>)
+{
+    let broker = restartable().await;
+    let options = options(broker.address());
+    let mut events = options.events();
+    let client = connect(options).await;
+    let topology = Topology::new()
+        .queue(
+            QueueDeclare::new("changed")
+                .durable()
+                .message_ttl(Duration::from_secs(60)),
+        )
+        .queue(QueueDeclare::new("same").durable())
+        .exchange(ExchangeDeclare::new("news", ExchangeKind::Fanout))
+        .binding(Binding::queue("changed").to("news"));
+    client.declare(topology).await.unwrap();
+    let address = stop(broker, &client).await;
+    let broker = start(address).await;
+    broker.queue("changed").declare();
+    let error = soon("the event", async {
+        loop {
+            if let ClientEvent::NotRestored(error) = events.recv().await.unwrap() {
+                return error;
+            }
+        }
+    });
+    let error = error.await;
+    (broker, client, error)
+}
+
+#[tokio::test]
+async fn what_cannot_be_restored_is_reported_and_the_rest_is_restored() {
+    let (broker, client, error) = restarted_with_a_changed_queue().await;
+    assert_eq!(error.what, "the queue 'changed'");
+    client
+        .publisher()
+        .publish("", "same", message("tea"))
+        .await
+        .unwrap();
+    assert_eq!(broker.queue("same").ready(), 1);
+}
+
+#[tokio::test]
+async fn a_queue_that_the_application_restores_has_its_bindings() {
+    let (broker, client, _) = restarted_with_a_changed_queue().await;
+    let publisher = client.publisher();
+    // The binding is restored, and then deleted with the conflicting queue.
+    publisher.publish("news", "", message("tea")).await.unwrap();
+    broker.queue("changed").delete();
+    let queue = QueueDeclare::new("changed")
+        .durable()
+        .message_ttl(Duration::from_secs(60));
+    client.declare(Topology::new().queue(queue)).await.unwrap();
+    soon("the binding", async {
+        while publisher.publish("news", "", message("tea")).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_queue_that_is_restored_late_has_its_bindings() {
+    let (broker, client, _error) = restarted_with_a_changed_queue().await;
+    // The bindings go with the queue that was in the way.
+    assert!(broker.queue("changed").delete());
+    until("the repair", || client.health().is_ready()).await;
+    let publisher = client.publisher();
+    publisher.publish("news", "", message("tea")).await.unwrap();
+    assert_eq!(broker.queue("changed").ready(), 1);
+}
+
+#[tokio::test]
+async fn a_406_says_which_queue_and_which_argument() {
+    let (_broker, _client, error) = restarted_with_a_changed_queue().await;
+    assert_eq!(error.what, "the queue 'changed'");
+    assert_eq!(error.argument.as_deref(), Some("x-message-ttl"));
+    assert_eq!(
+        error
+            .to_string()
+            .split_once("; the broker says: ")
+            .unwrap()
+            .0,
+        "the queue 'changed' cannot be declared because its argument 'x-message-ttl' differs"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_exclusive_queue_that_is_still_held_is_tried_again() {
+    let (client, mut peer, mut servers) = connected().await;
+    let topology = Topology::new().queue(QueueDeclare::new("mine").exclusive());
+    let accept = async |peer: &mut Peer<DuplexStream>| {
+        let channel = peer.open_channel().await;
+        peer.accept_queue(channel).await;
+    };
+    let (declared, ()) = tokio::join!(client.declare(topology), accept(&mut peer));
+    declared.unwrap();
+    drop(peer);
+    let mut peer = servers.accept().await;
+    // The broker has not noticed yet that the old connection is dead.
+    for _ in 0..3 {
+        let channel = peer.open_channel().await;
+        let _: queue::Declare = peer.expect(channel).await;
+        peer.close_channel(channel, ReplyCode::RESOURCE_LOCKED, "exclusive")
+            .await;
+        let _: channel::CloseOk = peer.expect(channel).await;
+    }
+    assert!(!client.state().borrow().is_ready());
+    accept(&mut peer).await;
+    let mut state = client.state();
+    soon("the client", state.wait_for(|state| state.is_ready()))
+        .await
+        .unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_exclusive_queue_of_a_program_that_has_crashed_is_tried_again() {
+    let (client, mut peer, _servers) = connected().await;
+    let topology = Topology::new().queue(QueueDeclare::new("mine").exclusive());
+    let server = async {
+        let (channel, _) = next_declare(&mut peer).await.unwrap();
+        peer.close_channel(channel, ReplyCode::RESOURCE_LOCKED, "exclusive")
+            .await;
+        accept_declare(&mut peer).await;
+    };
+    tokio::join!(client.declare(topology), server).0.unwrap();
 }

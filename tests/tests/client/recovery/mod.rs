@@ -1,4 +1,4 @@
-//! Partial failures, and ten times the usual size: one broken thing breaks nothing else, and heals by itself.
+//! Recovery: one broken thing breaks nothing else, and heals by itself.
 
 use std::time::Duration;
 
@@ -11,7 +11,9 @@ use crate::support::*;
 
 mod bindings;
 mod channels;
+mod connecting;
 mod connections;
+mod consumers;
 mod copies;
 mod costly_messages;
 mod errors;
@@ -19,6 +21,7 @@ mod publishing;
 mod races;
 mod refusals;
 mod repairs;
+mod server_named;
 mod tokens;
 mod topology;
 

@@ -1,12 +1,15 @@
-//! One way to prepare a message, and the limit on attempts.
+//! Publishes during and after a recovery, how a message is prepared, and the limit on attempts.
 
-use amqp_client::client::FailureReason;
-use amqp_client::codec::{basic, exchange};
-use amqp_client::{QueueOverflow, QueueType};
+use std::sync::{Arc, Mutex};
+
+use amqp_client::client::{FailureReason, NotSentReason};
+use amqp_client::codec::{ReplyCode, basic, connection, exchange, short};
+use amqp_client::{Consume, QueueOverflow, QueueType};
 use amqp_tests::{Log, Version};
 use tracing::Level;
 
 use super::*;
+use crate::scripted::{connected, consume_ok};
 
 on_each_version!(
     a_direct_reply_is_not_unroutable,
@@ -104,7 +107,7 @@ async fn every_way_to_publish_survives_a_restart_of_v4_3() {
 /// The plugin returns each mandatory message that it holds back. It routes the others at once.
 #[tokio::test(start_paused = true)]
 async fn a_message_that_the_delayed_message_plugin_holds_back_is_not_mandatory() {
-    let (client, mut peer, _servers) = crate::scripted::connected().await;
+    let (client, mut peer, _servers) = connected().await;
     let kind = ExchangeKind::Other("x-delayed-message".try_into().unwrap());
     let topology = Topology::new().exchange(ExchangeDeclare::new("later", kind));
     let server = async {
@@ -166,4 +169,154 @@ async fn a_transaction_warns_once_of_a_queue_that_can_drop_its_messages() {
         }
         assert_eq!(log.count("queue=short"), warnings, "{exchange}/{key}");
     }
+}
+
+#[tokio::test]
+async fn publishes_are_confirmed_after_a_reconnect_too() {
+    let (broker, client) = stage().await;
+    let publisher = client.publisher().deadline(Duration::from_secs(3));
+    publisher.publish("", "work", message("tea")).await.unwrap();
+    reconnected(&client, || cut(&broker)).await;
+    // In confirm mode a nack is reported. Outside of it the publish would seem to succeed.
+    broker.on_publish("work").nack().always();
+    let failure = publisher
+        .publish("", "work", message("tea"))
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(failure.reason, FailureReason::Rejected),
+        "{failure}"
+    );
+}
+
+#[tokio::test]
+async fn publishes_that_were_open_settle_when_the_connection_goes() {
+    let (broker, client) = stage().await;
+    let hour = Duration::from_secs(3600);
+    let publisher = client.publisher().report_unknown().deadline(hour);
+    publisher.publish("", "work", message("tea")).await.unwrap();
+    let held = broker.on_publish("work").hold().always();
+    let publishes = (0..100).map(|_| publisher.publish("", "work", message("tea")));
+    let cut = async {
+        assert!(held.wait_until_applied(100).await);
+        cut(&broker);
+    };
+    let all = async { tokio::join!(futures_util::future::join_all(publishes), cut).0 };
+    for result in soon("the outcomes", all).await {
+        let failure = result.unwrap_err();
+        assert!(
+            matches!(failure.reason, FailureReason::Unknown(_)),
+            "{failure}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn publishing_during_recovery_waits_or_fails_as_chosen() {
+    let (broker, client) = stage().await;
+    let hour = Duration::from_secs(3600);
+    let failing = client.publisher().fail_while_disconnected().deadline(hour);
+    let short = client.publisher().deadline(Duration::from_millis(100));
+    let waiting = client.publisher();
+    let address = stop(broker, &client).await;
+    for publisher in [failing, short] {
+        let publish = publisher.publish("", "work", message("tea"));
+        let failure = soon("the failure", publish).await.unwrap_err();
+        let FailureReason::NotSent(NotSentReason::Disconnected) = failure.reason else {
+            panic!("{failure}");
+        };
+    }
+    let publish = waiting.publish("", "work", message("tea"));
+    let broker = async {
+        let broker = start(address).await;
+        broker.queue("work").declare();
+        broker
+    };
+    let (published, broker) = tokio::join!(publish, broker);
+    published.unwrap();
+    assert_eq!(broker.queue("work").ready(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_request_is_published_before_the_reply_consumer_is_back() {
+    let (client, mut peer, mut servers) = connected().await;
+    let consume = client.consume(Consume::new("replies").no_ack().tag("replies"));
+    let accept = async {
+        let channel = peer.open_channel().await;
+        peer.accept_consumer(channel, consume_ok("replies")).await;
+    };
+    let (subscription, ()) = tokio::join!(consume, accept);
+    let _subscription = subscription.unwrap();
+    drop(peer);
+    let mut peer = servers.accept().await;
+    let publisher = client.publisher();
+    let answered = Arc::new(Mutex::new(false));
+    let request = async {
+        let published = publisher.publish("", "requests", message("tea")).await;
+        published.unwrap();
+    };
+    let server = async {
+        let channel = peer.open_channel().await;
+        let _: basic::Consume = peer.expect(channel).await;
+        // A request would come now.
+        peer.expect_silence(Duration::from_secs(3)).await;
+        *answered.lock().unwrap() = true;
+        peer.send(channel, consume_ok("replies")).await;
+        let channel = peer.open_confirm_channel().await;
+        let request = peer.expect_publish().await;
+        assert_eq!(request.method.routing_key, short!("requests"));
+        peer.send_ack(channel, 1, false).await;
+    };
+    soon("the request", async { tokio::join!(request, server) }).await;
+}
+
+/// The client keeps a limited number of events that it has not looked at.
+#[tokio::test(start_paused = true)]
+async fn the_blocked_time_ends_even_if_its_event_is_lost() {
+    let (client, mut peer, _servers) = connected().await;
+    let plain = client.fire_and_forget();
+    let publish = plain.publish("", "nowhere", message("tea").mandatory());
+    let server = async {
+        peer.open_channel().await;
+        peer.expect_publish().await
+    };
+    let (sent, publish) = tokio::join!(publish, server);
+    sent.unwrap();
+    let reason = short!("low on memory");
+    peer.send(0, connection::Blocked { reason }).await;
+    until("blocked time", || client.metrics().blocked > Duration::ZERO).await;
+    peer.send(0, connection::Unblocked {}).await;
+    let returns = async {
+        for _ in 0..300 {
+            let code = ReplyCode::NO_ROUTE;
+            peer.send_return(&publish, code, "NO_ROUTE").await;
+        }
+    };
+    // The client reads them together.
+    tokio::task::unconstrained(returns).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let blocked = client.metrics().blocked;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(client.metrics().blocked, blocked);
+}
+
+/// Some queues may have a nacked message, and `NotSent` says that no queue has it.
+#[tokio::test(start_paused = true)]
+async fn a_nacked_publish_that_cannot_be_repeated_is_rejected() {
+    let (client, mut peer, _servers) = connected().await;
+    let server = async move {
+        let channel = peer.open_confirm_channel().await;
+        peer.expect_publish().await;
+        let reason = short!("low on memory");
+        peer.send(0, connection::Blocked { reason }).await;
+        let nack = basic::Nack {
+            delivery_tag: 1,
+            ..Default::default()
+        };
+        peer.send(channel, nack).await;
+    };
+    let publisher = client.publisher();
+    let (result, ()) = tokio::join!(publisher.publish("", "work", message("tea")), server);
+    let reason = result.unwrap_err().reason;
+    assert!(matches!(reason, FailureReason::Rejected), "{reason}");
 }

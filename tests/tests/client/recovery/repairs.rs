@@ -1,13 +1,15 @@
 //! What the client declares by itself, and who waits for that. The server is scripted, and time is virtual.
 
-use amqp_client::codec::{Method, MethodId, ReplyCode, channel};
+use amqp_client::client::TopologyError;
+use amqp_client::codec::{Method, MethodId, ReplyCode, channel, queue};
+use amqp_client::error::Operation;
 use amqp_tests::Peer;
 use amqp_tests::wire::Event;
 use tokio::io::DuplexStream;
 use tokio::time::{Instant, sleep};
 
 use super::*;
-use crate::scripted::connected;
+use crate::scripted::{RPC_DEADLINE, accept_declare, connected, next_declare, next_method, ready};
 
 const NO_EXCHANGE: &str = "NOT_FOUND - no exchange 'x' in vhost '/'";
 const QUEUE_DOWN: &str =
@@ -218,4 +220,163 @@ async fn declaring_an_exchange_again_repeats_no_bindings() {
     })
     .await;
     assert_eq!(bindings, 50);
+}
+
+fn queues(names: &[&'static str]) -> Topology {
+    let queues = names.iter().map(|name| QueueDeclare::new(*name));
+    queues.fold(Topology::new(), Topology::queue)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_declare_without_an_answer_does_not_stop_the_others() {
+    let (client, mut peer, _servers) = connected().await;
+    let server = async {
+        let (_, declare) = next_declare(&mut peer).await.unwrap();
+        assert_eq!(declare.queue, "stuck");
+        [
+            accept_declare(&mut peer).await,
+            accept_declare(&mut peer).await,
+        ]
+    };
+    let topology = queues(&["stuck", "second", "third"]);
+    let (error, others) = tokio::join!(client.declare(topology), server);
+    assert_eq!(others, ["second", "third"]);
+    let Err(TopologyError::Parts(failures)) = error else {
+        panic!("{error:?}");
+    };
+    assert_eq!(failures.len(), 1);
+    assert_eq!(failures[0].what, "the queue 'stuck'");
+    let operation = failures[0].error.operation();
+    assert_eq!(operation, Some(Operation::Reply(MethodId::QUEUE_DECLARE)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn queues_without_an_answer_delay_the_recovery_by_one_deadline_together() {
+    let (client, mut peer, mut servers) = connected().await;
+    let names = ["a", "b", "c", "d", "e", "f"];
+    let accept = async |peer: &mut Peer<DuplexStream>| {
+        let mut declared = Vec::new();
+        for _ in names {
+            declared.push(accept_declare(peer).await);
+        }
+        declared.sort();
+        assert_eq!(declared, names);
+    };
+    let (declared, ()) = tokio::join!(client.declare(queues(&names)), accept(&mut peer));
+    declared.unwrap();
+    drop(peer);
+    let mut peer = servers.accept().await;
+    let began = Instant::now();
+    for name in names {
+        let (_, declare) = next_declare(&mut peer).await.unwrap();
+        assert_eq!(declare.queue, name);
+    }
+    ready(&client).await;
+    assert!(began.elapsed() < RPC_DEADLINE, "{:?}", began.elapsed());
+    // The client tries them again later.
+    assert_eq!(client.health().not_ready().len(), names.len());
+    accept(&mut peer).await;
+    until("the repair", || client.health().is_ready()).await;
+}
+
+/// A client whose queue `work` was refused after a reconnect, because it exists with other arguments.
+async fn refused() -> (Client, Peer<DuplexStream>) {
+    let (client, mut peer, mut servers) = connected().await;
+    let declare = client.declare(queues(&["work"]));
+    tokio::join!(declare, accept_declare(&mut peer)).0.unwrap();
+    drop(peer);
+    let mut peer = servers.accept().await;
+    let (channel, _) = next_declare(&mut peer).await.unwrap();
+    peer.close_channel(channel, ReplyCode::PRECONDITION_FAILED, "other arguments")
+        .await;
+    ready(&client).await;
+    assert!(!client.health().is_ready());
+    (client, peer)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queue_that_was_declared_anew_is_not_repaired() {
+    let (client, mut peer) = refused().await;
+    let corrected = Topology::new().queue(QueueDeclare::new("work").durable());
+    let declare = client.declare(corrected);
+    tokio::join!(declare, accept_declare(&mut peer)).0.unwrap();
+    assert!(client.health().is_ready());
+    assert_eq!(next_declare(&mut peer).await, None);
+    assert!(client.health().is_ready());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_repair_goes_on_after_a_channel_could_not_be_opened() {
+    let (client, mut peer) = refused().await;
+    let _unanswered = next_method::<channel::Open>(&mut peer).await;
+    assert_eq!(accept_declare(&mut peer).await, "work");
+    until("the repair", || client.health().is_ready()).await;
+}
+
+/// The repair has the old arguments. The application's call must not end it, unless it succeeds.
+#[tokio::test(start_paused = true)]
+async fn a_queue_that_could_not_be_declared_anew_is_still_repaired() {
+    let (client, mut peer) = refused().await;
+    let server = async {
+        let (channel, _) = next_declare(&mut peer).await.unwrap();
+        peer.close_channel(channel, ReplyCode::PRECONDITION_FAILED, "other arguments")
+            .await;
+    };
+    let (error, ()) = tokio::join!(client.declare(queues(&["work"])), server);
+    error.unwrap_err();
+    assert!(!client.health().is_ready());
+    assert_eq!(accept_declare(&mut peer).await, "work");
+    until("the repair", || client.health().is_ready()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queue_is_not_deleted_while_the_repair_declares_it() {
+    let (client, mut peer) = refused().await;
+    let (repair, declare) = next_declare(&mut peer).await.unwrap();
+    let server = async {
+        // The broker could handle the two methods in any order.
+        peer.expect_silence(Duration::from_secs(1)).await;
+        let queue = declare.queue;
+        let ok = queue::DeclareOk {
+            queue,
+            ..Default::default()
+        };
+        peer.send(repair, ok).await;
+        peer.reply::<queue::Delete>(repair, queue::DeleteOk::default())
+            .await;
+    };
+    let (deleted, ()) = tokio::join!(client.delete(queues(&["work"])), server);
+    deleted.unwrap();
+    assert!(client.health().is_ready());
+    assert_eq!(next_declare(&mut peer).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn queues_without_an_answer_do_not_prevent_the_repair_of_a_later_queue() {
+    let (client, mut peer, mut servers) = connected().await;
+    let names = ["a", "b", "c", "slow"];
+    let server = async {
+        for _ in names {
+            accept_declare(&mut peer).await;
+        }
+    };
+    let (declared, ()) = tokio::join!(client.declare(queues(&names)), server);
+    declared.unwrap();
+    drop(peer);
+    let mut peer = servers.accept().await;
+    let mut next_slow = async || loop {
+        let (channel, declare) = next_declare(&mut peer).await.unwrap();
+        if declare.queue == "slow" {
+            return (channel, declare);
+        }
+    };
+    next_slow().await;
+    let (channel, declare) = next_slow().await;
+    tokio::time::sleep(RPC_DEADLINE / 2).await;
+    let ok = queue::DeclareOk {
+        queue: declare.queue,
+        ..Default::default()
+    };
+    peer.send(channel, ok).await;
+    until("the repair", || client.health().not_ready().len() == 3).await;
 }

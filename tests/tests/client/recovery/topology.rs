@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use amqp_client::codec::MethodId;
+use amqp_client::client::Settled;
+use amqp_client::codec::{MethodId, basic, queue};
 use amqp_client::{Connection, Consume, ExchangeDelete, QueueDelete};
 use amqp_tests::Version;
 use futures_util::future::join_all;
@@ -10,6 +11,9 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::*;
+use crate::scripted::{
+    accept_consumer, accept_declare, connected, next_declare, next_method, ready,
+};
 
 on_each_version!(
     a_queue_comes_back_with_its_auto_delete_exchange,
@@ -428,4 +432,144 @@ async fn calls_can_be_cancelled_at_any_await_and_made_by_thousands_of_tasks() {
         healthy(&client).await;
         assert_eq!(before, truth(&broker).await, "seed {seed}");
     }
+}
+
+#[tokio::test]
+async fn a_connection_lost_during_recovery_restarts_all_of_it() {
+    let (broker, client) = stage().await;
+    let topology = Topology::new()
+        .queue(QueueDeclare::new("first").exclusive())
+        .queue(QueueDeclare::new("second").exclusive());
+    client.declare(topology).await.unwrap();
+    let mut subscription = consume(&client, "second").await;
+    for method in [MethodId::QUEUE_DECLARE, MethodId::BASIC_CONSUME] {
+        let fault = broker.on_connect().cut_at(method).once();
+        reconnected(&client, || cut(&broker)).await;
+        assert_eq!(fault.times_applied(), 1);
+        assert!(broker.queue("first").exists());
+        broker.queue("second").put("tea");
+        assert_eq!(next(&mut subscription).await.ack(), Settled::Sent);
+    }
+}
+
+#[tokio::test]
+async fn what_was_deleted_stays_deleted_and_what_vanished_comes_back() {
+    let (broker, client) = stage().await;
+    let deleted = Topology::new().queue(QueueDeclare::new("deleted"));
+    let others = Topology::new()
+        .queue(QueueDeclare::new("unused").auto_delete())
+        .queue(QueueDeclare::new("used").auto_delete())
+        .queue(QueueDeclare::new("vanished").exclusive());
+    client.declare(deleted.clone()).await.unwrap();
+    client.declare(others).await.unwrap();
+    client.delete(deleted).await.unwrap();
+    let _used = consume(&client, "used").await;
+    drop(consume(&client, "unused").await);
+    until("the end of the unused queue", || {
+        !broker.queue("unused").exists()
+    })
+    .await;
+    reconnected(&client, || cut(&broker)).await;
+    let exists = |queue| broker.queue(queue).exists();
+    assert_eq!(
+        ["deleted", "unused", "used", "vanished"].map(exists),
+        [false, false, true, true]
+    );
+}
+
+#[tokio::test]
+async fn deleting_a_queue_that_the_server_has_not_named_deletes_no_other_one() {
+    let (broker, client) = stage().await;
+    let topology = Topology::new()
+        .exchange(ExchangeDeclare::new("news", ExchangeKind::Fanout))
+        .binding(Binding::queue("work").to("news"));
+    client.declare(topology).await.unwrap();
+    let named = Topology::new()
+        .server_named_queue("work", QueueDeclare::new("").exclusive())
+        .binding(Binding::queue("work").to("news"));
+    client.delete(named).await.unwrap();
+    let publisher = client.publisher();
+    publisher.publish("news", "", message("tea")).await.unwrap();
+    assert_eq!(broker.queue("work").ready(), 1);
+}
+
+#[tokio::test]
+async fn a_check_does_not_replace_a_declaration() {
+    let (broker, client) = stage().await;
+    let topology = Topology::new().queue(QueueDeclare::new("mine").exclusive());
+    client.declare(topology.clone()).await.unwrap();
+    client.declare(topology.passive()).await.unwrap();
+    reconnected(&client, || cut(&broker)).await;
+    assert!(broker.queue("mine").exists());
+}
+
+#[tokio::test]
+async fn a_passive_declare_stays_passive() {
+    let (broker, client) = stage().await;
+    let topology = Topology::new().queue(QueueDeclare::new("work").durable());
+    client.declare(topology.clone().passive()).await.unwrap();
+    let missing = Topology::new()
+        .queue(QueueDeclare::new("missing"))
+        .passive();
+    let error = client.declare(missing).await.unwrap_err();
+    // The error of several parts names the causes, too.
+    for part in ["the queue 'missing' cannot be declared", "NOT_FOUND"] {
+        assert!(error.to_string().contains(part), "{error}");
+    }
+    let address = stop(broker, &client).await;
+    let broker = start(address).await;
+    soon(
+        "the client",
+        client.state().wait_for(|state| state.is_ready()),
+    )
+    .await
+    .unwrap();
+    assert!(!broker.queue("work").exists());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queue_whose_last_subscription_ends_during_the_recovery_is_forgotten() {
+    let (client, mut peer, mut servers) = connected().await;
+    let topology = Topology::new().queue(QueueDeclare::new("used").auto_delete());
+    let declare = client.declare(topology);
+    tokio::join!(declare, accept_declare(&mut peer)).0.unwrap();
+    let (subscription, _) = tokio::join!(
+        client.consume(Consume::new("used")),
+        accept_consumer(&mut peer)
+    );
+    drop(peer);
+    let mut peer = servers.accept().await;
+    let (channel, declare) = next_declare(&mut peer).await.unwrap();
+    drop(subscription.unwrap());
+    let queue = declare.queue;
+    let ok = queue::DeclareOk {
+        queue,
+        ..Default::default()
+    };
+    peer.send(channel, ok).await;
+    ready(&client).await;
+    drop(peer);
+    assert_eq!(next_declare(&mut servers.accept().await).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queue_is_kept_if_the_next_subscription_starts_before_the_last_one_ends() {
+    let (client, mut peer, mut servers) = connected().await;
+    let topology = Topology::new().queue(QueueDeclare::new("used").auto_delete());
+    let declare = client.declare(topology);
+    tokio::join!(declare, accept_declare(&mut peer)).0.unwrap();
+    let consume = || client.consume(Consume::new("used"));
+    let (first, _) = tokio::join!(consume(), accept_consumer(&mut peer));
+    let server = async {
+        let next = next_method::<basic::Consume>(&mut peer).await;
+        let (channel, consume) = next.unwrap();
+        drop(first.unwrap());
+        let consumer_tag = consume.consumer_tag;
+        peer.send(channel, basic::ConsumeOk { consumer_tag }).await;
+    };
+    let (second, ()) = tokio::join!(consume(), server);
+    let _second = second.unwrap();
+    drop(peer);
+    let mut peer = servers.accept().await;
+    assert_eq!(accept_declare(&mut peer).await, "used");
 }

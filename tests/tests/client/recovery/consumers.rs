@@ -1,0 +1,271 @@
+//! How a subscription resumes after it has lost its consumer, its channel or its connection.
+
+use amqp_client::client::{Item, Settled};
+use amqp_client::codec::{MethodId, ReplyCode, basic, channel, connection, short};
+use amqp_client::{Consume, StreamOffset, table};
+use amqp_tests::Peer;
+use tokio::io::DuplexStream;
+use tokio::time::Instant;
+
+use super::*;
+use crate::scripted::{accept_consumer, connected, consume_ok, next_method, scripted};
+
+#[tokio::test]
+async fn a_consumer_resumes_or_its_stream_ends_with_an_error() {
+    let broker = restartable().await;
+    broker.queue("work").declare();
+    let options = options(broker.address()).give_up_consuming(Duration::ZERO);
+    let client = connect(options).await;
+    let mut subscription = consume(&client, "work").await;
+    for _ in 0..3 {
+        cut(&broker);
+        broker.queue("work").put("tea");
+        assert_eq!(next(&mut subscription).await.ack(), Settled::Sent);
+    }
+    // The next broker does not have the queue.
+    let address = stop(broker, &client).await;
+    let _broker = start(address).await;
+    assert!(soon("the end", subscription.next()).await.is_none());
+    let error = subscription.error().expect("a reason");
+    assert_eq!(error.closed().unwrap().code, ReplyCode::NOT_FOUND);
+}
+
+#[tokio::test]
+async fn the_prefetch_limit_holds_from_the_first_delivery_on() {
+    let (broker, client) = stage().await;
+    let consume = client.consume(Consume::new("work").prefetch(2));
+    let mut subscription = consume.await.unwrap();
+    for _ in 0..10 {
+        broker.queue("work").put("tea");
+    }
+    reconnected(&client, || cut(&broker)).await;
+    let (_one, _two) = (next(&mut subscription).await, next(&mut subscription).await);
+    assert_eq!(broker.queue("work").unacked(), 2);
+}
+
+#[tokio::test]
+async fn acks_of_the_old_connection_are_not_sent_on_the_new_one() {
+    let (broker, client) = stage().await;
+    broker.queue("work").put("tea");
+    let mut subscription = consume(&client, "work").await;
+    let old = next(&mut subscription).await;
+    cut(&broker);
+    let new = next(&mut subscription).await;
+    // Both deliveries have the tag 1.
+    assert_eq!(old.tag().number(), new.tag().number());
+    assert_eq!(old.ack(), Settled::ComesAgain);
+    client
+        .publisher()
+        .publish("", "work", message("coffee"))
+        .await
+        .unwrap();
+    assert_eq!(broker.queue("work").unacked(), 2);
+}
+
+#[tokio::test]
+async fn a_consumer_cancelled_by_the_server_starts_again_when_its_queue_is_back() {
+    let (broker, client) = stage().await;
+    let topology = || Topology::new().queue(QueueDeclare::new("moved").durable());
+    client.declare(topology()).await.unwrap();
+    let mut subscription = consume(&client, "moved").await;
+    client.delete(topology()).await.unwrap();
+    client.declare(topology()).await.unwrap();
+    broker.queue("moved").put("tea");
+    assert_eq!(next(&mut subscription).await.ack(), Settled::Sent);
+}
+
+#[tokio::test]
+async fn a_queue_that_its_consumer_misses_is_declared_again() {
+    let (broker, client) = stage().await;
+    let topology = Topology::new()
+        .exchange(ExchangeDeclare::new("news", ExchangeKind::Fanout))
+        .queue(QueueDeclare::new("mine").auto_delete())
+        .binding(Binding::queue("mine").to("news"));
+    client.declare(topology).await.unwrap();
+    let mut subscription = consume(&client, "mine").await;
+    for _ in 0..2 {
+        assert!(broker.queue("mine").delete());
+        let item = soon("the cancel", subscription.next_item()).await;
+        assert!(matches!(item, Some(Item::Interrupted(_))), "{item:?}");
+        until("the consumer", || broker.queue("mine").consumers() == 1).await;
+        until("the binding", || client.health().is_ready()).await;
+        let publisher = client.publisher();
+        publisher.publish("news", "", message("tea")).await.unwrap();
+        assert_eq!(next(&mut subscription).await.ack(), Settled::Sent);
+    }
+}
+
+#[tokio::test]
+async fn a_channel_closed_by_the_broker_recovers_by_itself() {
+    let (broker, client) = stage().await;
+    let mut subscription = consume(&client, "work").await;
+    let publisher = client.publisher();
+    publisher.publish("", "work", message("tea")).await.unwrap();
+    // The subscription was the first to wait.
+    let code = ReplyCode::PRECONDITION_FAILED;
+    broker.clients()[0].close_channel(1, code, "delivery acknowledgement timed out");
+    publisher.publish("", "work", message("tea")).await.unwrap();
+    // Deliveries from before the close of the channel are returned too, and are delivered again.
+    let mut acks = 0;
+    while acks < 2 {
+        acks += usize::from(next(&mut subscription).await.ack() == Settled::Sent);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_consume_ok_after_its_deadline_is_cancelled() {
+    let (client, mut peer, _servers) = connected().await;
+    let server = async {
+        let channel = peer.open_channel().await;
+        peer.reply::<basic::Qos>(channel, basic::QosOk {}).await;
+        let consume: basic::Consume = peer.expect(channel).await;
+        (channel, consume.consumer_tag)
+    };
+    let (error, (channel, tag)) = tokio::join!(client.consume(Consume::new("work")), server);
+    println!("{}", error.unwrap_err());
+    let consumer_tag = tag.clone();
+    peer.send(channel, basic::ConsumeOk { consumer_tag }).await;
+    // Closing the channel cancels its consumers too.
+    let event = peer.next_on(channel).await;
+    let method = event.method().expect("a method").id();
+    let cancels = [MethodId::BASIC_CANCEL, MethodId::CHANNEL_CLOSE];
+    assert!(cancels.contains(&method), "{method}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn tag_arguments_and_prefetch_of_a_consumer_are_kept() {
+    let (client, mut peer, mut servers) = connected().await;
+    let consume = Consume::new("work").priority(7).prefetch(3).exclusive();
+    let accept = async |peer: &mut Peer<DuplexStream>| {
+        let channel = peer.open_channel().await;
+        let qos = peer.reply::<basic::Qos>(channel, basic::QosOk {}).await;
+        let consume: basic::Consume = peer.expect(channel).await;
+        let consumer_tag = consume.consumer_tag.clone();
+        peer.send(channel, basic::ConsumeOk { consumer_tag }).await;
+        (qos, consume)
+    };
+    let (subscription, first) = tokio::join!(client.consume(consume), accept(&mut peer));
+    let subscription = subscription.unwrap();
+    assert_eq!(first.1.consumer_tag, *subscription.tag());
+    assert_eq!(first.0.prefetch_count, 3);
+    drop(peer);
+    let mut peer = servers.accept().await;
+    let second = accept(&mut peer).await;
+    assert_eq!(first, second);
+}
+
+/// Each start takes messages from their queue and puts them back. Quorum queues drop a message after 20 deliveries.
+#[tokio::test(start_paused = true)]
+async fn a_consumer_whose_channel_always_closes_starts_less_and_less_often() {
+    let (client, mut peer, _servers) = connected().await;
+    let consume = client.consume(Consume::new("work"));
+    let (subscription, mut channel) = tokio::join!(consume, accept_consumer(&mut peer));
+    let mut subscription = subscription.unwrap();
+    let _reader = tokio::spawn(async move { subscription.next().await.is_none() });
+    let began = Instant::now();
+    for _ in 0..20 {
+        peer.close_channel(channel, ReplyCode::INTERNAL_ERROR, "again")
+            .await;
+        channel = accept_consumer(&mut peer).await;
+    }
+    // The delays are random. Their sum is 70 seconds on average.
+    let took = began.elapsed();
+    assert!(took > Duration::from_secs(10), "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_subscription_goes_on_after_the_broker_did_not_answer() {
+    let (options, mut servers) = scripted();
+    let options = options.give_up_consuming(Duration::ZERO);
+    let (client, mut peer) = tokio::join!(connect(options), servers.accept());
+    let consume = client.consume(Consume::new("work"));
+    let (subscription, _) = tokio::join!(consume, accept_consumer(&mut peer));
+    let subscription = subscription.unwrap();
+    drop(peer);
+    let mut peer = servers.accept().await;
+    let _unanswered = next_method::<basic::Consume>(&mut peer).await.unwrap();
+    let reason = short!("low on memory");
+    peer.send(0, connection::Blocked { reason }).await;
+    accept_consumer(&mut peer).await;
+    peer.send(0, connection::Unblocked {}).await;
+    until("the consumer", || client.health().is_ready()).await;
+    assert!(subscription.error().is_none());
+}
+
+/// As a quorum queue without a majority does.
+#[tokio::test(start_paused = true)]
+async fn a_consumer_that_gets_no_answer_moves_to_the_spare_connection() {
+    let (client, mut peer, mut servers) = connected().await;
+    let (_subscription, _) = tokio::join!(consume(&client, "work"), accept_consumer(&mut peer));
+    drop(peer);
+    let mut main = servers.accept().await;
+    let _unanswered = next_method::<basic::Consume>(&mut main).await.unwrap();
+    let mut spare = servers.accept().await;
+    accept_consumer(&mut spare).await;
+    until("the consumer", || client.health().is_ready()).await;
+}
+
+/// RabbitMQ refuses `no_ack` for a stream, but the protocol allows it.
+#[tokio::test(start_paused = true)]
+async fn a_stream_without_acks_resumes_after_its_last_delivery() {
+    let (client, mut peer, mut servers) = connected().await;
+    let consume = Consume::new("log")
+        .tag("c")
+        .no_ack()
+        .stream_offset(StreamOffset::First);
+    let send_from_7 = async |peer: &mut Peer<_>, channel| {
+        peer.send(channel, consume_ok("c")).await;
+        for (tag, offset) in [(1, 7), (2, 8)] {
+            let properties = basic::Properties {
+                headers: Some(table! { "x-stream-offset" => offset }.into()),
+                ..basic::Properties::EMPTY
+            };
+            peer.send_deliver(channel, "c", tag, &properties, b"m")
+                .await;
+        }
+    };
+    let server = async {
+        let (channel, _) = next_method::<basic::Consume>(&mut peer).await.unwrap();
+        send_from_7(&mut peer, channel).await;
+    };
+    let (subscription, ()) = tokio::join!(client.consume(consume), server);
+    let mut subscription = subscription.unwrap();
+    let _delivery = soon("a delivery", subscription.next()).await.unwrap();
+
+    drop(peer);
+    let mut peer = servers.accept().await;
+    let (channel, consume) = next_method::<basic::Consume>(&mut peer).await.unwrap();
+    assert_eq!(consume.arguments.get_i64("x-stream-offset"), Some(7));
+    // The new consumer will get offset 8, so the old consumer's copy must not be delivered.
+    let next = tokio::time::timeout(Duration::from_secs(1), subscription.next());
+    assert!(next.await.is_err());
+    send_from_7(&mut peer, channel).await;
+    let delivery = soon("a delivery", subscription.next()).await.unwrap();
+    assert_eq!(
+        delivery.header("x-stream-offset").unwrap().as_i64(),
+        Some(8)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_consumer_that_makes_progress_is_restarted_without_a_growing_delay() {
+    let (client, mut peer, _servers) = connected().await;
+    tokio::spawn(async move {
+        let mut subscription = client.consume(Consume::new("q").tag("c")).await.unwrap();
+        while let Some(delivery) = subscription.next().await {
+            delivery.ack();
+        }
+    });
+    let began = tokio::time::Instant::now();
+    for _ in 0..20 {
+        let (channel, _) = next_method::<basic::Consume>(&mut peer).await.unwrap();
+        peer.send(channel, consume_ok("c")).await;
+        peer.send_deliver(channel, "c", 1, &basic::Properties::EMPTY, b"m")
+            .await;
+        peer.expect::<basic::Ack>(channel).await;
+        peer.close_channel(channel, ReplyCode::PRECONDITION_FAILED, "timed out")
+            .await;
+        peer.expect::<channel::CloseOk>(channel).await;
+    }
+    assert!(began.elapsed() <= Duration::from_secs(2));
+}
