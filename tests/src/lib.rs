@@ -2,6 +2,7 @@
 //!
 //! - [`rabbitmq`]: private RabbitMQ nodes, which a test starts, stops, freezes and kills.
 //! - [`peer`]: a scripted server in raw frames, over TCP or in memory with virtual time.
+//! - [`server`]: a peer that keeps track of its channels, and answers or misbehaves by itself.
 //! - [`raw`]: a client in raw frames, to ask a broker without the client under test. [`drain`] reads a queue.
 //! - [`proxy`]: a TCP proxy that cuts, holds, delays and throttles at chosen bytes, and lets a hook change frames.
 //! - [`wrong`]: hooks for that proxy, which make a broker break a rule.
@@ -26,6 +27,7 @@ pub mod proxy;
 mod queue;
 pub mod rabbitmq;
 pub mod raw;
+pub mod server;
 pub mod wire;
 pub mod wrong;
 

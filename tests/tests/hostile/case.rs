@@ -5,7 +5,7 @@ use std::time::Duration;
 use amqp_client::codec::{DecodeErrorKind, MethodId, ProtocolHeader, ReplyCode};
 use amqp_client::error::{Operation, Step, Violation};
 use amqp_client::{ConnectOptions, codec::DecodeError};
-use bytes::Bytes;
+pub(crate) use amqp_tests::server::{Act, Told};
 
 /// The channel that the server misbehaves on.
 pub(crate) const ON: u16 = 1;
@@ -84,37 +84,6 @@ pub(crate) enum Scene {
     UpdatingSecret,
     /// A message of 4 MiB is being sent, in confirm mode.
     Sending,
-}
-
-/// An action of the server.
-#[derive(Clone)]
-pub(crate) enum Act {
-    /// Sends these bytes.
-    Send(Bytes),
-    /// Sends these bytes this often, and reads meanwhile.
-    Repeat(Bytes, usize),
-    /// Sends the bytes that the function returns for 1, 2, 3 and so on, this often, and reads meanwhile.
-    Flood(usize, fn(u64) -> Vec<u8>),
-    /// The same without reading, as long as the client reads.
-    DeafFlood(usize, fn(u64) -> Vec<u8>),
-    /// Sends these bytes one by one, with a pause after each.
-    Drip(Bytes, Duration),
-    /// Only reads for this long.
-    Wait(Duration),
-    /// Reads nothing for this long.
-    Deaf(Duration),
-    /// Ends its half of the stream, and continues to read.
-    HalfClose,
-    /// Ends the stream in both directions.
-    HangUp,
-}
-
-/// Frames that the server receives: a method, how often, and the channel.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Told {
-    pub(crate) channel: u16,
-    pub(crate) method: MethodId,
-    pub(crate) times: usize,
 }
 
 /// The expected result.

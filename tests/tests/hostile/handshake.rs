@@ -10,12 +10,12 @@ use amqp_client::{ConnectOptions, Connection};
 use amqp_test_support::handshake::play_until;
 use amqp_test_support::scripted::no_task_left;
 use amqp_tests::peer::Peer;
+use amqp_tests::server::Server;
 use tokio::time::Instant;
 
 use super::case::{Case, End, Failure, Lost, Reason, Told};
 use super::memory::Memory;
 use super::open::{self, check_told, lost, plain};
-use super::peer::Server;
 use super::stage::PIPE;
 
 /// The default deadline of the handshake.
@@ -41,7 +41,7 @@ pub(crate) async fn run(case: Case, step: Step) {
         result = &mut opening => panic!("{name}: {result:?} before anything happened"),
         () = play_until(&mut peer, step) => {}
     }
-    let mut server = Server::new(peer, case.answers_close);
+    let mut server = Server::hostile(peer, case.answers_close);
     let memory = Memory::begin(memory);
     let began = Instant::now();
     let result = {

@@ -13,7 +13,6 @@ mod handshake;
 mod limits;
 mod memory;
 mod open;
-mod peer;
 mod play;
 mod sockets;
 mod stage;

@@ -8,13 +8,13 @@ use amqp_client::codec::{DecodeError, MethodId};
 use amqp_client::error::{CloseCause, Closed, Initiator, Violation};
 use amqp_client::{ConnectOptions, Connection, Event, Events, Outcome};
 use amqp_tests::peer::Peer;
+use amqp_tests::server::Server;
 use futures_util::future::poll_immediate;
 use tokio::io::DuplexStream;
 use tokio::time::{Instant, sleep};
 
 use super::case::{Case, End, Lost, ON, Reason, Scene, Told, WITNESS};
 use super::memory::Memory;
-use super::peer::Server;
 use super::stage::{Fate, Stage, finish, nothing_but, set, word};
 
 pub(crate) async fn run(case: Case) {
@@ -40,7 +40,7 @@ pub(crate) async fn run(case: Case) {
         mut events,
         mut waiting,
     } = set(scene, options(ConnectOptions::new())).await;
-    let mut server = Server::new(peer, answers_close);
+    let mut server = Server::hostile(peer, answers_close);
     let goes_on = matches!(end, End::Nothing | End::Outcomes(_) | End::ClosedByClient);
     let memory = Memory::begin(memory);
     let began = Instant::now();

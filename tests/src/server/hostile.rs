@@ -1,60 +1,76 @@
-//! Runs the actions of a case on a [`Peer`], and records what it receives.
+//! A server that misbehaves: it sends any bytes, and counts the methods that come back.
 
 use std::time::Duration;
 
-use amqp_client::codec::{Method, MethodId, OwnedFrame, ReplyCode, ShortStr, frame};
-use amqp_tests::peer::Peer;
-use amqp_tests::wire::Event;
+use amqp_codec::{Method, MethodId, OwnedFrame, ReplyCode, ShortStr, frame};
 use bytes::Bytes;
 use tokio::io::DuplexStream;
 use tokio::time::{sleep, timeout};
 
-use super::case::{Act, Told};
+use super::Server;
+use crate::Peer;
+use crate::wire::Event;
 
 /// The number of bytes to send before reading.
 const CHUNK: usize = 16 * 1024;
 /// If the client reads nothing for this long, it reads no more.
 const STUCK: Duration = Duration::from_secs(5);
 
-/// A server that misbehaves.
-pub(crate) struct Server {
-    /// `None` after it has closed the stream.
-    pub(crate) peer: Option<Peer<DuplexStream>>,
-    /// The received methods in their order. Repeated ones are counted.
-    pub(crate) heard: Vec<Told>,
-    /// The received closes.
-    pub(crate) closes: Vec<Close>,
-    /// Whether the client has ended the stream.
-    pub(crate) ended: bool,
-    answers_close: bool,
+/// An action of the server.
+#[derive(Clone)]
+pub enum Act {
+    /// Sends these bytes.
+    Send(Bytes),
+    /// Sends these bytes this often, and reads meanwhile.
+    Repeat(Bytes, usize),
+    /// Sends the bytes that the function returns for 1, 2, 3 and so on, this often, and reads meanwhile.
+    Flood(usize, fn(u64) -> Vec<u8>),
+    /// The same without reading, as long as the client reads.
+    DeafFlood(usize, fn(u64) -> Vec<u8>),
+    /// Sends these bytes one by one, with a pause after each.
+    Drip(Bytes, Duration),
+    /// Only reads for this long.
+    Wait(Duration),
+    /// Reads nothing for this long.
+    Deaf(Duration),
+    /// Ends its half of the stream, and continues to read.
+    HalfClose,
+    /// Ends the stream in both directions.
+    HangUp,
+}
+
+/// A method that the server has received.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Told {
+    /// The channel.
+    pub channel: u16,
+    /// The method.
+    pub method: MethodId,
+    /// How often it came in a row.
+    pub times: usize,
 }
 
 /// A received close.
 #[derive(Debug, Clone)]
-pub(crate) struct Close {
-    pub(crate) code: ReplyCode,
-    pub(crate) text: ShortStr<'static>,
+pub struct Close {
+    /// The reply code.
+    pub code: ReplyCode,
+    /// The reply text.
+    pub text: ShortStr<'static>,
 }
 
 impl Server {
-    pub(crate) fn new(mut peer: Peer<DuplexStream>, answers_close: bool) -> Self {
-        // The case limits how long it waits.
-        peer.set_deadline(Duration::from_secs(24 * 3600));
+    /// A server without a transcript, so that a test can measure the client's memory.
+    pub fn hostile(mut peer: Peer<DuplexStream>, answers_close: bool) -> Self {
         peer.forget_transcript();
         Server {
-            peer: Some(peer),
-            heard: Vec::new(),
-            closes: Vec::new(),
-            ended: false,
             answers_close,
+            ..Server::new(peer)
         }
     }
 
-    pub(crate) fn peer(&mut self) -> &mut Peer<DuplexStream> {
-        self.peer.as_mut().expect("the server has not hung up")
-    }
-
-    pub(crate) async fn act(&mut self, act: Act) {
+    /// Carries out an action.
+    pub async fn act(&mut self, act: Act) {
         match act {
             Act::Send(bytes) => self.peer().send_bytes(bytes).await,
             Act::Repeat(bytes, times) => {
@@ -120,7 +136,7 @@ impl Server {
     }
 
     /// Reads for as long as anything may arrive. Never ends.
-    pub(crate) async fn listen(&mut self) {
+    pub async fn listen(&mut self) {
         loop {
             self.listen_for(Duration::from_secs(3600)).await;
         }
