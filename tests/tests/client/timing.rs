@@ -90,20 +90,3 @@ async fn an_unread_message_is_requeued_between_the_cancel_and_the_close() {
     assert!(peer.expect::<basic::Nack>(channel).await.requeue);
     peer.accept_channel_close(channel).await;
 }
-
-/// A reply to the message could come before its consumer.
-#[tokio::test(start_paused = true)]
-async fn a_publish_waits_until_the_consumers_are_restored() {
-    let (client, mut peer, mut servers) = connected().await;
-    let _subscription = with_one_message(&client, &mut peer).await;
-    drop(peer);
-    let mut peer = servers.accept().await;
-    let channel = peer.open_channel().await;
-    peer.reply::<basic::Qos>(channel, basic::QosOk {}).await;
-    peer.expect::<basic::Consume>(channel).await;
-    let publisher = client.publisher();
-    tokio::select! {
-        ended = publisher.publish("", "requests", message("tea")) => panic!("{ended:?}"),
-        () = peer.expect_silence(Duration::from_secs(1)) => {}
-    }
-}

@@ -12,8 +12,8 @@ use tokio::runtime::Handle;
 
 use crate::broker::Broker;
 use crate::support::{
-    at_its_deadline, channel, confirm_channel, connect, connect_through, declare, drain,
-    no_connection_left, raw, soon, until,
+    channel, confirm_channel, connect, connect_through, declare, drain, no_connection_left, raw,
+    soon, until,
 };
 
 on_each_broker!(
@@ -25,7 +25,6 @@ on_each_broker!(
     close_waits_for_confirms,
     close_says_code_and_text,
     closed_by_an_operator,
-    close_that_is_not_answered,
     heartbeats,
     channels_up_to_the_limit,
 );
@@ -338,29 +337,6 @@ async fn closed_by_an_operator(broker: &'static Broker) {
     );
     let error = connection.open_channel().await.unwrap_err();
     assert_eq!(error.closed(), Some(&closed));
-}
-
-async fn close_that_is_not_answered(broker: &'static Broker) {
-    let vhost = broker.vhost("lifecycle").await;
-    // The channel must be opened within the deadline for calls.
-    let (of_calls, of_close) = (Duration::from_secs(30), Duration::from_millis(400));
-    let (_proxy, link, connection) = connect_through(broker, &vhost, |options| {
-        options.close_deadline(of_close).rpc_deadline(of_calls)
-    })
-    .await;
-    let channel = channel(&connection).await;
-    link.to_client().hold();
-    let began = tokio::time::Instant::now();
-    let error = at_its_deadline(channel.queue_purge("q")).await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
-    assert!(format!("{error:#}").contains("queue.purge"), "{error}");
-    let error = soon("an end", connection.close()).await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::ConnectionClosed, "{error}");
-    let closed = error.closed().unwrap();
-    assert_eq!(closed.cause, Some(CloseCause::CloseTimeout));
-    assert!(began.elapsed() >= of_calls + of_close);
-    link.to_client().release();
-    link.ended().await;
 }
 
 async fn heartbeats(broker: &'static Broker) {

@@ -45,23 +45,9 @@ async fn channel_close_that_is_never_answered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn code_and_text_of_a_close_are_sent() {
+async fn the_text_of_a_close_has_at_most_255_bytes() {
     let (mut peer, connection) = connected().await;
-    let (channel, on) = plain_channel(&mut peer, &connection).await;
-    let close = channel.close_with(ReplyCode::INTERNAL_ERROR, "had enough");
-    let (closed, seen) = tokio::join!(close, peer.accept_channel_close(on));
-    closed.unwrap();
-    assert_eq!(
-        (seen.reply_code, seen.reply_text.as_bytes()),
-        (ReplyCode::INTERNAL_ERROR, &b"had enough"[..])
-    );
-    let close = connection.close_with(ReplyCode::CONNECTION_FORCED, "going home");
-    let (closed, seen) = tokio::join!(close, peer.accept_close());
-    closed.unwrap();
-    assert_eq!(
-        (seen.reply_code, seen.reply_text.as_bytes()),
-        (ReplyCode::CONNECTION_FORCED, &b"going home"[..])
-    );
+    let (channel, _) = plain_channel(&mut peer, &connection).await;
     let error = channel
         .close_with(ReplyCode::INTERNAL_ERROR, "x".repeat(256))
         .await

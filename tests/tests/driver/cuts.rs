@@ -22,7 +22,7 @@ use super::support::{MemoryPeer, no_task_left, timed};
 
 /// The number of publishes in a session, and how many of them are in flight at once. A cut in the first window leaves
 /// publishes that are never sent, and a cut in the second follows settled ones. The cost grows with the square of the
-/// length, and `proto/tests/cuts.rs` has a longer session.
+/// length.
 const PUBLISHES: usize = 2 * WINDOW;
 const WINDOW: usize = 10;
 

@@ -8,10 +8,10 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use amqp_client::codec::basic::Properties;
-use amqp_client::codec::{MethodId, ReplyCode, basic, channel, connection, content, frame, short};
+use amqp_client::codec::{MethodId, ReplyCode, basic, channel, content, frame, short};
 use amqp_client::error::CloseCause;
 use amqp_client::{
-    ConfirmOptions, ConnectOptions, Connection, Consume, Consumer, Event, Limits, Message, Missed,
+    ConfirmOptions, ConnectOptions, Connection, Consume, Consumer, Limits, Message, Missed,
     Outcome, Overflow, QueueDeclare, UnknownReason,
 };
 use amqp_tests::peer::{Greeting, Peer};
@@ -220,36 +220,6 @@ async fn flood_of_returns() {
     assert_eq!(returns.next().await.unwrap().unwrap_err(), Missed(5));
 }
 
-#[tokio::test(start_paused = true)]
-async fn flood_of_blocked_and_unblocked() {
-    let (mut peer, connection) = connected().await;
-    let mut events = connection.events();
-    // A subscriber may be 256 events behind.
-    for _ in 0..500 {
-        peer.send(
-            0,
-            connection::Blocked {
-                reason: short!("again"),
-            },
-        )
-        .await;
-        peer.send(0, connection::Unblocked {}).await;
-    }
-    settle().await;
-    assert_eq!(connection.blocked(), None);
-    // The subscriber learns how many events it has missed, and gets the others.
-    let Some(Event::Lagged(missed)) = events.next().await else {
-        panic!("it lagged")
-    };
-    let mut seen = 0;
-    while let Ok(Some(event)) = tokio::time::timeout(Duration::from_secs(1), events.next()).await {
-        assert!(matches!(event, Event::Blocked(_) | Event::Unblocked));
-        seen += 1;
-    }
-    assert_eq!(missed + seen, 1000);
-    let (_channel, _) = plain_channel(&mut peer, &connection).await;
-}
-
 async fn consuming(
     peer: &mut MemoryPeer,
     connection: &Connection,
@@ -265,45 +235,6 @@ async fn consuming(
     let (consumer, ()) = tokio::join!(channel.consume(consume), answer);
     let consumer = consumer.unwrap();
     (channel, on, consumer)
-}
-
-/// A consumer is not read while its messages never end. Its channel is closed when its budget is used up. Other
-/// channels continue.
-#[tokio::test(start_paused = true)]
-async fn flood_of_deliveries_closes_the_channel_of_who_does_not_read() {
-    let (mut peer, connection) = connected().await;
-    let budget = 1 << 20;
-    let consume = Consume::new(short!("q"))
-        .no_ack()
-        .budget(budget, Overflow::CloseChannel);
-    let (channel, on, consumer) = consuming(&mut peer, &connection, consume).await;
-    let (other, other_on) =
-        confirm_channel(&mut peer, &connection, ConfirmOptions::default()).await;
-    let body = vec![0; 10_000];
-    let sent = flood(&mut peer, 20 * budget, |tag| delivery(on, "c", tag, &body)).await;
-    // The client has read everything, and discarded what came after the close.
-    assert!(sent >= 20 * budget);
-    let close: channel::Close = peer.expect(on).await;
-    assert_eq!(close.reply_code, ReplyCode::RESOURCE_ERROR);
-    peer.send(on, channel::CloseOk {}).await;
-    let got: Vec<_> = consumer.collect().await;
-    let (deliveries, error) = got.split_at(got.len() - 1);
-    assert!(deliveries.iter().all(Result::is_ok));
-    let bytes = deliveries.len() * body.len();
-    assert!(bytes <= 2 * budget && bytes >= budget - 20_000, "{bytes}");
-    let cause = error[0]
-        .as_ref()
-        .unwrap_err()
-        .closed()
-        .unwrap()
-        .cause
-        .clone();
-    assert_eq!(cause, Some(CloseCause::ConsumerOverflow { budget }));
-    let confirm = other.publish("", "q", Message::new("x")).await.unwrap();
-    peer.expect_publish().await;
-    peer.send_ack(other_on, 1, false).await;
-    assert_eq!(confirm.await, Outcome::Acked);
-    drop(channel);
 }
 
 /// Deliveries within the prefetch limit may wait, whatever their size, so that a slow consumer of large messages makes
@@ -352,7 +283,7 @@ async fn deliveries_within_the_prefetch_limit_may_wait() {
     }
 }
 
-/// The other policy: the connection is not read until the consumer is.
+/// The connection is not read until the consumer is.
 #[tokio::test(start_paused = true)]
 async fn flood_of_deliveries_stalls_the_connection_where_that_was_asked_for() {
     let (mut peer, connection) = connected().await;

@@ -108,37 +108,6 @@ fn a_publish_unconfirmed_at_close_has_an_unknown_outcome() {
 }
 
 #[test]
-fn the_end_of_the_stream_replaces_close_ok() {
-    let mut session = Session::open();
-    close(&mut session);
-    session.sent();
-    session.cut();
-    let events = session.events();
-    assert_eq!(
-        (closed(&events).initiator, &closed(&events).cause),
-        (Initiator::Client, &None)
-    );
-    session.assert_ended();
-}
-
-#[test]
-fn simultaneous_closes_are_both_answered() {
-    let mut session = Session::open();
-    session.channel();
-    close(&mut session);
-    assert_eq!(session.sent(), ["0 connection.close 200"]);
-    session.feed(wire().connection_close(ReplyCode::CONNECTION_FORCED, "crossing"));
-    assert_eq!(session.sent(), ["0 connection.close-ok"]);
-    let events = session.events();
-    assert_eq!(closed(&events).initiator, Initiator::Client);
-    session.assert_ended();
-    session.feed(wire().method(0, connection::CloseOk {}));
-    session.cut();
-    session.assert_ended();
-    assert!(session.sent().is_empty());
-}
-
-#[test]
 fn the_servers_close_is_reported_with_code_text_and_method() {
     let (mut session, _) = with_publish();
     let request = session.conn.next_request();

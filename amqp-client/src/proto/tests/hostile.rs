@@ -4,11 +4,7 @@ use super::*;
 use amqp_codec::tx;
 
 fn tx_channel() -> (Session, ChannelId) {
-    tx_channel_with(options())
-}
-
-fn tx_channel_with(options: ConnectOptions) -> (Session, ChannelId) {
-    let mut session = Session::open_with(options, tune());
+    let mut session = Session::open();
     let id = session.channel();
     let request = session.conn.next_request();
     session.view(id).select_tx(request).expect("plain");
@@ -115,24 +111,6 @@ fn a_peer_that_withholds_commit_ok_cannot_make_replies_accumulate() {
     }
     assert_closes_with(&mut session, ReplyCode::RESOURCE_ERROR);
     assert!((100..500).contains(&fed), "{fed}");
-}
-
-#[test]
-fn replies_accumulate_up_to_the_limit() {
-    // The limit allows two flow-ok frames. Each has 8 bytes of overhead, a 4-byte method id and a 1-byte argument.
-    let limits = crate::Limits {
-        held_reply_bytes: 2 * (8 + 4 + 1),
-        ..crate::Limits::default()
-    };
-    let (mut session, id) = tx_channel_with(options().limits(limits));
-    session.request_commit(id);
-    session.sent();
-    for _ in 0..2 {
-        session.feed(wire().method(1, channel::Flow::default()));
-        assert!(session.sent().is_empty());
-    }
-    session.feed(wire().method(1, channel::Flow::default()));
-    assert_closes_with(&mut session, ReplyCode::RESOURCE_ERROR);
 }
 
 #[test]

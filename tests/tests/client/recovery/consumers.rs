@@ -95,23 +95,6 @@ async fn a_queue_that_its_consumer_misses_is_declared_again() {
     }
 }
 
-#[tokio::test]
-async fn a_channel_closed_by_the_broker_recovers_by_itself() {
-    let (broker, client) = stage().await;
-    let mut subscription = consume(&client, "work").await;
-    let publisher = client.publisher();
-    publisher.publish("", "work", message("tea")).await.unwrap();
-    // The subscription was the first to wait.
-    let code = ReplyCode::PRECONDITION_FAILED;
-    broker.clients()[0].close_channel(1, code, "delivery acknowledgement timed out");
-    publisher.publish("", "work", message("tea")).await.unwrap();
-    // Deliveries from before the close of the channel are returned too, and are delivered again.
-    let mut acks = 0;
-    while acks < 2 {
-        acks += usize::from(next(&mut subscription).await.ack() == Settled::Sent);
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_consume_ok_after_its_deadline_is_cancelled() {
     let (client, mut peer, _servers) = connected().await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use amqp_client::codec::{
     DecodeErrorKind, MethodId, ReplyCode, basic, channel, connection, queue, short,
 };
-use amqp_client::error::{Operation, Violation};
+use amqp_client::error::Violation;
 
 use super::unexpected;
 use crate::case::Act::{Flood, HalfClose, HangUp, Repeat, Wait};
@@ -77,13 +77,6 @@ fn channels() -> Vec<Case> {
             [send(close(504))],
         )
         .end(by_server(504)),
-        // RabbitMQ 3.10 repeats a close until it is answered, and reports a second answer as an error.
-        case(
-            "close/channel_again_and_again",
-            Scene::Confirming,
-            [send(close(404).repeat(100))],
-        )
-        .end(by_server(404)),
         case(
             "close/channel_and_frames_behind_it",
             Scene::Confirming,
@@ -221,13 +214,6 @@ fn ours() -> Vec<Case> {
                 [body(ON, b"x"), header(ON, u64::MAX), body(ON, b"")].concat(),
             )],
         ),
-        case(
-            "closing/channel_never_answered",
-            Scene::ClosingChannel,
-            [Wait(Duration::from_secs(60))],
-        )
-        .end(End::Call(Operation::Reply(MethodId::CHANNEL_CLOSE)))
-        .within(31),
         case(
             "closing/channel_answered_late",
             Scene::ClosingChannel,

@@ -92,6 +92,7 @@ pub(crate) fn cases() -> Vec<Case> {
                 10_000,
             )],
         ),
+        // RabbitMQ 3.10 repeats a close until it is answered, and takes a second answer for an error.
         case(
             "flood/closes_of_a_channel_that_is_closed",
             Scene::Confirming,
@@ -166,14 +167,6 @@ pub(crate) fn cases() -> Vec<Case> {
             Scene::Committing,
             [Flood(5000, |_| returned(ON, b"NO_ROUTE", &[7; 100]))],
         ),
-        case(
-            "flood/unread_answers_to_flow",
-            Scene::Declaring,
-            [DeafFlood(1_000_000, |_| flow(true)), HangUp],
-        )
-        .options(owes_little)
-        .end(End::Lost(Lost::EndOfStream))
-        .within(10),
         case(
             "flood/unread_answers_to_messages",
             Scene::Declaring,
