@@ -53,12 +53,11 @@ impl<'a> Named<'a> {
         } = self;
         let path = match *suite {
             "misuse" => format!("tests/misuse/cases/{function}.rs"),
-            "connection" | "faults" | "secure" | "driver" | "harness" => {
+            "connection" | "faults" | "secure" | "driver" => {
                 format!("tests/tests/{suite}/{module}.rs")
             }
             "workload" => "tests/tests/workload/main.rs".to_owned(),
             "proto" => format!("amqp-client/src/proto/tests/{module}.rs"),
-            "auth" => "amqp-client/src/auth/tests.rs".to_owned(),
             "link" => format!("amqp-codec/src/link/{module}/tests.rs"),
             "codec" => format!("amqp-codec/tests/codec/{module}.rs"),
             other => panic!("no suite is called {other}"),
