@@ -1,8 +1,8 @@
 //! A [`Peer`] in memory that keeps track of its channels as a broker does, for tests that do not
 //! script each frame.
 //!
-//! A test calls [`Server::receive`] in a loop, and leaves to [`Server::answer`] whatever it does not
-//! want to treat itself. [`Server::act`] breaks the protocol.
+//! A test calls [`Server::receive`] in a loop, and leaves to [`Server::answer`] whatever it does
+//! not want to treat itself. [`Server::act`] breaks the protocol.
 
 mod hostile;
 
@@ -28,7 +28,7 @@ pub struct Server {
     pub peer: Option<Peer<DuplexStream>>,
     /// The channels in use, by their numbers.
     pub channels: BTreeMap<u16, Channel>,
-    /// The methods that came during [`act`](Self::act) and [`listen`](Self::listen), in their order.
+    /// The methods that came during [`act`](Self::act) and [`listen`](Self::listen), in order.
     pub heard: Vec<Told>,
     /// The closes among them.
     pub closes: Vec<Close>,
@@ -118,8 +118,8 @@ impl Server {
         Received::Method(on, method)
     }
 
-    /// Lets a method succeed, as [`Peer::answer`] does, and acks a publish. A consumer without a tag
-    /// is named after its queue. Returns `false` for a method that it does not expect.
+    /// Lets a method succeed, as [`Peer::answer`] does, and acks a publish. A consumer without a
+    /// tag is named after its queue. Returns `false` for a method that it does not expect.
     pub async fn answer(&mut self, on: u16, mut method: Method<'static>) -> bool {
         let channel: &mut Channel = self.channel(on);
         match &mut method {

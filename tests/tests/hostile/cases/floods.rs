@@ -92,7 +92,7 @@ pub(crate) fn cases() -> Vec<Case> {
                 10_000,
             )],
         ),
-        // RabbitMQ 3.10 repeats a close until it is answered, and takes a second answer for an error.
+        // RabbitMQ 3.10 repeats a close until it is answered, and a second answer is an error.
         case(
             "flood/closes_of_a_channel_that_is_closed",
             Scene::Confirming,
