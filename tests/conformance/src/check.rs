@@ -8,7 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::client::{Session, Stop};
 use crate::context::Context;
+use crate::edition::Change;
+use crate::extension::Extension;
 use crate::failure::Failure;
+use crate::harm::Harm;
+use crate::labels::Labels;
 
 /// A named check of one rule.
 pub struct Check {
@@ -29,6 +33,7 @@ pub struct Check {
     pub hurts: bool,
     /// How long it may take at most, cleaning up not counted.
     pub deadline: Duration,
+    pub(crate) labels: Labels,
     body: Body,
 }
 
@@ -118,6 +123,7 @@ pub fn check(name: &'static str) -> Builder {
         expects: "",
         hurts: false,
         deadline: DEADLINE,
+        labels: Labels::default(),
     }
 }
 
@@ -133,6 +139,7 @@ pub struct Builder {
     expects: &'static str,
     hurts: bool,
     deadline: Duration,
+    labels: Labels,
 }
 
 impl Builder {
@@ -185,6 +192,31 @@ impl Builder {
         self
     }
 
+    /// What is at stake if the rule is broken. Default: [`Harm::Valid`].
+    pub(crate) fn harm(mut self, harm: Harm) -> Self {
+        self.labels.stated_harm = Some(harm);
+        self
+    }
+
+    /// A broker that announces this extension has to pass, because the check needs no other feature
+    /// of RabbitMQ.
+    pub(crate) fn promised_by(mut self, extension: Extension) -> Self {
+        self.labels.promised_by = Some(extension);
+        self
+    }
+
+    /// The edition that added the check. Default: 1.
+    pub(crate) fn since(mut self, edition: u32) -> Self {
+        self.labels.since = edition;
+        self
+    }
+
+    /// What later editions have changed in it.
+    pub(crate) fn changed(mut self, changes: &'static [Change]) -> Self {
+        self.labels.changes = changes;
+        self
+    }
+
     /// What it does.
     pub fn run<F>(self, run: F) -> Check
     where
@@ -211,6 +243,7 @@ impl Builder {
             expects: self.expects,
             hurts: self.hurts,
             deadline: self.deadline,
+            labels: self.labels,
             body,
         }
     }

@@ -4,7 +4,9 @@ use amqp_codec::observer::{Breach, Rule};
 
 use crate::check::Source::{Spec, Text};
 use crate::check::{Builder, Check, check};
+use crate::extension;
 use crate::failure::Failure;
+use crate::harm::Harm;
 
 const GUIDE: &str = "Consumer Acknowledgements and Publisher Confirms";
 
@@ -57,43 +59,63 @@ impl Invariant {
     /// Its rule, as a check that is never run.
     pub(crate) fn rule(self) -> Check {
         let rule: Builder = match self {
-            Self::Channels => check("observer/channels").must(
-                Spec("channel.open"),
-                "a channel is opened once, and used only while it is open",
-            ),
-            Self::Confirms => check("observer/confirms").rabbitmq(
-                GUIDE,
-                "a confirm is for a publish of its channel that has had none",
-            ),
-            Self::Consumers => check("observer/consumers").must(
-                Spec("basic.deliver"),
-                "a delivery names a consumer of its channel",
-            ),
-            Self::Content => check("observer/content").must(
-                Text("4.2.6 Content Framing"),
-                "a message is a method, a header and the whole body",
-            ),
-            Self::DeliveryTags => check("observer/delivery-tags").rabbitmq(
-                GUIDE,
-                "the delivery tags of a channel are positive, and grow",
-            ),
-            Self::Methods => check("observer/methods").must(
-                Spec("basic.get and tx"),
-                "a reply has a request, and a method fits the mode of its channel",
-            ),
-            Self::Prefetch => check("observer/prefetch").must(
-                Spec("basic.qos.prefetch-count"),
-                "a consumer has no more unsettled deliveries than its prefetch",
-            ),
-            Self::Returns => check("observer/returns").rabbitmq(
-                GUIDE,
-                "only a mandatory message is returned: once, unchanged, and before its confirm",
-            ),
-            Self::Settlements => check("observer/settlements").must(
-                Spec("basic.ack"),
-                "a client settles only the deliveries that are outstanding",
-            ),
+            Self::Channels => check("observer/channels")
+                .must(
+                    Spec("channel.open"),
+                    "a channel is opened once, and used only while it is open",
+                )
+                .harm(Harm::Valid),
+            Self::Confirms => check("observer/confirms")
+                .rabbitmq(
+                    GUIDE,
+                    "a confirm is for a publish of its channel that has had none",
+                )
+                .harm(Harm::Messages)
+                .promised_by(extension::CONFIRMS),
+            Self::Consumers => check("observer/consumers")
+                .must(
+                    Spec("basic.deliver"),
+                    "a delivery names a consumer of its channel",
+                )
+                .harm(Harm::Messages),
+            Self::Content => check("observer/content")
+                .must(
+                    Text("4.2.6 Content Framing"),
+                    "a message is a method, a header and the whole body",
+                )
+                .harm(Harm::Messages),
+            Self::DeliveryTags => check("observer/delivery-tags")
+                .rabbitmq(
+                    GUIDE,
+                    "the delivery tags of a channel are positive, and grow",
+                )
+                .harm(Harm::Messages),
+            Self::Methods => check("observer/methods")
+                .must(
+                    Spec("basic.get and tx"),
+                    "a reply has a request, and a method fits the mode of its channel",
+                )
+                .harm(Harm::Valid),
+            Self::Prefetch => check("observer/prefetch")
+                .must(
+                    Spec("basic.qos.prefetch-count"),
+                    "a consumer has no more unsettled deliveries than its prefetch",
+                )
+                .harm(Harm::Valid),
+            Self::Returns => check("observer/returns")
+                .rabbitmq(
+                    GUIDE,
+                    "only a mandatory message is returned: once, unchanged, and before its confirm",
+                )
+                .harm(Harm::Messages)
+                .promised_by(extension::CONFIRMS),
+            Self::Settlements => check("observer/settlements")
+                .must(
+                    Spec("basic.ack"),
+                    "a client settles only the deliveries that are outstanding",
+                )
+                .harm(Harm::Messages),
         };
-        rule.run(async |_| Ok(()))
+        rule.since(5).run(async |_| Ok(()))
     }
 }

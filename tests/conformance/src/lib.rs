@@ -10,6 +10,7 @@
 //! The suite for clients is the command `client` of [`cli`], and the fuzzer is its command `fuzz`.
 
 mod basics;
+mod catalog;
 pub mod check;
 pub mod checks;
 pub mod cli;
@@ -28,7 +29,7 @@ mod harm;
 pub mod incident;
 mod input;
 mod invariants;
-mod names;
+mod labels;
 pub mod preflight;
 pub mod profile;
 mod record;

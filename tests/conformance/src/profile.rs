@@ -7,6 +7,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use crate::catalog;
 use crate::check::Check;
 use crate::edition;
 use crate::escape;
@@ -188,13 +189,13 @@ impl Profile {
 
     pub(crate) fn edition(&self) -> u32 {
         let listed = self.deviation.iter().map(|it| it.check.as_str());
-        let at_least = || edition::of_all(listed).min(edition::LAST_UNNAMED);
+        let at_least = || catalog::edition_of(listed).min(edition::LAST_UNNAMED);
         self.edition.map_or_else(at_least, NonZeroU32::get)
     }
 
     /// Whether the profile was written before the check was as it is now.
     pub(crate) fn predates(&self, check: &str) -> bool {
-        edition::is_newer(check, self.edition(), |it| self.deviation(it).is_some())
+        catalog::is_newer(check, self.edition(), |it| self.deviation(it).is_some())
     }
 
     /// Whether the profile was written when the check gave up at a capability that is not announced.

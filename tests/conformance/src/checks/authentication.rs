@@ -4,7 +4,8 @@ use amqp_codec::{LongStr, ReplyCode, ShortStr, Table, connection, short, table};
 
 use super::steps::{SLOW, expect_end_without_a_word};
 use crate::check::Source::{Spec, Text};
-use crate::{Check, Connection, Context, Failure, Login, check};
+use crate::harm::Harm;
+use crate::{Check, Connection, Context, Failure, Login, check, extension};
 
 const FAILURES: &str = "Authentication Failures Notification";
 const ACCESS_CONTROL: &str = "Access Control (Authentication, Authorisation) in RabbitMQ";
@@ -18,6 +19,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("PLAIN with a wrong password, from a client that announces no capabilities")
             .expects("the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let (user, _) = cx.credentials();
                 let mut login = with_plain(cx, user, "not the password");
@@ -32,6 +34,8 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("PLAIN with the user's name and a wrong password")
             .expects("connection.close 403")
+            .harm(Harm::Invalid)
+            .promised_by(extension::FAILURE_CLOSE)
             .run(async |cx| {
                 let (user, _) = cx.credentials();
                 refused(cx, &with_plain(cx, user, "not the password")).await
@@ -40,6 +44,7 @@ pub(super) fn checks() -> Vec<Check> {
             .rabbitmq(ACCESS_CONTROL, "an empty password is nobody's")
             .sends("PLAIN with the user's name and an empty password")
             .expects("connection.close 403")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let (user, _) = cx.credentials();
                 refused(cx, &with_plain(cx, user, "")).await
@@ -51,6 +56,8 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("PLAIN with a name that no user has, and the password of another")
             .expects("connection.close 403")
+            .harm(Harm::Invalid)
+            .promised_by(extension::FAILURE_CLOSE)
             .run(async |cx| {
                 let (_, password) = cx.credentials();
                 refused(cx, &with_plain(cx, "amqp-conformance.nobody", password)).await
@@ -62,6 +69,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("PLAIN with a wrong password, connection.tune-ok and connection.open in one piece")
             .expects("connection.close, or the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let (user, _) = cx.credentials();
                 let mut client = answered(cx, &with_plain(cx, user, "not the password")).await?;
@@ -79,6 +87,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.start-ok with the mechanism X-NONE")
             .expects("the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut login = silent(cx);
                 login.mechanism = short!("X-NONE");
@@ -92,6 +101,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.start-ok with the mechanism EXTERNAL and the user's name")
             .expects("the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut login = silent(cx);
                 login.mechanism = short!("EXTERNAL");
@@ -111,6 +121,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.start-ok with an empty mechanism")
             .expects("the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut login = silent(cx);
                 login.mechanism = ShortStr::EMPTY;
@@ -124,6 +135,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("PLAIN with a response without the octets of 0 that part name and password, no capabilities announced")
             .expects("the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let (user, password) = cx.credentials();
                 malformed_plain(cx, LongStr::from(format!("{user}{password}"))).await
@@ -135,6 +147,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("PLAIN with an empty response")
             .expects("the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| malformed_plain(cx, LongStr::EMPTY).await),
         check("authentication/amqplain-accepted")
             .rabbitmq(
@@ -156,6 +169,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("AMQPLAIN with the user's name and a wrong password")
             .expects("connection.close 403")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let (user, _) = cx.credentials();
                 require_amqplain(cx).await?;
@@ -168,6 +182,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("AMQPLAIN with a table that has no LOGIN")
             .expects("connection.close 403, or the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let response = table! { "PASSWORD" => cx.credentials().1 };
                 malformed_amqplain(cx, response.as_bytes()).await
@@ -179,6 +194,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("AMQPLAIN with what is no table")
             .expects("connection.close 403, or the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| malformed_amqplain(cx, b"\x05LOG").await),
         check("authentication/refused-once-let-in-next")
             .silent(

@@ -4,7 +4,8 @@ use amqp_codec::{MethodFields, ReplyCode, ShortStr, basic};
 
 use super::steps::{self, comes_back, shared};
 use crate::check::Source::Spec;
-use crate::{Check, Connection, Context, Failure, check, ensure_eq, extension, verify};
+use crate::harm::Harm;
+use crate::{Check, Connection, Context, Failure, check, edition, ensure_eq, extension, verify};
 
 pub(super) fn checks() -> Vec<Check> {
     [acks(), tags(), rejects(), nacks(), left(), recover()]
@@ -72,6 +73,7 @@ fn acks() -> Vec<Check> {
             .must(Spec("basic.ack.multiple"), "an ack without multiple is about the message with its tag alone")
             .sends("three messages got; basic.ack of the second; channel.close")
             .expects("the first and the third come back")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1", "2", "3"]).await?;
                 let tags = got_all(&mut client, &queue, 3).await?;
@@ -85,6 +87,7 @@ fn acks() -> Vec<Check> {
             )
             .sends("four messages got; basic.ack multiple of the third; channel.close")
             .expects("the fourth comes back")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1", "2", "3", "4"]).await?;
                 let tags = got_all(&mut client, &queue, 4).await?;
@@ -98,6 +101,7 @@ fn acks() -> Vec<Check> {
             )
             .sends("four messages got; basic.ack of the first and the third; basic.ack multiple of the fourth; basic.qos")
             .expects("basic.qos-ok; nothing comes back")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1", "2", "3", "4"]).await?;
                 let tags = got_all(&mut client, &queue, 4).await?;
@@ -114,6 +118,7 @@ fn acks() -> Vec<Check> {
             )
             .sends("two messages got; basic.ack 0 multiple; channel.close")
             .expects("nothing comes back")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1", "2"]).await?;
                 got_all(&mut client, &queue, 2).await?;
@@ -144,6 +149,7 @@ fn tags() -> Vec<Check> {
             )
             .sends("basic.ack 17 on a channel that delivered nothing")
             .expects("channel.close 406")
+            .harm(Harm::Invalid)
             .run(async |cx| refused(&mut cx.open_channel().await?, ack(17, false)).await),
         check("basic.ack/unknown-tag-with-multiple-refused")
             .must(
@@ -152,11 +158,13 @@ fn tags() -> Vec<Check> {
             )
             .sends("basic.ack 17 multiple on a channel that delivered nothing")
             .expects("channel.close 406")
+            .harm(Harm::Invalid)
             .run(async |cx| refused(&mut cx.open_channel().await?, ack(17, true)).await),
         check("basic.ack/zero-alone-refused")
             .rabbitmq(ACKS, "no message has the tag 0: without multiple it is refused with 406")
             .sends("a message got; basic.ack 0 without multiple")
             .expects("channel.close 406")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1"]).await?;
                 got(&mut client, &queue).await?;
@@ -169,6 +177,7 @@ fn tags() -> Vec<Check> {
             )
             .sends("a message got; basic.ack twice")
             .expects("channel.close 406")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1"]).await?;
                 let tag = got(&mut client, &queue).await?.0;
@@ -180,6 +189,7 @@ fn tags() -> Vec<Check> {
             .rabbitmq(ACKS, "a message that was rejected cannot be acknowledged: 406")
             .sends("a message got; basic.reject, basic.ack")
             .expects("channel.close 406")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1"]).await?;
                 let delivery_tag = got(&mut client, &queue).await?.0;
@@ -193,6 +203,7 @@ fn tags() -> Vec<Check> {
             )
             .sends("a message got on channel 1; basic.ack on channel 2; channel.close of channel 1")
             .expects("channel.close 406 on channel 2; the message comes back")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1"]).await?;
                 client.open_channel(3).await?;
@@ -208,6 +219,7 @@ fn tags() -> Vec<Check> {
             .rabbitmq(ACKS, "what was delivered with no-ack is not waiting for an acknowledgement: 406")
             .sends("a message got with no-ack; basic.ack of its tag")
             .expects("channel.close 406")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1"]).await?;
                 let got = client.expect_get(1, &queue).await?;
@@ -253,6 +265,7 @@ fn rejects() -> Vec<Check> {
             .must(Spec("basic.reject.requeue"), "a message rejected without requeue is discarded")
             .sends("a message got; basic.reject without requeue; channel.close")
             .expects("the message does not come back")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1"]).await?;
                 let delivery_tag = got(&mut client, &queue).await?.0;
@@ -266,6 +279,7 @@ fn rejects() -> Vec<Check> {
             )
             .sends("a message got; basic.reject with requeue; a consumer on another channel")
             .expects("the same message")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1"]).await?;
                 let delivery_tag = got(&mut client, &queue).await?.0;
@@ -310,6 +324,7 @@ fn rejects() -> Vec<Check> {
             .rabbitmq(ACKS, "rejecting what was never delivered is a channel error: 406")
             .sends("basic.reject 17 on a channel that delivered nothing")
             .expects("channel.close 406")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let reject = basic::Reject { delivery_tag: 17, ..Default::default() };
                 refused(&mut cx.open_channel().await?, reject).await
@@ -334,6 +349,8 @@ fn nacks() -> Vec<Check> {
             .rabbitmq(NACKS, "a nack without multiple and requeue discards one message")
             .sends("two messages got; basic.nack of the first; channel.close")
             .expects("the second comes back")
+            .harm(Harm::Messages)
+            .promised_by(extension::NACK)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1", "2"]).await?;
                 client.uses(extension::NACK)?;
@@ -345,6 +362,8 @@ fn nacks() -> Vec<Check> {
             .rabbitmq(NACKS, "a nack with multiple discards all messages up to its tag")
             .sends("three messages got; basic.nack multiple of the second; channel.close")
             .expects("the third comes back")
+            .harm(Harm::Messages)
+            .promised_by(extension::NACK)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1", "2", "3"]).await?;
                 client.uses(extension::NACK)?;
@@ -356,6 +375,8 @@ fn nacks() -> Vec<Check> {
             .rabbitmq(NACKS, "a nack with multiple and requeue gives all messages up to its tag back to their queue")
             .sends("three messages got; basic.nack multiple of the second with requeue; basic.get of all")
             .expects("the first and the second, redelivered")
+            .harm(Harm::Messages)
+            .promised_by(extension::NACK)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1", "2", "3"]).await?;
                 client.uses(extension::NACK)?;
@@ -372,6 +393,8 @@ fn nacks() -> Vec<Check> {
             .rabbitmq(NACKS, "a nack of tag 0 with multiple is about all messages outstanding")
             .sends("two messages got; basic.nack 0 multiple; channel.close")
             .expects("nothing comes back")
+            .harm(Harm::Messages)
+            .promised_by(extension::NACK)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1", "2"]).await?;
                 client.uses(extension::NACK)?;
@@ -383,6 +406,8 @@ fn nacks() -> Vec<Check> {
             .rabbitmq(NACKS, "a nack of what was never delivered is a channel error: 406")
             .sends("basic.nack 17 on a channel that delivered nothing")
             .expects("channel.close 406")
+            .harm(Harm::Invalid)
+            .promised_by(extension::NACK)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.uses(extension::NACK)?;
@@ -400,6 +425,7 @@ fn left() -> Vec<Check> {
             )
             .sends("two messages got; channel.close; a consumer on another channel")
             .expects("both messages in their order, redelivered")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1", "2"]).await?;
                 got_all(&mut client, &queue, 2).await?;
@@ -419,6 +445,7 @@ fn left() -> Vec<Check> {
             )
             .sends("a message consumed on one connection, whose stream then ends; a consumer on another connection")
             .expects("the message, redelivered")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let queue = cx.queue("shared");
                 let mut other = cx.open_channel().await?;
@@ -472,6 +499,7 @@ fn recover() -> Vec<Check> {
             )
             .sends("a consumer with two messages, not acknowledged; basic.recover with requeue")
             .expects("basic.recover-ok and both messages, redelivered, in any order")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1", "2"]).await?;
                 client.consume(1, &queue, "only", false).await?;
@@ -487,6 +515,7 @@ fn recover() -> Vec<Check> {
             )
             .sends("a consumer with a message, not acknowledged; basic.recover without requeue")
             .expects("basic.recover-ok and the message, redelivered, in any order")
+            .changed(&[edition::PLAINER_QUEUES])
             .run(async |cx| {
                 let (mut client, queue) = shared(cx).await?;
                 client.publish(1, "", &queue, "1").await?;

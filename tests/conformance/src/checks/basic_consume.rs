@@ -5,7 +5,8 @@ use amqp_codec::{MethodFields, ReplyCode, ShortStr, basic, queue, short, table};
 
 use super::steps::{comes_back, delivered, filled, shared};
 use crate::check::Source::{Spec, Text};
-use crate::{Check, Connection, Failure, check, ensure, ensure_eq, extension, verify};
+use crate::harm::Harm;
+use crate::{Check, Connection, Failure, check, edition, ensure, ensure_eq, extension, verify};
 
 pub(super) fn checks() -> Vec<Check> {
     [
@@ -49,6 +50,7 @@ fn consume() -> Vec<Check> {
             .must(Spec("basic.consume"), "basic.consume is answered by consume-ok")
             .sends("basic.consume of an empty queue")
             .expects("basic.consume-ok")
+            .since(2)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &[]).await?;
                 client.consume(1, &queue, "only", true).await
@@ -175,6 +177,7 @@ fn consume() -> Vec<Check> {
                 "a consumer with no-ack and a message; basic.cancel, channel.close; a consumer on another channel",
             )
             .expects("the message; it does not come back")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1"]).await?;
                 client.open_channel(2).await?;
@@ -195,6 +198,7 @@ fn refusals() -> Vec<Check> {
             )
             .sends("basic.consume from a name that no queue has")
             .expects("channel.close 404")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let consume = basic::Consume {
@@ -214,6 +218,8 @@ fn refusals() -> Vec<Check> {
             )
             .sends("basic.consume twice with the same tag")
             .expects("connection.close 530")
+            .harm(Harm::Invalid)
+            .changed(&[edition::PLAINER_QUEUES])
             .run(async |cx| {
                 let (mut client, queue) = shared(cx).await?;
                 client.consume(1, &queue, "same", true).await?;
@@ -340,6 +346,7 @@ fn sharing() -> Vec<Check> {
             )
             .sends("consumers on two channels with prefetch 1 each; two messages; acks of both; two more messages")
             .expects("each consumer gets two")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &[]).await?;
                 for channel in [2, 3] {
@@ -369,6 +376,7 @@ fn sharing() -> Vec<Check> {
             )
             .sends("a consumer, another with x-priority 10; three messages")
             .expects("all to the second")
+            .promised_by(extension::PRIORITIES)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &[]).await?;
                 client.uses(extension::PRIORITIES)?;
@@ -418,6 +426,7 @@ fn cancel() -> Vec<Check> {
             )
             .sends("a message consumed; basic.cancel; basic.ack; channel.close")
             .expects("cancel-ok; the message does not come back")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1"]).await?;
                 client.open_channel(2).await?;
@@ -445,6 +454,7 @@ fn cancel() -> Vec<Check> {
             .must(Spec("basic.cancel"), "basic.cancel is answered by cancel-ok")
             .sends("basic.consume of an empty queue, basic.cancel")
             .expects("basic.cancel-ok")
+            .since(2)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &[]).await?;
                 client.consume(1, &queue, "only", true).await?;
@@ -481,6 +491,7 @@ fn cancel() -> Vec<Check> {
             .rabbitmq("Consumer Cancel Notification", "a client that can take it is told that its consumer ended with its queue")
             .sends("a consumer; queue.delete on another channel")
             .expects("basic.cancel with the tag on the consumer's channel")
+            .promised_by(extension::CANCEL_NOTIFY)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &[]).await?;
                 client.uses(extension::CANCEL_NOTIFY)?;
@@ -495,6 +506,7 @@ fn cancel() -> Vec<Check> {
             .rabbitmq("Consumer Cancel Notification", "a client that did not announce consumer_cancel_notify is not told")
             .sends("a login without capabilities; a consumer; queue.delete on another channel; basic.qos")
             .expects("basic.qos-ok, and no basic.cancel before it")
+            .promised_by(extension::CANCEL_NOTIFY)
             .run(async |cx| {
                 let mut login = cx.login();
                 login.client_properties = table! { "product" => "amqp-conformance" };
@@ -566,6 +578,8 @@ fn qos() -> Vec<Check> {
             .must(Spec("basic.qos.prefetch-count"), "a message that is requeued by basic.reject makes room for one delivery")
             .sends("basic.qos 2; eight messages to a consumer; three times basic.reject with requeue; queue.declare passive")
             .expects("one or two outstanding deliveries at queue.declare-ok")
+            .harm(Harm::Valid)
+            .since(5)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["body"; 8]).await?;
                 let reject = |delivery_tag: u64| basic::Reject { delivery_tag, requeue: true, ..Default::default() };
@@ -575,6 +589,9 @@ fn qos() -> Vec<Check> {
             .rabbitmq("Consumer Prefetch", "a message that is requeued by basic.nack makes room for one delivery")
             .sends("basic.qos 2; eight messages to a consumer; three times basic.nack with requeue; queue.declare passive")
             .expects("one or two outstanding deliveries at queue.declare-ok")
+            .harm(Harm::Valid)
+            .promised_by(extension::NACK)
+            .since(5)
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["body"; 8]).await?;
                 client.uses(extension::NACK)?;
@@ -585,6 +602,7 @@ fn qos() -> Vec<Check> {
             .must(Spec("basic.qos"), "basic.qos is answered by qos-ok")
             .sends("basic.qos without a limit")
             .expects("basic.qos-ok")
+            .since(2)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.barrier(1).await
@@ -623,6 +641,7 @@ fn qos() -> Vec<Check> {
             .rabbitmq("Consumer Prefetch", "without global, each new consumer of the channel has a limit of its own")
             .sends("basic.qos 1; consumers of two queues on one channel; two messages to each; basic.get on another channel")
             .expects("one message to each consumer; the others are got")
+            .promised_by(extension::PER_CONSUMER_QOS)
             .run(async |cx| {
                 let (mut client, one) = filled(cx, &[]).await?;
                 let two = cx.name("second");
@@ -712,6 +731,7 @@ fn reply_to() -> Vec<Check> {
             .rabbitmq(REPLY_TO, "who consumes from amq.rabbitmq.reply-to gets the answers to what the channel publishes with it")
             .sends("basic.consume no-ack from amq.rabbitmq.reply-to; a request with that as reply-to; an answer to what arrives")
             .expects("a reply-to with a name of its own in the request; the answer")
+            .promised_by(extension::REPLY_TO)
             .run(async |cx| {
                 let requests = cx.name("requests");
                 let mut client = cx.open_channel().await?;
@@ -739,6 +759,8 @@ fn reply_to() -> Vec<Check> {
             .rabbitmq(REPLY_TO, "consuming from amq.rabbitmq.reply-to without no-ack is refused: 406")
             .sends("basic.consume from amq.rabbitmq.reply-to with acknowledgements")
             .expects("channel.close 406")
+            .harm(Harm::Invalid)
+            .promised_by(extension::REPLY_TO)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.uses(extension::REPLY_TO)?;
@@ -750,6 +772,8 @@ fn reply_to() -> Vec<Check> {
             .rabbitmq(REPLY_TO, "publishing with reply-to amq.rabbitmq.reply-to before consuming from it is refused: 406")
             .sends("basic.publish with reply-to amq.rabbitmq.reply-to on a channel without such a consumer")
             .expects("channel.close 406")
+            .harm(Harm::Invalid)
+            .promised_by(extension::REPLY_TO)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.uses(extension::REPLY_TO)?;

@@ -4,6 +4,7 @@ use amqp_codec::basic::{self, Properties};
 use amqp_codec::{ReplyCode, queue, table};
 
 use crate::check::Source::Spec;
+use crate::harm::Harm;
 use crate::{Check, check, ensure, ensure_eq, verify};
 
 pub(super) fn checks() -> Vec<Check> {
@@ -30,6 +31,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("basic.get from a name that no queue has")
             .expects("channel.close 404")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let get = basic::Get {
@@ -49,6 +51,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a publish with properties, headers and a body of several frames; basic.get")
             .expects("basic.get-ok with the same")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let queue = cx.name("content");
                 let mut client = cx.open_channel().await?;
@@ -122,6 +125,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a message; basic.get, then basic.get on another channel")
             .expects("the message, then basic.get-empty")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let queue = cx.name("once");
                 let mut client = cx.open_channel().await?;

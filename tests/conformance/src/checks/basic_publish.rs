@@ -5,7 +5,8 @@ use amqp_codec::{ReplyCode, ShortStr, exchange, short};
 
 use super::steps::dead_end;
 use crate::check::Source::Spec;
-use crate::{Check, Failure, check, ensure_eq, extension};
+use crate::harm::Harm;
+use crate::{Check, Failure, check, edition, ensure_eq, extension};
 
 pub(super) fn checks() -> Vec<Check> {
     vec![
@@ -16,6 +17,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("basic.publish to a name that no exchange has")
             .expects("channel.close 404, and another channel goes on")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.open_channel(2).await?;
@@ -30,6 +32,9 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("confirm.select, basic.publish mandatory with a key that no queue has")
             .expects("basic.return 312 with the content, then basic.ack 1")
+            .harm(Harm::Messages)
+            .promised_by(extension::CONFIRMS)
+            .changed(&[edition::AVOIDS_DEFAULT_EXCHANGE])
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.confirm_select(1).await?;
@@ -58,6 +63,8 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("confirm.select, 100 times basic.publish to a queue")
             .expects("acks that cover 1 to 100; 100 messages in the queue")
+            .harm(Harm::Messages)
+            .promised_by(extension::CONFIRMS)
             .run(async |cx| {
                 let queue = cx.name("confirmed");
                 let mut client = cx.open_channel().await?;
@@ -100,6 +107,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("basic.publish with a key that no queue has; basic.qos")
             .expects("basic.qos-ok, and nothing before it")
+            .changed(&[edition::AVOIDS_DEFAULT_EXCHANGE])
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let exchange = dead_end(cx, &mut client, 1).await?;
@@ -113,6 +121,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("basic.publish mandatory to a queue; basic.qos; basic.get")
             .expects("basic.qos-ok first; the message")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let queue = cx.name("routed");
                 let mut client = cx.open_channel().await?;
@@ -130,6 +139,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a fanout bound to a queue and to an exchange without bindings; basic.publish mandatory to it")
             .expects("no return; the message in the queue")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (fanout, dead_end) = (cx.exchange("fanout"), cx.exchange("dead end"));
                 let queue = cx.name("one");

@@ -6,7 +6,8 @@ use amqp_codec::{Limits, ReplyCode, ShortStr, Table, Value, exchange, short, tab
 use super::steps::dead_end;
 use crate::check::Source::Spec;
 use crate::event::Content;
-use crate::{Check, Connection, Context, Failure, check, ensure_eq, verify};
+use crate::harm::Harm;
+use crate::{Check, Connection, Context, Failure, check, edition, ensure_eq, extension, verify};
 
 pub(super) fn checks() -> Vec<Check> {
     [contents(), order(), exceptions()]
@@ -64,6 +65,7 @@ fn contents() -> Vec<Check> {
             .should(Spec("basic.publish.mandatory rule 01"), RULE)
             .sends("basic.publish mandatory with several properties and headers")
             .expects("the same properties")
+            .changed(&[edition::AVOIDS_DEFAULT_EXCHANGE])
             .run(async |cx| {
                 let properties = Properties {
                     content_type: Some(short!("text/plain")),
@@ -81,6 +83,7 @@ fn contents() -> Vec<Check> {
             .should(Spec("basic.publish.mandatory rule 01"), RULE)
             .sends("basic.publish mandatory without a body; basic.qos")
             .expects("basic.return and a header of size 0, no body frame; then basic.qos-ok")
+            .changed(&[edition::AVOIDS_DEFAULT_EXCHANGE])
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let returned = returned(cx, &mut client, &Properties::EMPTY, b"").await?;
@@ -91,6 +94,7 @@ fn contents() -> Vec<Check> {
             .should(Spec("basic.publish.mandatory rule 01"), RULE)
             .sends("basic.publish mandatory with a body of 300,000 octets")
             .expects("the same body")
+            .changed(&[edition::AVOIDS_DEFAULT_EXCHANGE])
             .run(async |cx| {
                 let body: Vec<u8> = (0..300_000_u32).map(|at| (at % 251) as u8).collect();
                 let mut client = cx.open_channel().await?;
@@ -104,6 +108,7 @@ fn contents() -> Vec<Check> {
             )
             .sends("basic.publish mandatory with BCC of a queue that does not exist, and another header")
             .expects("basic.return with the other header alone")
+            .changed(&[edition::AVOIDS_DEFAULT_EXCHANGE])
             .run(async |cx| {
                 let mut headers = table! { "kept" => 1 };
                 let nobody = [Value::from("amqp-conformance.nobody")].into_iter().collect();
@@ -128,6 +133,7 @@ fn order() -> Vec<Check> {
             )
             .sends("50 mandatory messages, every second one to a queue")
             .expects("the 25 others; in which order is observed")
+            .changed(&[edition::AVOIDS_DEFAULT_EXCHANGE])
             .run(async |cx| {
                 let queue = cx.name("routed");
                 let mut client = cx.open_channel().await?;
@@ -159,6 +165,7 @@ fn order() -> Vec<Check> {
             )
             .sends("a mandatory message on channel 2, which no queue takes; basic.qos on channel 1")
             .expects("basic.return on channel 2, nothing on channel 1")
+            .changed(&[edition::AVOIDS_DEFAULT_EXCHANGE])
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.open_channel(2).await?;
@@ -174,6 +181,9 @@ fn order() -> Vec<Check> {
             )
             .sends("confirm.select; ten mandatory messages that no queue takes")
             .expects("ten returns; no message is acked before it was returned; all ten are acked")
+            .harm(Harm::Messages)
+            .promised_by(extension::CONFIRMS)
+            .changed(&[edition::AVOIDS_DEFAULT_EXCHANGE])
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.confirm_select(1).await?;
@@ -211,6 +221,7 @@ fn exceptions() -> Vec<Check> {
             )
             .sends("an exchange with an alternate that has a queue; basic.publish mandatory with a key that is not bound")
             .expects("no return; the message in that queue")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (main, spare, queue) = (cx.exchange("main"), cx.exchange("spare"), cx.name("end"));
                 let mut client = cx.open_channel().await?;
@@ -238,6 +249,8 @@ fn exceptions() -> Vec<Check> {
             )
             .sends("a mandatory message that no queue takes, one that a queue takes; basic.get")
             .expects("basic.return; then the second message")
+            .harm(Harm::Messages)
+            .changed(&[edition::AVOIDS_DEFAULT_EXCHANGE])
             .run(async |cx| {
                 let queue = cx.name("routed");
                 let mut client = cx.open_channel().await?;

@@ -4,7 +4,8 @@ use amqp_codec::{ReplyCode, ShortStr, basic, channel, frame, queue, short};
 
 use super::steps::{ANY_HARD, shared};
 use crate::check::Source::{Spec, Text};
-use crate::{Check, Connection, Failure, check, ensure, ensure_eq};
+use crate::harm::Harm;
+use crate::{Check, Connection, Failure, check, edition, ensure, ensure_eq};
 
 pub(super) fn checks() -> Vec<Check> {
     vec![
@@ -12,6 +13,7 @@ pub(super) fn checks() -> Vec<Check> {
             .must(Spec("channel.open"), "channel.open is answered by open-ok")
             .sends("channel.open")
             .expects("channel.open-ok")
+            .since(2)
             .run(async |cx| {
                 let mut client = cx.open().await?;
                 client.open_channel(1).await
@@ -23,6 +25,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("channel.open twice")
             .expects("connection.close 504")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.send(1, channel::Open::default()).await?;
@@ -79,6 +82,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("channel.open on the number above the server's channel-max")
             .expects("connection.close with a code other than 541")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open().await?;
                 let Some(above) = highest(&client).checked_add(1) else {
@@ -95,6 +99,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("channel.open on 0")
             .expects("connection.close with a code other than 541")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open().await?;
                 client.send(0, channel::Open::default()).await?;
@@ -178,6 +183,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("queue.declare on a channel that was never opened")
             .expects("connection.close 504")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open().await?;
                 client.send(1, declare(&cx.name("unopened"))).await?;
@@ -190,6 +196,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("basic.publish with its content on a channel that was never opened")
             .expects("connection.close 504")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.publish(2, "", cx.name("unopened"), "body").await?;
@@ -202,6 +209,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a content header on a channel that was never opened")
             .expects("connection.close 504 or 505")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let header = [0, 60, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -216,6 +224,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("channel.close on a channel that was never opened")
             .expects("connection.close 504")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.send(2, close("")?).await?;
@@ -370,6 +379,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("channel.close-ok on an open channel")
             .expects("connection.close with a code other than 541")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.send(1, channel::CloseOk {}).await?;
@@ -382,6 +392,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("channel.open-ok on an open channel")
             .expects("connection.close with a code other than 541")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.send(1, channel::OpenOk::default()).await?;
@@ -407,6 +418,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a consumer, channel.flow without active, a publish, channel.flow with active")
             .expects("flow-ok without active, nothing; then flow-ok with active, and the delivery")
+            .changed(&[edition::PLAINER_QUEUES])
             .run(async |cx| {
                 let (mut client, queue) = shared(cx).await?;
                 client.consume(1, &queue, "consumer", true).await?;

@@ -4,7 +4,8 @@ use amqp_codec::{ReplyCode, basic, connection, table, tx};
 
 use super::steps::dead_end;
 use crate::check::Source::{Spec, Text};
-use crate::{Check, Failure, check, ensure_eq, extension};
+use crate::harm::Harm;
+use crate::{Check, Failure, check, edition, ensure_eq, extension};
 
 pub(super) fn checks() -> Vec<Check> {
     [races(), blocked(), operator()]
@@ -22,6 +23,7 @@ fn races() -> Vec<Check> {
             )
             .sends("100 publishes and channel.close in one go; queue.declare passive on another channel")
             .expects("close-ok; 100 messages in the queue")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let queue = cx.name("flushed");
                 let mut client = cx.open_channel().await?;
@@ -61,6 +63,7 @@ fn races() -> Vec<Check> {
             )
             .sends("200 messages, a consumer without limit, channel.close at once; a consumer on another channel")
             .expects("close-ok; all 200 messages")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let queue = cx.name("busy");
                 let mut client = cx.open_channel().await?;
@@ -85,6 +88,7 @@ fn races() -> Vec<Check> {
             )
             .sends("tx.select, a publish, tx.commit and channel.close in one go; basic.get on another channel")
             .expects("close-ok, with or without commit-ok before it; the message")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let queue = cx.name("committed");
                 let mut client = cx.open_channel().await?;
@@ -108,6 +112,7 @@ fn blocked() -> Vec<Check> {
             .sends("an alarm; a publish; the end of the alarm; basic.get")
             .expects("connection.blocked with a reason; connection.unblocked; the message is there")
             .hurts()
+            .promised_by(extension::BLOCKED)
             .run(async |cx| {
                 let queue = cx.name("blocked");
                 let mut client = cx.open_channel().await?;
@@ -130,6 +135,7 @@ fn blocked() -> Vec<Check> {
             .sends("a queue filled by one connection; an alarm; basic.get on another connection; the end of the alarm")
             .expects("the message; no connection.blocked on that connection")
             .hurts()
+            .promised_by(extension::BLOCKED)
             .run(async |cx| {
                 let queue = cx.queue("consumed");
                 let mut publisher = cx.open_channel().await?;
@@ -153,6 +159,8 @@ fn blocked() -> Vec<Check> {
             .sends("a login without capabilities; an alarm; a publish; the end of the alarm; basic.qos")
             .expects("basic.qos-ok, and nothing before it")
             .hurts()
+            .promised_by(extension::BLOCKED)
+            .changed(&[edition::AVOIDS_DEFAULT_EXCHANGE])
             .run(async |cx| {
                 let mut login = cx.login();
                 login.client_properties = table! { "product" => "amqp-conformance" };

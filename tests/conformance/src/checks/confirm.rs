@@ -5,7 +5,8 @@ use amqp_codec::{ReplyCode, ShortStr, channel, confirm, content, frame, queue, t
 
 use super::steps::dead_end;
 use crate::connection::Confirm;
-use crate::{Check, Connection, Context, Failure, check, ensure, ensure_eq, extension};
+use crate::harm::Harm;
+use crate::{Check, Connection, Context, Failure, check, edition, ensure, ensure_eq, extension};
 
 pub(super) fn checks() -> Vec<Check> {
     [select(), numbering(), settling()]
@@ -22,6 +23,7 @@ fn select() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "confirm.select is answered by select-ok")
             .sends("confirm.select")
             .expects("confirm.select-ok")
+            .promised_by(extension::CONFIRMS)
             .run(async |cx| cx.open_channel().await?.confirm_select(1).await),
         check("confirm.select/twice-is-fine")
             .rabbitmq(
@@ -30,6 +32,7 @@ fn select() -> Vec<Check> {
             )
             .sends("confirm.select, a publish, confirm.select, a publish")
             .expects("select-ok both times; confirms of 1 and 2")
+            .promised_by(extension::CONFIRMS)
             .run(async |cx| {
                 let queue = cx.name("confirmed");
                 let mut client = cx.open_channel().await?;
@@ -48,6 +51,7 @@ fn select() -> Vec<Check> {
             )
             .sends("confirm.select no-wait, a publish")
             .expects("basic.ack 1, and nothing before it")
+            .promised_by(extension::CONFIRMS)
             .run(async |cx| {
                 let queue = cx.name("confirmed");
                 let mut client = cx.open_channel().await?;
@@ -72,6 +76,8 @@ fn select() -> Vec<Check> {
             )
             .sends("tx.select, confirm.select")
             .expects("channel.close 406")
+            .harm(Harm::Invalid)
+            .promised_by(extension::CONFIRMS)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.uses(extension::CONFIRMS)?;
@@ -89,6 +95,7 @@ fn select() -> Vec<Check> {
             )
             .sends("confirm.select, tx.select")
             .expects("channel.close 406")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.confirm_select(1).await?;
@@ -110,6 +117,8 @@ fn numbering() -> Vec<Check> {
             )
             .sends("three publishes, confirm.select, one publish")
             .expects("basic.ack 1, and no other")
+            .harm(Harm::Messages)
+            .promised_by(extension::CONFIRMS)
             .run(async |cx| {
                 let queue = cx.name("confirmed");
                 let mut client = cx.open_channel().await?;
@@ -126,6 +135,8 @@ fn numbering() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "each channel numbers its own publishes")
             .sends("confirm.select on two channels, two publishes on the first, one on the second")
             .expects("1 and 2 confirmed on the first channel, 1 on the second")
+            .harm(Harm::Messages)
+            .promised_by(extension::CONFIRMS)
             .run(async |cx| {
                 let queue = cx.name("confirmed");
                 let mut client = cx.open_channel().await?;
@@ -147,6 +158,8 @@ fn numbering() -> Vec<Check> {
                 "two confirmed publishes, channel.close, channel.open, confirm.select, a publish",
             )
             .expects("basic.ack 1 on the new channel")
+            .harm(Harm::Messages)
+            .promised_by(extension::CONFIRMS)
             .run(async |cx| {
                 let queue = cx.name("confirmed");
                 let mut client = cx.open_channel().await?;
@@ -166,6 +179,9 @@ fn numbering() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "the confirms that a closed channel was owed do not reach the next channel with its number")
             .sends("five times: 20 persistent publishes and channel.close in one write, channel.open, confirm.select, a publish")
             .expects("basic.ack 1 on each new channel, and no other")
+            .harm(Harm::Messages)
+            .promised_by(extension::CONFIRMS)
+            .since(5)
             .run(none_from_an_earlier_channel),
     ]
 }
@@ -245,6 +261,8 @@ fn settling() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "every publish is confirmed once, however many are under way")
             .sends("confirm.select; 1,000 publishes to a queue without waiting")
             .expects("acks that cover 1 to 1,000, none of them twice; the queue has 1,000 messages")
+            .harm(Harm::Messages)
+            .promised_by(extension::CONFIRMS)
             .run(async |cx| {
                 let queue = cx.name("confirmed");
                 let mut client = cx.open_channel().await?;
@@ -262,6 +280,8 @@ fn settling() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "a message that no queue takes, and that is not mandatory, is acked")
             .sends("confirm.select; a publish with a key that no queue has")
             .expects("basic.ack 1")
+            .promised_by(extension::CONFIRMS)
+            .changed(&[edition::AVOIDS_DEFAULT_EXCHANGE])
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.confirm_select(1).await?;
@@ -273,6 +293,7 @@ fn settling() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "a persistent message to a durable queue is acked once it is on disk")
             .sends("confirm.select; ten persistent messages to a durable queue")
             .expects("acks that cover 1 to 10")
+            .promised_by(extension::CONFIRMS)
             .run(async |cx| {
                 let queue = cx.queue("durable");
                 let mut client = cx.open_channel().await?;
@@ -290,6 +311,8 @@ fn settling() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "a message for several queues is confirmed once, when all of them have it")
             .sends("a fanout with three queues; confirm.select; a publish; basic.get from each queue after the ack")
             .expects("one basic.ack; the message in each queue")
+            .harm(Harm::Messages)
+            .promised_by(extension::CONFIRMS)
             .run(async |cx| {
                 let exchange = cx.exchange("fanout");
                 let mut client = cx.open_channel().await?;
@@ -311,6 +334,7 @@ fn settling() -> Vec<Check> {
             .rabbitmq("Queue Length Limit", "a message that a full queue refuses is nacked, others under way are acked")
             .sends("a queue with room for one and reject-publish, full; confirm.select; publishes to it and to another queue in turn")
             .expects("nacks of those to the full queue, acks of the others")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (full, other) = (cx.name("full"), cx.name("other"));
                 let mut client = cx.open_channel().await?;
@@ -332,6 +356,7 @@ fn settling() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "every publish is confirmed, also when its queue is deleted")
             .sends("confirm.select; 20 publishes to a queue, and queue.delete after them without waiting")
             .expects("confirms of 1 to 20 and queue.delete-ok, in any order")
+            .promised_by(extension::CONFIRMS)
             .run(async |cx| {
                 let queue = cx.name("deleted");
                 let mut client = cx.open_channel().await?;
@@ -349,6 +374,8 @@ fn settling() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "a publish to an exchange that does not exist is no nack: it closes the channel with 404")
             .sends("confirm.select; a publish to an exchange that does not exist")
             .expects("channel.close 404, and no confirm before it")
+            .harm(Harm::Invalid)
+            .promised_by(extension::CONFIRMS)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.confirm_select(1).await?;
@@ -359,6 +386,7 @@ fn settling() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "publishes on a channel without confirm.select are not confirmed")
             .sends("a publish on a channel as it was opened; basic.get; basic.qos")
             .expects("no basic.ack; the message")
+            .promised_by(extension::CONFIRMS)
             .run(async |cx| {
                 let queue: ShortStr = cx.name("plain");
                 let mut client = cx.open_channel().await?;

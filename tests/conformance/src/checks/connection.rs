@@ -7,6 +7,7 @@ use amqp_codec::{MethodFields, ReplyCode, ShortStr, channel, connection, exchang
 
 use super::steps::ANY_HARD;
 use crate::check::Source::{Spec, Text};
+use crate::harm::Harm;
 use crate::{Check, Connection, Context, Event, Failure, check, ensure, ensure_eq};
 
 pub(super) fn checks() -> Vec<Check> {
@@ -59,6 +60,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("queue.declare exclusive, basic.consume, connection.close")
             .expects("connection.close-ok, and a broker that serves others")
+            .since(2)
             .run(async |cx| {
                 let queue = cx.name("consumed");
                 let mut client = cx.open_channel().await?;
@@ -104,6 +106,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("100 times basic.publish and connection.close, without waiting; queue.declare passive on another connection")
             .expects("100 messages in the queue")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let mut observer = cx.open_channel().await?;
                 let queue = cx.queue("flushed");
@@ -122,6 +125,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.close on channel 1")
             .expects("connection.close 503")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.send(1, close(ReplyCode::REPLY_SUCCESS, "")?).await?;
@@ -134,6 +138,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("channel.open twice")
             .expects("connection.close with the class 20 and the method 10")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.send(1, channel::Open::default()).await?;
@@ -147,6 +152,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("channel.open twice")
             .expects("connection.close with a text")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.send(1, channel::Open::default()).await?;
@@ -160,6 +166,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("channel.open twice; after the close a declare, a publish and a get; then close-ok")
             .expects("no answer to any of them")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.open_channel(2).await?;
@@ -182,6 +189,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("channel.open twice; after the server's close, connection.close")
             .expects("connection.close-ok")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.send(1, channel::Open::default()).await?;
@@ -196,6 +204,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("channel.open twice on one connection; a declare on another")
             .expects("connection.close 504 on one; queue.declare-ok on the other")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut other = cx.open_channel().await?;
                 let mut client = cx.open_channel().await?;
@@ -210,6 +219,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.close-ok")
             .expects(ANY)
+            .harm(Harm::Invalid)
             .run(async |cx| refused_on_0(cx, connection::CloseOk {}).await),
         check("connection/half-closed-stream-ends")
             .should(
@@ -230,6 +240,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.start on an open connection")
             .expects(ANY)
+            .harm(Harm::Invalid)
             .run(async |cx| refused_on_0(cx, connection::Start::default()).await),
         check("connection.start-ok/again-refused")
             .must(
@@ -238,6 +249,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.start-ok on an open connection")
             .expects(ANY)
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let login = cx.login();
                 let start_ok = connection::StartOk {
@@ -255,6 +267,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.tune-ok on an open connection")
             .expects(ANY)
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let tune_ok = connection::TuneOk { channel_max: 1, frame_max: 4096, heartbeat: 0 };
                 refused_on_0(cx, tune_ok).await
@@ -266,6 +279,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.secure-ok on an open connection")
             .expects(ANY)
+            .harm(Harm::Invalid)
             .run(async |cx| refused_on_0(cx, connection::SecureOk::default()).await),
         check("queue.declare-ok/from-client-refused")
             .must(
@@ -274,6 +288,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("queue.declare-ok on an open channel")
             .expects(ANY)
+            .harm(Harm::Invalid)
             .run(async |cx| refused_on_1(cx, queue::DeclareOk::default()).await),
         check("exchange.declare-ok/from-client-refused")
             .must(
@@ -282,6 +297,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("exchange.declare-ok on an open channel")
             .expects(ANY)
+            .harm(Harm::Invalid)
             .run(async |cx| refused_on_1(cx, exchange::DeclareOk {}).await),
         check("basic.consume-ok/from-client-refused")
             .must(
@@ -290,6 +306,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("basic.consume-ok on an open channel")
             .expects(ANY)
+            .harm(Harm::Invalid)
             .run(async |cx| refused_on_1(cx, basic::ConsumeOk::default()).await),
         check("basic.deliver/from-client-refused")
             .must(
@@ -298,6 +315,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("basic.deliver with a content on an open channel")
             .expects(ANY)
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let deliver = basic::Deliver { consumer_tag: short!("c"), delivery_tag: 1, ..Default::default() };

@@ -4,6 +4,7 @@ use amqp_codec::{ReplyCode, ShortStr, connection, short};
 
 use super::steps::{ANY_HARD, expect_error_before_open, tune_ok_sent};
 use crate::check::Source::Spec;
+use crate::harm::Harm;
 use crate::{Check, Context, Failure, check};
 
 pub(super) fn checks() -> Vec<Check> {
@@ -33,6 +34,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.open with a name of 255 octets that no virtual host has")
             .expects("connection.close 530 or 402, or 501 or 502 for what is no name; or the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| refused(cx, ShortStr::try_from("v".repeat(255))?, NO_NAME).await),
         check("connection.open/name-not-utf-8-refused")
             .must(
@@ -41,6 +43,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.open with the name ff fe")
             .expects("connection.close 530 or 402, or 501 or 502 for what is no text; or the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| refused(cx, ShortStr::try_from(vec![0xFF, 0xFE])?, NO_NAME).await),
         check("connection.open/name-with-odd-characters-refused")
             .must(
@@ -49,6 +52,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.open with a name of path, format and quote characters")
             .expects("connection.close 530 or 402, or the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 refused(cx, short!("../~p %2f 'none' \"none\" $none #none"), MISSING).await
             }),
@@ -59,6 +63,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.open with an empty name")
             .expects("an error, or connection.open-ok; which one is observed")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = tune_ok_sent(cx).await?;
                 client.send(0, connection::Open::default()).await?;
@@ -71,6 +76,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.open on an open connection")
             .expects("connection.close with a code other than 541")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open().await?;
                 let open = connection::Open {

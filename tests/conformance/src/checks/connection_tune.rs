@@ -5,6 +5,7 @@ use amqp_codec::{channel, connection, frame, table};
 
 use super::steps::{ANY_HARD, SLOW, expect_end_without_a_word, open_with, tuned};
 use crate::check::Source::{Spec, Text};
+use crate::harm::Harm;
 use crate::{Check, Context, Failure, check, ensure, ensure_eq};
 
 pub(super) fn checks() -> Vec<Check> {
@@ -39,6 +40,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.tune-ok with a frame-max of 4095")
             .expects("the end of the stream, or connection.close")
+            .harm(Harm::Invalid)
             .run(async |cx| match refused(cx, |_| Some(limits(10, 4095))).await {
                 // That there is no negotiated close is said of what is too large alone.
                 Err(failure) if failure.found.starts_with("connection.close ") => Ok(()),
@@ -51,6 +53,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.tune-ok with a frame-max one above the server's")
             .expects("the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let above = |limit: u32| limit.checked_add(1).filter(|_| limit > 0);
                 refused(cx, |tune| Some(limits(tune.channel_max, above(tune.frame_max)?))).await
@@ -62,6 +65,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.tune-ok with a channel-max one above the server's")
             .expects("the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let above = |limit: u16| limit.checked_add(1).filter(|_| limit > 0);
                 refused(cx, |tune| Some(limits(above(tune.channel_max)?, tune.frame_max))).await
@@ -112,6 +116,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.tune-ok with a channel-max of 2; channel.open on 3")
             .expects("channel.open-ok, or an error; which one is observed")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = open_with(cx, limits(2, 131_072)).await?;
                 client.send(3, channel::Open::default()).await?;
@@ -124,6 +129,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.tune-ok with a channel-max of 2; channel.open on 1, 2 and 3")
             .expects("two times open-ok, then connection.close with a code other than 541")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = open_with(cx, limits(2, 131_072)).await?;
                 client.open_channel(1).await?;

@@ -6,6 +6,7 @@ use amqp_codec::{ReplyCode, ShortStr, frame, queue};
 use super::steps::BAD_CONTENT;
 use crate::check::Source::{Spec, Text};
 use crate::connection::ASKS;
+use crate::harm::Harm;
 use crate::verify::{self, Codes};
 use crate::{Check, Connection, Context, Failure, check, ensure_eq};
 
@@ -24,6 +25,7 @@ pub(super) fn checks() -> Vec<Check> {
             .must(Text(CONTENT), INCOMPLETE)
             .sends("a content header without a method before it")
             .expects("connection.close 505")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.send_frame(frame::HEADER, 1, &header(4)).await?;
@@ -33,6 +35,7 @@ pub(super) fn checks() -> Vec<Check> {
             .must(Text(CONTENT), INCOMPLETE)
             .sends("a body without a method before it")
             .expects("connection.close 505")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.send_frame(frame::BODY, 1, b"body").await?;
@@ -42,6 +45,7 @@ pub(super) fn checks() -> Vec<Check> {
             .must(Text(CONTENT), INCOMPLETE)
             .sends("basic.publish, and a body without a header")
             .expects("connection.close 505")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = begin(cx).await?;
                 client.send_frame(frame::BODY, 1, b"body").await?;
@@ -51,21 +55,25 @@ pub(super) fn checks() -> Vec<Check> {
             .must(Text(CONTENT), GIVEN_UP)
             .sends("basic.publish, and queue.declare passive instead of a header")
             .expects(REFUSED_OR_NOTHING)
+            .harm(Harm::Invalid)
             .run(async |cx| given_up(cx, None, b"").await),
         check("content/method-instead-of-body")
             .must(Text(CONTENT), GIVEN_UP)
             .sends("basic.publish and a header that announces 4 octets; queue.declare passive instead of a body")
             .expects(REFUSED_OR_NOTHING)
+            .harm(Harm::Invalid)
             .run(async |cx| given_up(cx, Some(4), b"").await),
         check("content/method-amid-bodies")
             .must(Text(CONTENT), GIVEN_UP)
             .sends("basic.publish, a header that announces 8 octets, 4 of them, and queue.declare passive")
             .expects(REFUSED_OR_NOTHING)
+            .harm(Harm::Invalid)
             .run(async |cx| given_up(cx, Some(8), b"half").await),
         check("content/header-twice")
             .must(Text(CONTENT), INCOMPLETE)
             .sends("basic.publish and its header twice")
             .expects("connection.close 505")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = begin(cx).await?;
                 client.send_frame(frame::HEADER, 1, &header(4)).await?;
@@ -79,6 +87,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("basic.publish, and a header of the queue class")
             .expects("connection.close 501 or 505")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut header = header(4);
                 header[1] = 50;
@@ -93,6 +102,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("basic.publish with a body, and a header with a weight of 1; basic.qos")
             .expects("basic.qos-ok, or an error; which one is observed")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut header = header(4);
                 header[3] = 1;
@@ -109,6 +119,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("basic.publish, and a header of 10 octets")
             .expects("connection.close 501, 502 or 505")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = begin(cx).await?;
                 client.send_frame(frame::HEADER, 1, &header(4)[..10]).await?;
@@ -121,6 +132,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("basic.publish, a header that announces 4 octets, a body of 8, and basic.qos")
             .expects("connection.close 501 or 505")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = begin(cx).await?;
                 client.send_frame(frame::HEADER, 1, &header(4)).await?;
@@ -135,6 +147,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("basic.publish, a header that announces 0 octets, and a body")
             .expects("connection.close 501 or 505")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = begin(cx).await?;
                 client.send_frame(frame::HEADER, 1, &header(0)).await?;
@@ -148,6 +161,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("basic.publish and half of its body; then connection.close")
             .expects("an empty queue, seen from another connection")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let queue = cx.queue("empty");
                 let mut observer = cx.open_channel().await?;
@@ -203,6 +217,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("two messages on two channels, their frames in turn; basic.get")
             .expects("both messages")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.open_channel(2).await?;

@@ -4,6 +4,7 @@ use amqp_codec::{ReplyCode, ShortStr, Table, exchange, queue, short, table};
 
 use super::steps::ANY_REFUSAL;
 use crate::check::Source::{Spec, Text};
+use crate::harm::Harm;
 use crate::verify::Codes;
 use crate::{Check, Connection, Failure, check, ensure_eq, extension};
 
@@ -97,6 +98,7 @@ fn declare() -> Vec<Check> {
             )
             .sends("exchange.declare as direct, then as fanout")
             .expects("channel.close or connection.close that refuses it")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let first = a_direct(&cx.exchange("typed"));
                 let second = exchange::Declare { kind: short!("fanout"), ..first.clone() };
@@ -109,6 +111,7 @@ fn declare() -> Vec<Check> {
             )
             .sends("exchange.declare transient, then durable")
             .expects("channel.close or connection.close that refuses it")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let first = a_direct(&cx.exchange("transient"));
                 let second = exchange::Declare { durable: true, ..first.clone() };
@@ -121,6 +124,7 @@ fn declare() -> Vec<Check> {
             )
             .sends("exchange.declare, then again with alternate-exchange")
             .expects("channel.close or connection.close that refuses it")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let first = a_direct(&cx.exchange("plain"));
                 let second = exchange::Declare {
@@ -136,6 +140,7 @@ fn declare() -> Vec<Check> {
             )
             .sends("exchange.declare, then again with auto-delete")
             .expects("channel.close 406")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let first = a_direct(&cx.exchange("kept"));
                 let second = exchange::Declare { auto_delete: true, ..first.clone() };
@@ -148,6 +153,7 @@ fn declare() -> Vec<Check> {
             )
             .sends("exchange.declare, then again with internal")
             .expects("channel.close 406")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let first = a_direct(&cx.exchange("public"));
                 let second = exchange::Declare { internal: true, ..first.clone() };
@@ -160,6 +166,7 @@ fn declare() -> Vec<Check> {
             )
             .sends("exchange.declare with type x-no-such-type")
             .expects("connection.close 503")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let declare = exchange::Declare {
@@ -236,6 +243,7 @@ fn declare() -> Vec<Check> {
             .rabbitmq("Exchanges", "clients cannot publish to an internal exchange: 403")
             .sends("exchange.declare internal, basic.publish to it")
             .expects("channel.close 403")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let name = cx.exchange("internal");
                 let mut client = cx.open_channel().await?;
@@ -251,6 +259,7 @@ fn declare() -> Vec<Check> {
             )
             .sends("a direct exchange with a fanout as its alternate; a message with a key that is bound, one without")
             .expects("the first in the bound queue alone, the second in the queue of the alternate")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (main, spare) = (cx.exchange("main"), cx.exchange("spare"));
                 let (routed, unrouted) = (cx.name("routed"), cx.name("unrouted"));
@@ -275,6 +284,7 @@ fn declare() -> Vec<Check> {
             .rabbitmq("Alternate Exchanges", "an alternate exchange is named by a string; anything else is a 406")
             .sends("exchange.declare with alternate-exchange => 5")
             .expects("channel.close 406")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let declare = exchange::Declare {
@@ -332,6 +342,7 @@ fn names() -> Vec<Check> {
             )
             .sends("exchange.declare of amq.conformance")
             .expects("channel.close 403")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.send(1, a_direct(&short!("amq.conformance"))).await?;
@@ -344,6 +355,7 @@ fn names() -> Vec<Check> {
             )
             .sends("exchange.declare of the empty name, as direct and durable")
             .expects("channel.close or connection.close that refuses it")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let declare = exchange::Declare { durable: true, ..a_direct(&ShortStr::EMPTY) };
@@ -471,6 +483,7 @@ fn delete() -> Vec<Check> {
             )
             .sends("exchange.delete of a name that no exchange has")
             .expects("channel.close 404")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let exchange = cx.exchange("missing");
@@ -528,6 +541,7 @@ fn delete() -> Vec<Check> {
             )
             .sends("exchange.delete if-unused of the empty name")
             .expects("channel.close or connection.close that refuses it")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.send(1, exchange::Delete { if_unused: true, ..Default::default() }).await?;
@@ -579,6 +593,7 @@ fn bind() -> Vec<Check> {
             .rabbitmq(BINDINGS, "what an exchange routes to another goes on to the queues bound to that one")
             .sends("exchange.bind of a fanout to a direct by a key; publishes with that key and another")
             .expects("the first message alone in the queue of the fanout")
+            .promised_by(extension::EXCHANGE_BINDINGS)
             .run(async |cx| {
                 let (source, destination) = (cx.exchange("source"), cx.exchange("destination"));
                 let queue = cx.name("end");
@@ -598,6 +613,8 @@ fn bind() -> Vec<Check> {
             .rabbitmq(BINDINGS, "a message goes round a cycle of exchanges once, and to each queue once")
             .sends("two fanouts bound to each other, a queue bound to both; a publish to each")
             .expects("each message once")
+            .harm(Harm::Messages)
+            .promised_by(extension::EXCHANGE_BINDINGS)
             .run(async |cx| {
                 let (one, two) = (cx.exchange("one"), cx.exchange("two"));
                 let queue = cx.name("end");
@@ -619,6 +636,8 @@ fn bind() -> Vec<Check> {
             .rabbitmq(BINDINGS, "the same binding twice is one")
             .sends("exchange.bind twice, exchange.unbind once; a publish")
             .expects("bind-ok twice, unbind-ok; no message")
+            .harm(Harm::Messages)
+            .promised_by(extension::EXCHANGE_BINDINGS)
             .run(async |cx| {
                 let (source, destination) = (cx.exchange("source"), cx.exchange("destination"));
                 let queue = cx.name("end");
@@ -648,6 +667,8 @@ fn bind() -> Vec<Check> {
             .rabbitmq(BINDINGS, "binding to an exchange that does not exist is a 404")
             .sends("exchange.bind with a source that does not exist")
             .expects("channel.close 404")
+            .harm(Harm::Invalid)
+            .promised_by(extension::EXCHANGE_BINDINGS)
             .run(async |cx| {
                 let destination = cx.exchange("destination");
                 let mut client = cx.open_channel().await?;
@@ -660,6 +681,8 @@ fn bind() -> Vec<Check> {
             .rabbitmq(BINDINGS, "binding an exchange that does not exist is a 404")
             .sends("exchange.bind with a destination that does not exist")
             .expects("channel.close 404")
+            .harm(Harm::Invalid)
+            .promised_by(extension::EXCHANGE_BINDINGS)
             .run(async |cx| {
                 let source = cx.exchange("source");
                 let mut client = cx.open_channel().await?;
@@ -672,6 +695,8 @@ fn bind() -> Vec<Check> {
             .rabbitmq(BINDINGS, "the default exchange is neither source nor destination of bindings: 403")
             .sends("exchange.bind with the empty name as source, then as destination")
             .expects("channel.close 403 both times")
+            .harm(Harm::Invalid)
+            .promised_by(extension::EXCHANGE_BINDINGS)
             .run(async |cx| {
                 let other = cx.exchange("other");
                 let mut client = cx.open_channel().await?;
@@ -687,6 +712,7 @@ fn bind() -> Vec<Check> {
             .rabbitmq(BINDINGS, "exchange.bind and unbind with no-wait are carried out and not answered")
             .sends("exchange.bind no-wait, a publish, exchange.unbind no-wait, a publish")
             .expects("no answer; the first message alone arrives")
+            .promised_by(extension::EXCHANGE_BINDINGS)
             .run(async |cx| {
                 let (source, destination) = (cx.exchange("source"), cx.exchange("destination"));
                 let queue = cx.name("end");

@@ -7,6 +7,7 @@ use amqp_codec::{
 
 use super::steps::BAD_CONTENT;
 use crate::check::Source::Text;
+use crate::harm::Harm;
 use crate::{Check, Connection, Context, Failure, check, ensure, ensure_eq, verify};
 
 pub(super) fn checks() -> Vec<Check> {
@@ -340,6 +341,7 @@ fn malformed() -> Vec<Check> {
                 .must(TABLES, case.rule)
                 .sends(case.sends)
                 .expects("connection.close 502 or 501, or 505 as for any bad content")
+                .harm(Harm::Invalid)
                 .run(async move |cx| refuses(cx, case.octets).await)
         })
         .collect()
@@ -404,6 +406,7 @@ fn arguments() -> Vec<Check> {
             )
             .sends("queue.declare with an argument of the type Z")
             .expects("connection.close 502 or 501")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let payload = declare_with(b"\x01kZ\x01");
@@ -418,6 +421,7 @@ fn arguments() -> Vec<Check> {
             )
             .sends("queue.declare whose arguments claim 200 octets more than there are")
             .expects("connection.close 502 or 501")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let mut payload = declare_with(b"\x01kI\x00\x00\x00\x05");

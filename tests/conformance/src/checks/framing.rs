@@ -5,6 +5,7 @@ use amqp_codec::{ProtocolHeader, ReplyCode, basic, frame, queue};
 use super::steps::{ANY_HARD, SLOW, octet_by_octet};
 use crate::check::Source::{Spec, Text};
 use crate::connection::ASKS;
+use crate::harm::Harm;
 use crate::{Check, Connection, Context, Failure, check};
 
 const GENERAL: &str = "4.2.3 General Frame Format";
@@ -54,6 +55,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("basic.qos with a frame-end of CF")
             .expects("the end of the stream; connection.close 501 is not strict")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut bytes = Vec::new();
                 frame::encode_method(1, &ASKS, &mut bytes)?;
@@ -69,6 +71,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("basic.qos with a size that is one too small")
             .expects("the end of the stream; connection.close 501 is not strict")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut bytes = Vec::new();
                 frame::encode_method(1, &ASKS, &mut bytes)?;
@@ -82,6 +85,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a frame of type 0")
             .expects("the end of the stream; connection.close 501 or 503 is not strict")
+            .harm(Harm::Invalid)
             .run(async |cx| fatal(cx, b"\x00\x00\x01\x00\x00\x00\x00\xCE").await),
         check("framing/unknown-type-9")
             .must(
@@ -90,6 +94,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a frame of type 9 with a payload")
             .expects("the end of the stream; connection.close 501 or 503 is not strict")
+            .harm(Harm::Invalid)
             .run(async |cx| fatal(cx, b"\x09\x00\x01\x00\x00\x00\x02ab\xCE").await),
         check("framing/protocol-header-on-an-open-connection")
             .must(
@@ -98,6 +103,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("the protocol header again, on an open connection")
             .expects("the end of the stream; connection.close 501 is not strict")
+            .harm(Harm::Invalid)
             .run(async |cx| fatal(cx, &ProtocolHeader::AMQP_0_9_1.to_bytes()).await),
         check("framing/frame-above-frame-max")
             .must(
@@ -106,6 +112,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a body frame of one octet more than the frame-max, and basic.qos")
             .expects("connection.close 501")
+            .harm(Harm::Invalid)
             .run(async |cx| frame_too_large(cx, 1).await),
         check("framing/frame-far-above-frame-max")
             .must(
@@ -114,6 +121,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a body frame of 1,000 octets more than the frame-max, and basic.qos")
             .expects("connection.close 501")
+            .harm(Harm::Invalid)
             .run(async |cx| frame_too_large(cx, 1000).await),
         check("framing/size-of-four-gigabytes")
             .should(
@@ -122,6 +130,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a frame header with a size of 4,294,967,295, and nothing more")
             .expects("connection.close 501")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.set_patience(SLOW);
@@ -135,6 +144,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a heartbeat on an open channel")
             .expects("connection.close 501 or 503")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.send_frame(frame::HEARTBEAT, 1, &[]).await?;
@@ -148,6 +158,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a heartbeat with four octets of payload")
             .expects("connection.close 501")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.send_frame(frame::HEARTBEAT, 0, b"beat").await?;
@@ -160,6 +171,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a method frame without a payload")
             .expects("connection.close 501 or 502")
+            .harm(Harm::Invalid)
             .run(async |cx| malformed(cx, b"").await),
         check("framing/truncated-arguments")
             .must(
@@ -168,6 +180,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("basic.qos without its argument")
             .expects("connection.close 501 or 502")
+            .harm(Harm::Invalid)
             .run(async |cx| malformed(cx, &[0, 60, 0, 10]).await),
         check("framing/string-longer-than-its-frame")
             .must(
@@ -176,6 +189,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("queue.delete with a name of 200 octets, of which 4 are there")
             .expects("connection.close 501 or 502")
+            .harm(Harm::Invalid)
             .run(async |cx| malformed(cx, b"\x00\x32\x00\x28\x00\x00\xC8name").await),
         check("framing/table-longer-than-its-frame")
             .must(
@@ -184,6 +198,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("queue.declare with a table of 4,294,967,295 octets, of which none is there")
             .expects("connection.close 501 or 502")
+            .harm(Harm::Invalid)
             .run(async |cx| malformed(cx, b"\x00\x32\x00\x0A\x00\x00\x00\x08\xFF\xFF\xFF\xFF").await),
         check("framing/octets-after-the-arguments")
             .silent(
@@ -192,6 +207,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("basic.qos with an octet after its argument")
             .expects("basic.qos-ok, an error or the end of the stream; which one is observed")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let qos_and_an_octet = [0, 60, 0, 10, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -205,6 +221,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a method of the class 999")
             .expects("connection.close with a code other than 541")
+            .harm(Harm::Invalid)
             .run(async |cx| unknown(cx, &[3, 231, 0, 10]).await),
         check("framing/unknown-method")
             .must(
@@ -213,6 +230,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("the method 999 of the queue class")
             .expects("connection.close with a code other than 541")
+            .harm(Harm::Invalid)
             .run(async |cx| unknown(cx, &[0, 50, 3, 231]).await),
         check("framing/channel-method-on-channel-0")
             .must(
@@ -221,6 +239,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("queue.declare on channel 0")
             .expects("connection.close with a code other than 541")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let queue = cx.name("nowhere");
@@ -235,6 +254,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a content header on channel 0")
             .expects("connection.close 504")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.send_frame(frame::HEADER, 0, &HEADER).await?;
@@ -247,6 +267,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a body on channel 0")
             .expects("connection.close 504")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.send_frame(frame::BODY, 0, b"body").await?;
@@ -259,6 +280,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("octets that are no frame on one connection; a publish and a get on another")
             .expects("the message on the other")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let queue = cx.name("alive");
                 let mut other = cx.open_channel().await?;

@@ -10,7 +10,8 @@ use super::steps::{
     SLOW, expect_end_without_a_word, expect_error_before_open, octet_by_octet, tune_ok_sent, tuned,
 };
 use crate::check::Source::{Spec, Text};
-use crate::{Check, Context, Event, Failure, Login, check, ensure, ensure_eq};
+use crate::harm::Harm;
+use crate::{Check, Context, Event, Failure, Login, check, ensure, ensure_eq, extension};
 
 pub(super) fn checks() -> Vec<Check> {
     vec![
@@ -46,6 +47,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a protocol header of version 9.9.9")
             .expects("a header that the broker serves, 0 0 9 1 for one, then the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| refuses_header(cx, b"AMQP\x00\x09\x09\x09").await),
         check("handshake/wrong-password-refused-with-403")
             .rabbitmq(
@@ -54,6 +56,8 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.start-ok with PLAIN and a wrong password")
             .expects("connection.close 403")
+            .harm(Harm::Invalid)
+            .promised_by(extension::FAILURE_CLOSE)
             .run(async |cx| {
                 let mut login = cx.login();
                 login.response = LongStr::from("\0nobody\0wrong");
@@ -72,6 +76,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.open with a name that no virtual host has")
             .expects("connection.close 530 or 402, or the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = tune_ok_sent(cx).await?;
                 let open = connection::Open {
@@ -172,6 +177,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("AMQX 0 0 9 1")
             .expects("a header that the broker serves, 0 0 9 1 for one, then the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| refuses_header(cx, b"AMQX\x00\x00\x09\x01").await),
         check("handshake/http-answered-by-own-header")
             .must(
@@ -180,6 +186,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a request of HTTP")
             .expects("an answer of HTTP; or a header that the broker serves, 0 0 9 1 for one, then the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let request = b"GET / HTTP/1.1\r\n\r\n";
                 let mut client = cx.connect().await?;
@@ -196,6 +203,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a heartbeat as the first eight octets")
             .expects("a header that the broker serves, 0 0 9 1 for one, then the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| refuses_header(cx, b"\x08\x00\x00\x00\x00\x00\x00\xCE").await),
         check("handshake/wrong-id-answered-by-own-header")
             .must(
@@ -204,6 +212,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("AMQP 7 0 9 1")
             .expects("a header that the broker serves, 0 0 9 1 for one, then the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| refuses_header(cx, b"AMQP\x07\x00\x09\x01").await),
         check("handshake/wrong-major-answered-by-own-header")
             .must(
@@ -212,6 +221,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("AMQP 0 7 9 1")
             .expects("a header that the broker serves, 0 0 9 1 for one, then the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| refuses_header(cx, b"AMQP\x00\x07\x09\x01").await),
         check("handshake/wrong-minor-answered-by-own-header")
             .must(
@@ -220,6 +230,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("AMQP 0 0 7 1")
             .expects("a header that the broker serves, 0 0 9 1 for one, then the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| refuses_header(cx, b"AMQP\x00\x00\x07\x01").await),
         check("handshake/wrong-revision-answered-by-own-header")
             .must(
@@ -228,6 +239,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("AMQP 0 0 9 7")
             .expects("a header that the broker serves, 0 0 9 1 for one, then the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| refuses_header(cx, b"AMQP\x00\x00\x09\x07").await),
         check("handshake/version-0-8")
             .must(
@@ -236,6 +248,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("AMQP 1 1 8 0, the header of 0-8")
             .expects("connection.start, or a protocol header and the end; which one is observed")
+            .harm(Harm::Invalid)
             .run(async |cx| serves_or_refuses_header(cx, b"AMQP\x01\x01\x08\x00").await),
         check("handshake/version-0-9")
             .must(
@@ -244,6 +257,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("AMQP 1 1 0 9, the header of 0-9 before 0-9-1")
             .expects("connection.start, or a protocol header and the end; which one is observed")
+            .harm(Harm::Invalid)
             .run(async |cx| serves_or_refuses_header(cx, b"AMQP\x01\x01\x00\x09").await),
         check("handshake/version-0-10")
             .must(
@@ -252,6 +266,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("AMQP 1 1 0 10, the header of 0-10")
             .expects("the same header; or one that the broker serves, 0 0 9 1 for one, then the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let header = b"AMQP\x01\x01\x00\x0A";
                 let mut client = cx.connect().await?;
@@ -269,6 +284,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.start-ok with the locale xx_XX")
             .expects("connection.tune, or the end of the stream; which one is observed")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut login = cx.login();
                 login.locale = short!("xx_XX");
@@ -325,6 +341,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a connection.start-ok that makes a frame of 100,000 octets")
             .expects("connection.tune, or the end of the stream; which one is observed")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.connect().await?;
                 client.greet().await?;
@@ -338,6 +355,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.tune-ok as the answer to connection.start")
             .expects("the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.connect().await?;
                 client.greet().await?;
@@ -351,6 +369,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.open as the answer to connection.start")
             .expects("the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.connect().await?;
                 client.greet().await?;
@@ -364,6 +383,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.open as the answer to connection.tune")
             .expects("the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let (mut client, _) = tuned(cx).await?;
                 client.send(0, open(cx)).await?;
@@ -376,6 +396,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.start-ok as the answer to connection.tune")
             .expects("the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let (mut client, _) = tuned(cx).await?;
                 client.send_start_ok(&cx.login()).await?;
@@ -388,6 +409,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.tune-ok twice")
             .expects("the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let (mut client, tune) = tuned(cx).await?;
                 client.send_tune_ok(tune, None).await?;
@@ -401,6 +423,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("channel.open after connection.tune-ok, without connection.open")
             .expects("the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = tune_ok_sent(cx).await?;
                 client.send(1, channel::Open::default()).await?;
@@ -413,6 +436,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.tune as the answer to connection.start")
             .expects("the end of the stream")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.connect().await?;
                 client.greet().await?;
@@ -426,6 +450,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("connection.start-ok on channel 1")
             .expects("the end of the stream, or connection.close 503")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let login = cx.login();
                 let start_ok = connection::StartOk {
@@ -447,6 +472,7 @@ pub(super) fn checks() -> Vec<Check> {
             .sends("nothing")
             .expects("the end of the stream within 15 seconds")
             .deadline(90)
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.connect().await?;
                 client.set_patience(HANDSHAKE_TIMEOUT);
@@ -460,6 +486,7 @@ pub(super) fn checks() -> Vec<Check> {
             .sends("the protocol header, and nothing more")
             .expects("the end of the stream within 15 seconds")
             .deadline(90)
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.connect().await?;
                 client.greet().await?;

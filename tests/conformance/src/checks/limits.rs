@@ -5,6 +5,7 @@ use amqp_codec::{Method, MethodFields, ReplyCode, ShortStr, frame, queue};
 
 use super::steps::ANY_REFUSAL;
 use crate::check::Source::Text;
+use crate::harm::Harm;
 use crate::{Check, Connection, Context, Failure, check, ensure, ensure_eq, verify};
 
 const STRINGS: &str = "4.2.5.3 Strings";
@@ -19,6 +20,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a body of frame-max less 8 octets; basic.get")
             .expects("the same body, in frames within the frame-max")
+            .harm(Harm::Messages)
             .run(async |cx| body_comes_back(cx, |full| full).await),
         check("limits/body-of-one-octet-less-than-a-frame")
             .must(
@@ -27,6 +29,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a body of frame-max less 9 octets; basic.get")
             .expects("the same body, in frames within the frame-max")
+            .harm(Harm::Messages)
             .run(async |cx| body_comes_back(cx, |full| full - 1).await),
         check("limits/body-of-one-octet-more-than-a-frame")
             .must(
@@ -35,6 +38,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a body of frame-max less 7 octets, in two frames; basic.get")
             .expects("the same body, in frames within the frame-max")
+            .harm(Harm::Messages)
             .run(async |cx| body_comes_back(cx, |full| full + 1).await),
         check("limits/body-of-many-full-frames")
             .must(
@@ -43,6 +47,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a body of 20 times frame-max less 8 octets; basic.get")
             .expects("the same body, in frames within the frame-max")
+            .harm(Harm::Messages)
             .run(async |cx| body_comes_back(cx, |full| 20 * full).await),
         check("limits/body-of-4-mib")
             .must(
@@ -51,6 +56,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a body of 4 MiB; basic.get")
             .expects("the same body, in frames within the frame-max")
+            .harm(Harm::Messages)
             .run(async |cx| body_comes_back(cx, |_| 4 << 20).await),
         check("limits/header-of-one-full-frame")
             .must(
@@ -122,6 +128,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a passive declare of a missing queue with a name of 255 octets")
             .expects("channel.close or connection.close that refuses it")
+            .harm(Harm::Invalid)
             .run(async |cx| told(&mut cx.open_channel().await?, &"q".repeat(255)).await),
         check("limits/reply-text-about-255-octets-of-utf-8")
             .must(
@@ -130,6 +137,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("a passive declare of a missing queue with a name of 255 octets, two for each character")
             .expects("channel.close or connection.close that refuses it, with a text that is UTF-8")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 // Wherever the text is cut, in one of the two it is amid a character.
                 for name in ["\u{e4}".repeat(127), format!("q{}", "\u{e4}".repeat(127))] {

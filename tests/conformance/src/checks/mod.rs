@@ -50,8 +50,13 @@
 //! - Where the specification is silent, `cx.observe("what the broker does")`: informational. Where it allows something
 //!   better than what came, `Failure::not_strict`. An extension with a capability begins with
 //!   `client.uses(extension::NACK)?`, and a message that no queue takes goes to `steps::dead_end`.
-//! - **A new check** goes into a new edition in `edition.rs`, so that it fails no run with an older profile. So does a
-//!   change that may give the same broker another result. A list in `harm.rs` says what is at stake in it.
+//! - **A new check** of this crate says what is at stake, `.harm(Harm::Messages)`, and names a new
+//!   edition, `.since(N)`, so that it fails no run with an older profile. Raise `LATEST` in
+//!   `edition.rs` for it. A script has the keys `harm` and `since`.
+//! - **A change** that may give the same broker another result needs a new edition too. Describe it
+//!   in `edition.rs`, and name it in each check that it affects: `.changed(&[edition::NAME])`.
+//! - `.promised_by(extension::NACK)` makes a check count for every broker that announces the
+//!   extension.
 //! - `.hurts()` is for what others on the broker would notice; `cx.control("raise-alarm")` asks the operator.
 //! - Every check needs a wrong broker that it catches: one line in the file of its group under `tests/wrong_brokers`, run
 //!   by `cargo test -p amqp-conformance --test wrong_brokers NAME`. A check that a real RabbitMQ does not pass has one.

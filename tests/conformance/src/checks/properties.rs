@@ -5,6 +5,7 @@ use amqp_codec::{Array, Limits, ReplyCode, ShortStr, Table, frame, queue, short,
 
 use super::steps::BAD_CONTENT;
 use crate::check::Source::{Spec, Text};
+use crate::harm::Harm;
 use crate::{Check, Context, Failure, check, ensure_eq, verify};
 
 pub(super) fn checks() -> Vec<Check> {
@@ -266,6 +267,7 @@ fn looked_at() -> Vec<Check> {
             )
             .sends("user-id that is not the connection's user")
             .expects("channel.close 406; the message is not routed")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let properties = Properties {
                     user_id: Some(short!("somebody-else")),
@@ -280,6 +282,7 @@ fn looked_at() -> Vec<Check> {
             )
             .sends("expiration \"soon\"")
             .expects("channel.close 406; the message is not routed")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 refused(
                     cx,
@@ -297,6 +300,7 @@ fn looked_at() -> Vec<Check> {
             )
             .sends("expiration \"-1\"")
             .expects("channel.close 406; the message is not routed")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 refused(
                     cx,
@@ -417,6 +421,7 @@ fn copies() -> Vec<Check> {
             .rabbitmq(SENDER, "CC is an array of strings; anything else is a 406")
             .sends("a publish with CC that is a string")
             .expects("channel.close 406; the message is not routed")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let headers = table! { "CC" => "key" };
                 refused(cx, &Properties { headers: Some(headers.into()), ..Properties::EMPTY }).await
@@ -451,6 +456,7 @@ fn malformed() -> Vec<Check> {
             )
             .sends("a content header with the flag for content-type, and nothing after it")
             .expects("connection.close 502, 501, or 505 as for any bad content")
+            .harm(Harm::Invalid)
             .run(async |cx| ends_the_connection(cx, &header(&[0x8000], &[])).await),
         check("properties/octets-after-the-last-refused")
             .must(
@@ -459,6 +465,7 @@ fn malformed() -> Vec<Check> {
             )
             .sends("a content header without flags, and three octets after them")
             .expects("connection.close 502, 501, or 505 as for any bad content")
+            .harm(Harm::Invalid)
             .run(async |cx| ends_the_connection(cx, &header(&[0], &[1, 2, 3])).await),
         check("properties/string-beyond-the-frame-refused")
             .must(
@@ -467,6 +474,7 @@ fn malformed() -> Vec<Check> {
             )
             .sends("a content header with a content-type of 200 octets, of which 3 follow")
             .expects("connection.close 502, 501, or 505 as for any bad content")
+            .harm(Harm::Invalid)
             .run(async |cx| ends_the_connection(cx, &header(&[0x8000], b"\xc8abc")).await),
         check("properties/table-beyond-the-frame-refused")
             .must(
@@ -475,6 +483,7 @@ fn malformed() -> Vec<Check> {
             )
             .sends("a content header with headers of 4 GiB, of which nothing follows")
             .expects("connection.close 502, 501, or 505 as for any bad content")
+            .harm(Harm::Invalid)
             .run(async |cx| ends_the_connection(cx, &header(&[0x2000], &[0xff; 4])).await),
         check("properties/body-size-decides-about-body-frames")
             .must(

@@ -4,8 +4,9 @@ use amqp_codec::{MethodFields, ReplyCode, ShortStr, basic, exchange, queue, shor
 
 use super::steps::{ANY_REFUSAL, unless_none_is_transient};
 use crate::check::Source::{Spec, Text};
+use crate::harm::Harm;
 use crate::verify::Codes;
-use crate::{Check, Connection, Failure, check, ensure, ensure_eq};
+use crate::{Check, Connection, Failure, check, edition, ensure, ensure_eq};
 
 pub(super) fn checks() -> Vec<Check> {
     [
@@ -75,6 +76,7 @@ fn declare() -> Vec<Check> {
             .must(Spec("queue.declare.exclusive rule types"), "a server has exclusive queues")
             .sends("queue.declare exclusive")
             .expects("queue.declare-ok")
+            .since(2)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.declare_queue(1, cx.name("exclusive")).await.map(drop)
@@ -83,6 +85,7 @@ fn declare() -> Vec<Check> {
             .must(Spec("queue.declare.durable rule types"), "a server has durable queues")
             .sends("queue.declare durable, not exclusive")
             .expects("queue.declare-ok")
+            .since(2)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.declare_shared_queue(1, cx.queue("durable")).await
@@ -91,6 +94,7 @@ fn declare() -> Vec<Check> {
             .must(Spec("queue.declare.durable rule types"), "a server has transient queues")
             .sends("queue.declare, neither durable nor exclusive")
             .expects("queue.declare-ok; a refusal counts as unimplemented")
+            .since(2)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let declared = client.call::<queue::DeclareOk>(1, a_queue(&cx.queue("transient"))).await;
@@ -103,6 +107,7 @@ fn declare() -> Vec<Check> {
             )
             .sends("queue.declare exclusive, then passively")
             .expects("queue.declare-ok both times")
+            .since(2)
             .run(async |cx| {
                 let name = cx.name("there");
                 let mut client = cx.open_channel().await?;
@@ -192,6 +197,7 @@ fn declare() -> Vec<Check> {
             )
             .sends("queue.purge without a name on a new channel")
             .expects("channel.close or connection.close that refuses it")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.send(1, queue::Purge::default()).await?;
@@ -237,6 +243,8 @@ fn declare() -> Vec<Check> {
             )
             .sends("queue.declare durable, then transient")
             .expects("channel.close or connection.close that refuses it")
+            .harm(Harm::Invalid)
+            .changed(&[edition::PLAINER_QUEUES])
             .run(async |cx| {
                 let first = queue::Declare { durable: true, ..a_queue(&cx.queue("durable")) };
                 let second = queue::Declare { durable: false, ..first.clone() };
@@ -250,6 +258,7 @@ fn declare() -> Vec<Check> {
             )
             .sends("queue.declare, then with auto-delete")
             .expects("channel.close 406")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let first = queue::Declare { exclusive: true, ..a_queue(&cx.name("kept")) };
                 let second = queue::Declare { auto_delete: true, ..first.clone() };
@@ -262,6 +271,7 @@ fn declare() -> Vec<Check> {
             )
             .sends("queue.declare, then with x-max-length 11")
             .expects("channel.close or connection.close that refuses it")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let first = queue::Declare { exclusive: true, ..a_queue(&cx.name("limited")) };
                 let second = queue::Declare {
@@ -277,6 +287,7 @@ fn declare() -> Vec<Check> {
             )
             .sends("queue.declare of amq.conformance")
             .expects("channel.close 403")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let declare = queue::Declare { exclusive: true, ..a_queue(&short!("amq.conformance")) };
@@ -289,6 +300,7 @@ fn declare() -> Vec<Check> {
             )
             .sends("queue.declare of two names with 127 octets that differ in the last one; a publish to each")
             .expects("declare-ok with the same name; only its own message in the first queue")
+            .changed(&[edition::AVOIDS_DEFAULT_EXCHANGE])
             .run(async |cx| {
                 let start = cx.name("Az09-_.:").to_string();
                 let name = cx.name(&"n".repeat(127 - start.len() - 1));
@@ -325,6 +337,8 @@ fn declare() -> Vec<Check> {
             )
             .sends("queue.declare durable, then transient and no-wait")
             .expects("channel.close or connection.close that refuses it")
+            .harm(Harm::Invalid)
+            .changed(&[edition::PLAINER_QUEUES])
             .run(async |cx| {
                 let first = queue::Declare { durable: true, ..a_queue(&cx.queue("durable")) };
                 let second = queue::Declare { durable: false, no_wait: true, ..first.clone() };
@@ -338,6 +352,7 @@ fn declare() -> Vec<Check> {
             )
             .sends("500 publishes on one channel; a consumer")
             .expects("the same 500 in the same order")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let name = cx.name("ordered");
                 let mut client = cx.open_channel().await?;
@@ -366,6 +381,7 @@ fn lifetime() -> Vec<Check> {
             )
             .sends("queue.declare durable, a message, connection.close; basic.get on a new connection")
             .expects("the message")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let name = cx.queue("stays");
                 let mut client = cx.open_channel().await?;
@@ -383,6 +399,7 @@ fn lifetime() -> Vec<Check> {
             )
             .sends("queue.declare auto-delete; passively; two consumers; basic.cancel of both, passively after the first")
             .expects("there until the second consumer is cancelled, then 404")
+            .changed(&[edition::PLAINER_QUEUES])
             .run(async |cx| {
                 let name = cx.queue("auto");
                 let mut client = cx.open_channel().await?;
@@ -406,6 +423,7 @@ fn lifetime() -> Vec<Check> {
             )
             .sends("queue.declare auto-delete on channel 1, a consumer on channel 2, channel.close of that; passively")
             .expects("channel.close-ok, then 404")
+            .changed(&[edition::PLAINER_QUEUES])
             .run(async |cx| {
                 let name = cx.queue("auto");
                 let mut client = cx.open_channel().await?;
@@ -561,6 +579,7 @@ fn bind() -> Vec<Check> {
             )
             .sends("queue.bind to a name that no exchange has")
             .expects("channel.close 404")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let queue = cx.name("alone");
                 let mut client = cx.open_channel().await?;
@@ -579,6 +598,7 @@ fn bind() -> Vec<Check> {
             )
             .sends("queue.bind to the empty exchange name")
             .expects("channel.close 403")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let queue = cx.name("alone");
                 let mut client = cx.open_channel().await?;
@@ -594,6 +614,7 @@ fn bind() -> Vec<Check> {
             .must(Spec("queue.bind"), "queue.bind is answered by bind-ok")
             .sends("queue.bind of a queue to a direct exchange")
             .expects("queue.bind-ok")
+            .since(2)
             .run(async |cx| {
                 let (exchange, queue) = (cx.exchange("direct"), cx.name("bound"));
                 let mut client = cx.open_channel().await?;
@@ -608,6 +629,7 @@ fn bind() -> Vec<Check> {
             )
             .sends("queue.bind twice; a publish; queue.unbind once; a publish")
             .expects("bind-ok twice; the first message once, the second not")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (exchange, queue) = (cx.exchange("direct"), cx.name("bound"));
                 let mut client = cx.open_channel().await?;
@@ -830,6 +852,7 @@ fn delete() -> Vec<Check> {
             )
             .sends("a message; queue.delete if-empty; basic.get on another channel")
             .expects("channel.close 406; the message is still there")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let queue = cx.name("full");
                 let mut client = cx.open_channel().await?;
@@ -891,6 +914,7 @@ fn missing() -> Vec<Check> {
             )
             .sends("queue.bind of a name that no queue has")
             .expects("channel.close 404")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let exchange = cx.exchange("there");
                 let mut client = cx.open_channel().await?;
@@ -909,6 +933,7 @@ fn missing() -> Vec<Check> {
             )
             .sends("queue.unbind of a name that no queue has")
             .expects("channel.close 404")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let exchange = cx.exchange("there");
                 let mut client = cx.open_channel().await?;
@@ -928,6 +953,7 @@ fn missing() -> Vec<Check> {
             )
             .sends("queue.unbind with a name that no exchange has")
             .expects("channel.close 404")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let queue = cx.name("there");
                 let mut client = cx.open_channel().await?;
@@ -947,6 +973,7 @@ fn missing() -> Vec<Check> {
             )
             .sends("queue.purge of a name that no queue has")
             .expects("channel.close 404")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let purge = queue::Purge {
@@ -962,6 +989,7 @@ fn missing() -> Vec<Check> {
             )
             .sends("queue.delete of a name that no queue has")
             .expects("channel.close 404")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let delete = queue::Delete {

@@ -8,7 +8,8 @@ use amqp_codec::{ReplyCode, ShortStr, Table, Value, queue, short, table};
 use super::steps::unless_none_is_transient;
 use crate::connection::Confirm;
 use crate::event::Content;
-use crate::{Check, Connection, Context, Failure, check, ensure_eq};
+use crate::harm::Harm;
+use crate::{Check, Connection, Context, Failure, check, edition, ensure_eq};
 
 pub(super) fn checks() -> Vec<Check> {
     [
@@ -137,6 +138,7 @@ fn expiry() -> Vec<Check> {
             .rabbitmq(TTL, "a queue that is not used for x-expires milliseconds is deleted")
             .sends("a queue with x-expires 200 and a consumer on another queue; passively until it is gone")
             .expects("channel.close 404 within some seconds")
+            .changed(&[edition::PLAINER_QUEUES])
             .run(async |cx| {
                 let queue = cx.queue("expiring");
                 let mut client = cx.open_channel().await?;
@@ -221,6 +223,7 @@ fn dead_letters() -> Vec<Check> {
             .rabbitmq(DEAD, "a message rejected without requeue goes to the dead letter exchange, and x-death says why")
             .sends("a message with properties; basic.get; basic.reject without requeue")
             .expects("the same message, x-death with queue, reason rejected, count 1, exchange and routing keys")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let mut dying = dying(cx, table! {}).await?;
                 let properties = Properties { message_id: Some(short!("m-1")), ..Properties::EMPTY };
@@ -248,6 +251,7 @@ fn dead_letters() -> Vec<Check> {
             .rabbitmq(DEAD, "a message that a full queue drops goes to the dead letter exchange: reason maxlen")
             .sends("a queue with x-max-length 1; two messages")
             .expects("the first as a dead letter, reason maxlen; the second in the queue")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let mut dying = dying(cx, table! { "x-max-length" => 1 }).await?;
                 let queue = dying.queue.clone();
@@ -285,6 +289,7 @@ fn dead_letters() -> Vec<Check> {
             .rabbitmq(DEAD, "x-dead-letter-routing-key makes no sense without x-dead-letter-exchange: 406")
             .sends("queue.declare with x-dead-letter-routing-key alone")
             .expects("channel.close 406")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 refuses(cx, table! { "x-dead-letter-routing-key" => "key" }).await
             }),
@@ -439,6 +444,7 @@ fn kinds() -> Vec<Check> {
             .rabbitmq("Streams", "basic.get is not for streams: 540")
             .sends("basic.get from a stream")
             .expects("connection.close 540")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let queue = of_type(cx, &mut client, table! {}, "stream").await?;
@@ -534,6 +540,7 @@ fn refused() -> Vec<Check> {
                 .rabbitmq(case.document, case.rule)
                 .sends(case.sends)
                 .expects("channel.close 406")
+                .harm(Harm::Invalid)
                 .run(async move |cx| refuses(cx, (case.arguments)()).await)
         })
         .collect();
@@ -547,6 +554,8 @@ fn refused() -> Vec<Check> {
             .expects(
                 "channel.close 406 both times, or the second as any transient queue is refused",
             )
+            .harm(Harm::Invalid)
+            .changed(&[edition::PLAINER_QUEUES])
             .run(async |cx| {
                 let quorum = |exclusive, durable| queue::Declare {
                     queue: cx.queue("quorum"),

@@ -5,7 +5,8 @@ use amqp_codec::{ShortStr, Table, Value, exchange, queue, table};
 
 use crate::check::Source::{Spec, Text};
 use crate::event::SILENCE;
-use crate::{Check, Connection, Context, Failure, check, ensure_eq};
+use crate::harm::Harm;
+use crate::{Check, Connection, Context, Failure, check, edition, ensure_eq};
 
 pub(super) fn checks() -> Vec<Check> {
     [default(), direct(), fanout(), topic(), headers()]
@@ -63,6 +64,8 @@ fn default() -> Vec<Check> {
             )
             .sends("publishes to the empty exchange name with the names of two queues")
             .expects("each queue has the message with its name alone")
+            .harm(Harm::Messages)
+            .changed(&[edition::AVOIDS_DEFAULT_EXCHANGE])
             .run(async |cx| {
                 let (one, two) = (cx.name("one"), cx.name("two"));
                 let mut client = cx.open_channel().await?;
@@ -80,6 +83,8 @@ fn default() -> Vec<Check> {
             )
             .sends("basic.publish mandatory to the empty exchange name, with a name that no queue has")
             .expects("basic.return from that exchange")
+            .harm(Harm::Messages)
+            .since(3)
             .run(async |cx| {
                 let queue = cx.queue("missing");
                 let mut client = cx.open_channel().await?;
@@ -132,6 +137,7 @@ fn direct() -> Vec<Check> {
             )
             .sends("two queues bound with one key, a third with another; a publish with the first key")
             .expects("a copy in the first and the second queue, none in the third")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (mut client, exchange, one) = bound(cx, "direct", &["key"]).await?;
                 let (two, three) = (cx.name("two"), cx.name("three"));
@@ -153,6 +159,7 @@ fn direct() -> Vec<Check> {
             )
             .sends("a fanout exchange, a queue bound with a, b and no key; a publish")
             .expects("one message")
+            .harm(Harm::Messages)
             .run(async |cx| keys_reach(cx, "fanout", &["a", "b", ""], &["a"], &[]).await),
         check("routing/unbound-gets-nothing-more")
             .must(Spec("queue.unbind"), "a binding that was removed routes no more; the others go on")
@@ -223,6 +230,7 @@ fn fanout() -> Vec<Check> {
             )
             .sends("ten queues bound to a fanout exchange; one publish")
             .expects("one copy in each")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (mut client, exchange, _) = bound(cx, "fanout", &[]).await?;
                 let mut queues = Vec::new();
@@ -532,6 +540,7 @@ fn headers() -> Vec<Check> {
             )
             .sends("queue.bind to a headers exchange with x-match some")
             .expects("channel.close 406")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let (mut client, exchange, queue) = bound(cx, "headers", &[]).await?;
                 let bind = queue::Bind {

@@ -5,7 +5,8 @@ use amqp_codec::{ReplyCode, ShortStr, tx};
 
 use super::steps::{comes_back, dead_end};
 use crate::check::Source::Spec;
-use crate::{Check, Connection, Context, Failure, check, ensure_eq};
+use crate::harm::Harm;
+use crate::{Check, Connection, Context, Failure, check, edition, ensure_eq};
 
 pub(super) fn checks() -> Vec<Check> {
     [modes(), publishes(), acknowledgements(), ends()]
@@ -30,6 +31,7 @@ fn modes() -> Vec<Check> {
             .must(Spec("tx.select"), "tx.select is answered by select-ok")
             .sends("tx.select")
             .expects("tx.select-ok")
+            .since(2)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.tx_select(1).await
@@ -69,6 +71,7 @@ fn modes() -> Vec<Check> {
             )
             .sends("tx.commit on a plain channel")
             .expects("channel.close 406")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.send(1, tx::Commit::default()).await?;
@@ -84,6 +87,7 @@ fn modes() -> Vec<Check> {
             )
             .sends("tx.rollback on a plain channel")
             .expects("channel.close 406")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 client.send(1, tx::Rollback::default()).await?;
@@ -104,6 +108,7 @@ fn publishes() -> Vec<Check> {
             )
             .sends("tx.select, three publishes, basic.qos, basic.get on another channel, tx.commit, basic.get again")
             .expects("nothing before the commit, the three messages in order after it")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (mut client, queue) = transactional(cx).await?;
                 for body in ["1", "2", "3"] {
@@ -118,6 +123,7 @@ fn publishes() -> Vec<Check> {
             .must(Spec("tx.rollback"), "messages published in a transaction that is rolled back never were")
             .sends("tx.select, a publish, tx.rollback, another publish, tx.commit")
             .expects("rollback-ok; the second message alone")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (mut client, queue) = transactional(cx).await?;
                 client.publish(1, "", &queue, "rolled back").await?;
@@ -130,6 +136,7 @@ fn publishes() -> Vec<Check> {
             .must(Spec("tx.commit"), "after a commit or a rollback a new transaction begins")
             .sends("a publish, tx.commit, another publish, channel.close")
             .expects("the first message alone")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (mut client, queue) = transactional(cx).await?;
                 client.publish(1, "", &queue, "committed").await?;
@@ -145,6 +152,8 @@ fn publishes() -> Vec<Check> {
             )
             .sends("tx.select, basic.publish mandatory that no queue takes, tx.commit")
             .expects("basic.return 312, then commit-ok")
+            .harm(Harm::Messages)
+            .changed(&[edition::AVOIDS_DEFAULT_EXCHANGE])
             .run(async |cx| {
                 let (mut client, _) = transactional(cx).await?;
                 let publish = basic::Publish {
@@ -166,6 +175,7 @@ fn publishes() -> Vec<Check> {
             )
             .sends("tx.select, a publish to a queue, one to a missing exchange")
             .expects("channel.close 404; the first message is not in the queue")
+            .harm(Harm::Invalid)
             .run(async |cx| {
                 let (mut client, queue) = transactional(cx).await?;
                 client.publish(1, "", &queue, "lost with it").await?;
@@ -194,6 +204,7 @@ fn acknowledgements() -> Vec<Check> {
             .must(Spec("tx.commit"), "acknowledgements of a transaction take effect at its commit")
             .sends("basic.get and basic.ack in a transaction, tx.commit, channel.close; a consumer on another channel")
             .expects("the message does not come back")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (mut client, queue) = transactional(cx).await?;
                 let tag = got(&mut client, &queue).await?;
@@ -208,6 +219,7 @@ fn acknowledgements() -> Vec<Check> {
             )
             .sends("basic.get and basic.ack in a transaction, tx.rollback, basic.get, channel.close, a consumer on another channel")
             .expects("the message is not given out again while the channel is open; it is once it is closed")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (mut client, queue) = transactional(cx).await?;
                 let tag = got(&mut client, &queue).await?;
@@ -220,6 +232,7 @@ fn acknowledgements() -> Vec<Check> {
             .must(Spec("tx.rollback"), "what a rollback gave back can be acknowledged in the next transaction")
             .sends("basic.get, basic.ack, tx.rollback, basic.ack of the same tag, tx.commit, channel.close")
             .expects("commit-ok; the message does not come back")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (mut client, queue) = transactional(cx).await?;
                 let tag = got(&mut client, &queue).await?;
@@ -238,6 +251,7 @@ fn ends() -> Vec<Check> {
             .must(Spec("tx.select"), "what was not committed when the channel is closed never was")
             .sends("tx.select, a publish, channel.close")
             .expects("close-ok; no message")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (mut client, queue) = transactional(cx).await?;
                 client.publish(1, "", &queue, "left").await?;
@@ -248,6 +262,7 @@ fn ends() -> Vec<Check> {
             .must(Spec("tx.select"), "what was not committed when the connection ends never was")
             .sends("tx.select on a second connection with a queue of its own, a publish, basic.qos, then the end of the stream")
             .expects("the queue goes with its connection; no message in the other")
+            .harm(Harm::Messages)
             .run(async |cx| {
                 let (mut client, queue) = transactional(cx).await?;
                 let own = cx.name("exclusive");

@@ -16,20 +16,20 @@ use crate::verdict::Verdict;
 pub(crate) struct Breaches(BTreeMap<Invariant, CheckResult>);
 
 impl Breaches {
-    /// `is_promised` tells by its name whether a rule of RabbitMQ counts without a profile.
+    /// `is_promised` tells whether a rule of RabbitMQ counts without a profile.
     pub(crate) fn add(
         &mut self,
         breaches: &[Breach],
         during: &CheckResult,
         profile: Option<&Profile>,
-        is_promised: impl Fn(&str) -> bool,
+        is_promised: impl Fn(&Check) -> bool,
     ) {
         for breach in breaches {
             let (invariant, failure): (Invariant, Failure) = Invariant::broken_by(breach);
             let rule: Check = invariant.rule();
             let seen: String = format!("{DURING}{}", during.label());
             let mut result = CheckResult::judge(0, &rule, Some(failure), Some(seen), profile);
-            if is_promised(rule.name) {
+            if is_promised(&rule) {
                 result.count_extension();
             }
             // A check that does not pass has probably found the same fault.

@@ -1,8 +1,6 @@
 use std::fmt::Write as _;
 
 use crate::check::Check;
-use crate::edition;
-use crate::harm::Harm;
 use crate::profile::{BUILT_IN, Profile, ProfileError};
 
 /// The built-in profiles, by name.
@@ -39,7 +37,7 @@ pub fn document(checks: &[Check]) -> Result<String, ProfileError> {
         );
         let _ = writeln!(out, "- Sends: {}", check.sends);
         let _ = writeln!(out, "- Expects: {}", check.expects);
-        let (harm, edition) = (Harm::of(check.name), edition::of(check.name));
+        let (harm, edition) = (check.labels.harm(), check.labels.since);
         let _ = writeln!(
             out,
             "- Since edition {edition}. If the rule is broken, {harm}"

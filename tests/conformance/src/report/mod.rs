@@ -12,10 +12,11 @@ use std::collections::BTreeMap;
 use amqp_codec::ReplyCode;
 use serde::{Deserialize, Serialize};
 
+use crate::catalog;
 use crate::check::{Check, Level};
 use crate::ending::{Ended, Ending};
 use crate::event::END;
-use crate::extension::{NOT_ANNOUNCED, promised_by};
+use crate::extension::NOT_ANNOUNCED;
 use crate::failure::Failure;
 use crate::harm::Harm;
 use crate::incident::Incident;
@@ -175,7 +176,7 @@ impl CheckResult {
         };
         let harmless = matches!(self.verdict, Verdict::Unimplemented | Verdict::NotRun)
             || self.found.as_deref().is_none_or(refused);
-        match Harm::of(&self.check) {
+        match catalog::labels(&self.check).harm() {
             Harm::Messages if harmless => Harm::Valid,
             harm => harm,
         }
@@ -184,7 +185,8 @@ impl CheckResult {
     /// The broker may simply not have the feature. With a capability, the run has found that out.
     pub(crate) fn is_not_built(&self) -> bool {
         let lacks: bool = self.verdict == Verdict::Unimplemented
-            || (self.verdict == Verdict::Extension && promised_by(&self.check).is_none());
+            || (self.verdict == Verdict::Extension
+                && catalog::labels(&self.check).promised_by.is_none());
         lacks && !self.has_internal_error()
     }
 

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use super::{CheckResult, Report};
-use crate::edition;
+use crate::catalog;
 use crate::escape;
 use crate::profile::{Deviation, Profile};
 use crate::verdict::Verdict;
@@ -24,7 +24,7 @@ pub(crate) fn first_profile_of(
     for result in &report.results {
         checks.entry(&result.check).or_default().push(result);
     }
-    let edition = edition.unwrap_or_else(|| edition::of_all(checks.keys().copied()));
+    let edition = edition.unwrap_or_else(|| catalog::edition_of(checks.keys().copied()));
     // A check that passes in one way and fails in the other has no deviation that would hold for both.
     let deviations = checks
         .into_values()

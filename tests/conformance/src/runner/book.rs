@@ -12,7 +12,6 @@ use super::{Found, Run};
 use crate::basics::{BASICS, Defect, LAST};
 use crate::checks;
 use crate::event::SILENCE;
-use crate::extension::is_promised;
 use crate::failure::FailureKind;
 use crate::incident::Incident;
 use crate::profile::Profile;
@@ -221,7 +220,7 @@ impl<'a, F: FnMut(&CheckResult)> Book<'a, F> {
         }
         let result = result.excused(older);
         self.breaches.add(&breaches, &result, self.profile, |rule| {
-            is_promised(rule, &capabilities)
+            rule.labels.is_promised(&capabilities)
         });
         if result.order < self.selected || fatal {
             self.publish(result.clone());

@@ -14,7 +14,7 @@ use crate::basics::{Stumble, Usage};
 use crate::check::Check;
 use crate::context::Context;
 use crate::ending::Ended;
-use crate::extension::{NOT_ANNOUNCED, Trials, is_promised};
+use crate::extension::{NOT_ANNOUNCED, Trials};
 use crate::failure::{Failure, NOT_CLEANED_UP, TIMEOUT};
 use crate::incident::Lost;
 use crate::profile::Profile;
@@ -267,7 +267,7 @@ impl Ran {
             transcript: self.transcript,
             ..CheckResult::unexcused(self.case.order, check, failure, self.observed, profile)
         };
-        if is_promised(check.name, &self.capabilities) {
+        if check.labels.is_promised(&self.capabilities) {
             result.count_extension();
         }
         result

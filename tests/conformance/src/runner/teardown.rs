@@ -56,7 +56,7 @@ impl Action {
     }
 
     /// Its rule, as a check that is never run.
-    pub(super) fn rule(self) -> Check {
+    pub(crate) fn rule(self) -> Check {
         let (method, rule) = match self {
             Self::Cancel => ("basic.cancel", "a cancel is answered by cancel-ok"),
             Self::Close => (
@@ -71,6 +71,7 @@ impl Action {
         };
         check(self.name())
             .must(Spec(method), rule)
+            .since(2)
             .run(async |_| Ok(()))
     }
 

@@ -11,8 +11,13 @@ use std::sync::LazyLock;
 
 use serde::Deserialize;
 
+use crate::check::Builder;
+use crate::harm::Harm;
 use crate::{Check, check};
 use script::Script;
+
+/// The first edition that had scripts.
+const FIRST_EDITION: u32 = 2;
 
 const SUBJECTS: [&str; 6] = [
     include_str!("consumers.toml"),
@@ -37,6 +42,9 @@ struct Entry {
     types: Vec<String>,
     document: String,
     rule: String,
+    harm: Option<Harm>,
+    /// The edition that added it, if that is later than [`FIRST_EDITION`].
+    since: Option<u32>,
     steps: Script,
 }
 
@@ -74,11 +82,15 @@ static CASES: LazyLock<Vec<Case>> = LazyLock::new(|| {
 
 pub(super) fn checks() -> Vec<Check> {
     let checks = CASES.iter().map(|case| {
-        check(&case.name)
+        let mut builder: Builder = check(&case.name)
             .rabbitmq(&case.entry.document, &case.entry.rule)
             .sends(&case.sends)
             .expects(&case.expects)
-            .run(async move |cx| player::play(cx, case.kind, &case.entry.steps).await)
+            .since(case.entry.since.unwrap_or(FIRST_EDITION));
+        if let Some(harm) = case.entry.harm {
+            builder = builder.harm(harm);
+        }
+        builder.run(async move |cx| player::play(cx, case.kind, &case.entry.steps).await)
     });
     checks.collect()
 }

@@ -8,7 +8,9 @@ use crate::client::Stop;
 use crate::client::application::{Offer, Told};
 use crate::client::frames::method;
 use crate::client::steps::{ACKED, REFUSED, ack, declared, message, nack, on_queue, with};
+use crate::edition;
 use crate::event::SILENCE;
+use crate::harm::Harm;
 
 pub(super) fn checks() -> Vec<Check> {
     [sequences(), numbers(), invalid()]
@@ -35,6 +37,7 @@ fn sequences() -> Vec<Check> {
     vec![
         sequence(
             check("confirms/ack")
+                .harm(Harm::Messages)
                 .rabbitmq(CONFIRMS, "basic.ack tells the publisher that the broker has taken the message")
                 .sends("ack 1")
                 .expects("acked"),
@@ -43,6 +46,7 @@ fn sequences() -> Vec<Check> {
         ),
         sequence(
             check("confirms/nack")
+                .harm(Harm::Messages)
                 .rabbitmq(CONFIRMS, "a publish is no success before its confirm, and basic.nack is a failure")
                 .sends("nack 1")
                 .expects("nacked, or an error"),
@@ -51,6 +55,7 @@ fn sequences() -> Vec<Check> {
         ),
         sequence(
             check("confirms/multiple-ack")
+                .harm(Harm::Messages)
                 .rabbitmq(CONFIRMS, "an ack with `multiple` covers its number and the lower ones, and no higher one")
                 .sends("ack 3 multiple, nack 4")
                 .expects("1 to 3 are acked, and 4 is not"),
@@ -59,6 +64,7 @@ fn sequences() -> Vec<Check> {
         ),
         sequence(
             check("confirms/multiple-nack")
+                .harm(Harm::Messages)
                 .rabbitmq(CONFIRMS, "a nack with `multiple` covers its number and the lower ones, and no higher one")
                 .sends("nack 3 multiple, ack 4")
                 .expects("only 4 is acked"),
@@ -67,6 +73,7 @@ fn sequences() -> Vec<Check> {
         ),
         sequence(
             check("confirms/out-of-order")
+                .harm(Harm::Messages)
                 .rabbitmq(CONFIRMS, "confirms can come in another order than the publishes")
                 .sends("ack 3, nack 1, ack 2")
                 .expects("2 and 3 are acked, and 1 is not"),
@@ -75,6 +82,7 @@ fn sequences() -> Vec<Check> {
         ),
         sequence(
             check("confirms/nack-then-multiple-ack")
+                .harm(Harm::Messages)
                 .rabbitmq(CONFIRMS, "a publish is confirmed once: a later ack with `multiple` does not undo a nack")
                 .sends("nack 2, ack 3 multiple")
                 .expects("1 and 3 are acked, and 2 is not"),
@@ -83,6 +91,7 @@ fn sequences() -> Vec<Check> {
         ),
         sequence(
             check("confirms/ack-then-multiple-nack")
+                .harm(Harm::Messages)
                 .rabbitmq(CONFIRMS, "a publish is confirmed once: a later nack with `multiple` does not undo an ack")
                 .sends("ack 2, nack 3 multiple")
                 .expects("only 2 is acked"),
@@ -91,6 +100,7 @@ fn sequences() -> Vec<Check> {
         ),
         sequence(
             check("confirms/nack-with-requeue")
+                .harm(Harm::Messages)
                 .rabbitmq(CONFIRMS, "RabbitMQ sets `requeue` in its nacks, which is not `multiple` and means nothing")
                 .sends("nack 2 with requeue, ack 1")
                 .expects("1 is acked, and 2 is not"),
@@ -109,6 +119,7 @@ fn numbers() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "a confirm is about its own publish, whatever became of the ones before")
             .sends("for three publishes, each before the next is made: ack 1, nack 2, ack 3 multiple")
             .expects("1 and 3 are acked, and 2 is not")
+            .harm(Harm::Messages)
             .play(async |s| {
                 s.begin("confirm").await?;
                 for (number, expected) in [(1, ACKED), (2, REFUSED), (3, ACKED)] {
@@ -123,6 +134,7 @@ fn numbers() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "each channel counts its own publishes from 1")
             .sends("for a publish on each of two channels: ack 1 on the second, nack 1 on the first")
             .expects("only the second is acked")
+            .harm(Harm::Messages)
             .play(async |s| {
                 s.begin("confirm").await?;
                 s.open("b", "confirm").await?;
@@ -134,6 +146,7 @@ fn numbers() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "a new channel counts from 1, also if an earlier channel had its channel number")
             .sends("ack 1 and channel.close; on the next channel with that number, ack 1")
             .expects("both publishes are acked")
+            .harm(Harm::Messages)
             .play(async |s| {
                 s.server.tune.channel_max = 2;
                 s.begin("confirm").await?;
@@ -150,6 +163,7 @@ fn numbers() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "the broker counts the publishes that it receives, so one that was never sent has no number")
             .sends("after a publish that the client refuses for its routing key of 300 bytes, ack 1 for the next")
             .expects("the first is an error, and the second is acked")
+            .harm(Harm::Messages)
             .play(async |s| {
                 s.begin("confirm").await?;
                 let refused = s.call("publish", with(message("a", "1"), "routing_key", "k".repeat(300)))?;
@@ -169,6 +183,7 @@ fn numbers() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "publishes have their numbers in the order of the wire, whichever task made them")
             .sends("for 40 publishes that are made at once: a nack for every third to arrive, then ack 40 multiple")
             .expects("each publish is told the outcome of its own message")
+            .harm(Harm::Messages)
             .play(async |s| {
                 s.require(Offer::ConfirmOutcomes)?;
                 s.begin("confirm").await?;
@@ -192,6 +207,8 @@ fn numbers() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "a confirm can come at any time, also between a request and its answer")
             .sends("ack 1 between queue.declare and its answer")
             .expects("the publish is acked, and the declaration succeeds")
+            .harm(Harm::Messages)
+            .changed(&[edition::ALLOWS_HELD_CALL])
             .play(async |s| {
                 s.begin("confirm").await?;
                 let publish = s.publish("a", "1").await?;
@@ -220,6 +237,7 @@ fn invalid() -> Vec<Check> {
             )
             .sends("ack 5 before any publish")
             .expects("anything")
+            .harm(Harm::Messages)
             .play(async |s| {
                 s.begin("confirm").await?;
                 let channel = s.round_trip("a").await?;

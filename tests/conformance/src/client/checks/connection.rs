@@ -14,6 +14,7 @@ use crate::client::steps::{
     ACKED, MOMENT, PASSWORD, USER, VHOST, ack, declared, large, message, on_queue, with,
 };
 use crate::client::{Session, Stop};
+use crate::edition;
 use crate::event::SILENCE;
 use crate::failure::{Failure, ensure, ensure_eq};
 
@@ -147,6 +148,7 @@ fn tuning() -> Vec<Check> {
             )
             .sends("connection.tune with 0 for both")
             .expects("a channel opens, and a message of 20,000 bytes arrives whole")
+            .changed(&[edition::IGNORES_FRAME_MAX])
             .play(async |s| {
                 (s.server.tune.channel_max, s.server.tune.frame_max) = (0, 0);
                 s.begin("plain").await?;

@@ -12,6 +12,7 @@ use crate::client::frames::content;
 use crate::client::server::Settled::{Acked, Discarded, Requeued};
 use crate::client::steps::{Consumer, MOMENT, QUEUE, is_whole, large, on_queue};
 use crate::failure::{Failure, ensure, ensure_eq};
+use crate::harm::Harm;
 
 pub(super) fn checks() -> Vec<Check> {
     [arriving(), settling(), consumers()]
@@ -169,6 +170,7 @@ fn settling() -> Vec<Check> {
             .must(Spec("basic.ack"), "an ack without `multiple` settles one delivery, and the others stay open")
             .sends("three deliveries")
             .expects("when the application acknowledges the second, only that is settled")
+            .harm(Harm::Messages)
             .play(async |s| {
                 let consumer = s.begin_consuming().await?;
                 s.deliver(&consumer, &[1, 2, 3]).await?;
@@ -180,6 +182,7 @@ fn settling() -> Vec<Check> {
             .must(Spec("basic.ack.multiple"), "an ack with `multiple` settles its delivery and the earlier ones")
             .sends("three deliveries")
             .expects("when the application acknowledges up to the second, 1 and 2 are settled")
+            .harm(Harm::Messages)
             .play(async |s| {
                 let consumer = s.begin_consuming().await?;
                 s.deliver(&consumer, &[1, 2, 3]).await?;
@@ -191,6 +194,7 @@ fn settling() -> Vec<Check> {
             .must(Spec("basic.reject.requeue"), "`requeue` decides whether a rejected message is kept or discarded")
             .sends("three deliveries")
             .expects("the third is requeued and the second discarded, as the application asks")
+            .harm(Harm::Messages)
             .play(async |s| {
                 let consumer = s.begin_consuming().await?;
                 s.deliver(&consumer, &[1, 2, 3]).await?;
@@ -204,6 +208,7 @@ fn settling() -> Vec<Check> {
             .must(Spec("domain delivery-tag, rule channel-local"), "a tag is valid only on the channel of its delivery")
             .sends("a delivery with the tag 1 on each of two channels")
             .expects("each ack on the channel of its delivery")
+            .harm(Harm::Messages)
             .play(async |s| {
                 let first = s.begin_consuming().await?;
                 s.open("b", "plain").await?;
@@ -220,6 +225,7 @@ fn settling() -> Vec<Check> {
             .must(Spec("domain delivery-tag, rule channel-local"), "on a later channel with the same number, an old tag names another message")
             .sends("delivery 1 and channel.close; on the next channel with that number, deliveries 1 and 2")
             .expects("when the application acknowledges the old delivery and the new 2, only the new 2 is settled")
+            .harm(Harm::Messages)
             .play(async |s| {
                 s.server.tune.channel_max = 2;
                 let old = s.begin_consuming().await?;
@@ -242,6 +248,7 @@ fn settling() -> Vec<Check> {
             .must(Spec("domain delivery-tag"), "a tag has 64 bits, and a busy channel passes 2^32")
             .sends("a delivery with the tag 4,294,967,301")
             .expects("an ack with that tag")
+            .harm(Harm::Messages)
             .play(async |s| {
                 let (consumer, tag) = (s.begin_consuming().await?, (1 << 32) + 5);
                 s.deliver(&consumer, &[tag]).await?;
@@ -257,6 +264,7 @@ fn consumers() -> Vec<Check> {
             .must(Spec("basic.consume-ok"), "deliveries can follow consume-ok at once")
             .sends("consume-ok and a delivery, in one write")
             .expects("the message")
+            .harm(Harm::Messages)
             .play(async |s| {
                 s.begin("plain").await?;
                 let (call, heard) = s.unanswered("consume", on_queue("a"), MethodId::BASIC_CONSUME).await?;
@@ -269,6 +277,7 @@ fn consumers() -> Vec<Check> {
             .must(Spec("basic.cancel"), "any number of messages can arrive between basic.cancel and cancel-ok")
             .sends("a delivery, then cancel-ok")
             .expects("the call succeeds; the application gets the message, or the client requeues it or leaves it open")
+            .harm(Harm::Messages)
             .play(async |s| {
                 let consumer = s.begin_consuming().await?;
                 let (call, _) = s.unanswered("cancel", on_queue("a"), MethodId::BASIC_CANCEL).await?;
@@ -310,6 +319,7 @@ fn consumers() -> Vec<Check> {
             .silent(Spec("basic.deliver.consumer-tag"), "no server delivers to a consumer that the client has not started")
             .sends("a delivery with an unknown consumer tag")
             .expects("anything")
+            .harm(Harm::Invalid)
             .play(async |s| {
                 let mut consumer = s.begin_consuming().await?;
                 consumer.tag = ShortStr::from_static("nobody");

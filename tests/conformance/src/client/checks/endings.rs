@@ -15,8 +15,10 @@ use crate::client::steps::{
     ACKED, MOMENT, REFUSED, channel_close, connection_close, declared, large, message, on, on_queue,
 };
 use crate::client::{Session, Stop};
+use crate::edition;
 use crate::event::SILENCE;
 use crate::failure::{Failure, ensure};
+use crate::harm::Harm;
 
 const EXCEPTIONS: Source = Text("4.8.1 Exceptions");
 const CLOSURE: Source = Text("4.5 Channel Closure");
@@ -74,6 +76,7 @@ fn of_confirms() -> Vec<Check> {
             )
             .sends(ending.words())
             .expects("each open publish ends, and none is acked")
+            .harm(Harm::Messages)
             .play(async move |s| {
                 s.begin("confirm").await?;
                 s.require_an_end_of_confirms()?;
@@ -93,6 +96,7 @@ fn of_confirms() -> Vec<Check> {
             .should(RabbitMq(CONFIRMS), "a message that was acked has arrived, whatever follows; calling it lost leads to a duplicate")
             .sends("ack 1 and connection.close, in one write")
             .expects("the publish is acked")
+            .harm(Harm::Messages)
             .play(async |s| {
                 s.begin("confirm").await?;
                 let publish = s.publish("a", "1").await?;
@@ -227,6 +231,7 @@ fn of_consumers() -> Vec<Check> {
             .must(Text("4.2.6 Content Framing"), "a message is complete only with as many bytes as its header announces")
             .sends("a delivery of 10,000 bytes without its last body frame, then the end of the TCP stream")
             .expects("no delivery, and the next call fails")
+            .harm(Harm::Messages)
             .play(async |s| {
                 let consumer = s.begin_consuming().await?;
                 let frames = consumer.delivers(1, large(10_000));
@@ -265,6 +270,7 @@ fn handshakes() -> Vec<Check> {
         crossing(check("endings/channel-closes-cross"))
             .must(Spec("channel.close, rule stability"), "a close that arrives after one's own close is answered with close-ok")
             .sends("channel.close after the client's, and close-ok after the client's close-ok or after 2 s")
+            .changed(&[edition::ALLOWS_LATE_CLOSE_OK])
             .play(async |s| {
                 s.begin("plain").await?;
                 s.open("b", "plain").await?;
@@ -290,6 +296,8 @@ fn handshakes() -> Vec<Check> {
             .must(Spec("connection.close"), "a server discards what follows connection.close, so earlier publishes go before it")
             .sends("close-ok")
             .expects("20 messages of 5,000 bytes, published just before the call `close`, and then connection.close")
+            .harm(Harm::Messages)
+            .changed(&[edition::IGNORES_FRAME_MAX])
             .play(async |s| {
                 s.begin("plain").await?;
                 for _ in 0..20 {
@@ -385,6 +393,7 @@ fn afterwards() -> Vec<Check> {
             )
             .sends("connection.close 320")
             .expects("a publish on a plain channel fails, once a declaration has")
+            .harm(Harm::Messages)
             .play(async |s| {
                 s.begin("plain").await?;
                 Ending::ConnectionClose.happen(s, 0).await?;

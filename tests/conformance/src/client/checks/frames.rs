@@ -10,7 +10,9 @@ use crate::client::application::{Offer, Told};
 use crate::client::frames::{body, content, encode};
 use crate::client::steps::{Consumer, is_whole, large, message, on_queue, with};
 use crate::client::{Session, Stop};
+use crate::edition;
 use crate::failure::{Failure, ensure};
+use crate::harm::Harm;
 
 const FORMAT: Source = Text("4.2.3 General Frame Format");
 const CONTENT: Source = Text("4.2.6 Content Framing");
@@ -69,6 +71,7 @@ fn sending() -> Vec<Check> {
             .must(CONTENT, "nothing else on a channel comes between the frames of a content")
             .sends("connection.tune with frame_max 8,192")
             .expects("8 messages of 20,000 bytes that are published at once on one channel, beside a declaration, arrive whole")
+            .changed(&[edition::IGNORES_FRAME_MAX])
             .play(async |s| {
                 s.require(Offer::ConcurrentCalls)?;
                 s.server.tune.frame_max = 8192;
@@ -104,6 +107,7 @@ fn sending() -> Vec<Check> {
             .must(Text("4.2.5.3 Strings"), "a short string has at most 255 bytes, however many characters they are")
             .sends("nothing special")
             .expects("a routing key of 255 bytes is sent; a publish with 150 characters in 300 bytes fails, and is not sent")
+            .harm(Harm::Messages)
             .play(async |s| {
                 s.begin("plain").await?;
                 let key = "é".repeat(127) + "k";
@@ -250,12 +254,14 @@ fn invalid() -> Vec<Check> {
     vec![
         observe(
             check("frames/wrong-frame-end")
+                .harm(Harm::Invalid)
                 .silent(FORMAT, "no server ends a frame with another byte than 0xCE")
                 .sends("a heartbeat that ends with 0x00"),
             |_| Ok(b"\x08\0\0\0\0\0\0\0".to_vec()),
         ),
         observe(
             check("frames/unknown-frame-type")
+                .harm(Harm::Invalid)
                 .silent(
                     FORMAT,
                     "no server sends a frame of a type that the specification lacks",
@@ -265,6 +271,7 @@ fn invalid() -> Vec<Check> {
         ),
         observe(
             check("frames/body-longer-than-announced")
+                .harm(Harm::Invalid)
                 .silent(
                     CONTENT,
                     "no server sends more of a body than its header announces",
@@ -282,6 +289,7 @@ fn invalid() -> Vec<Check> {
         ),
         observe(
             check("frames/body-frame-for-an-empty-body")
+                .harm(Harm::Invalid)
                 .silent(
                     CONTENT,
                     "an empty body has no body frame; RobustMQ 0.4.11 sends an empty one",

@@ -5,6 +5,7 @@
 //! - A check waits for results, not for a while. To show that a publish is not told `acked` too early, nack it later.
 //! - A second call while one is open, and a channel with confirms, end the check as unsupported where the client lacks
 //!   them. Ask for the other offers with `require`.
+//! - A new or changed check states its harm and edition, as [those of brokers](crate::checks) do.
 //! - Each check needs a client that it catches: a row in `tests/conformance/adapters/ours/tests/wrong_clients/rows.rs`.
 
 mod confirms;

@@ -14,8 +14,10 @@ use crate::client::steps::{
     Consumer, HEAD_START, MOMENT, QUEUE, channel_close, declared, large, message, on, on_queue,
 };
 use crate::client::{Session, Stop};
+use crate::edition;
 use crate::event::SILENCE;
 use crate::failure::{ensure, ensure_eq};
+use crate::harm::Harm;
 
 const CHANNEL: &str = "rabbit_channel.erl";
 
@@ -42,16 +44,23 @@ fn closed_channels() -> Vec<Check> {
             .rabbitmq(CHANNEL, "a channel that the broker has closed still passes on the deliveries that were under way")
             .sends("channel.close 404 and a delivery, in one write; another delivery after the client's close-ok")
             .expects("close-ok and then nothing on that channel; another channel goes on")
+            .harm(Harm::Valid)
+            .since(4)
             .play(as_rabbitmq(delivery_after_channel_close)),
         check("races/delivery-before-open-ok")
             .rabbitmq(CHANNEL, "deliveries of a closed channel can arrive until the open-ok of the next channel with its number")
             .sends("channel.close 404; when the number is opened again, an old delivery before open-ok")
             .expects("the new channel neither gets nor settles it, and gets its own delivery with the same tag")
+            .harm(Harm::Messages)
+            .since(4)
             .play(as_rabbitmq(delivery_before_open_ok)),
         check("races/channel-close-within-a-publish")
             .rabbitmq("rabbit_reader.erl", "a close-ok between the frames of a message ends the connection with 505")
             .sends("channel.close 404, while it does not read up to 6 messages of 1,000,000 bytes")
             .expects("the rest of a message that has begun, close-ok, and then nothing on that channel; another channel goes on")
+            .harm(Harm::Valid)
+            .since(4)
+            .changed(&[edition::IGNORES_FRAME_MAX])
             .play(as_rabbitmq(channel_close_within_a_publish)),
     ]
 }
@@ -164,16 +173,22 @@ fn crossing_closes() -> Vec<Check> {
             .rabbitmq(CHANNEL, "when closes cross, the client's close-ok can end the channel before the broker's is written")
             .sends("channel.close 404 after the client's; close-ok only if the client keeps back its own for 1 s")
             .expects("close-ok; the call ends within 8 s, and another channel goes on")
+            .harm(Harm::Valid)
+            .since(4)
             .play(as_rabbitmq(closes_cross_without_close_ok)),
         check("races/close-ok-before-open-ok")
             .must(Spec("channel.close, rule stability"), "when closes cross, the server's close-ok can meet a client that has not waited for it")
             .sends("channel.close 404 after the client's; close-ok only when the number is opened again, before open-ok")
             .expects("the client waits for close-ok, or the new channel works")
+            .harm(Harm::Valid)
+            .since(4)
             .play(close_ok_before_open_ok),
         check("races/close-during-a-refused-commit")
             .rabbitmq(CHANNEL, "a commit can fail after the client's close has freed the number, and a close-ok for that error ends the connection with 504")
             .sends("channel.close 406 for tx.commit, after the application has begun to close the channel")
             .expects("the client keeps back its close until then, or sends no close-ok; the commit fails, and another channel goes on")
+            .harm(Harm::Valid)
+            .since(4)
             .play(as_rabbitmq(close_during_a_refused_commit)),
     ]
 }
@@ -258,6 +273,8 @@ fn consumers() -> Vec<Check> {
             )
             .sends("a delivery, consume-ok and another delivery, in one write")
             .expects("both messages, in that order")
+            .harm(Harm::Messages)
+            .since(4)
             .play(as_rabbitmq(delivery_before_consume_ok)),
         check("races/delivery-after-cancel-ok")
             .rabbitmq(
@@ -268,6 +285,8 @@ fn consumers() -> Vec<Check> {
             .expects(
                 "the call succeeds and the channel goes on; the client may settle each message once",
             )
+            .harm(Harm::Valid)
+            .since(4)
             .play(as_rabbitmq(delivery_after_cancel_ok)),
         check("races/second-cancel-ok")
             .rabbitmq(
@@ -276,6 +295,8 @@ fn consumers() -> Vec<Check> {
             )
             .sends("cancel-ok; another one between the next declaration and its answer")
             .expects("the declaration gets its own answer, and the channel goes on")
+            .harm(Harm::Valid)
+            .since(4)
             .play(as_rabbitmq(second_cancel_ok)),
         check("races/cancels-cross")
             .rabbitmq(
@@ -284,6 +305,8 @@ fn consumers() -> Vec<Check> {
             )
             .sends("basic.cancel after the client's, and cancel-ok")
             .expects("the call ends, and the channel goes on")
+            .harm(Harm::Valid)
+            .since(4)
             .play(as_rabbitmq(cancels_cross)),
     ]
 }

@@ -11,6 +11,8 @@ use crate::client::steps::{
     ACKED, HEAD_START, MOMENT, Publish, REFUSED, ack, large, message, nack, with,
 };
 use crate::client::{Session, Stop};
+use crate::edition;
+use crate::harm::Harm;
 
 const RETURNED: &[Told] = &[Told::Returned];
 
@@ -49,18 +51,22 @@ fn one_message() -> Vec<Check> {
     vec![
         returned_and_acked(
             check("returns/return-then-ack")
+                .harm(Harm::Messages)
                 .rabbitmq(CONFIRMS, "an unroutable mandatory message is returned and then acked, so the ack alone is no success")
                 .sends("basic.return, ack 1"),
             10,
         ),
         returned_and_acked(
             check("returns/empty-body")
+                .harm(Harm::Messages)
                 .must(Spec("basic.return"), "a returned message with an empty body has no body frame")
                 .sends("basic.return and a content header, ack 1"),
             0,
         ),
         returned_and_acked(
             check("returns/large-body")
+                .harm(Harm::Messages)
+                .changed(&[edition::IGNORES_FRAME_MAX])
                 .must(Spec("basic.return"), "a returned message can have many body frames")
                 .sends("basic.return with 20,000 bytes in 5 frames, ack 1"),
             20_000,
@@ -69,6 +75,7 @@ fn one_message() -> Vec<Check> {
             .rabbitmq("Message Interceptors", "a broker can add headers to a message before it returns it")
             .sends("basic.return with the added header `timestamp_in_ms`, ack 1")
             .expects("the outcome `returned`, or the message as an event")
+            .harm(Harm::Messages)
             .play(async |s| {
                 begin(s).await?;
                 let fields = with(with(message("a", "1"), "mandatory", true), "headers", json!({"colour": "red"}));
@@ -84,6 +91,7 @@ fn one_message() -> Vec<Check> {
             .must(Spec("basic.return"), "a returned message is no success whichever confirm follows; LavinMQ nacks it if a queue is full")
             .sends("basic.return, nack 1; then ack 2 for the next publish")
             .expects("1 is returned or nacked, and 2 is acked")
+            .harm(Harm::Messages)
             .play(async |s| {
                 s.begin("confirm").await?;
                 let first = s.mandatory("a", "1").await?;
@@ -97,11 +105,14 @@ fn one_message() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "the ack of a returned message can take its time, and says nothing about the next publish")
             .sends("basic.return; a pause, in which the application publishes again if its call has ended; ack 1, nack 2")
             .expects("2 is nacked, or an error")
+            .harm(Harm::Messages)
+            .since(5)
             .play(pause_before_the_ack),
         check("returns/without-confirms")
             .must(Spec("basic.return"), "a mandatory message that cannot be routed comes back on a channel without confirms too")
             .sends("basic.return")
             .expects("the message as an event")
+            .harm(Harm::Messages)
             .play(async |s| {
                 s.require(Offer::ReturnEvents)?;
                 s.begin("plain").await?;
@@ -113,6 +124,7 @@ fn one_message() -> Vec<Check> {
             .silent(RabbitMq(CONFIRMS), "the return belongs before the ack; RobustMQ 0.4.11 sends it after")
             .sends("ack 1, basic.return")
             .expects("anything")
+            .harm(Harm::Messages)
             .play(async |s| {
                 begin(s).await?;
                 let publish = s.mandatory("a", "1").await?;
@@ -159,6 +171,7 @@ fn which_message() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "a return is about one publish")
             .sends("basic.return, ack 1; then ack 2 for an equal message")
             .expects("1 is returned, and 2 is acked")
+            .harm(Harm::Messages)
             .play(async move |s| {
                 begin(s).await?;
                 let first = s.mandatory("a", "equal").await?;
@@ -172,6 +185,7 @@ fn which_message() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "a return comes before the ack of its message, so it is not about one that is acked already")
             .sends("for two equal messages: ack 1, basic.return, ack 2")
             .expects("1 is acked, and 2 is returned")
+            .harm(Harm::Messages)
             .play(async move |s| {
                 begin(s).await?;
                 let (first, second) = (s.mandatory("a", "equal").await?, s.mandatory("a", "equal").await?);
@@ -182,6 +196,7 @@ fn which_message() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "an unroutable message is returned and acked at once, while an earlier one waits for its queue")
             .sends("for two different messages: basic.return of the second, ack 2, ack 1")
             .expects("1 is acked, and 2 is returned")
+            .harm(Harm::Messages)
             .play(async move |s| {
                 begin(s).await?;
                 let (first, second) = (s.mandatory("a", "1").await?, s.mandatory("a", "2").await?);
@@ -192,6 +207,7 @@ fn which_message() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "a message id is the application's, and need not be unique")
             .sends("for two different messages with one id: basic.return of the first, ack 1, ack 2")
             .expects("1 is returned, and 2 is acked")
+            .harm(Harm::Messages)
             .play(async move |s| {
                 begin(s).await?;
                 let fields = |body: &str| with(with(message("a", body), "mandatory", true), "message_id", "order-1");
@@ -203,6 +219,7 @@ fn which_message() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "under load, the ack of another publish can stand between a return and its own ack")
             .sends("for two different messages: basic.return of the second, ack 1, ack 2")
             .expects("1 is acked, and 2 is returned")
+            .harm(Harm::Messages)
             .play(async move |s| {
                 begin(s).await?;
                 let (first, second) = (s.mandatory("a", "1").await?, s.mandatory("a", "2").await?);
@@ -213,6 +230,7 @@ fn which_message() -> Vec<Check> {
             .rabbitmq(CONFIRMS, "an ack with `multiple` can cover a returned message and routed ones")
             .sends("for three different messages: basic.return of the third, ack 3 multiple")
             .expects("1 and 2 are acked, and 3 is returned")
+            .harm(Harm::Messages)
             .play(async move |s| {
                 begin(s).await?;
                 let (first, second) = (s.mandatory("a", "1").await?, s.mandatory("a", "2").await?);
@@ -224,6 +242,7 @@ fn which_message() -> Vec<Check> {
             .must(Spec("basic.return"), "a message comes back on the channel on which it was published")
             .sends("for equal messages on two channels: basic.return on the second, ack 1 on the first, ack 1 on the second")
             .expects("the first is acked, and the second is returned")
+            .harm(Harm::Messages)
             .play(async move |s| {
                 begin(s).await?;
                 s.open("b", "confirm").await?;

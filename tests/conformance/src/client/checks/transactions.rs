@@ -10,7 +10,9 @@ use crate::client::frames::method;
 use crate::client::server::{Mode, Settled};
 use crate::client::steps::{Publish, QUEUE, large, message, on, with};
 use crate::client::{Session, Stop};
+use crate::edition;
 use crate::failure::ensure;
+use crate::harm::Harm;
 
 /// A publish, and a commit that the server has not answered.
 async fn committing(s: &mut Session<'_>, fields: Value) -> Result<(Publish, Call), Stop> {
@@ -55,16 +57,21 @@ pub(super) fn checks() -> Vec<Check> {
             .must(Spec("tx.commit"), "a commit covers the publishes that were made before it")
             .sends("commit-ok")
             .expects("tx.select, three messages of several frames and tx.commit, in that order; the call succeeds")
+            .harm(Harm::Messages)
+            .changed(&[edition::IGNORES_FRAME_MAX])
             .play(async |s| in_order(s, "commit", MethodId::TX_COMMIT).await),
         check("transactions/rollback")
             .must(Spec("tx.rollback"), "a rollback covers the publishes that were made before it")
             .sends("rollback-ok")
             .expects("tx.select, three messages of several frames and tx.rollback, in that order; the call succeeds")
+            .harm(Harm::Messages)
+            .changed(&[edition::IGNORES_FRAME_MAX])
             .play(async |s| in_order(s, "rollback", MethodId::TX_ROLLBACK).await),
         check("transactions/ack-before-commit")
             .must(Spec("tx.commit"), "a commit covers the acknowledgements that were made before it")
             .sends("a delivery")
             .expects("basic.ack before tx.commit")
+            .harm(Harm::Messages)
             .play(async |s| {
                 s.begin("tx").await?;
                 let consumer = s.consume("a", QUEUE).await?;
@@ -79,6 +86,7 @@ pub(super) fn checks() -> Vec<Check> {
             .must(Spec("tx.commit-ok"), "a commit that fails is answered with an error of the channel")
             .sends("channel.close 406 for tx.commit")
             .expects("the commit fails")
+            .harm(Harm::Messages)
             .play(async |s| {
                 let (publish, commit) = committing(s, message("a", "1")).await?;
                 let close = channel::Close::new(ReplyCode::PRECONDITION_FAILED, "PRECONDITION_FAILED - partial tx completion");
@@ -89,6 +97,7 @@ pub(super) fn checks() -> Vec<Check> {
             .must(Spec("tx.commit-ok"), "only commit-ok tells that a transaction has taken effect")
             .sends("the end of the TCP stream after tx.commit")
             .expects("the commit fails")
+            .harm(Harm::Messages)
             .play(async |s| {
                 let (_, commit) = committing(s, message("a", "1")).await?;
                 s.server.cut();
@@ -99,6 +108,7 @@ pub(super) fn checks() -> Vec<Check> {
             .must(Spec("tx.commit"), "a transaction is lost with its channel")
             .sends("channel.close 404 after a publish")
             .expects("the commit that follows fails")
+            .harm(Harm::Messages)
             .play(async |s| {
                 s.begin("tx").await?;
                 let publish = s.publish("a", "1").await?;
@@ -110,6 +120,7 @@ pub(super) fn checks() -> Vec<Check> {
             .must(Spec("tx.select"), "a channel that is opened again has no transaction, so a publish there takes effect at once")
             .sends("channel.close 404")
             .expects("a later publish on that channel is not sent outside a transaction")
+            .harm(Harm::Messages)
             .play(async |s| {
                 s.begin("tx").await?;
                 s.open("b", "plain").await?;
@@ -122,6 +133,7 @@ pub(super) fn checks() -> Vec<Check> {
             .must(Spec("basic.return"), "an unroutable mandatory message comes back at the commit, which succeeds nevertheless")
             .sends("basic.return, commit-ok")
             .expects("the commit tells of the return; or it succeeds, and the message comes as an event")
+            .harm(Harm::Messages)
             .play(async |s| {
                 let (publish, commit) = committing(s, with(message("a", "1"), "mandatory", true)).await?;
                 s.send(publish.returned([method(publish.heard.channel, tx::CommitOk {})])).await?;
