@@ -290,7 +290,7 @@ fn settling() -> Vec<Check> {
                 client.expect_acks(1, 1).await
             }),
         check("confirm/persistent-to-durable")
-            .rabbitmq(CONFIRMS, "a persistent message to a durable queue is acked once it is on disk")
+            .rabbitmq(CONFIRMS, "a persistent message to a durable queue is acked; the ack does not prove a sync to disk, which classic queues of RabbitMQ 4 leave out")
             .sends("confirm.select; ten persistent messages to a durable queue")
             .expects("acks that cover 1 to 10")
             .promised_by(extension::CONFIRMS)

@@ -104,7 +104,7 @@ fn publishes() -> Vec<Check> {
         check("tx.commit/publishes-appear-together")
             .must(
                 Spec("tx.commit"),
-                "messages published in a transaction are in their queues after the commit, in their order, and not before",
+                "messages published in a transaction are in their queues after commit-ok, in their order, and not before tx.commit; a commit that fails or is cut off may take effect in part",
             )
             .sends("tx.select, three publishes, basic.qos, basic.get on another channel, tx.commit, basic.get again")
             .expects("nothing before the commit, the three messages in order after it")

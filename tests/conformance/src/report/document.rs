@@ -42,6 +42,9 @@ pub fn document(checks: &[Check]) -> Result<String, ProfileError> {
             out,
             "- Since edition {edition}. If the rule is broken, {harm}"
         );
+        if let Some(extension) = check.labels.promised_by {
+            let _ = writeln!(out, "- Capability: `{}`", extension.capability);
+        }
         if check.hurts {
             let _ = writeln!(out, "- Hurts a shared broker: needs `--hurt`");
         }
@@ -59,22 +62,27 @@ const HEAD: &str = "\
 <!-- Made by `cargo run -p amqp-conformance -- document -o docs/conformance.md`; a change by hand is lost. -->
 # The conformance checks
 
-What `amqp-conformance` holds a broker against, by group: the rule with its level and source, what is sent, what is
-expected, and what RabbitMQ is known to do instead.
+These are the checks that `amqp-conformance` runs against a broker, by group. Each has its rule with level and source, what is
+sent, what is expected, the edition that added it, what is at stake, and what RabbitMQ is known to do instead.
+No check tests what a broker keeps through a restart, a crash or a power cut, or whether a commit is atomic.
 
-`cargo run -p amqp-conformance -- --url URL` runs them against your broker, `--filter 'queue.*'` and `--level must` a part of
-them. What a check counts for depends on its level:
+`cargo run -p amqp-conformance -- --url URL` runs them against your broker, except for those that need `--hurt`.
+`--filter 'queue.*'` and `--level must` select a part of them. What a broken rule counts for depends on its level:
 
 | level | its rule is | the run fails |
 |---|---|---|
-| must | a MUST of the specification, or follows from one | always |
+| must | a MUST of the specification, or follows from one | by default |
 | should | recommended by the specification | with `--strict` |
-| RabbitMQ | an extension or a promise of RabbitMQ's | with `--strict`, with `--profile`, and if the broker announces the extension |
+| RabbitMQ | an extension or a promise of RabbitMQ's | with `--strict`, with `--profile`, or if the broker announces the capability that the check names |
 | silent | left open by the specification: the answer is observed | with `--strict`, if there is no answer |
 
-Deviations that the profile knows do not count. Neither does what the broker says it does not implement (540), or a body
-that it says is too large for it (311), unless the run is `--strict`. A check of a later edition than the profile counts only
-with `--newer-checks`.
+- A check that brings the broker down fails at every level.
+- A deviation that the profile knows does not count. If the broker no longer deviates in that way, the run fails.
+- What the broker does not implement counts only with `--strict`. That covers the reply code 540, the refusal of an optional
+  feature such as transactions, and a body that is too large for the broker (311).
+- A check of a later edition than the profile normally counts only with `--newer-checks`.
+
+[Testing a broker](testing-a-broker.md) has the details, and explains the results `observer/*` and `*/in-teardown`.
 ";
 
 /// How many checks each built-in profile passes, as a table in markdown: part of docs/testing-a-broker.md.
