@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 
 use amqp_codec::{
-    Limits, LongStr, MethodFields, OwnedMethod, ProtocolHeader, ShortStr, channel, confirm,
-    connection, short, table,
+    Limits, MethodFields, OwnedMethod, ProtocolHeader, ShortStr, channel, confirm, connection,
 };
+use amqp_wire::plain_login;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -61,22 +61,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RawClient<S> {
     pub async fn handshake(&mut self, vhost: &str) -> connection::Tune {
         self.send_protocol(ProtocolHeader::AMQP_0_9_1).await;
         self.expect::<connection::Start>(0).await;
-        let start_ok = connection::StartOk {
-            client_properties: table! {
-                "product" => "raw client",
-                "capabilities" => table! {
-                    "publisher_confirms" => true,
-                    "exchange_exchange_bindings" => true,
-                    "basic.nack" => true,
-                    "consumer_cancel_notify" => true,
-                    "connection.blocked" => true,
-                    "authentication_failure_close" => true,
-                },
-            },
-            mechanism: short!("PLAIN"),
-            response: LongStr::from("\0guest\0guest"),
-            locale: short!("en_US"),
-        };
+        let start_ok = plain_login("raw client", "guest", "guest");
         let tune: connection::Tune = self.call(0, start_ok).await;
         let tune_ok = connection::TuneOk {
             channel_max: tune.channel_max,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use amqp_codec::basic::Properties;
 use amqp_codec::{DecodeError, Frame, Limits, Method, OwnedFrame, OwnedMethod, ProtocolHeader};
+use amqp_wire::write_frame;
 use bytes::Bytes;
 
 /// What is [found](Event::found) when nothing comes.
@@ -122,67 +123,6 @@ fn found_method(method: &Method<'_>) -> String {
         Method::BasicDeliver(it) => format!("{name} {}", it.delivery_tag),
         Method::BasicGetOk(it) => format!("{name} {}", it.delivery_tag),
         _ => name.to_string(),
-    }
-}
-
-fn write_frame(frame: &OwnedFrame, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-    let channel = frame.channel;
-    match frame.decode(&Limits::UNLIMITED) {
-        Ok(Frame::Method { method, .. }) => {
-            let fields = fields(&format!("{method:?}"));
-            write!(f, "[{channel}] {}{fields}", method.id())
-        }
-        Ok(Frame::Header { header, .. }) => {
-            let fields = fields(&format!("{:?}", header.properties));
-            let (class, size) = (header.class_id, header.body_size);
-            write!(
-                f,
-                "[{channel}] content header of class {class}, body of {size} bytes,{fields}"
-            )
-        }
-        Ok(Frame::Body { payload, .. }) => {
-            let shown = &payload[..payload.len().min(32)];
-            let len = payload.len();
-            write!(
-                f,
-                "[{channel}] body of {len} bytes \"{}\"",
-                shown.escape_ascii()
-            )
-        }
-        Ok(Frame::Heartbeat) => f.write_str("heartbeat"),
-        Err(error) => {
-            let shown = &frame.payload[..frame.payload.len().min(64)];
-            write!(
-                f,
-                "[{channel}] frame of type {} with {} bytes that do not decode ({error}) \"{}\"",
-                frame.kind,
-                frame.payload.len(),
-                shown.escape_ascii()
-            )
-        }
-    }
-}
-
-/// What is between the outermost braces of a struct's debug form, without what says nothing.
-fn fields(debug: &str) -> String {
-    const NOTHING: [&str; 5] = [
-        "reserved_1: 0",
-        "reserved_1: \"\"",
-        "reserved_2: \"\"",
-        "reserved_2: false",
-        "undefined_bits: 0",
-    ];
-    let (Some(start), Some(end)) = (debug.find('{'), debug.rfind('}')) else {
-        return String::new();
-    };
-    let said: Vec<&str> = debug[start + 1..end]
-        .split(", ")
-        .map(str::trim)
-        .filter(|field| !NOTHING.contains(field) && !field.ends_with(": None"))
-        .collect();
-    match said.is_empty() {
-        true => String::new(),
-        false => format!(" {}", said.join(", ")),
     }
 }
 

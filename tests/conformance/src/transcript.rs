@@ -4,10 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::fmt::{self, Display};
 use std::time::Instant;
 
-use amqp_codec::ProtocolHeader;
-use amqp_wire::frames;
-
-use crate::event::Event;
+use amqp_wire::describe;
 
 /// How many lines are kept: the first and the last of them.
 const KEPT: usize = 200;
@@ -34,18 +31,8 @@ impl Transcript {
 
     /// A line for each frame in these bytes, and one for the rest.
     pub(crate) fn bytes(&self, with: &dyn Display, direction: char, bytes: &[u8]) {
-        let (frames, rest) = frames(bytes);
-        for frame in frames {
-            self.line(with, direction, &Event::Frame(frame));
-        }
-        match ProtocolHeader::parse(&rest).filter(|_| rest.len() == 8) {
-            Some(header) => self.line(with, direction, &Event::Protocol(header)),
-            None if rest.is_empty() => {}
-            None => {
-                let shown = &rest[..rest.len().min(64)];
-                let text = format!("{} bytes \"{}\"", rest.len(), shown.escape_ascii());
-                self.line(with, direction, &text);
-            }
+        for line in describe(bytes) {
+            self.line(with, direction, &line);
         }
     }
 

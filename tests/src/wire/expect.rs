@@ -4,8 +4,8 @@
 use std::panic::Location;
 use std::time::Duration;
 
-use amqp_codec::{Frame, Limits, Method, OwnedMethod, ProtocolHeader, frame};
-use bytes::{Bytes, BytesMut};
+use amqp_codec::{Method, OwnedFrame, OwnedMethod, ProtocolHeader, frame};
+use amqp_wire::{BadContent, Channels, read_content};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
@@ -207,52 +207,41 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         channel: u16,
         method: M,
     ) -> Content<M> {
-        let event = self.next_on(channel).await;
-        let (properties, body_size) = match &event {
-            Event::Frame(frame) => match frame.decode(&Limits::UNLIMITED) {
-                Ok(Frame::Header { header, .. }) => {
-                    let header = header.into_owned();
-                    (header.properties, header.body_size)
-                }
-                _ => self.fail(caller, &format!("the header of {}", M::ID), &event),
+        match read_content(self, channel).await {
+            Ok((properties, body)) => Content {
+                channel,
+                method,
+                properties,
+                body,
             },
-            _ => self.fail(caller, &format!("the header of {}", M::ID), &event),
-        };
-        let mut body = BytesMut::new();
-        while (body.len() as u64) < body_size {
-            match self.next_on(channel).await {
-                // A body in a single frame is not copied.
-                Event::Frame(frame)
-                    if frame.kind == frame::BODY && frame.payload.len() as u64 == body_size =>
-                {
-                    return Content {
-                        channel,
-                        method,
-                        properties,
-                        body: frame.payload,
-                    };
-                }
-                Event::Frame(frame) if frame.kind == frame::BODY => {
-                    body.extend_from_slice(&frame.payload);
-                }
-                event => {
-                    let missing = body_size - body.len() as u64;
-                    self.fail(caller, &format!("{missing} more bytes of the body"), &event)
-                }
+            Err(BadContent::NoHeader(event)) => {
+                self.fail(caller, &format!("the header of {}", M::ID), &event)
             }
-        }
-        if body.len() as u64 > body_size {
-            panic!(
-                "{caller}: the body has {} bytes, announced were {body_size}\n{}",
-                body.len(),
+            Err(BadContent::Short { missing, event }) => {
+                self.fail(caller, &format!("{missing} more bytes of the body"), &event)
+            }
+            Err(BadContent::Long {
+                announced,
+                received,
+            }) => panic!(
+                "{caller}: the body has {received} bytes, announced were {announced}\n{}",
                 self.transcript
-            );
+            ),
         }
-        Content {
-            channel,
-            method,
-            properties,
-            body: Bytes::from(body),
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Channels for Wire<S> {
+    type Event = Event;
+
+    async fn next_event(&mut self, channel: u16) -> Event {
+        self.next_on(channel).await
+    }
+
+    fn frame(event: &Event) -> Option<&OwnedFrame> {
+        match event {
+            Event::Frame(frame) => Some(frame),
+            _ => None,
         }
     }
 }

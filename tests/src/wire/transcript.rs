@@ -2,8 +2,8 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use amqp_codec::{OwnedFrame, ProtocolHeader};
-use amqp_wire::{Event, frames};
+use amqp_codec::OwnedFrame;
+use amqp_wire::{Event, describe, frames};
 use bytes::Bytes;
 
 /// What a connection has sent and received: the last thousand entries.
@@ -109,15 +109,7 @@ impl fmt::Display for Transcript {
                 What::Received(event) => lines.push(format!("{at:9.4} < {event}")),
                 What::Note(note) => lines.push(format!("{at:9.4}   {note}")),
                 What::Sent(bytes) => {
-                    let (frames, rest) = frames(bytes);
-                    let frames = frames.into_iter().map(Event::Frame);
-                    lines.extend(frames.map(|frame| format!("{at:9.4} > {frame}")));
-                    if let Some(header) = ProtocolHeader::parse(&rest).filter(|_| rest.len() == 8) {
-                        lines.push(format!("{at:9.4} > {}", Event::Protocol(header)));
-                    } else if !rest.is_empty() {
-                        let shown = &rest[..rest.len().min(64)];
-                        lines.push(format!("{at:9.4} > {} bytes {shown:02x?}", rest.len()));
-                    }
+                    lines.extend(describe(bytes).map(|line| format!("{at:9.4} > {line}")));
                 }
             }
         }

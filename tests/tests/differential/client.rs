@@ -1,4 +1,5 @@
-//! A connection with one working channel. It notes what it receives, and opens again what was closed.
+//! Plays steps on one working channel of the harness's `RawClient`. It notes what it receives, and
+//! opens again what was closed.
 
 use std::net::SocketAddr;
 

@@ -111,14 +111,11 @@ async fn failed_expectation_says_where_what_came_and_what_went_before() {
     let message = *panic.downcast::<String>().unwrap();
     assert!(message.contains("harness/peer.rs:"), "{message}");
     assert!(
-        message.contains("expected basic.consume on channel 5, got basic.qos on channel 5"),
+        message.contains("expected basic.consume on channel 5, got [5] basic.qos"),
         "{message}"
     );
-    assert!(message.contains("< channel.open on channel 5"), "{message}");
-    assert!(
-        message.contains("> channel.open-ok on channel 5"),
-        "{message}"
-    );
+    assert!(message.contains("< [5] channel.open"), "{message}");
+    assert!(message.contains("> [5] channel.open-ok"), "{message}");
     assert!(message.contains("prefetch_count: 17"), "{message}");
 }
 
@@ -180,6 +177,28 @@ async fn client_that_breaks_frame_max_is_found_out() {
     client.send_heartbeat().await;
     drop(client);
     assert_eq!(peer.next().await, Event::Eof);
+}
+
+#[tokio::test(start_paused = true)]
+#[should_panic = "the body has 4 bytes, announced were 3"]
+async fn body_that_is_sent_again_from_its_start_is_found_out() {
+    let (mut peer, stream) = Peer::in_memory(1024);
+    let mut client = RawClient::new(stream);
+    client.send(1, basic::Publish::default()).await;
+    let header: &[u8] = &[0, 60, 0, 0, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0];
+    for (kind, payload) in [
+        (frame::HEADER, header),
+        (frame::BODY, b"o"),
+        (frame::BODY, b"one"),
+    ] {
+        let frame = RawFrame {
+            kind,
+            channel: 1,
+            payload,
+        };
+        client.send_frame(frame).await;
+    }
+    peer.expect_publish().await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,7 +1,10 @@
-//! Reads whatever the other side of a connection sends, valid or not. It knows no dialogue and judges nothing: the
-//! conformance suite makes failures of its events, and the test harness makes panics.
+//! What the conformance suite and the test harness share to talk in raw frames. It reads whatever
+//! the other side sends, valid or not, puts messages together, and describes frames for
+//! transcripts. The suite makes failures of what is unexpected, and the harness makes panics.
 
+mod content;
 mod event;
+mod login;
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
@@ -12,7 +15,9 @@ use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::{Instant, timeout};
 
-pub use event::Event;
+pub use content::{BadContent, Channels, read_content};
+pub use event::{Event, write_frame};
+pub use login::plain_login;
 
 /// A stream that is read as [`Event`]s. All reading is cancel-safe.
 ///
@@ -163,4 +168,21 @@ pub fn frames(bytes: &[u8]) -> (Vec<OwnedFrame>, BytesMut) {
     let mut rest = BytesMut::from(bytes);
     let next = || OwnedFrame::split_from(&mut rest, &Limits::UNLIMITED).ok()?;
     (std::iter::from_fn(next).collect(), rest)
+}
+
+/// A line of a transcript for each frame in `bytes`, and one for the rest.
+pub fn describe(bytes: &[u8]) -> impl Iterator<Item = String> {
+    let (frames, rest): (Vec<OwnedFrame>, BytesMut) = frames(bytes);
+    let last: Option<String> = match ProtocolHeader::parse(&rest).filter(|_| rest.len() == 8) {
+        Some(header) => Some(Event::Protocol(header).to_string()),
+        None if rest.is_empty() => None,
+        None => {
+            let shown: &[u8] = &rest[..rest.len().min(64)];
+            Some(format!("{} bytes \"{}\"", rest.len(), shown.escape_ascii()))
+        }
+    };
+    frames
+        .into_iter()
+        .map(|frame| Event::Frame(frame).to_string())
+        .chain(last)
 }

@@ -310,7 +310,7 @@ impl<'a> Server<'a> {
 
     async fn frame(&mut self, frame: OwnedFrame) -> Result<(), Failure> {
         self.transcript
-            .line(&CLIENT, '<', &crate::Event::Frame(frame.clone()));
+            .line(&CLIENT, '<', &Event::Frame(frame.clone()));
         let (size, frame_max) = (frame.as_raw().encoded_len(), self.tuned.frame_max);
         (self.frames, self.bytes) = (self.frames + 1, self.bytes + size);
         ensure(

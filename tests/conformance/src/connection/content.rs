@@ -1,10 +1,8 @@
 use std::collections::BTreeMap;
 
 use amqp_codec::basic::Properties;
-use amqp_codec::{
-    Frame, Limits, Method, MethodId, OwnedMethod, ShortStr, basic, confirm, frame, tx,
-};
-use bytes::BytesMut;
+use amqp_codec::{Method, MethodId, OwnedFrame, OwnedMethod, ShortStr, basic, confirm, tx};
+use amqp_wire::{BadContent, Channels, read_content};
 use tokio::time::{Instant, sleep};
 
 use super::{AGAIN, Connection};
@@ -64,42 +62,14 @@ impl Connection {
         channel: u16,
         method: M,
     ) -> Result<Content<M>, Failure> {
-        let event = self.next_on(channel).await;
-        let (properties, size) = match &event {
-            Event::Frame(frame) => match frame.decode(&Limits::UNLIMITED) {
-                Ok(Frame::Header { header, .. }) => {
-                    let header = header.into_owned();
-                    (header.properties, header.body_size)
-                }
-                _ => return Err(header_missing::<M>(&event)),
-            },
-            _ => return Err(header_missing::<M>(&event)),
-        };
-        let mut body = BytesMut::new();
-        while (body.len() as u64) < size {
-            let event = self.next_on(channel).await;
-            match &event {
-                Event::Frame(frame) if frame.kind == frame::BODY => {
-                    body.extend_from_slice(&frame.payload);
-                }
-                _ => {
-                    let missing = size - body.len() as u64;
-                    let expected = format_args!("{missing} more bytes of the body of {}", M::ID);
-                    return Err(Failure::unexpected(expected, &event));
-                }
-            }
-        }
-        if body.len() as u64 > size {
-            return Err(Failure::new(
-                format_args!("the {size} bytes of body that were announced"),
-                format_args!("{} bytes", body.len()),
-            ));
-        }
+        let (properties, body) = read_content(&mut Reader(self), channel)
+            .await
+            .map_err(|bad| failure(M::ID, bad))?;
         Ok(Content {
             channel,
             method,
             properties,
-            body: body.freeze(),
+            body,
         })
     }
 
@@ -370,6 +340,39 @@ impl Connection {
     }
 }
 
-fn header_missing<M: OwnedMethod>(event: &Event) -> Failure {
-    Failure::unexpected(format_args!("the content header of {}", M::ID), event)
+/// Keeps [`Channels`] out of the public API of [`Connection`].
+struct Reader<'a>(&'a mut Connection);
+
+impl Channels for Reader<'_> {
+    type Event = Event;
+
+    async fn next_event(&mut self, channel: u16) -> Event {
+        self.0.next_on(channel).await
+    }
+
+    fn frame(event: &Event) -> Option<&OwnedFrame> {
+        match event {
+            Event::Frame(frame) => Some(frame),
+            _ => None,
+        }
+    }
+}
+
+fn failure(method: MethodId, bad: BadContent<Event>) -> Failure {
+    match bad {
+        BadContent::NoHeader(event) => {
+            Failure::unexpected(format_args!("the content header of {method}"), &event)
+        }
+        BadContent::Short { missing, event } => Failure::unexpected(
+            format_args!("{missing} more bytes of the body of {method}"),
+            &event,
+        ),
+        BadContent::Long {
+            announced,
+            received,
+        } => Failure::new(
+            format_args!("the {announced} bytes of body that were announced"),
+            format_args!("{received} bytes"),
+        ),
+    }
 }

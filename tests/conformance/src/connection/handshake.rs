@@ -1,4 +1,5 @@
-use amqp_codec::{LongStr, ProtocolHeader, ShortStr, Table, connection, short};
+use amqp_codec::{LongStr, ProtocolHeader, ShortStr, Table, connection};
+use amqp_wire::plain_login;
 
 use super::Connection;
 use crate::extension::{Extension, not_announced};
@@ -148,29 +149,16 @@ impl Connection {
     }
 }
 
-/// What clients of RabbitMQ say that they can do.
-pub(crate) fn client_properties() -> Table<'static> {
-    amqp_codec::table! {
-        "product" => "amqp-conformance",
-        "capabilities" => amqp_codec::table! {
-            "publisher_confirms" => true,
-            "exchange_exchange_bindings" => true,
-            "basic.nack" => true,
-            "consumer_cancel_notify" => true,
-            "connection.blocked" => true,
-            "authentication_failure_close" => true,
-        },
-    }
-}
-
 impl Login {
     /// PLAIN, with what a well-behaved client says besides.
     pub(crate) fn plain(user: &str, password: &str, vhost: ShortStr<'static>) -> Self {
+        let start_ok: connection::StartOk<'static> =
+            plain_login("amqp-conformance", user, password);
         Self {
-            client_properties: client_properties(),
-            mechanism: short!("PLAIN"),
-            response: LongStr::from(format!("\0{user}\0{password}")),
-            locale: short!("en_US"),
+            client_properties: start_ok.client_properties,
+            mechanism: start_ok.mechanism,
+            response: start_ok.response,
+            locale: start_ok.locale,
             vhost,
             tune_ok: None,
         }
