@@ -11,7 +11,7 @@ fn main() -> Result<ExitCode, Failure> {
     if reached {
         Ok(ExitCode::SUCCESS)
     } else {
-        eprintln!("not every target is reached");
+        eprintln!("a figure is worse than its floor");
         Ok(ExitCode::FAILURE)
     }
 }

@@ -3,16 +3,18 @@
 use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use super::Context;
-use super::results::Row;
+use super::lead::Standing;
+use super::results::{Row, is_ours};
 use super::spread::Spread;
 use crate::load::Failure;
-use crate::measure::{self, BrokerProcess, CallCounter, Load};
+use crate::measure::{self, BrokerProcess, Load};
 use crate::workload::Report;
 
-/// The one that all others are compared with.
-pub(super) const OURS: &str = "amqp-client";
+/// The most trial runs that find the number of messages for one program.
+const TRIALS: usize = 4;
 
 /// Where the load programs are.
 #[derive(Debug)]
@@ -62,11 +64,12 @@ impl Programs {
 pub(super) struct Contest {
     pub(super) work: String,
     pub(super) entries: Vec<Entry>,
-    /// Messages in the shorter of two runs of which instructions and allocations are counted; none to leave that out.
-    pub(super) counted: Option<u64>,
+    /// How long a timed run should last. Each entry then gets a multiple of its count that fits.
+    pub(super) run_time: Option<Duration>,
 }
 
 /// One of those who do it.
+#[derive(Clone)]
 pub(super) struct Entry {
     pub(super) name: String,
     pub(super) load: Load,
@@ -78,7 +81,7 @@ pub(super) struct Entry {
 pub(super) type Round = Result<Report, Failure>;
 
 impl Contest {
-    /// All rounds, then what is counted.
+    /// Runs all rounds. Returns a row for each entry.
     pub(super) fn hold(&self, context: &Context) -> Result<Vec<Row>, Failure> {
         self.hold_with(context, |entry| entry.load.run(entry.count).map(Ok))
     }
@@ -90,18 +93,25 @@ impl Contest {
         run: impl Fn(&Entry) -> Result<Round, Failure>,
     ) -> Result<Vec<Row>, Failure> {
         eprintln!("  {}", self.work);
-        let ours = self.entries.iter().position(|entry| is_ours(&entry.name));
+        let mut entries: Vec<Entry> = self.entries.clone();
+        if let Some(usual) = self.run_time {
+            let seconds: f64 = usual.as_secs_f64() * context.percent as f64 / 100.0;
+            for entry in &mut entries {
+                entry.lengthen(seconds, &run)?;
+            }
+        }
+        let ours = entries.iter().position(|entry| is_ours(&entry.name));
         let mut reports: Vec<Vec<Round>> = Vec::new();
-        reports.resize_with(self.entries.len(), Vec::new);
+        reports.resize_with(entries.len(), Vec::new);
         for round in 0..context.rounds {
-            for number in 0..self.entries.len() {
+            for number in 0..entries.len() {
                 // Who comes first has a different cache and clock; it is another one each time.
-                let number = (number + round) % self.entries.len();
-                reports[number].push(run(&self.entries[number])?);
+                let number = (number + round) % entries.len();
+                reports[number].push(run(&entries[number])?);
             }
         }
         let mut rows = Vec::new();
-        for (number, entry) in self.entries.iter().enumerate() {
+        for (number, entry) in entries.iter().enumerate() {
             let rounds: &[Round] = &reports[number];
             let times = Times::new(rounds, rounds, entry.count);
             let failures = rounds.iter().filter_map(|it| it.as_ref().err());
@@ -119,18 +129,19 @@ impl Contest {
                 peak_memory: Spread::of(times.peak_memory.iter().copied()),
                 p50_ns: Spread::of(times.p50.iter().copied()),
                 p99_ns: Spread::of(times.p99.iter().copied()),
+                count: entry.count,
+                finished: times.cpu.len(),
                 unfinished,
                 ..Row::default()
             };
             if let Some(ours) = ours.filter(|ours| *ours != number) {
-                let ours = Times::new(&reports[ours], rounds, self.entries[ours].count);
+                let ours = Times::new(&reports[ours], rounds, entries[ours].count);
                 row.cpu_ratio = Spread::of_pairs(&times.cpu, &ours.cpu);
                 row.broker_cpu_ratio = Spread::of_pairs(&times.broker_cpu, &ours.broker_cpu);
                 row.rate_ratio = Spread::of_pairs(&ours.rate, &times.rate);
                 row.p50_ratio = Spread::of_pairs(&ours.p50, &times.p50);
-            }
-            if let Some(count) = self.counted {
-                entry.count_events(&mut row, count)?;
+                row.cpu_standing = Standing::of_pairs(&times.cpu, &ours.cpu);
+                row.rate_standing = Standing::of_pairs(&ours.rate, &times.rate);
             }
             rows.push(row);
         }
@@ -146,24 +157,37 @@ fn last_line(failure: &Failure) -> String {
     line.take(120).collect()
 }
 
-fn is_ours(name: &str) -> bool {
-    [OURS, "amqp-codec"].contains(&name)
-}
-
 impl Entry {
-    fn count_events(&self, row: &mut Row, count: u64) -> Result<(), Failure> {
-        let counter = CallCounter::find()?;
-        let load = &self.load;
-        row.instructions = Some(measure::per_message(count, |count| {
-            load.instructions(count)
-        })?);
-        let system_calls = |count| load.system_calls(count, counter);
-        // How much is read or written at once is up to the machine, and not the same twice.
-        let calls = measure::per_message_between(count / 10, 8 * count, system_calls)?;
-        row.system_calls = Some(calls);
-        let allocations = |count| Ok(load.run(count)?.allocations);
-        row.allocations = Some(measure::per_message(count, allocations)?);
+    /// Multiplies the count so that a run takes about `seconds`, as trial runs show.
+    fn lengthen(
+        &mut self,
+        seconds: f64,
+        run: impl Fn(&Entry) -> Result<Round, Failure>,
+    ) -> Result<(), Failure> {
+        let least: u64 = self.count;
+        for trial in 0..TRIALS {
+            let Ok(report) = run(self)? else {
+                continue;
+            };
+            let factor: f64 = (seconds / report.wall.as_secs_f64()).min(1_000.0);
+            let multiple: f64 = (self.count / least) as f64 * factor;
+            self.count = self.count.max(least * multiple.round() as u64);
+            // A single run may have been disturbed, and a very short one says little.
+            if trial > 0 && factor < 4.0 {
+                break;
+            }
+        }
         Ok(())
+    }
+
+    /// Instructions for each message, from runs with `count` messages and twice as many.
+    pub(super) fn instructions(&self, count: u64) -> Result<f64, Failure> {
+        measure::per_message(count, |count| self.load.instructions(count))
+    }
+
+    /// The same for calls of the allocator.
+    pub(super) fn allocations(&self, count: u64) -> Result<f64, Failure> {
+        measure::per_message(count, |count| Ok(self.load.run(count)?.allocations))
     }
 }
 
@@ -201,24 +225,45 @@ impl Times {
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
-    use std::time::Duration;
 
+    use super::super::results::OURS;
     use super::*;
 
-    #[test]
-    fn a_round_that_a_peer_does_not_finish_is_reported_and_left_out() {
-        let entry = |name: &str| Entry {
+    fn entry(name: &str) -> Entry {
+        Entry {
             name: name.into(),
             load: Load {
                 program: PathBuf::new(),
                 args: Vec::new(),
             },
             count: 1,
-        };
+        }
+    }
+
+    #[test]
+    fn a_count_grows_to_the_multiple_that_fills_the_time_and_never_shrinks() {
+        for (nanoseconds, count) in [(1, 150_000_000), (7_000, 21_000), (1_000_000, 3_000)] {
+            let mut entry = Entry {
+                count: 3_000,
+                ..entry(OURS)
+            };
+            let run = |entry: &Entry| {
+                Ok(Ok(Report {
+                    wall: Duration::from_nanos(nanoseconds * entry.count),
+                    ..Report::default()
+                }))
+            };
+            entry.lengthen(0.15, run).unwrap();
+            assert_eq!(entry.count, count);
+        }
+    }
+
+    #[test]
+    fn a_round_that_a_peer_does_not_finish_is_reported_and_left_out() {
         let contest = Contest {
             work: String::new(),
             entries: vec![entry(OURS), entry("peer")],
-            counted: None,
+            run_time: None,
         };
         let programs = Programs {
             directory: PathBuf::new(),
@@ -226,9 +271,10 @@ mod tests {
         };
         let context = Context {
             programs,
-            rounds: 3,
+            rounds: 6,
             percent: 100,
             only: String::new(),
+            commit: None,
         };
         let hold = |is_fatal: bool| {
             let runs = Cell::new(0);
@@ -254,6 +300,8 @@ mod tests {
         let rows = hold(false).unwrap();
         assert_eq!(rows[1].unfinished, ["stalled"]);
         assert_eq!(rows[1].cpu_ratio, Spread::of([3.0, 3.0]));
+        assert_eq!(rows[1].cpu_standing, Some(Standing::Ahead));
+        assert_eq!(rows[1].rate_standing, Some(Standing::Ahead));
         assert!(hold(true).is_err());
     }
 }

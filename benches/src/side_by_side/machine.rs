@@ -1,7 +1,7 @@
 //! Where, and what with.
 
 use std::fs;
-use std::process::Command;
+use std::process::{Command, Output};
 
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +43,36 @@ impl Machine {
             kernel: format!("Linux {version}"),
         })
     }
+}
+
+/// The state of the source.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Commit {
+    /// The abbreviated hash.
+    pub id: String,
+    /// Whether the tree differs from it outside `benches/results`.
+    pub has_changes: bool,
+}
+
+impl Commit {
+    /// Of the tree in which this program was built. `None` without git or a repository.
+    pub(super) fn current() -> Option<Commit> {
+        Some(Commit {
+            id: git(&["rev-parse", "--short=8", "HEAD"])?,
+            has_changes: !git(&["status", "--porcelain", "--", "..", ":!results"])?.is_empty(),
+        })
+    }
+}
+
+/// What git prints in the directory of this package.
+fn git(args: &[&str]) -> Option<String> {
+    let output: Output = Command::new("git")
+        .args(args)
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .output()
+        .ok()?;
+    let text: String = String::from_utf8_lossy(&output.stdout).trim().into();
+    output.status.success().then_some(text)
 }
 
 /// Of what is compared, from the lock file this program was built with.

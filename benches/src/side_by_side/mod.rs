@@ -1,20 +1,24 @@
 //! The comparison with peers: runs the load programs in interleaved rounds and under the tools that count, holds what
-//! comes out against targets, and writes tables and plots into `results/`, and the raw data into `target/bench`.
+//! comes out against floors, and writes tables and plots into `results/`, and the raw data into `target/bench`.
 //!
 //! Times are noise on a shared machine. What can be told is the ratio of the processor time of two programs that ran
 //! one after the other, as the median of many such pairs, with their spread.
 
 mod brokers;
 mod contest;
+mod floors;
+mod lead;
 mod machine;
 mod parts;
 mod plot;
 mod report;
 mod results;
 mod spread;
-mod target;
+mod table;
 
+use std::panic::catch_unwind;
 use std::path::PathBuf;
+use std::time::Instant;
 
 use amqp_client::QueueType;
 use clap::{Parser, ValueEnum};
@@ -22,6 +26,9 @@ use clap::{Parser, ValueEnum};
 pub use contest::Programs;
 pub use results::Results;
 
+use self::floors::Floors;
+use self::machine::Commit;
+use self::results::Measured;
 use crate::load::Failure;
 use crate::measure;
 
@@ -31,7 +38,7 @@ const ROUNDS: usize = 11;
 /// Where the raw data and the pages of a quick look go, without `--results`.
 const UNTRACKED: &str = "target/bench";
 
-/// Compares amqp-client and amqp-codec with their peers. Fails where a target is not reached.
+/// Compares amqp-client and amqp-codec with their peers. Fails if a figure is worse than its floor.
 #[derive(Debug, Clone, Parser)]
 #[command(version)]
 pub struct Options {
@@ -74,20 +81,20 @@ impl Options {
 /// A part of the comparison.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Part {
-    /// The targets of `Client`, against the null broker and a classic queue.
+    /// `Client` and four other clients, on a broker that stores nothing and on a classic queue.
     #[value(aliases = ["publish", "consume"])]
     Targets,
-    /// Quorum queues, and deliveries of 64 KiB from RabbitMQ.
+    /// The same clients on a quorum queue of RabbitMQ.
     Live,
-    /// The null broker over TLS.
+    /// `Client` and two other clients over TLS.
     Tls,
-    /// Decoding and encoding.
+    /// The cost of decoding and encoding a frame.
     Codec,
-    /// A bare channel: one publish, one confirm, in turn.
+    /// The time from one publish to its confirm.
     Latency,
-    /// A bare channel: resident memory without confirms or acks.
+    /// Peak memory when no confirms or acks slow the sender down.
     Memory,
-    /// A bare channel: the cost by window, body, channels, consumers and tasks.
+    /// A message's cost with more in flight, larger bodies, or more channels, consumers or tasks.
     Growth,
 }
 
@@ -107,6 +114,8 @@ struct Context {
     rounds: usize,
     percent: u64,
     only: String,
+    /// As it was when the run began.
+    commit: Option<Commit>,
 }
 
 impl Context {
@@ -116,16 +125,17 @@ impl Context {
     }
 }
 
-/// Runs the parts and writes their results. Says whether all targets are reached.
+/// Runs the parts and writes their results. Says whether all floors hold.
 ///
 /// # Errors
-/// When a program is missing or fails.
+/// When a program is missing or fails. The other parts still run and write their results.
 pub fn run(options: &Options) -> Result<bool, Failure> {
     let context = Context {
         programs: Programs::find()?,
         rounds: options.rounds,
         percent: options.percent,
         only: options.only.clone().unwrap_or_default(),
+        commit: Commit::current(),
     };
     if options.serve {
         return serve(&context.programs).map(|()| true);
@@ -140,29 +150,65 @@ pub fn run(options: &Options) -> Result<bool, Failure> {
     let (pages, data) = (options.pages_directory(), options.data_directory());
     std::fs::create_dir_all(&pages)?;
     std::fs::create_dir_all(&data)?;
-    let (mut reached, mut is_empty) = (true, true);
+    let floors = Floors::read()?;
+    let mut verdicts: Vec<bool> = Vec::new();
+    let mut failed: Vec<String> = Vec::new();
     for part in parts {
-        eprintln!("{}", part.name());
-        let measured = parts::run(*part, &context)?;
-        if measured.rows.is_empty() {
-            continue;
+        let name: String = part.name();
+        eprintln!("{name}");
+        let began = Instant::now();
+        // The helpers that set up RabbitMQ and certificates can panic.
+        let outcome: Result<Option<bool>, Failure> =
+            catch_unwind(|| run_part(*part, options, &context, &floors))
+                .unwrap_or_else(|_| Err("it panicked".into()));
+        eprintln!("{name} took {} s", began.elapsed().as_secs());
+        match outcome {
+            Ok(verdict) => verdicts.extend(verdict),
+            Err(failure) => {
+                eprintln!("{name} failed: {failure}");
+                failed.push(name);
+            }
         }
-        is_empty = false;
-        let results = Results::new(*part, &context, measured)?;
-        reached &= results.measured.targets.iter().all(|target| target.reached);
-        report::write_data(&data, &results)?;
-        plot::draw(&pages, &results.measured.plots)?;
-        if *part == Part::Targets {
-            plot::draw_bars(&pages.join(plot::BARS), &results.measured.rows)?;
-        }
-        report::write_page(&pages, &results)?;
     }
-    if is_empty {
+    if verdicts.is_empty() && failed.is_empty() {
         return Err(format!("no work has {:?} in its name", context.only).into());
     }
     report::index(&pages)?;
     eprintln!("see {}", pages.join("README.md").display());
-    Ok(reached)
+    if !failed.is_empty() {
+        return Err(format!(
+            "these parts failed, and have no new page: {}",
+            failed.join(", ")
+        )
+        .into());
+    }
+    Ok(!verdicts.contains(&false))
+}
+
+/// Measures a part and writes its files. Says whether its floors hold, if any work was selected.
+#[expect(clippy::print_stdout, reason = "a program's output is its answer")]
+fn run_part(
+    part: Part,
+    options: &Options,
+    context: &Context,
+    floors: &Floors,
+) -> Result<Option<bool>, Failure> {
+    let mut measured: Measured = parts::run(part, context)?;
+    if measured.rows.is_empty() {
+        return Ok(None);
+    }
+    measured.targets = floors.check(part, &context.only, &measured.rows);
+    println!("{}\n", table::floors(&measured.targets));
+    let holds: bool = measured.targets.iter().all(|target| target.reached);
+    let results = Results::new(part, context, measured)?;
+    report::write_data(&options.data_directory(), &results)?;
+    let pages: PathBuf = options.pages_directory();
+    plot::draw(&pages, &results.measured.plots)?;
+    if part == Part::Targets {
+        plot::draw_bars(&pages.join(plot::BARS), &results.measured.rows)?;
+    }
+    report::write_page(&pages, &results)?;
+    Ok(Some(holds))
 }
 
 /// Keeps the brokers running, for loads that are started by hand.

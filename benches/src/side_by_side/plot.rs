@@ -4,9 +4,8 @@ use std::path::Path;
 
 use plotters::prelude::*;
 
-use super::contest::OURS;
 use super::parts::clients;
-use super::results::{Plot, Row};
+use super::results::{OURS, Plot, Row};
 use super::spread::short;
 use crate::load::Failure;
 
@@ -69,9 +68,9 @@ fn draw_one(file: &Path, plot: &Plot) -> Result<(), Failure> {
 
 /// Draws a panel for each work, with a bar for the CPU time of each client. Each panel has its own scale from 0.
 pub(super) fn draw_bars(file: &Path, rows: &[Row]) -> Result<(), Failure> {
-    const PANEL: (u32, u32) = (420, 124);
-    const LONGEST_BAR: f64 = 260.0;
-    let works: Vec<&[Row]> = rows.chunk_by(|one, other| one.work == other.work).collect();
+    const PANEL: (u32, u32) = (480, 124);
+    const LONGEST_BAR: f64 = 320.0;
+    let works: Vec<&[Row]> = Row::by_work(rows).collect();
     let lines: usize = works.len().div_ceil(2);
     let size = (2 * PANEL.0, 40 + lines as u32 * PANEL.1);
     let area = SVGBackend::new(file, size).into_drawing_area();

@@ -4,11 +4,18 @@ use std::process::Command;
 
 use serde::Serialize;
 
-use super::machine::{self, Machine};
+use super::floors::Target;
+use super::lead::Standing;
+use super::machine::{self, Commit, Machine};
 use super::spread::Spread;
-use super::target::Target;
 use super::{Context, Part, ROUNDS};
+use crate::codec::Coder;
 use crate::load::Failure;
+
+/// The client that all others are compared with.
+pub(super) const OURS: &str = "amqp-client";
+/// The baseline of the clients.
+pub(super) const SOCKET: &str = "blocking socket";
 
 /// What a part says, and of when and where it says so.
 #[derive(Debug, Clone, Serialize)]
@@ -19,6 +26,8 @@ pub struct Results {
     pub command: String,
     /// The day.
     pub date: String,
+    /// The commit that was measured, if git knows it.
+    pub commit: Option<Commit>,
     /// The machine.
     pub machine: Machine,
     /// Names and versions of what was compared.
@@ -35,11 +44,11 @@ pub struct Results {
 pub struct Measured {
     /// What each message cost.
     pub rows: Vec<Row>,
-    /// What was to be reached.
+    /// The floors, and whether they hold. No page shows them.
     pub targets: Vec<Target>,
     /// What is drawn.
     pub plots: Vec<Plot>,
-    /// What should be known besides.
+    /// The blocks of Markdown that follow the header of the page.
     pub notes: Vec<String>,
 }
 
@@ -50,6 +59,8 @@ pub struct Row {
     pub work: String,
     /// Who did it.
     pub client: String,
+    /// Messages in each timed run.
+    pub count: u64,
     /// Messages a second.
     pub rate: Option<Spread>,
     /// Nanoseconds of processor time for each.
@@ -76,6 +87,12 @@ pub struct Row {
     pub p99_ns: Option<Spread>,
     /// Our p50 in units of its, round by round.
     pub p50_ratio: Option<Spread>,
+    /// Where we stand against it in processor time.
+    pub cpu_standing: Option<Standing>,
+    /// Where we stand against it in messages a second.
+    pub rate_standing: Option<Standing>,
+    /// How many rounds it has finished.
+    pub finished: usize,
     /// The error of each round that it has not finished. The figures are of the other rounds.
     pub unfinished: Vec<String>,
 }
@@ -104,13 +121,27 @@ pub struct Line {
     pub points: Vec<(f64, f64)>,
 }
 
-impl Measured {
-    /// The row of a client in a work.
-    pub(super) fn row(&self, work: &str, client: &str) -> Result<&Row, Failure> {
-        self.rows
-            .iter()
-            .find(|row| row.work == work && row.client == client)
-            .ok_or_else(|| format!("nothing was measured of {client} in {work}").into())
+pub(super) fn is_ours(name: &str) -> bool {
+    name == OURS || name == Coder::AmqpCodec.name()
+}
+
+impl Row {
+    /// The rows of each work.
+    pub(super) fn by_work(rows: &[Row]) -> impl Iterator<Item = &[Row]> {
+        rows.chunk_by(|one, other| one.work == other.work)
+    }
+
+    pub(super) fn is_ours(&self) -> bool {
+        is_ours(&self.client)
+    }
+
+    pub(super) fn finished_most_rounds(&self) -> bool {
+        self.finished > self.unfinished.len()
+    }
+
+    /// Whether it is neither ours nor a baseline.
+    pub(super) fn is_peer(&self) -> bool {
+        !self.is_ours() && self.client != SOCKET && self.client != Coder::Copy.name()
     }
 }
 
@@ -132,6 +163,7 @@ impl Results {
             command,
             part: part.name(),
             date: String::from_utf8_lossy(&date).trim().into(),
+            commit: context.commit.clone(),
             machine: Machine::this()?,
             versions: machine::versions(
                 measured.rows.iter().any(|row| row.client == "rabbitmq-c"),

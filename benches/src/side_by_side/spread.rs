@@ -64,6 +64,14 @@ pub(super) fn short(value: f64) -> String {
     }
 }
 
+/// A whole number with commas between its thousands.
+pub(super) fn grouped(number: u64) -> String {
+    match number {
+        ..1_000 => number.to_string(),
+        _ => format!("{},{:03}", grouped(number / 1_000), number % 1_000),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

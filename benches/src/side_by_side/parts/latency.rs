@@ -1,54 +1,50 @@
 //! One publish, one confirm, in turn.
 
-use super::{AMQP_CLIENT, AMQPRS, Client, Job, LAPIN, RABBITMQ_C, SOCKET, count_target};
+use super::{AMQP_CLIENT, AMQPRS, Job, LAPIN, NULL_BROKER, RABBITMQ_C, RUN, SOCKET};
 use crate::load::{Failure, Work};
-use crate::side_by_side::Context;
+use crate::measure::{self, CallCounter};
 use crate::side_by_side::contest::Contest;
-use crate::side_by_side::results::Measured;
-use crate::side_by_side::target::Target;
+use crate::side_by_side::results::{Measured, Row};
+use crate::side_by_side::{Context, table};
 
-const WORK: &str = "one publish, one confirm, in turn, 16 B";
+const QUESTION: &str = "How long does a publish take when nothing else is in flight? Each program \
+    publishes a body of 16 bytes to the null broker, and awaits the confirm before it publishes \
+    the next. The columns p50 and p99 have the time from the call to the confirm. amqp-client uses \
+    a `Channel` on one thread, without `Client`.";
+
+const BASELINE: &str = "The *blocking socket* is not a client: it only writes prepared frames and \
+    reads the answer. Its time is what the kernel and the broker need, so the rest of a client's \
+    time is what that client adds. A real network and a real broker add their own time.";
 
 pub(super) fn run(context: &Context) -> Result<Measured, Failure> {
+    let counter = CallCounter::find()?;
     let broker = context.programs.null_broker(1)?;
     let job = Job {
         window: 1,
-        ..Job::new(Work::InTurn, broker.address(), 16, context.count(20_000))
+        ..Job::new(Work::InTurn, broker.address(), 16, context.count(4_000))
     };
-    let clients = [AMQP_CLIENT, SOCKET, RABBITMQ_C, AMQPRS, LAPIN];
-    let clients = clients.map(|client| Client {
-        percent: 100,
-        ..client
-    });
     let contest = Contest {
-        work: WORK.into(),
-        entries: job.entries(context, &clients),
-        counted: Some(1_000),
+        work: "one publish, one confirm, in turn, 16 B".into(),
+        entries: job.entries(context, &[AMQP_CLIENT, SOCKET, RABBITMQ_C, AMQPRS, LAPIN]),
+        run_time: Some(RUN),
     };
-    let mut measured = Measured {
-        rows: contest.hold(context)?,
-        ..Measured::default()
-    };
-    for row in measured
-        .rows
-        .iter_mut()
-        .filter(|row| row.client != AMQP_CLIENT.name)
-    {
+    let mut rows: Vec<Row> = contest.hold(context)?;
+    for (row, entry) in rows.iter_mut().zip(&contest.entries) {
+        row.instructions = Some(entry.instructions(1_000)?);
+        let system_calls = |count: u64| entry.load.system_calls(count, counter);
+        row.system_calls = Some(measure::per_message_between(100, 2_000, system_calls)?);
         // The programs of the others have an allocator that does not count.
-        row.allocations = None;
+        if row.is_ours() {
+            row.allocations = Some(entry.allocations(1_000)?);
+        }
     }
-    let ratio = measured.row(WORK, SOCKET.name)?.p50_ratio;
-    let calls = measured.row(WORK, AMQP_CLIENT.name)?.system_calls;
-    // To the hundredth: in thousands of messages a wait ends for nothing once or twice.
-    let calls = calls.map(|calls| (100.0 * calls).round() / 100.0);
-    measured.targets = vec![
-        Target::at_most(
-            WORK,
-            "p50 in that of a blocking socket",
-            1.2,
-            ratio.ok_or("no latency was measured")?.median,
-        ),
-        count_target(WORK, "system calls", 3.0, calls)?,
-    ];
-    Ok(measured)
+    Ok(Measured {
+        notes: vec![
+            QUESTION.into(),
+            format!("{NULL_BROKER} {BASELINE}"),
+            table::details(&rows, "message"),
+        ],
+        rows,
+        ..Measured::default()
+    })
 }

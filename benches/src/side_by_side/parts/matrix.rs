@@ -2,14 +2,12 @@
 
 use amqp_client::QueueType;
 
-use super::{AMQPRS, CLIENT, Client, Job, LAPIN, PEERS, SOCKET};
+use super::{AMQPRS, CLIENT, CLOUDAMQP, Client, Job, LAPIN, NULL_BROKER, PEERS, RUN, SOCKET};
 use crate::load::{Failure, Work};
 use crate::side_by_side::brokers::Brokers;
 use crate::side_by_side::contest::{Contest, Entry, Round};
 use crate::side_by_side::results::{Measured, Row};
-use crate::side_by_side::spread::Spread;
-use crate::side_by_side::target::Target;
-use crate::side_by_side::{Context, Part};
+use crate::side_by_side::{Context, Part, lead, plot, table};
 
 const SMALL: usize = 256;
 const LARGE: usize = 64 << 10;
@@ -21,6 +19,11 @@ type Program = (Work, usize, &'static str);
 const IN_TURN: Program = (Work::InTurn, 1, "one publish at a time");
 const TASKS: Program = (Work::Tasks, 100, "100 tasks that publish");
 const AT_ONCE: Program = (Work::Confirmed, 1_000, "1,000 publishes at once");
+const OWN_IDS: Program = (
+    Work::Confirmed,
+    1_000,
+    "1,000 publishes at once, with own ids",
+);
 const FEW_AT_ONCE: Program = (Work::Confirmed, 100, "100 publishes at once");
 const SUBSCRIPTION: Program = (Work::Consume, 100, "`Subscription`");
 const WORKER: Program = (Work::Worker, 10, "`Worker`");
@@ -29,34 +32,35 @@ const NULL: Option<QueueType> = None;
 const CLASSIC: Option<QueueType> = Some(QueueType::Classic);
 const QUORUM: Option<QueueType> = Some(QueueType::Quorum);
 
-/// The queue, the size of a body, the program, the messages in a run, and the least lead in CPU time over the best peer.
-type Line = (Option<QueueType>, usize, Program, u64, Option<f64>);
+/// The queue, the size of a body, the program, and the fewest messages in a timed run.
+type Line = (Option<QueueType>, usize, Program, u64);
 
 const TARGETS: &[Line] = &[
-    (NULL, SMALL, IN_TURN, 10_000, Some(1.1)),
-    (NULL, SMALL, TASKS, 200_000, Some(2.5)),
-    (NULL, SMALL, AT_ONCE, 200_000, Some(3.0)),
-    (NULL, SMALL, SUBSCRIPTION, 200_000, Some(2.5)),
-    (NULL, SMALL, WORKER, 60_000, Some(1.5)),
-    (NULL, LARGE, AT_ONCE, 5_000, Some(1.3)),
-    (NULL, LARGE, SUBSCRIPTION, 5_000, Some(2.0)),
-    (NULL, HUGE, FEW_AT_ONCE, 300, Some(1.2)),
-    (CLASSIC, SMALL, AT_ONCE, 20_000, Some(1.5)),
-    (CLASSIC, SMALL, SUBSCRIPTION, 12_000, Some(1.5)),
-    (CLASSIC, LARGE, AT_ONCE, 3_000, Some(1.0)),
+    (NULL, SMALL, IN_TURN, 2_000),
+    (NULL, SMALL, TASKS, 10_000),
+    (NULL, SMALL, AT_ONCE, 10_000),
+    (NULL, SMALL, SUBSCRIPTION, 10_000),
+    (NULL, SMALL, WORKER, 4_000),
+    (NULL, LARGE, AT_ONCE, 5_000),
+    (NULL, LARGE, SUBSCRIPTION, 5_000),
+    (NULL, HUGE, FEW_AT_ONCE, 400),
+    (CLASSIC, SMALL, AT_ONCE, 20_000),
+    (CLASSIC, SMALL, OWN_IDS, 20_000),
+    (CLASSIC, SMALL, SUBSCRIPTION, 8_000),
+    (CLASSIC, LARGE, AT_ONCE, 3_000),
+    (CLASSIC, LARGE, SUBSCRIPTION, 1_200),
 ];
 
 const LIVE: &[Line] = &[
-    (QUORUM, SMALL, AT_ONCE, 8_000, None),
-    (QUORUM, SMALL, SUBSCRIPTION, 5_000, None),
-    (CLASSIC, LARGE, SUBSCRIPTION, 1_200, None),
+    (QUORUM, SMALL, AT_ONCE, 8_000),
+    (QUORUM, SMALL, SUBSCRIPTION, 5_000),
 ];
 
 const TLS: &[Line] = &[
-    (NULL, SMALL, AT_ONCE, 200_000, None),
-    (NULL, SMALL, SUBSCRIPTION, 200_000, None),
-    (NULL, LARGE, AT_ONCE, 3_000, None),
-    (NULL, LARGE, SUBSCRIPTION, 3_000, None),
+    (NULL, SMALL, AT_ONCE, 10_000),
+    (NULL, SMALL, SUBSCRIPTION, 10_000),
+    (NULL, LARGE, AT_ONCE, 3_000),
+    (NULL, LARGE, SUBSCRIPTION, 1_500),
 ];
 
 /// bunny-rs is built without TLS, and CloudAMQP's client takes no private certificate authority.
@@ -72,43 +76,69 @@ struct Cell {
     tls: bool,
 }
 
-/// What a target compares.
-#[derive(Debug, Clone, Copy)]
-enum Figure {
-    Cpu,
-    Elapsed,
-}
-
 pub(super) fn run(part: Part, context: &Context) -> Result<Measured, Failure> {
     let mut brokers = Brokers::start(&context.programs)?;
     let mut measured = Measured::default();
+    for cell in cells(part).filter(|cell| cell.name().contains(&context.only)) {
+        measured.rows.extend(cell.measure(context, &mut brokers)?);
+    }
+    measured.notes = page(part, context.rounds, &measured.rows);
+    Ok(measured)
+}
+
+fn cells(part: Part) -> impl Iterator<Item = Cell> {
     let lines: &[Line] = match part {
         Part::Live => LIVE,
         Part::Tls => TLS,
         _ => TARGETS,
     };
-    for &(queue, size, program, count, lead) in lines {
-        let tls: bool = part == Part::Tls;
-        let cell = Cell {
+    lines
+        .iter()
+        .map(move |&(queue, size, program, count)| Cell {
             program,
             queue,
             size,
             count,
-            tls,
-        };
-        if !cell.name().contains(&context.only) {
-            continue;
-        }
-        let rows: Vec<Row> = cell.measure(context, &mut brokers)?;
-        if let Some(lead) = lead {
-            for (figure, least) in [(Figure::Cpu, lead), (Figure::Elapsed, 1.0)] {
-                let target: Option<Target> = figure.target(&rows, least);
-                (measured.targets).push(target.ok_or("no peer has finished a round")?);
-            }
-        }
-        measured.rows.extend(rows);
+            tls: part == Part::Tls,
+        })
+}
+
+fn page(part: Part, rounds: usize, rows: &[Row]) -> Vec<String> {
+    let wins: String = match lead::wins_needed(rounds) {
+        Some(wins) => format!("{wins} of {rounds} rounds"),
+        None => "more rounds than this run has".into(),
+    };
+    let terms: String = format!(
+        "Each row compares amqp-client's `Client` with other clients, its *peers*. A *work* names \
+         the broker, the size of a body and what the program does. Times are for one message.\n\n\
+         - Our *lead* is a peer's time divided by ours in the same round: above 1, we are better. \
+         The *best peer* is the one over which our lead in CPU time is smallest. The lead in rate \
+         is over the fastest peer, which can be another one. A peer is *left out* unless it \
+         finished most rounds.\n\
+         - We are *ahead* of that peer or *behind* it if the same side wins more often than chance \
+         explains, and otherwise *level*. That takes {wins} (a one-sided sign test at 5 %).\n\
+         - Every publish has a newly allocated body, and is confirmed. A `Subscription` consumes \
+         in one task, and acks each delivery.\n\
+         - The *blocking socket* in the tables below is not a client. It sends the same frames \
+         with the least work, to show what the kernel and the broker allow."
+    );
+    let mut page: Vec<String> = vec![table::summary(rows), terms];
+    if part != Part::Live {
+        page.push(NULL_BROKER.into());
     }
-    Ok(measured)
+    page.push(match part {
+        Part::Tls => "Only amqprs and lapin are compared over TLS. All use rustls.".into(),
+        _ => "RabbitMQ itself limits the rate, so there the CPU time says more of a client.".into(),
+    });
+    if part == Part::Targets {
+        page.push(format!(
+            "A `Worker` consumes with handlers that run in parallel. *With own ids*, the program \
+             sets each message id, as an outbox does.\n\n![The CPU time of five clients]({})",
+            plot::BARS
+        ));
+    }
+    page.push(table::details(rows, "message"));
+    page
 }
 
 impl Cell {
@@ -132,31 +162,33 @@ impl Cell {
     fn measure(&self, context: &Context, brokers: &mut Brokers) -> Result<Vec<Row>, Failure> {
         let (work, window, _) = self.program;
         let (address, mut args) = brokers.reach(self.queue, self.tls)?;
-        args.push("--service".into());
-        if self.consumes() {
-            args.push("--stall-seconds=2".into());
+        args.extend(["--service".into(), "--new-bodies".into()]);
+        if self.program == OWN_IDS {
+            args.push("--own-ids".into());
         }
+        // The depth of a queue changes what a message costs RabbitMQ, and large bodies pay for
+        // fresh memory early in a run. So there all clients get the same number of messages.
+        let is_fixed: bool = self.queue.is_some() || self.size != SMALL;
         let count = context.count(self.count);
         let job = Job {
             window,
-            warm_up: (count / 10).min(5_000),
+            warm_up: if is_fixed { count / 10 } else { count / 2 },
             args,
             ..Job::new(work, address, self.size, count)
         };
-        // The depth of a queue changes what a message costs RabbitMQ, so there all clients get the same number.
-        let is_scaled: bool = self.queue.is_none() && self.size == SMALL && window > 1;
         let peers: &[Client] = if self.tls { &PEERS_WITH_TLS } else { &PEERS };
-        let clients = [CLIENT].iter().chain(peers).chain([&SOCKET]);
-        let clients: Vec<Client> = clients
-            .map(|&it| Client {
-                percent: if is_scaled { it.percent } else { 100 },
-                ..it
-            })
-            .collect();
+        let mut entries: Vec<Entry> = job.entries(context, &[&[CLIENT], peers, &[SOCKET]].concat());
+        if self.consumes() {
+            for entry in &mut entries {
+                // CloudAMQP's consumer stalls in most rounds on RabbitMQ, and each wait adds up.
+                let seconds: u64 = if entry.name == CLOUDAMQP.name { 1 } else { 2 };
+                entry.load.args.push(format!("--stall-seconds={seconds}"));
+            }
+        }
         let contest = Contest {
             work: self.name(),
-            entries: job.entries(context, &clients),
-            counted: None,
+            entries,
+            run_time: (!is_fixed).then_some(RUN),
         };
         let Some(queue) = self.queue else {
             return contest.hold_with(context, run_round);
@@ -193,43 +225,11 @@ fn run_round(entry: &Entry) -> Result<Round, Failure> {
     }
 }
 
-impl Figure {
-    /// Microseconds a message, and that divided by ours, round by round.
-    fn of(self, row: &Row) -> Option<(Spread, Option<Spread>)> {
-        let (nanoseconds, in_ours) = match self {
-            Figure::Cpu => (row.cpu_ns?, row.cpu_ratio),
-            Figure::Elapsed => (row.rate?.inverse().times(1e9), row.rate_ratio),
-        };
-        Some((nanoseconds.times(1e-3), in_ours))
-    }
-
-    /// Holds the rows of one cell against the least lead. The best peer is the one over which our lead is smallest.
-    fn target(self, rows: &[Row], least: f64) -> Option<Target> {
-        let row = |client: &Client| rows.iter().find(|row| row.client == client.name);
-        let peers = PEERS.iter().filter_map(|peer| {
-            let (time, lead) = self.of(row(peer)?)?;
-            Some((peer.name, time, lead?))
-        });
-        let (peer, time, lead) = peers.min_by(|a, b| a.2.median.total_cmp(&b.2.median))?;
-        let what: &str = match self {
-            Figure::Cpu => "lead in CPU time",
-            Figure::Elapsed => "lead in elapsed time",
-        };
-        let ours: &Row = row(&CLIENT)?;
-        Some(Target {
-            ours: Some(self.of(ours)?.0.to_string()),
-            peer: Some(format!("{peer} {time}")),
-            measured: lead.to_string(),
-            ..Target::at_least(&ours.work, what, least, lead.median)
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::{BUNNY, CLOUDAMQP};
     use super::*;
     use crate::measure::Load;
+    use crate::side_by_side::floors::Floors;
 
     #[test]
     fn only_a_peer_may_leave_a_round_unfinished() {
@@ -248,29 +248,13 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_is_held_against_that_of_the_fastest_peer_that_has_finished() {
-        let target = |ours: f64| {
-            let rates = [
-                (CLIENT, Some(ours)),
-                (LAPIN, Some(10e3)),
-                (BUNNY, Some(20e3)),
-                (CLOUDAMQP, None),
-                (SOCKET, Some(50e3)),
-            ];
-            let rows = rates.map(|(client, rate)| Row {
-                client: client.name.into(),
-                rate: Spread::of(rate),
-                rate_ratio: Spread::of(rate.map(|rate| ours / rate)),
-                ..Row::default()
-            });
-            Figure::Elapsed.target(&rows, 1.25).unwrap()
-        };
-        let missed = target(24e3);
-        assert_eq!(missed.peer.unwrap(), "bunny-rs 50.0 (50.0 to 50.0)");
-        assert_eq!(
-            (&*missed.measured, missed.reached),
-            ("1.20 (1.20 to 1.20)", false)
-        );
-        assert!(target(26e3).reached);
+    fn each_cell_has_two_floors_and_each_floor_a_cell() {
+        for part in Part::MAIN {
+            let targets = Floors::read().unwrap().check(part, "", &[]);
+            let guarded: Vec<_> = targets.into_iter().map(|target| target.work).collect();
+            let mut works: Vec<_> = cells(part).flat_map(|cell| vec![cell.name(); 2]).collect();
+            works.sort();
+            assert_eq!(guarded, works);
+        }
     }
 }

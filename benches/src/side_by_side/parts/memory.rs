@@ -1,28 +1,31 @@
 //! Resident memory, at its peak, of whole processes.
 
-use super::{AMQP_CLIENT, AMQPRS, Client, Job, LAPIN, RABBITMQ_C};
+use super::{AMQP_CLIENT, AMQPRS, Job, LAPIN, NULL_BROKER, RABBITMQ_C, SHORT_RUN};
 use crate::load::{Failure, Work};
-use crate::side_by_side::Context;
 use crate::side_by_side::contest::Contest;
 use crate::side_by_side::results::Measured;
-use crate::side_by_side::target::Target;
+use crate::side_by_side::{Context, table};
 
-const MAX: f64 = 8e6;
+const QUESTION: &str = "How much memory does a client take when the protocol does not slow the \
+    sender down? Each program publishes to the null broker without confirms, or consumes from it \
+    without acks, as fast as it can. The answer is in the column *peak MB*. It includes the \
+    program's code and up to 1 MiB of prepared bodies.";
+
+const METHOD: &str = "A client that limits its buffers stays small however many messages pass. \
+    Without a limit, the peak depends on the number of messages, which is in the column *count*. \
+    A faster program gets more of them. amqp-client uses a `Channel` on one thread, without \
+    `Client`. Its consumer is set to buffer at most 1 MiB, and no limit is set for the others.";
 
 pub(super) fn run(context: &Context) -> Result<Measured, Failure> {
     let broker = context.programs.null_broker(1)?;
     let clients = [AMQP_CLIENT, RABBITMQ_C, AMQPRS, LAPIN];
-    let clients = clients.map(|client| Client {
-        percent: 100,
-        ..client
-    });
     let mut measured = Measured::default();
     for (work, what, size, count) in [
         (
             "publish without confirms, 1 KiB",
             Work::Unconfirmed,
             1 << 10,
-            50_000,
+            20_000,
         ),
         (
             "publish without confirms, 64 KiB",
@@ -34,7 +37,7 @@ pub(super) fn run(context: &Context) -> Result<Measured, Failure> {
             "consume without acks, 1 KiB",
             Work::Consume,
             1 << 10,
-            100_000,
+            50_000,
         ),
     ] {
         let mut job = Job::new(what, broker.address(), size, context.count(count));
@@ -42,20 +45,15 @@ pub(super) fn run(context: &Context) -> Result<Measured, Failure> {
         let contest = Contest {
             work: work.into(),
             entries: job.entries(context, &clients),
-            counted: None,
+            run_time: Some(SHORT_RUN),
         };
         measured.rows.extend(contest.hold(context)?);
-        let ours = measured.row(work, AMQP_CLIENT.name)?.peak_memory;
-        // The worst of the rounds: memory is no matter of luck.
-        let ours = ours.ok_or("no memory was measured")?.max / 1e6;
-        measured
-            .targets
-            .push(Target::at_most(work, "resident MB", MAX / 1e6, ours));
     }
-    measured.notes.push(
-        "The bodies of the load itself are 1 MiB of it, the program and its libraries some 3 MB. Ours consumes with a \
-         budget of 1 MiB; the others have none."
-            .into(),
-    );
+    measured.notes = vec![
+        QUESTION.into(),
+        METHOD.into(),
+        NULL_BROKER.into(),
+        table::details(&measured.rows, "message"),
+    ];
     Ok(measured)
 }

@@ -1,4 +1,4 @@
-//! What each part measures, and its targets.
+//! What each part measures, and what its page says.
 
 mod codec;
 mod growth;
@@ -7,13 +7,21 @@ mod matrix;
 mod memory;
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
-use super::contest::{Entry, OURS};
-use super::results::Measured;
-use super::target::Target;
+use super::contest::Entry;
+use super::results::{self, Measured, OURS};
 use super::{Context, Part};
 use crate::load::{Failure, Work};
 use crate::measure::Load;
+
+/// How long a timed run lasts, if its number of messages is not fixed.
+const RUN: Duration = Duration::from_millis(250);
+/// The same, for the parts that compare no close times.
+const SHORT_RUN: Duration = Duration::from_millis(150);
+
+const NULL_BROKER: &str = "The *null broker* runs on the same machine, answers at once and stores \
+    nothing, so it shows the cost of the client.";
 
 pub(super) fn run(part: Part, context: &Context) -> Result<Measured, Failure> {
     match part {
@@ -30,19 +38,17 @@ pub(super) fn run(part: Part, context: &Context) -> Result<Measured, Failure> {
 struct Client {
     name: &'static str,
     program: &'static str,
-    /// Messages for each of ours, in hundredths: slower ones would take too long over as many.
-    percent: u64,
 }
 
-const CLIENT: Client = Client::new(OURS, "load-client", 100);
+const CLIENT: Client = Client::new(OURS, "load-client");
 /// A bare channel.
-const AMQP_CLIENT: Client = Client::new(OURS, "load-amqp-client", 100);
-const SOCKET: Client = Client::new("blocking socket", "load-socket", 100);
-const RABBITMQ_C: Client = Client::new("rabbitmq-c", "load-rabbitmq-c", 10);
-const AMQPRS: Client = Client::new("amqprs", "load-amqprs", 15);
-const BUNNY: Client = Client::new("bunny-rs", "load-bunny", 50);
-const CLOUDAMQP: Client = Client::new("CloudAMQP", "load-cloudamqp", 50);
-const LAPIN: Client = Client::new("lapin", "load-lapin", 15);
+const AMQP_CLIENT: Client = Client::new(OURS, "load-amqp-client");
+const SOCKET: Client = Client::new(results::SOCKET, "load-socket");
+const RABBITMQ_C: Client = Client::new("rabbitmq-c", "load-rabbitmq-c");
+const AMQPRS: Client = Client::new("amqprs", "load-amqprs");
+const BUNNY: Client = Client::new("bunny-rs", "load-bunny");
+const CLOUDAMQP: Client = Client::new("CloudAMQP", "load-cloudamqp");
+const LAPIN: Client = Client::new("lapin", "load-lapin");
 
 /// The other clients in the main benchmark.
 const PEERS: [Client; 4] = [BUNNY, CLOUDAMQP, AMQPRS, LAPIN];
@@ -53,12 +59,8 @@ pub(super) fn clients() -> impl Iterator<Item = &'static str> {
 }
 
 impl Client {
-    const fn new(name: &'static str, program: &'static str, percent: u64) -> Client {
-        Client {
-            name,
-            program,
-            percent,
-        }
+    const fn new(name: &'static str, program: &'static str) -> Client {
+        Client { name, program }
     }
 }
 
@@ -69,7 +71,7 @@ struct Job {
     address: SocketAddr,
     size: usize,
     window: usize,
-    /// Messages of ours.
+    /// The fewest messages in a timed run.
     count: u64,
     warm_up: u64,
     args: Vec<String>,
@@ -113,19 +115,8 @@ impl Job {
             .map(|client| Entry {
                 name: client.name.into(),
                 load: self.load(context, *client),
-                count: (self.count * client.percent / 100).max(self.count.min(1_000)),
+                count: self.count,
             })
             .collect()
     }
-}
-
-/// Something that was counted is to be at most this.
-fn count_target(
-    work: &str,
-    what: &str,
-    at_most: f64,
-    count: Option<f64>,
-) -> Result<Target, Failure> {
-    let count = count.ok_or_else(|| format!("{what} of {work} were not counted"))?;
-    Ok(Target::at_most(work, what, at_most, count))
 }
