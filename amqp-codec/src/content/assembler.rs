@@ -6,7 +6,7 @@ use bytes::{Buf as _, Bytes};
 use thiserror::Error;
 
 use super::header::{Announced, FIXED_FIELDS_LEN};
-use super::{RawProperties, SmallContent};
+use super::{BodyBuffers, RawProperties, SmallContent};
 use crate::basic::Properties;
 use crate::{DecodeError, EncodeError, Limits, MethodId, ReplyCode, Table};
 
@@ -225,6 +225,23 @@ impl<M> Assembler<M> {
         payload: &[u8],
         source: Option<&Bytes>,
     ) -> Result<Option<Content<M>>, ContentError> {
+        self.body_in(payload, source, &mut BodyBuffers::new(0))
+    }
+
+    /// Like [`body`](Self::body), but copies a large body into one of `buffers` if one fits.
+    ///
+    /// The body takes the whole buffer with its first byte. To bound the memory of incomplete
+    /// bodies, give the buffers to only one of them at a time.
+    ///
+    /// # Errors
+    /// Like [`body`](Self::body).
+    #[inline]
+    pub fn body_in(
+        &mut self,
+        payload: &[u8],
+        source: Option<&Bytes>,
+        buffers: &mut BodyBuffers,
+    ) -> Result<Option<Content<M>>, ContentError> {
         let State::Body {
             layout,
             size,
@@ -258,7 +275,7 @@ impl<M> Assembler<M> {
         if received < announced {
             match is_small {
                 true => self.scratch.extend_from_slice(payload),
-                false => append_to_body(large_body, payload, announced),
+                false => append_to_body(large_body, payload, announced, buffers),
             }
             return Ok(None);
         }
@@ -277,8 +294,8 @@ impl<M> Assembler<M> {
         let body = match source.and_then(|source| slice_of(source, payload)) {
             Some(body) if large_body.is_empty() => body,
             _ => {
-                append_to_body(&mut large_body, payload, announced);
-                large_body.into()
+                append_to_body(&mut large_body, payload, announced, buffers);
+                buffers.share(large_body)
             }
         };
         Ok(Some(Content {
@@ -344,12 +361,15 @@ fn position(bytes: &[u8]) -> u32 {
 }
 
 /// Appends `payload` to `body`. The capacity grows by doubling, but never beyond the announced length, so that a
-/// complete body has no spare capacity.
+/// new buffer has no spare capacity.
 #[expect(
     clippy::arithmetic_side_effects,
     reason = "lengths of values in memory; `target.max(len)` is at least `body.len()`"
 )]
-fn append_to_body(body: &mut Vec<u8>, payload: &[u8], announced: u64) {
+fn append_to_body(body: &mut Vec<u8>, payload: &[u8], announced: u64, buffers: &mut BodyBuffers) {
+    if body.is_empty() && !payload.is_empty() {
+        *body = buffers.take(announced).unwrap_or_default();
+    }
     let len = body.len() + payload.len();
     if len > body.capacity() {
         let target = len

@@ -4,6 +4,7 @@
 //! [`Assembler`] collects the frames of a content, and [`encode`] writes them.
 
 mod assembler;
+mod buffers;
 mod encode;
 mod header;
 mod properties;
@@ -13,6 +14,7 @@ mod serde;
 mod small;
 
 pub use assembler::{Assembler, Content, ContentError};
+pub use buffers::BodyBuffers;
 pub use encode::{
     PublishFields, body_chunks, encode, encode_head, encode_publish, encoded_len, relay_head,
     relayed_header_len,
