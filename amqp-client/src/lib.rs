@@ -124,6 +124,7 @@ mod driver;
 pub mod error;
 #[cfg(all(any(doc, doctest), feature = "client"))]
 pub mod guide;
+mod id_map;
 mod message;
 mod names;
 mod outcome;

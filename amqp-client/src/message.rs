@@ -15,8 +15,8 @@ pub(crate) const MAX_TTL: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60
 
 /// The header that holds the publish sequence number of a mandatory message. The client uses the number to match a
 /// basic.return to its publish. The client adds the header when it sends the message, and removes the header from
-/// returned and forwarded messages. Consumers see the header. A `Publisher` usually omits it from a message whose id it
-/// has made, and recognises the return by that id.
+/// returned and forwarded messages. Consumers see the header. A `Publisher` usually omits it, and recognises a
+/// return by the message id.
 pub const RETURN_NUMBER: &str = "x-return-number";
 
 /// The ids that a client makes all begin with the same random bytes, this many.
@@ -417,8 +417,18 @@ impl Publication {
 #[derive(Debug)]
 pub struct Unsent {
     publication: Option<Publication>,
-    /// Whether the client has just made the message's id, so that no other publish has had it.
-    pub(crate) has_new_id: bool,
+    pub(crate) id_origin: IdOrigin,
+}
+
+/// Where a message has its id from. This decides whether a return can be recognised by it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IdOrigin {
+    /// The channel does not look at the id.
+    Ignored,
+    /// The client has just made the id, so no other publish has had it.
+    New,
+    /// The message came with its id, which other publishes may have too.
+    Given,
 }
 
 #[expect(
@@ -431,7 +441,7 @@ impl Unsent {
     pub fn new(publication: Publication) -> Self {
         Unsent {
             publication: Some(publication),
-            has_new_id: false,
+            id_origin: IdOrigin::Ignored,
         }
     }
 

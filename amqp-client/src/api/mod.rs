@@ -7,6 +7,7 @@ mod connection;
 mod consume;
 mod delivery;
 mod delivery_builder;
+mod direct;
 mod events;
 mod methods;
 mod no_wait;

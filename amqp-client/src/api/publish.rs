@@ -1,14 +1,14 @@
 //! Publishing on a channel in any mode: plain, confirm or transactional.
 
 use std::pin::Pin;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 
 use amqp_codec::{ShortStr, TooLong};
 
 use super::channel::{Channel, Mode};
 use crate::driver::PublishSpan;
 use crate::error::{NotSent, PublishError};
-use crate::message::{Message, Publication, Unsent};
+use crate::message::{IdOrigin, Message, Publication, Unsent};
 use crate::names::{owned, placeholder_error};
 use crate::proto::PublishSeq;
 
@@ -114,50 +114,14 @@ impl<M: Mode> Channel<M> {
         if let Some(SlowPath::Refused(reason)) = slow_path.map(|slow_path| *slow_path) {
             return Err(PublishError::new(reason, unsent.take()));
         }
-        self.send_or(&mut unsent, &mut None, PublishSpan::refused)
-            .map_err(|reason| PublishError::new(reason, unsent.take()))
-    }
-
-    /// `waker` is for the outcome. `no_room` ends the span if the message would have to wait.
-    #[inline]
-    fn send_or(
-        &self,
-        unsent: &mut Unsent,
-        waker: &mut Option<Waker>,
-        no_room: fn(PublishSpan),
-    ) -> Result<M::Sent, NotSent> {
-        let span = PublishSpan::begin(self.core.id().number, unsent);
-        match self.core.publish(unsent, waker) {
+        let span: PublishSpan = PublishSpan::begin(self.core.id().number, &mut unsent);
+        match self.core.publish(&mut unsent) {
             Ok(published) => Ok(M::sent(&self.core, published, span)),
             Err(reason) => {
-                match reason.is_temporary() {
-                    true => no_room(span),
-                    false => span.refused(),
-                }
-                Err(reason)
+                span.refused();
+                Err(PublishError::new(reason, unsent.take()))
             }
         }
-    }
-}
-
-impl super::ConfirmChannel {
-    /// Publishes a message if it can be sent without waiting, and waits for the outcome. Otherwise the message stays in
-    /// `unsent`, and the caller tries again unless the reason is final.
-    #[inline]
-    pub(crate) fn send(
-        &self,
-        unsent: &mut Unsent,
-    ) -> impl Future<Output = Result<crate::outcome::Outcome, NotSent>> {
-        let mut confirm: Option<super::Confirm> = None;
-        std::future::poll_fn(move |cx| {
-            if let Some(confirm) = &mut confirm {
-                return Pin::new(confirm).poll(cx).map(Ok);
-            }
-            // The waker goes in with the message, so the lock is taken once and not four times.
-            let mut waker: Option<Waker> = Some(cx.waker().clone());
-            confirm = Some(self.send_or(unsent, &mut waker, PublishSpan::postponed)?);
-            Poll::Pending
-        })
     }
 }
 
@@ -190,7 +154,7 @@ impl<M: Mode> Future for Publish<'_, M> {
         }
         let core = &this.channel.core;
         let span = PublishSpan::begin(core.id().number, &mut this.unsent);
-        match core.publish(&mut this.unsent, &mut None) {
+        match core.publish(&mut this.unsent) {
             Ok(published) => Poll::Ready(Ok(M::sent(core, published, span))),
             Err(reason) => {
                 this.enter_slow_path(reason, span);
@@ -201,9 +165,8 @@ impl<M: Mode> Future for Publish<'_, M> {
 }
 
 impl<M: Mode> Publish<'_, M> {
-    /// Says whether the client has just made the message's id.
-    pub(crate) fn with_new_id(mut self, has_new_id: bool) -> Self {
-        self.unsent.has_new_id = has_new_id;
+    pub(crate) fn with_id_origin(mut self, id_origin: IdOrigin) -> Self {
+        self.unsent.id_origin = id_origin;
         self
     }
 
@@ -215,7 +178,7 @@ impl<M: Mode> Publish<'_, M> {
         let slow_path = match reason.is_temporary() {
             true => {
                 let mut unsent = Unsent::new(self.unsent.take());
-                unsent.has_new_id = self.unsent.has_new_id;
+                unsent.id_origin = self.unsent.id_origin;
                 let published = core.clone().publish_within(unsent, reason, mode.wait());
                 span.on_drop(Some("refused"));
                 SlowPath::Waiting(Box::pin(published), span)

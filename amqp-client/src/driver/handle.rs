@@ -8,6 +8,7 @@ use amqp_codec::connection::TuneOk;
 use amqp_codec::{MethodId, ReplyCode, Request, ShortStr};
 use tracing::Span;
 
+use super::burst::Role;
 use super::call::Call;
 use super::event::Event;
 use super::state::{OutcomeWaker, Shared, State};
@@ -274,14 +275,26 @@ impl ChannelCore {
 
     // ----- publishing -----
 
-    /// Publishes a message if that is possible without waiting. In confirm mode, it then takes `waker` for the outcome.
+    /// Publishes a message if that is possible without waiting.
     #[inline]
-    pub(crate) fn publish(
+    pub(crate) fn publish(&self, unsent: &mut Unsent) -> Result<Option<PublishSeq>, NotSent> {
+        self.shared().publish(&self.id, self.slot, unsent)
+    }
+
+    /// Like [`publish`](Self::publish) in confirm mode, and wakes `waker` for the outcome. A leader
+    /// has to call [`release_burst`](Self::release_burst) soon.
+    #[inline]
+    pub(crate) fn publish_and_wait(
         &self,
         unsent: &mut Unsent,
-        waker: &mut Option<Waker>,
-    ) -> Result<Option<PublishSeq>, NotSent> {
-        self.shared().publish(&self.id, self.slot, unsent, waker)
+        waker: &Waker,
+    ) -> Result<(PublishSeq, Role), NotSent> {
+        self.shared()
+            .publish_and_wait(&self.id, self.slot, unsent, waker)
+    }
+
+    pub(crate) fn release_burst(&self) {
+        self.shared().release_burst();
     }
 
     /// Returns `true` if the publish is acked and its channel has not ended. In that case, removes the stored outcome.

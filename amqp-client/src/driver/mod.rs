@@ -5,6 +5,7 @@
 //! is held only for short operations. A handle encodes its frames directly into the outgoing buffer, and wakes the
 //! task. The task writes the buffer, reads from the socket, and wakes the handles that wait for a result.
 
+mod burst;
 mod call;
 mod connect;
 mod consume;
@@ -15,7 +16,6 @@ mod event;
 mod flush;
 mod gather;
 mod handle;
-mod ids;
 mod later;
 mod offline;
 mod room;
@@ -25,6 +25,7 @@ mod task;
 mod tls;
 pub(crate) mod trace;
 
+pub(crate) use burst::Role;
 pub(crate) use call::{Call, close_result};
 pub(crate) use connect::{connect, open_over};
 pub use event::Event;

@@ -44,7 +44,7 @@ impl ChannelCore {
                 break;
             }
             // The publish can fail again, because another task may have used the room first.
-            match self.publish(&mut unsent, &mut None) {
+            match self.publish(&mut unsent) {
                 Ok(published) => return Ok(published),
                 Err(why) => reason = why,
             }

@@ -32,12 +32,13 @@ use self::requests::RequestSlot;
 use self::returns::{ReturnTotals, ReturnsQueue};
 use self::waiting::{EndWaiters, RoomWaiters, SettleWaiters};
 pub(crate) use self::watch::Unread;
+use super::burst::{Burst, Role};
 use super::discards::Discards;
 use super::event::Event;
-use super::ids::IdMap;
 use super::later::{self, Later, Wakeup};
 use crate::counts::Counts;
 use crate::error::{CloseCause, Closed, HandshakeError, Initiator, NotSent, UsageError};
+use crate::id_map::IdMap;
 use crate::message::Unsent;
 use crate::proto::{
     self, ChannelId, Connection, ConsumerId, Delivery, PublishId, PublishSeq, RequestId,
@@ -85,17 +86,44 @@ impl Shared {
         id: &ChannelId,
         slot: usize,
         unsent: &mut Unsent,
-        waker: &mut Option<Waker>,
     ) -> Result<Option<PublishSeq>, NotSent> {
         let mut state = self.state.lock();
         let published = state.publish(id, slot, unsent)?;
-        if let (Some(seq), Some(_)) = (published, &waker) {
-            state.wait_for_outcome(id, seq, waker);
-        }
         if state.asleep {
             unlock(state, true);
         }
         Ok(published)
+    }
+
+    /// Like [`publish`](Self::publish) on a channel in confirm mode, but also stores the waker for
+    /// the outcome, and takes part in a [`Burst`].
+    #[inline]
+    pub(super) fn publish_and_wait(
+        &self,
+        id: &ChannelId,
+        slot: usize,
+        unsent: &mut Unsent,
+        waker: &Waker,
+    ) -> Result<(PublishSeq, Role), NotSent> {
+        // Declared before the guard, and therefore dropped after it.
+        let mut waker: Option<Waker> = Some(waker.clone());
+        let mut state = self.state.lock();
+        let seq: PublishSeq = state.publish(id, slot, unsent)?.unwrap_or(PublishSeq(0));
+        state.wait_for_outcome(id, seq, &mut waker);
+        let waiting: usize = state.conn.bytes_waiting();
+        let role: Role = state.burst.join(waiting);
+        if state.asleep && !state.burst.holds(waiting) {
+            unlock(state, true);
+        }
+        Ok((seq, role))
+    }
+
+    /// The leader of a [`Burst`] calls this when it is polled again, or dropped.
+    pub(super) fn release_burst(&self) {
+        let mut state = self.state.lock();
+        if state.burst.release() {
+            unlock(state, true);
+        }
     }
 
     /// Returns true if the publish is acked and its channel has not ended. In that case, removes the stored outcome.
@@ -192,6 +220,7 @@ fn unlock(mut state: MutexGuard<'_, State>, wake_task: bool) {
 pub(super) struct State {
     pub(super) conn: Connection<OutcomeWaker>,
     pub(super) discards: Discards,
+    pub(super) burst: Burst,
     /// Work to do after the state is unlocked.
     later: Later,
     /// A scratch buffer for settled publishes whose futures must be woken. It is kept to reuse its allocation.
@@ -244,6 +273,7 @@ impl State {
         State {
             conn,
             discards: Discards::default(),
+            burst: Burst::Quiet,
             later: Later::default(),
             settled: VecDeque::new(),
             delivered: VecDeque::new(),

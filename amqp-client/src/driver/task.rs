@@ -48,7 +48,8 @@ pub(super) struct Task<T> {
     input: Input,
     authenticator: Authenticator,
     read_size: usize,
-    /// The number of bytes read in the current turn.
+    /// The bytes of the current turn's reads that filled the buffer. After a shorter read the task
+    /// usually sleeps, and a yield would only wake another thread.
     read_in_turn: usize,
     batch: Batch,
     gather: Gather,
@@ -153,6 +154,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         let batch = &mut self.batch;
         let is_new = self.shared.with_task(&mut self.later, |state| {
             state.set_awake();
+            state.burst.release();
             state.conn.poll_transmit(now, batch)
         });
         if is_new {
@@ -184,8 +186,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
                 return true;
             }
         };
-        self.read_in_turn += count;
         if count == spare_capacity {
+            self.read_in_turn += count;
             self.read_size = (self.read_size * 2).min(READ_SIZES.1);
         }
         trace_received(&self.input);
@@ -196,6 +198,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         loop {
             let (has_more_input, challenge) = shared.with_task(later, |state| {
                 let has_more_input = state.conn.handle_some_input(now, input, FRAMES_PER_LOCK);
+                state.burst.note_confirms(state.conn.settled_len(), now);
                 (has_more_input, state.conn.take_challenge())
             });
             if let Some(challenge) = challenge {
@@ -309,8 +312,11 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
                 // Since the pause, the program may have taken deliveries, or the unsent replies may have been written.
                 Reading::Paused => state.may_read(),
             };
+            let burst_end: Option<Instant> = state.burst.deadline(now);
             // Checks for new output, because a handle may have added frames since the task took the last batch.
-            let may_write = read_deadline.is_none() && batch.is_empty();
+            let may_write = read_deadline.is_none()
+                && batch.is_empty()
+                && !state.burst.holds(state.conn.bytes_waiting());
             if can_read_more
                 || has_more_to_wake
                 || (may_write && state.conn.poll_transmit(now, batch))
@@ -318,7 +324,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
                 return Next::Round;
             }
             state.set_asleep(waker);
-            Next::Sleep(deadline)
+            Next::Sleep(deadline.into_iter().chain(burst_end).min())
         });
         if !had_batch && !self.batch.is_empty() {
             trace_sent(&self.batch);

@@ -9,6 +9,8 @@ use crate::config::BrokerKind;
 pub(crate) struct Behaviour {
     /// The basic.return of a message comes before its ack, so an ack alone proves that the message was routed.
     pub(crate) returns_before_ack: bool,
+    /// A returned message has the id and the headers that it was sent with.
+    pub(crate) returns_properties: bool,
     /// The close of a channel may discard its last settlements, unless its consumers are cancelled first.
     pub(crate) holds_back_settlements: bool,
     /// A basic.cancel from the broker can mean that it has requeued the consumer's deliveries.
@@ -51,8 +53,8 @@ pub(crate) struct Behaviour {
     pub(crate) first_offset: u64,
     /// A passive declare tells the exact number of messages in a stream.
     pub(crate) counts_streams: bool,
-    /// Some types of queues may accept an exclusive consumer without keeping others out.
-    pub(crate) ignores_exclusive: bool,
+    /// A stream may accept an exclusive consumer without keeping others out.
+    pub(crate) streams_ignore_exclusive: bool,
 }
 
 impl Default for Behaviour {
@@ -65,6 +67,7 @@ impl Behaviour {
     /// For a broker that is not in the table. If a value is wrong for that broker, no message is lost.
     const CAREFUL: Behaviour = Behaviour {
         returns_before_ack: false,
+        returns_properties: false,
         holds_back_settlements: true,
         // The queue may have been deleted, and then an unread delivery is the only copy of its message.
         requeues_before_cancel: false,
@@ -85,13 +88,14 @@ impl Behaviour {
         starts_at_oldest: false,
         first_offset: 0,
         counts_streams: false,
-        ignores_exclusive: true,
+        streams_ignore_exclusive: true,
     };
 
     pub(super) fn of(broker: BrokerKind) -> Behaviour {
         match broker {
             BrokerKind::RabbitMq { major, minor } => Behaviour {
                 returns_before_ack: true,
+                returns_properties: true,
                 holds_back_settlements: true,
                 requeues_before_cancel: (major, minor) >= (4, 3),
                 limits_deliveries: major >= 4,
@@ -111,10 +115,11 @@ impl Behaviour {
                 starts_at_oldest: false,
                 first_offset: 0,
                 counts_streams: false,
-                ignores_exclusive: true,
+                streams_ignore_exclusive: true,
             },
             BrokerKind::LavinMq => Behaviour {
                 returns_before_ack: true,
+                returns_properties: true,
                 holds_back_settlements: false,
                 requeues_before_cancel: false,
                 limits_deliveries: false,
@@ -134,7 +139,7 @@ impl Behaviour {
                 starts_at_oldest: true,
                 first_offset: 1,
                 counts_streams: true,
-                ignores_exclusive: false,
+                streams_ignore_exclusive: false,
             },
             BrokerKind::Other => Behaviour::CAREFUL,
         }

@@ -14,6 +14,7 @@ use self::order::Deferred;
 use self::round_trip::Uncovered;
 use super::acks::Acks;
 use super::brokers::Behaviour;
+use super::buffers::Buffers;
 use super::consumers::Consumers;
 use super::delivery::DeliveryHead;
 use super::event::Events;
@@ -47,6 +48,7 @@ pub(super) struct Shared<P> {
     pub(super) deferred_bytes: usize,
     pub(super) events: Events<P>,
     pub(super) bounds: Bounds,
+    pub(super) buffers: Buffers,
     pub(super) deadlines: Deadlines,
     /// The latest time that the owner has passed in.
     pub(super) now: Instant,
@@ -393,9 +395,9 @@ impl<P: PublishData> Channel<P> {
         self.send_acks(shared);
         let publication = unsent.publication();
         let (mut seq, mut return_number) = (None, None);
-        if let Mode::Confirm(publishes) = &self.mode {
+        if let Mode::Confirm(publishes) = &mut self.mode {
             seq = Some(publishes.next_seq().0);
-            return_number = publishes.return_number(unsent);
+            return_number = publishes.choose_return_number(unsent);
         }
         let number = self.id.number;
         let start: u64 = if let Some(request) = self.request_ahead() {
@@ -410,7 +412,7 @@ impl<P: PublishData> Channel<P> {
                 self.needs_deadlines = true;
                 shared.needs_deadlines.push(number);
             }
-            return Some(publishes.publish(unsent, start, data));
+            return Some(publishes.publish(unsent, return_number, start, data));
         }
         self.published_without_confirms = true;
         self.uncovered.after_request = true;

@@ -19,6 +19,7 @@ use amqp_codec::{EncodeError, LongStr, MethodFields, ProtocolHeader, ShortStr, c
 
 use super::after;
 use super::brokers::Behaviour;
+use super::buffers::Buffers;
 use super::channel::life::Past;
 use super::channel::{Bounds, Channel, Mode, Shared};
 use super::event::Events;
@@ -158,6 +159,7 @@ impl<P: PublishData> Connection<P> {
                     has_lenient_body_frames: options.has_lenient_body_frames,
                     assembling: 0,
                 },
+                buffers: Buffers::new(),
                 deadlines: options.deadlines,
                 now,
                 needs_deadlines: Vec::new(),

@@ -131,6 +131,7 @@ use crate::config::NEVER;
 
 mod acks;
 mod brokers;
+mod buffers;
 mod channel;
 mod connection;
 mod consumers;

@@ -9,6 +9,7 @@
     reason = "each publish is added to the counters once and subtracted once. A tag from the peer is range-checked before use"
 )]
 
+mod by_id;
 mod outcomes;
 mod returns;
 mod round_trip;
@@ -17,10 +18,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
+use self::by_id::ById;
 pub use self::outcomes::PublishData;
 use self::outcomes::{COMPACTION_THRESHOLD, Ending, Hold, Open, Outcomes};
 pub(crate) use self::outcomes::{Report, Verdict};
-use self::returns::ById;
 pub(crate) use self::returns::{IncomingReturn, ReturnOf};
 use super::after;
 use super::brokers::Behaviour;
@@ -92,7 +93,7 @@ impl<P: PublishData> Publishes<P> {
             },
             is_in_round_trip: false,
             has_seen_alike_return: false,
-            by_id: ById::new(&options),
+            by_id: ById::new(&options, broker),
             options,
             open: TagRing::new(),
             outcomes: Outcomes {
@@ -207,12 +208,14 @@ impl<P: PublishData> Publishes<P> {
 
     /// Registers a publish whose first byte is at offset `start` in the outgoing stream.
     #[inline]
-    pub(crate) fn publish(&mut self, unsent: &mut Unsent, start: u64, data: P) -> PublishSeq {
+    pub(crate) fn publish(
+        &mut self,
+        unsent: &mut Unsent,
+        return_number: Option<u64>,
+        start: u64,
+        data: P,
+    ) -> PublishSeq {
         let message = &unsent.publication().message;
-        let is_known_by_id: bool = self.by_id.suffices_for(unsent);
-        if is_known_by_id {
-            self.by_id.note(message);
-        }
         if message.is_mandatory() {
             self.last_mandatory = self.open.next_tag();
         }
@@ -222,7 +225,7 @@ impl<P: PublishData> Publishes<P> {
             data,
             start,
             returned: None,
-            is_known_by_id,
+            is_known_by_id: return_number.is_none(),
             forgotten: false,
         }))
     }

@@ -21,7 +21,37 @@ fn numbered(number: u32) -> Message {
     Message::new(number.to_string())
 }
 
-on_each_stage!(returns_are_told_apart_by_the_ids_that_the_publisher_made);
+on_each_stage!(
+    returns_are_told_apart_by_the_ids_that_the_publisher_made,
+    returns_are_told_apart_by_ids_that_repeat
+);
+
+/// Two messages with one id differ only in a header, which decides whether they are routed.
+async fn returns_are_told_apart_by_ids_that_repeat(stage: Stage) {
+    let queue = Queue::new(stage, QueueType::Quorum).await;
+    let client = queue.client().await;
+    let publisher = client.publisher().attempts(1);
+    let is_routable = |number: u32| number % 3 != 2;
+    let publish = |number: u32| {
+        let message = numbered(number / 2).message_id(format!("order-{}", number / 2));
+        let message = message.cc(is_routable(number).then_some(&queue.name));
+        publisher.publish("", "nowhere", message)
+    };
+    soon("the first outcome", publish(0)).await.unwrap();
+    let outcomes = soon("the outcomes", join_all((1..300).map(publish))).await;
+    for (number, outcome) in (1..).zip(outcomes) {
+        match (
+            is_routable(number),
+            outcome.map_err(|failure| failure.reason),
+        ) {
+            (true, Ok(_)) | (false, Err(FailureReason::Unroutable { .. })) => {}
+            (_, outcome) => panic!("{number}: {outcome:?}"),
+        }
+    }
+    queue.until_ready(200).await;
+    let first = client.get(&queue.name).await.unwrap().unwrap();
+    assert!(first.header(RETURN_NUMBER).is_none());
+}
 
 async fn returns_are_told_apart_by_the_ids_that_the_publisher_made(stage: Stage) {
     for kind in [QueueType::Classic, QueueType::Quorum, QueueType::Stream] {
@@ -202,11 +232,11 @@ mod options {
             client.publisher(),
             client.publisher().without_return_numbers(),
         ] {
-            let own = message("tea").message_id("17");
-            publisher.publish("", "work", own).await.unwrap();
             let failure = publisher.publish("", "nowhere", message("tea")).await;
             let reason = failure.unwrap_err().reason;
             assert!(matches!(reason, FailureReason::Unroutable { .. }));
+            // After a return, a channel uses numbers.
+            publisher.publish("", "work", message("tea")).await.unwrap();
         }
         let messages = broker.queue("work").messages();
         let numbered = messages.iter().map(|message| {

@@ -6,7 +6,8 @@ use std::time::Duration;
 use amqp_client::client::{Client, Subscription};
 use amqp_client::codec::basic;
 use amqp_tests::Peer;
-use futures_util::{SinkExt, StreamExt};
+use futures_util::future::join_all;
+use futures_util::{FutureExt, SinkExt, StreamExt};
 use tokio::io::DuplexStream;
 use tokio::time::{Instant, sleep};
 
@@ -48,6 +49,53 @@ async fn closing_an_idle_sink_ends_the_task_that_waits_for_its_outcomes() {
     sleep(Duration::from_secs(1)).await;
     sink.close().await.unwrap();
     assert_eq!(soon("the reader", reader).await.unwrap(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_of_publishes_waits_only_while_its_first_is_not_polled() {
+    for (confirms, then, expected_ms) in [
+        (8, "await", 0),
+        (8, "drop", 0),
+        (8, "stall", 10),
+        (7, "stall", 0),
+    ] {
+        let (client, mut peer, _servers) = connected().await;
+        let publisher = client.publisher();
+        let publish = || Box::pin(publisher.publish("", "work", message("tea")));
+        let server = async {
+            let channel = peer.open_confirm_channel().await;
+            for _ in 0..confirms {
+                peer.expect_publish().await;
+            }
+            peer.send_ack(channel, confirms, true).await;
+        };
+        tokio::join!(join_all((0..confirms).map(|_| publish())), server);
+        let (began, mut burst) = (Instant::now(), [publish(), publish()]);
+        for publish in burst.iter_mut().filter(|_| then != "await") {
+            assert!(publish.now_or_never().is_none());
+        }
+        let program = async {
+            match then {
+                "await" => drop(join_all(&mut burst).await),
+                "drop" => burst[0] = publish(),
+                _ => {}
+            }
+            std::future::pending().await
+        };
+        let server = async {
+            peer.expect_publish().await;
+            peer.expect_publish().await;
+        };
+        tokio::select! {
+            () = program => {}
+            () = server => {}
+        }
+        assert_eq!(
+            began.elapsed().as_millis(),
+            expected_ms,
+            "{confirms} {then}"
+        );
+    }
 }
 
 /// A subscription for which the peer has sent one message, and its channel.

@@ -549,3 +549,24 @@ async fn options_that_rabbitmq_ignores_are_logged_on_v4_3() {
     }
     assert!(!log.text().contains("heeds"), "{}", log.text());
 }
+
+#[tokio::test]
+async fn an_exclusive_consumer_beside_another_is_logged_for_lavinmq() {
+    let broker = amqp_broker::Broker::start().await.unwrap();
+    let log = Log::of_this_thread(Level::WARN);
+    let lavinmq = amqp_client::ConnectOptions::try_from(broker.url())
+        .unwrap()
+        .broker(amqp_client::config::BrokerKind::LavinMq);
+    let client = connect(quick(lavinmq)).await;
+    // Like each queue of LavinMQ, this one accepts the second consumer.
+    let queue = QueueDeclare::new("work")
+        .durable()
+        .queue_type(QueueType::Quorum);
+    client.declare(Topology::new().queue(queue)).await.unwrap();
+    let _first = client.consume(Consume::new("work")).await.unwrap();
+    let _second = client
+        .consume(Consume::new("work").exclusive())
+        .await
+        .unwrap();
+    until("a warning", || log.text().contains("not exclusive")).await;
+}

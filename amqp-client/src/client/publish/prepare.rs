@@ -7,7 +7,7 @@ use amqp_codec::{ShortStr, Table, Value};
 use bytes::Bytes;
 
 use super::state::PublishState;
-use crate::message::{Message, Publication};
+use crate::message::{IdOrigin, Message, Publication};
 
 /// The start of the routing key of a reply to a direct reply-to request.
 const DIRECT_REPLY: &[u8] = b"amq.rabbitmq.reply-to.";
@@ -83,6 +83,15 @@ impl Defaults {
                 id
             }
         }
+    }
+}
+
+/// Where a message will have its id from, once it is prepared.
+#[inline]
+pub(super) fn id_origin(message: &Message) -> IdOrigin {
+    match message.encoded_properties().has(Property::MessageId) {
+        true => IdOrigin::Given,
+        false => IdOrigin::New,
     }
 }
 

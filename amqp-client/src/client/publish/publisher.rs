@@ -11,9 +11,9 @@ mod sink;
 mod ticket;
 mod unroutable;
 
+use std::pin::Pin;
 use std::sync::Arc;
 
-use amqp_codec::content::Property;
 use amqp_codec::{ShortStr, TooLong};
 use tokio::time::Instant;
 
@@ -30,11 +30,12 @@ use super::failure::{
     FailureReason, Invalid, NotSentReason, PublishFailure, Published, publication,
 };
 use super::outcomes::PublishRecord;
+use super::prepare::id_origin;
 use super::state::PublishState;
 use crate::client::session::lazy::Opened;
 use crate::client::session::pool::{Lease, Pool};
 use crate::error::NotSent;
-use crate::message::{Message, Publication, Unsent};
+use crate::message::{IdOrigin, Message, Publication, Unsent};
 use crate::names::placeholder_error;
 use crate::outcome::Outcome;
 
@@ -111,7 +112,8 @@ impl Publisher {
         TooLong: From<E::Error> + From<K::Error>,
     {
         let (publication, invalid) = publication(exchange, routing_key, message);
-        self.run(publication, invalid, false)
+        let origin: IdOrigin = id_origin(&publication.message);
+        self.run(publication, invalid, origin)
     }
 
     /// Publishes an unconfirmed message again, with the same exchange, routing key and id.
@@ -125,7 +127,8 @@ impl Publisher {
         &self,
         publication: Publication,
     ) -> impl Future<Output = Result<Published, PublishFailure>> + Send {
-        self.run(publication, None, false)
+        let origin: IdOrigin = id_origin(&publication.message);
+        self.run(publication, None, origin)
     }
 
     /// Returns an empty batch. Its messages are published together, in order.
@@ -139,41 +142,42 @@ impl Publisher {
         PublishSink::new(self.clone(), concurrency)
     }
 
-    /// `has_new_id` says that the caller has just made the message's id.
     #[inline]
     fn run(
         &self,
         mut publication: Publication,
         invalid: Invalid,
-        has_new_id: bool,
+        id_origin: IdOrigin,
     ) -> impl Future<Output = Result<Published, PublishFailure>> + Send {
         let invalid = invalid.or_else(|| placeholder_error(&publication).map(Box::new));
-        let had_id: bool = publication
-            .message
-            .encoded_properties()
-            .has(Property::MessageId);
         let id = self
             .options
             .defaults
             .prepare(&self.client, &mut publication);
         let mut unsent = Unsent::new(publication);
-        unsent.has_new_id = has_new_id || !had_id;
+        unsent.id_origin = id_origin;
         // `Message` is a large struct, so this code takes care to move it only twice: into the future, then into the
         // channel's list of publishes in flight.
         async move {
             let record = PublishRecord::new(&self.client.recorder, unsent.publication());
             let number: u64 = self.options.queue.next_number();
-            let mut first: Option<DirectAttempt> = None;
-            // This is the fast path. Nearly every publish is acked at the first attempt.
-            if let Some(channel) = self.cached_channel(unsent.publication(), &invalid) {
-                let outcome = channel.send(&mut unsent).await;
-                if let Ok(Outcome::Acked) = outcome {
-                    return record.end(id, Ok(()));
-                }
-                first = Some((channel, outcome));
-            }
-            let rest = self.finish(unsent, invalid, number, record.began(), first);
-            let result: Result<(), PublishFailure> = Box::pin(rest).await;
+            // The block keeps its variables out of the future.
+            let rest: Pin<Box<_>> = {
+                let first: Option<DirectAttempt> =
+                    match self.cached_channel(unsent.publication(), &invalid) {
+                        // This is the fast path. Nearly every publish is acked at the first attempt.
+                        Some(channel) => {
+                            let outcome: Result<Outcome, NotSent> = channel.send(&mut unsent).await;
+                            if let Ok(Outcome::Acked) = outcome {
+                                return record.end(id, Ok(()));
+                            }
+                            Some((channel, outcome))
+                        }
+                        None => None,
+                    };
+                Box::pin(self.finish(unsent, invalid, number, record.began(), first))
+            };
+            let result: Result<(), PublishFailure> = rest.await;
             record.end(id, result)
         }
     }
@@ -193,8 +197,8 @@ impl Publisher {
             Some((_, Err(_))) | None => None,
         };
         let publication: Publication = sent.unwrap_or_else(|| unsent.take());
-        let mut publish: Box<Publish> = Publish::new(self, number, publication, began);
-        publish.has_new_id = unsent.has_new_id;
+        let mut publish: Box<Publish> =
+            Publish::new(self, number, publication, unsent.id_origin, began);
         let original: Arc<Publication> = publish.original.clone();
         let next: Option<Next> = first.and_then(|(lease, result)| match result {
             Ok(outcome) => {

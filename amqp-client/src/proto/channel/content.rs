@@ -147,7 +147,17 @@ impl<P: PublishData> Channel<P> {
             self.charge_assembly(payload.len(), shared)?;
             self.missing_body_bytes = missing_body_bytes;
         }
-        if let Some(content) = self.incoming.body(payload, source)? {
+        // Only one incomplete body may have a buffer that is larger than what was charged for it.
+        let may_reuse: bool =
+            missing_body_bytes == 0 || shared.bounds.assembling == self.assembling;
+        let content: Option<Content<DeliveryHead>> = match may_reuse {
+            true => self
+                .incoming
+                .body_in(payload, source, &mut shared.buffers.bodies)?,
+            false => self.incoming.body(payload, source)?,
+        };
+        if let Some(content) = content {
+            shared.buffers.start_deadline(shared.now);
             self.missing_body_bytes = 0;
             if self.assembling > 0 {
                 self.release_assembly(shared);

@@ -8,6 +8,7 @@ use amqp_codec::{ContentError, DecodeErrorKind, ReplyCode, ShortStr, connection}
 use super::{Connection, State};
 use crate::error::{Closed, RequestError, Violation, short_text};
 use crate::proto::after;
+use crate::proto::buffers::Buffers;
 use crate::proto::event::Event;
 use crate::proto::handshake::Handshake;
 use crate::proto::publishes::PublishData;
@@ -166,6 +167,7 @@ impl<P: PublishData> Connection<P> {
     pub(super) fn terminate_after(&mut self, written: u64, closed: Arc<Closed>) {
         let written: u64 = written.min(self.shared.outgoing.handed_out());
         self.shared.outgoing.discard();
+        self.shared.buffers = Buffers::new();
         match &self.state {
             State::Closed(_) => {}
             State::Handshake { .. } => {

@@ -56,6 +56,7 @@ impl<P: PublishData> Connection<P> {
             channel_deadline,
             self.rpcs.next_deadline(),
             self.heartbeat.next(),
+            self.shared.buffers.deadline,
         ]
         .into_iter()
         .flatten()
@@ -75,6 +76,7 @@ impl<P: PublishData> Connection<P> {
         self.send_heartbeat(now);
         self.start_deadlines(now);
         self.expire_channel_timers(now);
+        self.shared.buffers.expire(now);
         while let Some((request, abandoned)) = self.rpcs.expire_one(now) {
             (self.shared.events).timed_out(request, abandoned.method(), self.shared.deadlines.rpc);
         }

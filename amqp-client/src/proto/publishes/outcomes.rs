@@ -91,7 +91,7 @@ pub(super) struct Open<P> {
     pub(super) start: u64,
     /// The reply code and text, if the broker has returned the message. A returned publish still waits for its confirm.
     pub(super) returned: Option<Box<ReturnReason>>,
-    /// Whether the message has no `x-return-number` header because of its new id.
+    /// Whether the message has no `x-return-number` header.
     pub(super) is_known_by_id: bool,
     /// Whether the owner has called `forget`, and so will never take the outcome.
     pub(super) forgotten: bool,

@@ -1,21 +1,16 @@
 //! Finds the publish to which a returned message belongs.
 //!
 //! A basic.return has no delivery tag, so a mandatory message carries its sequence number in the header
-//! `x-return-number`. RabbitMQ spends a sixth more time on a message with that header. A message whose id the client
-//! has just made goes without it, and is known by that id.
+//! `x-return-number`, unless it is [known by its id](super::by_id).
 
-use amqp_codec::content::Property;
 use amqp_codec::{ReplyCode, ShortStr};
 
+use super::by_id::id_of;
 use super::outcomes::{Ending, Open, ReturnReason};
 use super::{PublishData, Publishes, Report};
-use crate::config::ConfirmOptions;
-use crate::message::{ID_PREFIX_LEN, Message, Publication, Unsent};
+use crate::message::{Message, Publication, Unsent};
 use crate::outcome::UnknownReason;
 use crate::proto::ids::PublishSeq;
-
-/// To find an id, the client reads all publishes in flight. A channel that allows more than this uses numbers only.
-const MAX_SEARCHED: usize = 4096;
 
 /// A message that the broker returned.
 pub(crate) struct IncomingReturn<'a> {
@@ -51,48 +46,6 @@ pub(crate) enum ReturnOf {
     Unknown,
 }
 
-/// Whether a channel knows messages by their ids.
-#[derive(Debug)]
-pub(super) struct ById {
-    /// Ends with the first return: more may follow, and a number is quicker to find. The broker may also change ids.
-    is_on: bool,
-    /// The id of the first message that went without a number.
-    first: Option<ShortStr<'static>>,
-}
-
-impl ById {
-    pub(super) fn new(options: &ConfirmOptions) -> Self {
-        let is_on: bool = options.adds_return_number
-            && options.return_wait.is_none()
-            && options.max_in_flight <= MAX_SEARCHED;
-        ById { is_on, first: None }
-    }
-
-    #[inline]
-    pub(super) fn suffices_for(&self, unsent: &Unsent) -> bool {
-        unsent.has_new_id && self.is_on
-    }
-
-    #[inline]
-    pub(super) fn note(&mut self, message: &Message) {
-        if self.first.is_none() {
-            self.first = id_of(message).map(ShortStr::into_owned);
-        }
-    }
-
-    /// Whether the client has made this id. If so, the broker has left it as it was.
-    fn is_own(&self, id: &ShortStr<'_>) -> bool {
-        self.first.as_ref().is_some_and(|first| {
-            first.len() == id.len()
-                && first.as_bytes().get(..ID_PREFIX_LEN) == id.as_bytes().get(..ID_PREFIX_LEN)
-        })
-    }
-}
-
-fn id_of(message: &Message) -> Option<ShortStr<'_>> {
-    message.encoded_properties().short_str(Property::MessageId)
-}
-
 impl<P: PublishData> Publishes<P> {
     /// Whether the message may get an `x-return-number` header, now or at a later attempt.
     #[inline]
@@ -100,12 +53,25 @@ impl<P: PublishData> Publishes<P> {
         self.options.adds_return_number && message.is_mandatory()
     }
 
-    /// Returns the value for the message's `x-return-number` header, or `None` if the message gets no such header.
+    /// Returns the value of `x-return-number` for the next publish, or `None` if it gets no such
+    /// header.
     #[inline]
-    pub(crate) fn return_number(&self, unsent: &Unsent) -> Option<u64> {
-        let is_numbered: bool =
-            self.may_number(&unsent.publication().message) && !self.by_id.suffices_for(unsent);
-        is_numbered.then(|| self.open.next_tag())
+    pub(crate) fn choose_return_number(&mut self, unsent: &Unsent) -> Option<u64> {
+        let message: &Message = &unsent.publication().message;
+        if !self.may_number(message) {
+            return None;
+        }
+        let seq: u64 = self.open.next_tag();
+        let first_in_flight = || {
+            let first_open: u64 = self.open.first().unwrap_or(seq);
+            self.late
+                .first()
+                .map_or(first_open, |late| first_open.min(*late))
+        };
+        let is_known_by_id: bool =
+            self.by_id
+                .claim(message, unsent.id_origin, seq, first_in_flight);
+        (!is_known_by_id).then_some(seq)
     }
 
     /// Handles a basic.return. The result says which publish the returned message belongs to.
@@ -152,11 +118,15 @@ impl<P: PublishData> Publishes<P> {
         returned: &IncomingReturn<'_>,
         report: &mut Report<'_, P>,
     ) -> Option<u64> {
-        let id: Option<&ShortStr<'_>> = returned.id.as_ref().filter(|id| self.by_id.is_own(id));
+        let id: Option<&ShortStr<'_>> = returned.id.as_ref();
+        // Given ids are claimed only if the broker returns headers, so a number would be there.
+        let had_no_number: bool = id.is_some_and(|id| self.by_id.is_claimed(id));
+        let id: Option<&ShortStr<'_>> = id.filter(|id| had_no_number || self.by_id.is_own(id));
         let may_match = |open: &Open<P>| {
             let message: &Message = &open.publication.message;
             message.is_mandatory()
                 && open.returned.is_none()
+                && (open.is_known_by_id || !had_no_number)
                 && (id.is_none() || id_of(message).as_ref() == id)
         };
         let held = self.outcomes.awaiting_return.iter();

@@ -20,6 +20,7 @@ use crate::message::{Message, Publication, Unsent};
 use crate::outcome::{Outcome, Returned, UnknownReason};
 
 mod acks;
+mod buffers;
 mod channels;
 mod closing;
 mod confirms;

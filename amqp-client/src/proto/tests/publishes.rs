@@ -46,9 +46,12 @@ impl Fixture {
     }
 
     fn publish(&mut self, number: u64, wants_event: bool) {
-        let seq =
-            self.publishes
-                .publish(&mut Unsent::new(mandatory("x")), 0, WantsEvent(wants_event));
+        let seq = self.publishes.publish(
+            &mut Unsent::new(mandatory("x")),
+            Some(number),
+            0,
+            WantsEvent(wants_event),
+        );
         assert_eq!(seq, PublishSeq(number));
     }
 

@@ -581,9 +581,10 @@ fn returns_are_matched_by_number_not_by_the_next_confirm() {
     );
 }
 
-/// Messages whose ids the client has made.
+/// Messages that go without a number.
 mod by_id {
     use super::*;
+    use crate::message::IdOrigin;
 
     fn with_id(id: &str) -> Publication {
         publication(Message::new("same").message_id(id).mandatory())
@@ -595,8 +596,21 @@ mod by_id {
 
     /// Returns whether the message went with a number.
     fn publish_new(session: &mut Session, id: ChannelId, number: u32) -> bool {
-        let mut unsent = Unsent::new(own(number));
-        unsent.has_new_id = true;
+        publish_as(session, id, own(number), IdOrigin::New)
+    }
+
+    fn publish_given(session: &mut Session, id: ChannelId, given: &str) -> bool {
+        publish_as(session, id, with_id(given), IdOrigin::Given)
+    }
+
+    fn publish_as(
+        session: &mut Session,
+        id: ChannelId,
+        sent: Publication,
+        origin: IdOrigin,
+    ) -> bool {
+        let mut unsent = Unsent::new(sent);
+        unsent.id_origin = origin;
         session.client_bytes.clear();
         session.send(id, unsent).unwrap();
         session.transmit();
@@ -645,6 +659,47 @@ mod by_id {
             assert_eq!(outcomes, Vec::from_iter((1..).zip(expected)), "{back:?}");
             assert!(publish_new(&mut session, id, 6));
         }
+    }
+
+    #[test]
+    fn a_given_id_needs_a_number_if_it_may_be_in_flight() {
+        let (mut session, id) = confirm_session();
+        publish_new(&mut session, id, 1);
+        let ids = ["a", "b", "a", "b", "", "prefix-of-ours00000001"];
+        let numbered = ids.map(|given| publish_given(&mut session, id, given));
+        assert_eq!(numbered, [false, false, true, true, true, true]);
+        let server = returned_as_it_is(&with_id("a")).returned(1, &with_id("b"), 5);
+        session.feed(server.ack(1, 7, true));
+        let [a, r] = ["acked", "returned"];
+        assert_eq!(
+            session.outcomes(),
+            Vec::from_iter((1..).zip([a, r, a, a, r, a, a]))
+        );
+    }
+
+    #[test]
+    fn a_given_id_needs_a_number_on_an_unknown_broker() {
+        let mut session = Session::open_with(options().broker(BrokerKind::Other), tune());
+        let id = session.confirm_channel(ConfirmOptions::default());
+        assert!(publish_given(&mut session, id, "a"));
+    }
+
+    #[test]
+    fn a_given_id_is_remembered_until_its_confirm_and_within_a_bound() {
+        let (mut session, id) = confirm_session();
+        assert!(!publish_given(&mut session, id, "late"));
+        session.advance(seconds(30));
+        for seq in 2..5000 {
+            let given = if seq == 10 { "late" } else { &seq.to_string() };
+            assert_eq!(
+                publish_given(&mut session, id, given),
+                seq == 10 || seq > 4098,
+                "{seq}"
+            );
+            session.feed(wire().ack(1, seq, false));
+        }
+        session.feed(wire().ack(1, 1, false));
+        assert!(!publish_given(&mut session, id, "late"));
     }
 
     #[test]

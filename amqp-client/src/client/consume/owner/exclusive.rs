@@ -1,4 +1,5 @@
-//! Warns about an exclusive consumer that is not exclusive. Quorum queues and streams ignore the flag without a word.
+//! Warns about an exclusive consumer that is not exclusive. RabbitMQ's quorum queues and streams
+//! ignore the flag without a word, and LavinMQ accepts such a consumer beside earlier ones.
 
 use amqp_codec::ShortStr;
 
@@ -8,11 +9,11 @@ use crate::error::{Error, OneLine};
 
 impl Owner {
     pub(super) fn warn_unless_exclusive(&self) {
-        if !self.feed.consume.method.exclusive || !self.pool.connection.broker().ignores_exclusive {
+        if !self.feed.consume.method.exclusive {
             return;
         }
         let queue = self.feed.queue().clone();
-        if self.feed.is_stream() {
+        if self.feed.is_stream() && self.pool.connection.broker().streams_ignore_exclusive {
             return warn(&queue);
         }
         // No method tells the type of a queue, but a second consumer proves that the flag is ignored. The check has a
@@ -32,7 +33,7 @@ impl Owner {
 fn warn(queue: &ShortStr<'_>) {
     tracing::warn!(
         queue = %OneLine(queue),
-        "the consumer is not exclusive, because only classic queues support that: \
-         use a quorum queue with a single active consumer"
+        "the consumer is not exclusive, because the broker allows others beside it: \
+         use a queue with a single active consumer"
     );
 }

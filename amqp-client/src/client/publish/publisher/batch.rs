@@ -10,7 +10,8 @@ use super::publish::Publish;
 use super::ticket::Ticket;
 use crate::client::publish::failure::{Invalid, PublishFailure, Published, publication};
 use crate::client::publish::outcomes::PublishRecord;
-use crate::message::{Message, Publication};
+use crate::client::publish::prepare::id_origin;
+use crate::message::{IdOrigin, Message, Publication};
 
 /// A list of messages, which [`finish`](Self::finish) publishes in order. Returned by [`Publisher::batch`].
 ///
@@ -69,10 +70,12 @@ impl Batch {
         let began: Instant = Instant::now();
         let mut started = Vec::with_capacity(self.messages.len());
         for (mut publication, invalid) in self.messages {
+            let origin: IdOrigin = id_origin(&publication.message);
             let id: ShortStr<'static> = options.defaults.prepare(client, &mut publication);
             let record: PublishRecord<'_> = PublishRecord::new(&client.recorder, &publication);
             let number: u64 = options.queue.next_number();
-            let publish: Box<Publish> = Publish::new(&publisher, number, publication, began);
+            let publish: Box<Publish> =
+                Publish::new(&publisher, number, publication, origin, began);
             let original: Arc<Publication> = publish.original.clone();
             let ticket = Ticket::if_valid(&publisher, publish, invalid);
             started.push((id, record, original, ticket));

@@ -19,7 +19,7 @@ use crate::client::session::connections::{Connections, Route};
 use crate::client::session::lazy::Opened;
 use crate::client::session::pool::{Lease, Pool};
 use crate::error::{Error, NotSent};
-use crate::message::Publication;
+use crate::message::{IdOrigin, Publication};
 
 /// The header that marks a message as a possible duplicate: see [`Publisher::mark_duplicates`].
 pub const POSSIBLE_DUPLICATE: &str = "x-possible-duplicate";
@@ -32,8 +32,8 @@ pub(super) struct Publish {
     pub(super) original: Arc<Publication>,
     /// A message is rerouted at most once, to prevent a loop.
     rerouted: Option<Box<Publication>>,
-    /// Whether the client has made the message's id, and has not sent it yet.
-    pub(super) has_new_id: bool,
+    /// A message that is sent again gets a number, so its id is then ignored.
+    id_origin: IdOrigin,
     pub(super) attempts: Attempts,
 }
 
@@ -58,6 +58,7 @@ impl Publish {
         publisher: &Publisher,
         number: u64,
         publication: Publication,
+        id_origin: IdOrigin,
         began: Instant,
     ) -> Box<Self> {
         let options: &Options = &publisher.options;
@@ -66,7 +67,7 @@ impl Publish {
             number,
             original: Arc::new(publication),
             rerouted: None,
-            has_new_id: false,
+            id_origin,
             attempts: Attempts::new(options.policy, began, options.deadline),
         })
     }
@@ -146,7 +147,7 @@ impl Publish {
         if options.mark_duplicates && self.attempts.history.may_have_left_a_copy() {
             copy.message = copy.message.header(POSSIBLE_DUPLICATE, true);
         }
-        let sent = pin!(lease.publish_again(copy).with_new_id(self.has_new_id));
+        let sent = pin!(lease.publish_again(copy).with_id_origin(self.id_origin));
         match before(until, sent).await.ok_or_else(no_room)? {
             Ok(confirm) => {
                 if let Some(pool) = &channel.spare {
@@ -179,7 +180,7 @@ impl Publish {
         mut neighbours: Neighbours,
     ) -> Next {
         let AttemptChannel { lease, spare } = channel;
-        self.has_new_id = false;
+        self.id_origin = IdOrigin::Ignored;
         match &outcome {
             Ok(()) => lease.note_success(),
             Err(FailureReason::Rejected) if self.publisher.options.new_channel_after_nack => {

@@ -15,7 +15,8 @@ use tracing::Instrument;
 
 use super::Publisher;
 use crate::client::publish::failure::{FailureReason, NotSentReason, PublishFailure, Published};
-use crate::message::Publication;
+use crate::client::publish::prepare::id_origin;
+use crate::message::{IdOrigin, Publication};
 
 /// A sink that publishes messages, and a stream of their outcomes. Made by [`Publisher::sink`].
 ///
@@ -106,8 +107,8 @@ impl PublishSink {
     fn start(&mut self, mut publication: Publication) {
         let (publisher, client) = (self.publisher.clone(), &self.publisher.client);
         let message = &mut publication.message;
-        let needs_id: bool = !message.encoded_properties().has(Property::MessageId);
-        if needs_id {
+        let origin: IdOrigin = id_origin(message);
+        if origin == IdOrigin::New {
             message.set_string(Property::MessageId, client.ids.next().as_bytes());
         }
         let number: u64 = self.next_number;
@@ -119,7 +120,7 @@ impl PublishSink {
             return;
         }
         let copy: Publication = publication.clone();
-        let publish = async move { (number, publisher.run(publication, None, needs_id).await) };
+        let publish = async move { (number, publisher.run(publication, None, origin).await) };
         let mut publish = Box::pin(publish.in_current_span());
         // Tasks start in any order, so the first poll happens here.
         let _entered = client.connections.runtime.enter();
