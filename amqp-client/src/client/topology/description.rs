@@ -69,8 +69,6 @@ pub(in crate::client) struct QueueFacts {
     pub(in crate::client) max_length_bytes: Option<u64>,
     /// Whether a full queue refuses new messages. Otherwise it drops the oldest.
     pub(in crate::client) rejects_publish: bool,
-    /// Includes `reject-publish-dlx`, which only some types of queues heed.
-    pub(in crate::client) may_reject_publish: bool,
     pub(in crate::client) single_active: bool,
     pub(in crate::client) auto_delete: bool,
     pub(in crate::client) delivery_limit: Option<u64>,
@@ -85,7 +83,6 @@ impl QueueFacts {
         let (method, arguments) = (&declare.method, &declare.method.arguments);
         let number = |name| arguments.get_i64(name).and_then(|it| it.try_into().ok());
         let must_be_classic = !method.durable || method.exclusive || method.auto_delete;
-        let overflow: Option<&str> = arguments.get_str("x-overflow");
         let limit = arguments.get_i64("x-delivery-limit");
         let queue_type = match arguments.get_str("x-queue-type") {
             Some("classic") => Some(QueueType::Classic),
@@ -99,8 +96,7 @@ impl QueueFacts {
             is_stream: queue_type.map(|it| it == QueueType::Stream),
             max_length: number("x-max-length"),
             max_length_bytes: number("x-max-length-bytes"),
-            rejects_publish: overflow == Some("reject-publish"),
-            may_reject_publish: matches!(overflow, Some("reject-publish" | "reject-publish-dlx")),
+            rejects_publish: arguments.get_str("x-overflow") == Some("reject-publish"),
             single_active: arguments.get_bool("x-single-active-consumer") == Some(true),
             auto_delete: declare.method.auto_delete,
             // A negative limit is no limit.

@@ -85,7 +85,7 @@ impl Record {
             return false;
         }
         self.clock += 1;
-        self.has_rejecting |= item.facts().is_some_and(|facts| facts.may_reject_publish);
+        self.has_rejecting |= item.facts().is_some_and(|facts| facts.rejects_publish);
         self.has_server_named |= item.is_server_named();
         self.has_delayed |= item.delays_messages();
         let node = Node {

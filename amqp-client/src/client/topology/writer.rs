@@ -381,7 +381,7 @@ impl Writer {
             };
             Some(RejectingQueue {
                 local,
-                facts: node.item.facts().filter(|facts| facts.may_reject_publish)?,
+                facts: node.item.facts().filter(|facts| facts.rejects_publish)?,
                 is_first_use: !std::mem::replace(&mut node.is_used_in_transaction, true),
             })
         };

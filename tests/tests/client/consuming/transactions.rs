@@ -133,20 +133,15 @@ async fn fits(deliveries: impl IntoIterator<Item = TxDelivery>) -> bool {
 }
 
 async fn a_full_queue_loses_no_result(stage: Stage) {
-    use QueueOverflow::{RejectPublish, RejectPublishDlx};
-    for (kind, overflow, length, bytes) in [
-        (Quorum, RejectPublish, 3, 1 << 30),
-        (Classic, RejectPublish, 3, 1 << 30),
-        (Classic, RejectPublishDlx, 3, 1 << 30),
-        (Quorum, RejectPublish, 99, 3500),
-        (Classic, RejectPublish, 99, 3000),
+    for (kind, length, bytes) in [
+        (Quorum, 3, 1 << 30),
+        (Classic, 3, 1 << 30),
+        (Quorum, 99, 3500),
+        (Classic, 99, 3000),
     ] {
         let queue = Queue::with(stage, Quorum, |queue| queue.delivery_limit(0)).await;
         let out = Queue::with(stage, kind, |queue| {
-            queue
-                .overflow(overflow)
-                .max_length(length)
-                .max_length_bytes(bytes)
+            with_room(queue, length).max_length_bytes(bytes)
         })
         .await;
         queue.fill(0..5).await;
