@@ -1,5 +1,5 @@
 use amqp_codec::basic::Properties;
-use amqp_codec::content::{Content, ContentError, SmallContent};
+use amqp_codec::content::{BodyBuffers, Content, ContentError, SmallContent};
 use amqp_codec::{Assembler, ContentHeader, Limits};
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::Bytes;
@@ -56,6 +56,7 @@ pub fn content(data: &[u8]) {
 #[derive(Default)]
 struct Channel<'a> {
     assembler: Assembler<u32>,
+    buffers: Option<BodyBuffers>,
     expected: Expected<'a>,
 }
 
@@ -168,9 +169,10 @@ impl<'a> Channel<'a> {
 
     fn body(&mut self, payload: &[u8], shared: bool, limits: &Limits) {
         let source = Bytes::copy_from_slice(payload);
+        let buffers: &mut BodyBuffers = self.buffers.get_or_insert(BodyBuffers::new(1 << 20));
         let result = match shared {
             true => self.assembler.body(&source, Some(&source)),
-            false => self.assembler.body(payload, None),
+            false => self.assembler.body_in(payload, None, buffers),
         };
         let Expected::Body { body, size, .. } = &mut self.expected else {
             assert_eq!(result.err(), Some(ContentError::UnexpectedBody));

@@ -121,9 +121,9 @@ impl Files {
             }
             if path.is_dir() {
                 self.read(&path, &module);
-                continue;
+            } else if path.extension().is_some_and(|extension| extension == "rs") {
+                self.add(module, is_index, &fs::read_to_string(&path).unwrap());
             }
-            self.add(module, is_index, &fs::read_to_string(&path).unwrap());
         }
     }
 
