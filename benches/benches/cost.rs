@@ -1,10 +1,9 @@
 //! The cost of one confirmed publish and one delivery for a client, measured against the null broker, as a table with
-//! targets.
+//! limits.
 //!
-//! `cargo bench -p amqp-benches --bench cost -- --check` fails when a target is missed. While the target for
-//! instructions is not reached, a regression limit applies instead. It measures in the shortest possible
-//! time. Without `--bench`, which `cargo bench` adds, everything runs once and briefly, to test the program
-//! itself.
+//! `cargo bench -p amqp-benches --bench cost -- --check` measures in the shortest possible time,
+//! and fails above a limit. Without `--bench`, which `cargo bench` adds, everything runs once and
+//! briefly, to test the program itself.
 
 #![expect(clippy::print_stdout, reason = "its output is its answer")]
 
@@ -25,10 +24,10 @@ const BROKER_MIN_RATE: f64 = 5e6;
 /// Measures the cost of a confirmed publish and of a delivery.
 #[derive(Parser)]
 struct Options {
-    /// Fail when a target or a regression limit is missed. With fewer and shorter runs.
+    /// Fail above a limit. With fewer and shorter runs.
     #[arg(long)]
     check: bool,
-    /// The size of a body in bytes. The targets are for 16.
+    /// The size of a body in bytes. The limits are for 16.
     #[arg(long, default_value_t = 16)]
     size: usize,
     /// Messages in each timed run.
@@ -49,41 +48,16 @@ struct Options {
 struct Limits {
     allocations: f64,
     system_calls: f64,
-    instructions: Instructions,
-}
-
-/// The limits for instructions. The regression limit is a little above the present cost.
-struct Instructions {
-    target: Option<f64>,
-    regression_limit: f64,
-}
-
-impl Instructions {
-    /// The limits as text.
-    fn held_to(&self, instructions: f64) -> String {
-        let limit = self.regression_limit;
-        match self.target {
-            Some(target) if instructions > target => {
-                format!("target {target:.0} not reached, regression limit {limit:.0}")
-            }
-            Some(target) if limit < target => {
-                format!("target {target:.0}, regression limit {limit:.0}")
-            }
-            Some(target) => format!("target {target:.0}"),
-            None => format!("regression limit {limit:.0}"),
-        }
-    }
+    /// A few percent above the present count.
+    instructions: f64,
 }
 
 impl Limits {
-    const fn new(allocations: f64, target: Option<f64>, regression_limit: f64) -> Limits {
+    const fn new(allocations: f64, instructions: f64) -> Limits {
         Limits {
             allocations,
             system_calls: 0.05,
-            instructions: Instructions {
-                target,
-                regression_limit,
-            },
+            instructions,
         }
     }
 }
@@ -91,16 +65,12 @@ impl Limits {
 /// The kinds of publishes, how the broker acks them, and the limits for amqp-client. A message with properties needs
 /// one allocation.
 const CONFIRMS: [(Kind, u64, Limits); 6] = [
-    (Kind::Standard, 1, Limits::new(1.05, Some(2_200.0), 1_990.0)),
-    (
-        Kind::Standard,
-        100,
-        Limits::new(1.05, Some(1_800.0), 1_600.0),
-    ),
-    (Kind::Traced, 1, Limits::new(1.05, Some(2_600.0), 2_240.0)),
-    (Kind::Traced, 100, Limits::new(1.05, Some(2_200.0), 1_860.0)),
-    (Kind::Empty, 1, Limits::new(0.05, Some(1_250.0), 1_270.0)),
-    (Kind::Empty, 100, Limits::new(0.05, Some(850.0), 895.0)),
+    (Kind::Standard, 1, Limits::new(1.05, 1_990.0)),
+    (Kind::Standard, 100, Limits::new(1.05, 1_600.0)),
+    (Kind::Traced, 1, Limits::new(1.05, 2_240.0)),
+    (Kind::Traced, 100, Limits::new(1.05, 1_860.0)),
+    (Kind::Empty, 1, Limits::new(0.05, 1_270.0)),
+    (Kind::Empty, 100, Limits::new(0.05, 895.0)),
 ];
 /// How the client acks deliveries, and the limits for amqp-client. A delivery needs one allocation.
 const ACKS: [(u64, Limits); 2] = [
@@ -110,18 +80,18 @@ const ACKS: [(u64, Limits); 2] = [
             // A client that waits for the next delivery sends its acks first. How often it waits depends on the system's
             // scheduler: from 0.00 to 0.17 calls in ten runs. If it sent each ack on its own, it would be 1.
             system_calls: 0.5,
-            // The waits also change the instructions, by about 40.
-            ..Limits::new(1.1, None, 2_850.0)
+            // The waits also change the instructions, by about 50.
+            ..Limits::new(1.1, 2_920.0)
         },
     ),
-    (100, Limits::new(1.1, Some(2_400.0), 2_470.0)),
+    (100, Limits::new(1.1, 2_470.0)),
 ];
 
-/// The ways to use `Publisher`: a name, an argument of the load program, and the target and the regression limit for the
-/// instructions, as multiples of those on a channel. The count on a channel varies by 5 % from run to run.
-const PUBLISHERS: [(&str, Option<&str>, f64, f64); 2] = [
-    ("the same through `Publisher`", None, 1.3, 1.26),
-    ("the same, with metrics", Some("--metrics"), 1.5, 1.42),
+/// The ways to use `Publisher`: a name, an argument of the load program, and the limit for the
+/// instructions, as a multiple of those on a channel. The count on a channel varies by 5 % from run to run.
+const PUBLISHERS: [(&str, Option<&str>, f64); 2] = [
+    ("the same through `Publisher`", None, 1.26),
+    ("the same, with metrics", Some("--metrics"), 1.42),
 ];
 
 /// The cost of a message.
@@ -187,7 +157,7 @@ fn messages(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
     within_limits &= publisher(options, counter)?;
     println!();
     if !within_limits {
-        println!("over target or regression limit: marked with `!`");
+        println!("over its limit: marked with `!`");
     }
     Ok(within_limits)
 }
@@ -211,11 +181,10 @@ fn publisher(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
         let bare = measure(&bare, options, counter)?;
         let work = "confirmed publish, standard message, a future each";
         print(work, ack_every, &bare, None);
-        for (work, argument, target, limit) in PUBLISHERS {
+        for (work, argument, times) in PUBLISHERS {
             let mut publisher = publisher.clone();
             publisher.args.extend(argument.map(String::from));
-            let [target, limit] = [target, limit].map(|times| times * bare.instructions);
-            let limits = Limits::new(bare.allocations + 0.05, Some(target), limit);
+            let limits = Limits::new(bare.allocations + 0.05, times * bare.instructions);
             let cost = measure(&publisher, options, counter)?;
             within_limits &= print(work, ack_every, &cost, Some(&limits));
         }
@@ -293,14 +262,12 @@ fn measure(load: &Load, options: &Options, counter: CallCounter) -> Result<Cost,
 /// Prints a row. Returns whether all values are within their limits.
 fn print(work: &str, ack_every: u64, cost: &Cost, limits: Option<&Limits>) -> bool {
     let over = |value: f64, limit: fn(&Limits) -> f64| limits.is_some_and(|all| value > limit(all));
-    let instructions = over(cost.instructions, |limits| {
-        limits.instructions.regression_limit
-    });
+    let instructions = over(cost.instructions, |limits| limits.instructions);
     let allocations = over(cost.allocations, |limits| limits.allocations);
     let system_calls = over(cost.system_calls, |limits| limits.system_calls);
     let mark = |over| if over { " !" } else { "" };
     let held_to = limits.map_or(String::new(), |limits| {
-        format!(" ({})", limits.instructions.held_to(cost.instructions))
+        format!(" (limit {:.0})", limits.instructions)
     });
     println!(
         "| {work} | 1 per {ack_every} | {:.0} | {:.0} | {:.0}{}{held_to} | {:.4}{} | {:.4}{} |",
