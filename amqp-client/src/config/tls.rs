@@ -41,6 +41,7 @@ pub struct Tls {
     pub(crate) pins: Vec<Pem>,
     pub(crate) certificate: Option<Pem>,
     pub(crate) key: Option<Pem>,
+    #[cfg_attr(not(feature = "rustls"), allow(dead_code))]
     pub(crate) passphrase: Option<Secret>,
     pub(crate) verify: Verify,
     pub(crate) server_name: Option<ServerName>,
