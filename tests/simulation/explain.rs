@@ -134,6 +134,8 @@ impl Who {
             UsageError::ConnectionClosed(closed) | UsageError::ChannelClosed(closed) => {
                 self.explain(world, what, closed);
             }
+            UsageError::TooManyChannels { .. }
+                if world.truth().connections[self.connection].open_timed_out => {}
             UsageError::NoChannel if self.is_closing(world) => {}
             error => self.fault(world, format_args!("{what} was refused: {error}")),
         }

@@ -23,6 +23,8 @@ pub(crate) struct ConnectionTruth {
     pub(crate) closed: Option<u16>,
     /// The client's connection.close came.
     pub(crate) close_came: bool,
+    /// A channel.open got no answer in time. Its number stays taken, so the numbers can run out.
+    pub(crate) open_timed_out: bool,
 }
 
 #[derive(Debug, Default)]

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use amqp_broker::Version;
 use amqp_codec::observer::{
     Delivery, DeliveryState, Event, Observer, Publish, PublishState, Rule, Side,
 };
@@ -36,6 +37,8 @@ pub(super) struct Transfers {
     results: BTreeMap<u64, usize>,
     /// The tags of basic.reject, which RabbitMQ 4.3 tells from basic.nack.
     rejected: BTreeSet<u64>,
+    /// RobustMQ applies a settlement before its commit, so it delivers sooner than it may.
+    ignores_transaction: bool,
 }
 
 /// A consumer or a basic.get.
@@ -70,11 +73,19 @@ impl Transfers {
             deliveries: BTreeMap::new(),
             results: BTreeMap::new(),
             rejected: BTreeSet::new(),
+            ignores_transaction: false,
         }
     }
 
     pub(super) fn observe(&mut self, side: Side, frame: &OwnedFrame) {
         let frame: Frame<'_> = frame.decode(&Limits::UNLIMITED).unwrap();
+        if let Frame::Method {
+            method: Method::TxSelect(_),
+            ..
+        } = frame
+        {
+            self.ignores_transaction = self.stage.plan.version == Version::RobustMq;
+        }
         match (side, &frame) {
             (Side::Client, Frame::Method { method, .. }) => self.client_sends(method),
             (Side::Server, Frame::Method { method, .. }) => self.broker_sends(method),
@@ -95,6 +106,9 @@ impl Transfers {
             Event::DeliveryEnded(delivery) => self.delivery_ended(&delivery),
             // RobustMQ returns a message after its ack, and a fault can return any message.
             Event::Broken(breach) if breach.rule == Rule::UnexpectedReturn => {}
+            Event::Broken(breach)
+                if self.ignores_transaction && matches!(breach.rule, Rule::PrefetchExceeded(_)) => {
+            }
             Event::Broken(breach) => self.stage.fault(format_args!("{breach}")),
             _ => {}
         }

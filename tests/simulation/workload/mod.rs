@@ -12,7 +12,7 @@ mod transactions;
 use std::sync::Arc;
 use std::time::Duration;
 
-use amqp_client::error::UsageError;
+use amqp_client::error::{ErrorKind, UsageError};
 use amqp_client::{ConnectOptions, Connection, Event, Limits};
 use futures_util::future::join_all;
 
@@ -237,6 +237,9 @@ async fn channels(mut actor: Actor, connection: Connection, who: Who) {
         {
             Some(Ok(channel)) => channel,
             Some(Err(error)) => {
+                if error.kind() == ErrorKind::Timeout {
+                    actor.world.truth().connections[who.connection].open_timed_out = true;
+                }
                 who.explain_error(&actor.world, "opening a channel", &error);
                 continue;
             }
