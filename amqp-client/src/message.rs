@@ -287,6 +287,10 @@ impl Message {
         std::mem::take(&mut self.body)
     }
 
+    pub(crate) fn body_mut(&mut self) -> &mut Bytes {
+        &mut self.body
+    }
+
     /// The properties.
     pub fn properties(&self) -> Properties<'_> {
         self.properties.decode()

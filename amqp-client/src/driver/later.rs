@@ -7,6 +7,9 @@ use tracing::Level;
 
 use super::event::{Event, log};
 
+/// The number of actions for which it pays to take the lock once more.
+const MANY: usize = 16;
+
 /// Collects wakers, message bodies and log events while the state of a connection is locked. Using or dropping any of
 /// them can run application code, which may call into the connection and deadlock. [`run`](Self::run) handles the
 /// collected items after the state is unlocked.
@@ -36,6 +39,16 @@ impl Later {
 
     pub(super) fn drop(&mut self, wakers: impl IntoIterator<Item = Waker>) {
         self.actions.extend(wakers.into_iter().map(Action::Drop));
+    }
+
+    /// Takes the first action, if there are many and it is a wake.
+    pub(super) fn take_first_of_many(&mut self) -> Option<Waker> {
+        match self.actions.as_mut_slice() {
+            [Action::Wake(first), rest @ ..] if rest.len() >= MANY => {
+                Some(std::mem::replace(first, Waker::noop().clone()))
+            }
+            _ => None,
+        }
     }
 
     /// Queues an event for logging, unless `level` is disabled.

@@ -130,7 +130,13 @@ impl Shared {
     // Without `always`, this method is not inlined, and each publish takes 7 more instructions.
     #[inline(always)]
     pub(super) fn take_acked(&self, id: &ChannelId, seq: PublishSeq) -> bool {
-        self.state.lock().conn.take_acked(id, seq)
+        let mut state = self.state.lock();
+        let is_acked: bool = state.conn.take_acked(id, seq);
+        // These are the wakes that `with_task` has not got to yet.
+        if !state.later.is_empty() {
+            unlock(state, false);
+        }
+        is_acked
     }
 
     /// Like [`with`](Self::with), but is called by the task, and so does not wake the task. `later` is empty before and
@@ -142,6 +148,11 @@ impl Shared {
             state.hand_out_events();
             if let Some(reason) = state.conn.take_discard() {
                 state.discards.add(reason);
+            }
+            // The woken thread may take this one's core at once, and would then do so for each
+            // wake. It finds the other wakes in the state, and carries them out itself.
+            if let Some(first) = state.later.take_first_of_many() {
+                MutexGuard::unlocked(&mut state, || first.wake());
             }
             let State {
                 conn, later: new, ..

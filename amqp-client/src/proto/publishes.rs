@@ -11,6 +11,7 @@
 
 mod by_id;
 mod outcomes;
+mod packing;
 mod returns;
 mod round_trip;
 
@@ -22,6 +23,7 @@ use self::by_id::ById;
 pub use self::outcomes::PublishData;
 use self::outcomes::{COMPACTION_THRESHOLD, Ending, Hold, Open, Outcomes};
 pub(crate) use self::outcomes::{Report, Verdict};
+use self::packing::Packer;
 pub(crate) use self::returns::{IncomingReturn, ReturnOf};
 use super::after;
 use super::brokers::Behaviour;
@@ -67,6 +69,7 @@ pub(crate) struct Publishes<P> {
     /// The sequence number of the last mandatory publish, or 0 if there has been none.
     last_mandatory: u64,
     by_id: ById,
+    packer: Packer,
     /// Whether a return without a number has had the exchange, routing key and body of a publish.
     has_seen_alike_return: bool,
     hold: Option<Hold>,
@@ -93,6 +96,7 @@ impl<P: PublishData> Publishes<P> {
             },
             is_in_round_trip: false,
             has_seen_alike_return: false,
+            packer: Packer::default(),
             by_id: ById::new(&options, broker),
             options,
             open: TagRing::new(),
@@ -225,6 +229,7 @@ impl<P: PublishData> Publishes<P> {
             data,
             start,
             returned: None,
+            is_packed: false,
             is_known_by_id: return_number.is_none(),
             forgotten: false,
         }))
@@ -257,10 +262,15 @@ impl<P: PublishData> Publishes<P> {
         }
     }
 
-    #[cfg(feature = "tokio")]
+    /// Stores a new publish more cheaply, if that is possible. Returns its data.
     #[inline]
-    pub(crate) fn unconfirmed(&mut self, seq: PublishSeq) -> Option<&mut P> {
-        self.open.get_mut(seq.0).map(|open| &mut open.data)
+    pub(crate) fn pack(&mut self, seq: PublishSeq) -> Option<&mut P> {
+        let in_flight: usize = self.open.len();
+        let open: &mut Open<P> = self.open.get_mut(seq.0)?;
+        open.is_packed = self
+            .packer
+            .pack(open.publication.message.body_mut(), in_flight);
+        Some(&mut open.data)
     }
 
     fn unsettled_mut(&mut self, seq: u64) -> Option<&mut Open<P>> {

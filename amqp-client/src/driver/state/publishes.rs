@@ -50,7 +50,7 @@ impl State {
         seq: PublishSeq,
         waker: &mut Option<Waker>,
     ) {
-        if let Some(waiting) = self.conn.unconfirmed(channel, seq) {
+        if let Some(waiting) = self.conn.pack(channel, seq) {
             waiting.0 = waker.take();
         }
     }

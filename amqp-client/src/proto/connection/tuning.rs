@@ -44,11 +44,10 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// Returns the `P` of a publish that the broker has not confirmed. Is cheaper than `publish_state`.
-    #[cfg(feature = "tokio")]
+    /// Stores a publish that has just been made more cheaply, if that is possible. Returns its `P`.
     #[inline]
-    pub(crate) fn unconfirmed(&mut self, id: &ChannelId, seq: PublishSeq) -> Option<&mut P> {
-        find_publishes(&mut self.channels, id)?.unconfirmed(seq)
+    pub(crate) fn pack(&mut self, id: &ChannelId, seq: PublishSeq) -> Option<&mut P> {
+        find_publishes(&mut self.channels, id)?.pack(seq)
     }
 
     /// Discards the outcome of a publish, and returns the `P` that the owner attached. If the broker returns the

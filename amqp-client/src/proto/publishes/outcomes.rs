@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use amqp_codec::{ReplyCode, ShortStr};
 use bytes::Bytes;
 
+use super::packing::unpack;
 use crate::counts::Counts;
 use crate::message::Publication;
 use crate::outcome::{FollowedBy, Outcome, Returned, UnknownReason};
@@ -93,6 +94,8 @@ pub(super) struct Open<P> {
     pub(super) returned: Option<Box<ReturnReason>>,
     /// Whether the message has no `x-return-number` header.
     pub(super) is_known_by_id: bool,
+    /// Whether the body [shares a block](super::packing) with others.
+    pub(super) is_packed: bool,
     /// Whether the owner has called `forget`, and so will never take the outcome.
     pub(super) forgotten: bool,
 }
@@ -206,8 +209,12 @@ impl<P: PublishData> Outcomes<P> {
             data,
             returned,
             forgotten,
+            is_packed,
             ..
         } = open;
+        if is_packed {
+            unpack(publication.message.body_mut());
+        }
         self.bytes -= publication.message.body().len();
         let outcome = match (returned, ending) {
             (Some(return_reason), ending) => {

@@ -493,3 +493,27 @@ fn a_publish_outside_confirm_mode_may_have_caused_the_close() {
         assert_eq!(refused, other == "none", "{other}");
     }
 }
+
+#[test]
+fn a_busy_channel_gives_back_a_copy_of_a_small_body() {
+    let mut session = Session::open();
+    let id = session.confirm_channel(ConfirmOptions::default());
+    for byte in 0..200 {
+        let mut body = Vec::with_capacity(900);
+        body.resize(700, byte);
+        let seq = session.publish(id, plain(body));
+        session.conn.pack(&id, PublishSeq(seq)).unwrap();
+    }
+    session.feed(wire().nack(1, 200, true));
+    let settled = session.settled();
+    assert_eq!(settled.len(), 200);
+    for (byte, (_, outcome)) in (0..200).zip(settled) {
+        let body = outcome.into_publication().unwrap().message.into_body();
+        assert_eq!(body[..], [byte; 700]);
+        let expected = if byte < 127 { 900 } else { 700 };
+        assert_eq!(
+            body.try_into_mut().map(|body| body.capacity()).ok(),
+            Some(expected)
+        );
+    }
+}
