@@ -135,7 +135,9 @@ impl Who {
                 self.explain(world, what, closed);
             }
             UsageError::TooManyChannels { .. }
-                if world.truth().connections[self.connection].open_timed_out => {}
+                if world.truth().connections[self.connection]
+                    .open_timed_out_at
+                    .is_some_and(|at| at.elapsed() <= world.plan.deadlines.rpc) => {}
             UsageError::NoChannel if self.is_closing(world) => {}
             error => self.fault(world, format_args!("{what} was refused: {error}")),
         }

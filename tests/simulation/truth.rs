@@ -23,8 +23,8 @@ pub(crate) struct ConnectionTruth {
     pub(crate) closed: Option<u16>,
     /// The client's connection.close came.
     pub(crate) close_came: bool,
-    /// A channel.open got no answer in time. Its number stays taken, so the numbers can run out.
-    pub(crate) open_timed_out: bool,
+    /// When a channel.open last timed out. Its number stays taken, so the numbers can run out.
+    pub(crate) open_timed_out_at: Option<tokio::time::Instant>,
 }
 
 #[derive(Debug, Default)]

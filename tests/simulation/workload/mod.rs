@@ -238,7 +238,8 @@ async fn channels(mut actor: Actor, connection: Connection, who: Who) {
             Some(Ok(channel)) => channel,
             Some(Err(error)) => {
                 if error.kind() == ErrorKind::Timeout {
-                    actor.world.truth().connections[who.connection].open_timed_out = true;
+                    actor.world.truth().connections[who.connection].open_timed_out_at =
+                        Some(tokio::time::Instant::now());
                 }
                 who.explain_error(&actor.world, "opening a channel", &error);
                 continue;
