@@ -30,6 +30,24 @@ async fn consuming(
 }
 
 #[tokio::test(start_paused = true)]
+async fn each_flag_of_a_consumer_is_sent_only_if_it_is_set() {
+    for (consume, expected) in [
+        (Consume::new("q"), [false, false, false]),
+        (Consume::new("q").no_local(), [true, false, false]),
+        (Consume::new("q").no_ack(), [false, true, false]),
+        (Consume::new("q").exclusive(), [false, false, true]),
+    ] {
+        let (mut peer, connection) = connected().await;
+        let (channel, on) = plain_channel(&mut peer, &connection).await;
+        let ok = basic::ConsumeOk {
+            consumer_tag: short!("c"),
+        };
+        let (_, sent) = tokio::join!(channel.consume(consume), peer.accept_consumer(on, ok));
+        assert_eq!([sent.no_local, sent.no_ack, sent.exclusive], expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_canceller_cancels_once_and_keeps_nothing_open() {
     let (mut peer, connection) = connected().await;
     let (_, on, consumer) = consuming(&mut peer, &connection, Consume::new("q")).await;

@@ -126,6 +126,10 @@ async fn names() {
         too_long("routing key")
     );
     assert_eq!(why(channel.get_no_ack(long()).await), too_long("queue"));
+    let refused = channel.try_publish("", long(), Message::new("m"));
+    let refused = refused.unwrap_err();
+    assert_eq!(refused.reason, NotSent::Usage(too_long("routing key")));
+    assert_eq!(refused.publication.message.body(), "m");
     let consumer = channel.consume(Consume::new("q").tag(long())).await;
     assert_eq!(why(consumer.map(drop)), too_long("consumer tag"));
     let text = channel.close_with(ReplyCode::REPLY_SUCCESS, long()).await;

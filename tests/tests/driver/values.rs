@@ -28,6 +28,8 @@ fn a_built_delivery_is_settled_once() {
         settle(&delivery).unwrap();
         assert_eq!(delivery.ack(), Err(UsageError::UnknownDeliveryTag(1)));
         drop(delivery);
+        // Printing the probe does not use up the settlement.
+        assert!(format!("{probe:?}").contains(&format!("{expected:?}")));
         assert_eq!(
             [probe.settlement(), probe.settlement()],
             [Some(expected); 2]
