@@ -37,8 +37,8 @@ pub(super) struct Transfers {
     results: BTreeMap<u64, usize>,
     /// The tags of basic.reject, which RabbitMQ 4.3 tells from basic.nack.
     rejected: BTreeSet<u64>,
-    /// RobustMQ applies a settlement before its commit, so it delivers sooner than it may.
-    ignores_transaction: bool,
+    is_transactional: bool,
+    has_uncommitted_settlement: bool,
 }
 
 /// A consumer or a basic.get.
@@ -73,18 +73,15 @@ impl Transfers {
             deliveries: BTreeMap::new(),
             results: BTreeMap::new(),
             rejected: BTreeSet::new(),
-            ignores_transaction: false,
+            is_transactional: false,
+            has_uncommitted_settlement: false,
         }
     }
 
     pub(super) fn observe(&mut self, side: Side, frame: &OwnedFrame) {
         let frame: Frame<'_> = frame.decode(&Limits::UNLIMITED).unwrap();
-        if let Frame::Method {
-            method: Method::TxSelect(_),
-            ..
-        } = frame
-        {
-            self.ignores_transaction = self.stage.plan.version == Version::RobustMq;
+        if let Frame::Method { method, .. } = &frame {
+            self.follow_transaction(method);
         }
         match (side, &frame) {
             (Side::Client, Frame::Method { method, .. }) => self.client_sends(method),
@@ -99,16 +96,35 @@ impl Transfers {
         self.frames += 1;
     }
 
+    fn follow_transaction(&mut self, method: &Method<'_>) {
+        match method {
+            Method::TxSelect(_) => self.is_transactional = true,
+            Method::BasicAck(_) | Method::BasicNack(_) | Method::BasicReject(_) => {
+                self.has_uncommitted_settlement = self.is_transactional;
+            }
+            Method::TxCommitOk(_) => self.has_uncommitted_settlement = false,
+            _ => {}
+        }
+    }
+
+    fn is_excused(&self, rule: &Rule) -> bool {
+        match rule {
+            // RobustMQ returns a message after its ack, and a fault can return any message.
+            Rule::UnexpectedReturn => true,
+            // RobustMQ applies a settlement before its commit, so it delivers sooner than it may.
+            Rule::PrefetchExceeded(_) => {
+                self.has_uncommitted_settlement && self.stage.plan.version == Version::RobustMq
+            }
+            _ => false,
+        }
+    }
+
     fn record(&mut self, event: Event) {
         match event {
             Event::PublishEnded(publish) => self.publish_ended(&publish),
             Event::Delivered(delivery) => self.next_delivery = Some(delivery),
             Event::DeliveryEnded(delivery) => self.delivery_ended(&delivery),
-            // RobustMQ returns a message after its ack, and a fault can return any message.
-            Event::Broken(breach) if breach.rule == Rule::UnexpectedReturn => {}
-            Event::Broken(breach)
-                if self.ignores_transaction && matches!(breach.rule, Rule::PrefetchExceeded(_)) => {
-            }
+            Event::Broken(breach) if self.is_excused(&breach.rule) => {}
             Event::Broken(breach) => self.stage.fault(format_args!("{breach}")),
             _ => {}
         }
