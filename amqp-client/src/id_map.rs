@@ -1,9 +1,10 @@
-//! Maps whose keys are numbers that the client assigns.
+//! Fast maps whose keys are numbers.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
-/// A map whose keys the client assigns or has hashed. A peer cannot choose keys that collide, so a fast hash is enough.
+/// A map with a fast hash that does not resist collisions. Use it only for keys that the client
+/// assigns, or for a map whose size has a small limit.
 pub(crate) type IdMap<K, V> = HashMap<K, V, BuildHasherDefault<IdHasher>>;
 
 /// A hasher that multiplies the key by an odd constant. Consecutive keys get different low bits, which `HashMap` uses

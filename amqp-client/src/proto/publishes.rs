@@ -262,7 +262,7 @@ impl<P: PublishData> Publishes<P> {
         }
     }
 
-    /// Stores a new publish more cheaply, if that is possible. Returns its data.
+    /// Packs the body of a new publish with other small ones, if that pays. Returns its data.
     #[inline]
     pub(crate) fn pack(&mut self, seq: PublishSeq) -> Option<&mut P> {
         let in_flight: usize = self.open.len();

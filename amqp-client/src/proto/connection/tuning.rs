@@ -44,7 +44,7 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// Stores a publish that has just been made more cheaply, if that is possible. Returns its `P`.
+    /// Packs the body of a new publish with other small ones, if that pays. Returns its `P`.
     #[inline]
     pub(crate) fn pack(&mut self, id: &ChannelId, seq: PublishSeq) -> Option<&mut P> {
         find_publishes(&mut self.channels, id)?.pack(seq)
