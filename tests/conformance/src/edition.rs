@@ -39,3 +39,5 @@ pub(crate) const ALLOWS_LATE_CLOSE_OK: Change = change(4);
 pub(crate) const ALLOWS_HELD_CALL: Change = change(5);
 /// The check does not mind frames beyond frame_max.
 pub(crate) const IGNORES_FRAME_MAX: Change = change(5);
+/// The check waits for a cancel that comes after the deletion of its queue was answered.
+pub(crate) const AWAITS_LATE_CANCEL: Change = change(5);

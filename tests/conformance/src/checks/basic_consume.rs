@@ -1,5 +1,7 @@
 //! Consumers, prefetch, and their ends.
 
+use std::time::Duration;
+
 use amqp_codec::basic::Properties;
 use amqp_codec::{MethodFields, ReplyCode, ShortStr, basic, queue, short, table};
 
@@ -504,9 +506,10 @@ fn cancel() -> Vec<Check> {
             }),
         check("basic.cancel/not-from-the-server-without-the-capability")
             .rabbitmq("Consumer Cancel Notification", "a client that did not announce consumer_cancel_notify is not told")
-            .sends("a login without capabilities; a consumer; queue.delete on another channel; basic.qos")
+            .sends("a login without capabilities; a consumer; queue.delete on another channel; basic.qos after 0.3 seconds")
             .expects("basic.qos-ok, and no basic.cancel before it")
             .promised_by(extension::CANCEL_NOTIFY)
+            .changed(&[edition::AWAITS_LATE_CANCEL])
             .run(async |cx| {
                 let mut login = cx.login();
                 login.client_properties = table! { "product" => "amqp-conformance" };
@@ -517,6 +520,8 @@ fn cancel() -> Vec<Check> {
                 client.declare_queue(1, &queue).await?;
                 client.consume(1, &queue, "orphan", true).await?;
                 client.call::<queue::DeleteOk>(2, queue::Delete { queue, ..Default::default() }).await?;
+                // Nothing orders a cancel on one channel before the delete-ok on another.
+                client.expect_silence(Duration::from_millis(300)).await?;
                 client.barrier(1).await
             }),
     ]
@@ -543,7 +548,9 @@ async fn prefetch_holds<M: MethodFields>(
         client.send(1, requeue(tag)).await?;
     }
     client.expect_delivery(1).await?;
-    let further: usize = delivered(client, 1, queue).await?.len();
+    // RabbitMQ can answer the first question ahead of the deliveries that are already on their way.
+    let mut further: usize = delivered(client, 1, queue).await?.len();
+    further += delivered(client, 1, queue).await?.len();
     ensure(
         further <= 1,
         "two outstanding deliveries at most",
@@ -576,8 +583,8 @@ fn qos() -> Vec<Check> {
             }),
         check("basic.qos/holds-after-a-reject")
             .must(Spec("basic.qos.prefetch-count"), "a message that is requeued by basic.reject makes room for one delivery")
-            .sends("basic.qos 2; eight messages to a consumer; three times basic.reject with requeue; queue.declare passive")
-            .expects("one or two outstanding deliveries at queue.declare-ok")
+            .sends("basic.qos 2; eight messages to a consumer; three times basic.reject with requeue; twice queue.declare passive")
+            .expects("one or two outstanding deliveries at the second queue.declare-ok")
             .harm(Harm::Valid)
             .since(5)
             .run(async |cx| {
@@ -587,8 +594,8 @@ fn qos() -> Vec<Check> {
             }),
         check("basic.qos/holds-after-a-nack")
             .rabbitmq("Consumer Prefetch", "a message that is requeued by basic.nack makes room for one delivery")
-            .sends("basic.qos 2; eight messages to a consumer; three times basic.nack with requeue; queue.declare passive")
-            .expects("one or two outstanding deliveries at queue.declare-ok")
+            .sends("basic.qos 2; eight messages to a consumer; three times basic.nack with requeue; twice queue.declare passive")
+            .expects("one or two outstanding deliveries at the second queue.declare-ok")
             .harm(Harm::Valid)
             .promised_by(extension::NACK)
             .since(5)
