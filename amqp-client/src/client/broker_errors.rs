@@ -27,7 +27,7 @@ impl Verdict {
         }
         match closed.reason {
             Reason::NoQueue | Reason::NoExchange => Verdict::Gone,
-            Reason::QueueDown | Reason::LowOnDisk => Verdict::Unavailable,
+            Reason::QueueDown | Reason::QueueBypassed | Reason::LowOnDisk => Verdict::Unavailable,
             Reason::InExclusiveUse => Verdict::Locked,
             Reason::Denied { cause, .. } => match cause {
                 Denial::NoPermission => Verdict::Refused,
@@ -104,6 +104,11 @@ pub(super) fn refuses_transient_queues(closed: &Closed) -> bool {
 /// Whether the broker refuses all publishes and new queues until it has more disk space.
 pub(super) fn is_low_on_disk(closed: &Closed) -> bool {
     closed.reason == Reason::LowOnDisk
+}
+
+/// Whether the broker confirms messages for the queue, although the queue does not get them.
+pub(super) fn bypasses_queue(closed: &Closed) -> bool {
+    closed.reason == Reason::QueueBypassed
 }
 
 /// Whether a [`Verdict::Gone`] can be about a queue, and whether it can be about an exchange.

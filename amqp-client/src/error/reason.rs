@@ -9,6 +9,8 @@ pub(crate) enum Reason {
     NoExchange,
     /// The queue exists, but its node or its process is down.
     QueueDown,
+    /// The queue is down, and the broker routes messages as if it did not exist.
+    QueueBypassed,
     /// The queue has an exclusive consumer.
     InExclusiveUse,
     /// The user may not access a queue, an exchange or a topic.

@@ -38,7 +38,8 @@ fn reason(code: ReplyCode, text: &str) -> Reason {
         ReplyCode::NOT_FOUND if starts("no exchange '") => Reason::NoExchange,
         // GarageMQ says "queue 'q' not found".
         ReplyCode::NOT_FOUND if ends("' not found") => Reason::Other,
-        ReplyCode::NOT_FOUND if starts("home node '") || starts("queue '") => Reason::QueueDown,
+        ReplyCode::NOT_FOUND if starts("home node '") => Reason::QueueBypassed,
+        ReplyCode::NOT_FOUND if starts("queue '") => Reason::QueueDown,
         ReplyCode::NOT_FOUND if starts("failed to perform operation") => Reason::QueueDown,
 
         // No other refusal begins with the queue.

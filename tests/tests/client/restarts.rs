@@ -1,11 +1,11 @@
-//! Restarts under load: every call ends.
+//! Restarts under load: every call ends, and no queue misses a message.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use amqp_client::client::FailureReason;
-use amqp_client::{QueueDeclare, Topology};
+use amqp_client::{Binding, Consume, Message, QueueDeclare, QueueType, StreamOffset, Topology};
 use amqp_tests::{Broker, Version};
 
 use crate::load::{Load, number};
@@ -70,4 +70,52 @@ async fn a_live_node_that_is_restarted_and_killed_leaves_none_hanging_on_v4_3() 
         until("publishes after the restart", enough).await;
     }
     load.end(&node).await;
+}
+
+/// RabbitMQ 3.10 and 4.0 accept connections before their streams have started, and route messages
+/// past them meanwhile. Whether the client meets that moment depends on timing.
+#[tokio::test]
+async fn no_stream_misses_the_first_message_after_a_restart_of_v4_0() {
+    let node = Broker::start(Version::V4_0).await;
+    let often = Duration::from_millis(2);
+    let client = connect(options(node.address()).backoff(often, often)).await;
+    let bound = |name: &str, queue_type| {
+        Topology::new()
+            .queue(QueueDeclare::new(name).durable().queue_type(queue_type))
+            .binding(Binding::queue(name).to("amq.fanout"))
+    };
+    // The classic queue keeps the broker from returning the message.
+    client
+        .declare(bound("work", QueueType::Classic))
+        .await
+        .unwrap();
+    client
+        .declare(bound("log", QueueType::Stream))
+        .await
+        .unwrap();
+    let publisher = client.publisher().deadline(Duration::from_secs(120));
+    let mut sent = Vec::new();
+    for restart in 0..number("AMQP_RESTARTS", 2) {
+        node.stop().await;
+        let publish = publisher.publish("amq.fanout", "", Message::new(restart.to_string()));
+        let (published, ()) = tokio::join!(publish, node.start_again());
+        published.unwrap();
+        sent.push(restart.to_string());
+        until("health", || client.health().is_ready()).await;
+    }
+    publisher.publish("", "log", message("end")).await.unwrap();
+
+    let from_the_start = Consume::new("log").stream_offset(StreamOffset::First);
+    let mut log = client.consume(from_the_start).await.unwrap();
+    let mut stored = Vec::new();
+    loop {
+        let delivery = next(&mut log).await;
+        delivery.ack();
+        match String::from_utf8_lossy(delivery.body()).as_ref() {
+            "end" => break,
+            body => stored.push(body.to_owned()),
+        }
+    }
+    stored.dedup();
+    assert_eq!(stored, sent);
 }

@@ -204,6 +204,10 @@ impl Item {
         }
     }
 
+    pub(super) fn is_stream(&self) -> bool {
+        matches!(self, Item::Queue { declare, .. } if QueueFacts::of(declare).is_stream == Some(true))
+    }
+
     pub(super) fn is_auto_delete(&self) -> bool {
         match self {
             Item::Exchange(declare) => declare.method.auto_delete,

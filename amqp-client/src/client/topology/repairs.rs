@@ -23,6 +23,8 @@ pub(super) struct Repair {
     pub(super) is_unanswered: bool,
     /// The last attempt has failed with an error that is not temporary, and the next one has not begun.
     pub(super) is_refused: bool,
+    /// The item is a stream that the broker has not started since its restart.
+    pub(super) is_starting: bool,
     pub(super) is_given_up: bool,
     /// Nothing has shown that the item is gone.
     pub(super) is_precaution: bool,
@@ -96,6 +98,7 @@ impl Repairs {
             has_failed: false,
             is_unanswered: false,
             is_refused: false,
+            is_starting: false,
             is_given_up: false,
             is_precaution: false,
             retry_at: None,

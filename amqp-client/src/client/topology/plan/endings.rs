@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::{Action, Effect, Link, Plan, Step};
 use crate::client::broker_errors::{
-    Verdict, gone_kinds, may_have_caused, refuses_transient_queues,
+    Verdict, bypasses_queue, gone_kinds, may_have_caused, refuses_transient_queues,
 };
 use crate::client::event::{ClientEvent, NotDeclared};
 use crate::client::topology::job::Ending;
@@ -263,6 +263,8 @@ impl Plan {
         repair.is_queued = false;
         repair.is_unanswered = error.kind() == ErrorKind::Timeout;
         repair.is_refused = !matches!(Verdict::of(error), Verdict::Unavailable | Verdict::Expired);
+        let is_starting: bool = step.item.is_stream() && error.closed().is_some_and(bypasses_queue);
+        repair.is_starting = is_starting;
         let failure = NotDeclared::new(&step.item, error.duplicate());
         self.effects.push(match repair.has_failed {
             true => Effect::StillMissing(failure),
@@ -279,6 +281,9 @@ impl Plan {
         let at = delay.map(|delay| now + delay);
         (repair.has_failed, repair.is_given_up) = (true, at.is_none());
         self.repairs.set_timer(&step.key, at);
+        if is_starting {
+            self.miss(&step.key.clone());
+        }
         at
     }
 

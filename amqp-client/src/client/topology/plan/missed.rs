@@ -1,9 +1,10 @@
-//! The exchanges and queues that were gone, until they are back with their bindings. Before that, the broker would
-//! confirm a message and drop it.
+//! The exchanges and queues that were gone, until they are back with their bindings. Before that,
+//! the broker would confirm a message and drop it. A stream that has not started counts as gone.
 
 use std::collections::HashSet;
 
 use super::Plan;
+use crate::client::topology::description::Item;
 use crate::client::topology::key::Key;
 
 impl Plan {
@@ -23,7 +24,19 @@ impl Plan {
     pub(in crate::client::topology) fn is_repairing(&mut self, key: &Key) -> bool {
         self.forget_repaired();
         let is_refused = |key| self.repairs.get(key).is_some_and(|it| it.is_refused);
-        (self.missed.iter()).any(|(missed, senders)| senders.contains(key) && !is_refused(missed))
+        self.missed.iter().any(|(missed, senders)| {
+            let may_reach: bool =
+                senders.contains(key) || key.queue().is_none() && self.holds_all_exchanges(missed);
+            may_reach && !is_refused(missed)
+        })
+    }
+
+    /// A passive topology has no bindings, so any exchange may route to its starting stream.
+    fn holds_all_exchanges(&self, missed: &Key) -> bool {
+        self.repairs
+            .get(missed)
+            .is_some_and(|repair| repair.is_starting)
+            && self.record.item(missed).is_some_and(Item::is_passive)
     }
 
     /// Whether a binding of one of these exchanges and queues is about to be restored. One that has
@@ -48,7 +61,7 @@ impl Plan {
         let is_awaited = |key| is_coming(key) || Key::queue(key).is_some_and(is_coming);
         self.missed.retain(|key, _| match self.repairs.get(key) {
             // One broken queue must not stop the publishes for all others.
-            Some(repair) => key.queue().is_none() || !repair.has_failed,
+            Some(repair) => key.queue().is_none() || !repair.has_failed || repair.is_starting,
             None => self.record.bindings_of(key).any(is_awaited),
         });
     }

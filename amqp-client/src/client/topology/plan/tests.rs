@@ -1,10 +1,10 @@
-use amqp_codec::{MethodId, ReplyCode};
+use amqp_codec::{MethodId, ReplyCode, short};
 
 use super::*;
 use crate::client::topology::description::Topology;
 use crate::client::topology::job::{Ending, Job};
 use crate::client::topology::routing::Envelope;
-use crate::declare::{Binding, ExchangeDeclare, ExchangeKind, QueueDeclare};
+use crate::declare::{Binding, ExchangeDeclare, ExchangeKind, QueueDeclare, QueueType};
 use crate::error::{Closed, UsageError};
 
 const DEADLINE: Duration = Duration::from_secs(40);
@@ -45,6 +45,12 @@ impl Stage {
     fn answer(&mut self, ending: Ending) {
         let job = self.next_job().expect("a job");
         self.plan.job_ended(job.id, ending, self.now);
+    }
+
+    fn answer_all(&mut self, ending: impl Fn() -> Ending) {
+        while let Some(job) = self.next_job() {
+            self.plan.job_ended(job.id, ending(), self.now);
+        }
     }
 
     fn reconnect(&mut self, closed: &Arc<Closed>) {
@@ -206,20 +212,15 @@ fn returns_cause_few_repairs_and_hold_up_messages_only_for_a_broken_route() {
         ("x-consistent-hash", "tea", 6, false),
         ("direct", "tea", 8 + 6, true),
     ];
-    let finish = |stage: &mut Stage| {
-        while let Some(job) = stage.next_job() {
-            stage.plan.job_ended(job.id, Ending::Done(None), stage.now);
-        }
-    };
     for (kind, key, expected, is_noticed) in cases {
         let mut stage = Stage::new();
         let topology = queue()
             .exchange(ExchangeDeclare::new("x", kind))
             .binding(Binding::queue("q").to("x").key("tea"));
         stage.call(Action::Declare, topology);
-        finish(&mut stage);
+        stage.answer_all(|| Ending::Done(None));
         let returned = Envelope {
-            exchange: &amqp_codec::short!("x"),
+            exchange: &short!("x"),
             routing_key: &key.try_into().unwrap(),
             headers: None,
         };
@@ -231,9 +232,52 @@ fn returns_cause_few_repairs_and_hold_up_messages_only_for_a_broken_route() {
                 assert_eq!(stage.plan.is_repairing(&exchange), is_noticed, "{kind}");
                 assert_eq!(stage.plan.not_restored().is_empty(), !is_noticed, "{kind}");
             }
-            finish(&mut stage);
+            stage.answer_all(|| Ending::Done(None));
             stage.now += Duration::from_millis(100);
         }
         assert_eq!(repairs, expected, "{kind} {key}");
+    }
+}
+
+#[test]
+fn messages_wait_for_a_stream_that_has_not_started() {
+    let node_down =
+        "NOT_FOUND - home node 'a@b' of durable queue 'q' in vhost '/' is down or inaccessible";
+    let timeout =
+        "NOT_FOUND - failed to perform operation on queue 'q' in vhost '/' due to timeout";
+    let typed = |queue_type| QueueDeclare::new("q").durable().queue_type(queue_type);
+    let cases = [
+        (typed(QueueType::Stream), node_down, [true, true, false]),
+        (typed(QueueType::Stream).passive(), node_down, [true; 3]),
+        (typed(QueueType::Stream), timeout, [false; 3]),
+        (typed(QueueType::Classic), node_down, [false; 3]),
+    ];
+    for (declare, text, expected) in cases {
+        let mut stage = Stage::new();
+        let binding = Binding::queue("q").to("x");
+        stage.call(
+            Action::Declare,
+            Topology::new().queue(declare).binding(binding),
+        );
+        stage.answer_all(|| Ending::Done(None));
+        let held = |stage: &mut Stage| {
+            [
+                Key::Queue(short!("q")),
+                Key::Exchange(short!("x")),
+                Key::Exchange(short!("other")),
+            ]
+            .map(|key| stage.plan.is_repairing(&key))
+        };
+
+        stage.reconnect(&shutdown());
+        let down = UsageError::ChannelClosed(closed(404, text, MethodId::QUEUE_DECLARE));
+        stage.answer_all(|| Ending::Failed(down.clone().into()));
+        stage.plan.admit_calls(stage.now);
+        assert_eq!(held(&mut stage), expected, "{text}");
+        assert!(!stage.plan.is_repairing(&Key::Queue(short!("other"))));
+
+        stage.now += DEADLINE;
+        stage.answer_all(|| Ending::Done(None));
+        assert_eq!(held(&mut stage), [false; 3], "{text}");
     }
 }
