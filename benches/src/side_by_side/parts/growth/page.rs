@@ -18,7 +18,7 @@ const METHOD: &str = "Unless a section says otherwise, one task on one thread pu
 
 const COLUMNS: &str = "\
     - **Instructions** are those for one message outside the kernel, as callgrind counts them. \
-    They vary far less than times, so they show a trend best.\n\
+    They show a trend best, because times can differ by half between runs of the same work.\n\
     - **CPU µs** is the CPU time for one message, in the program and in the kernel.\n\
     - **1,000/s** is the rate, in thousands of messages a second.\n\
     - **Peak MB** is the most resident memory of the whole process.\n\
