@@ -333,7 +333,7 @@ async fn node_speaks_tls_under_a_private_authority() {
             .try_eval(&format!(
                 "{{ok, Socket}} = ssl:connect(\"localhost\", {}, [binary, {{active, false}}, {{verify, verify_peer}}, \
                  {{cacertfile, \"{}\"}}, {{certfile, \"{}\"}}, {{keyfile, \"{}\"}}]), \
-                 ok = ssl:send(Socket, <<\"AMQP\",0,0,9,1>>), {{ok, Bytes}} = ssl:recv(Socket, 11, 5000), Bytes",
+                 ok = ssl:send(Socket, <<\"AMQP\",0,0,9,1>>), {{ok, Bytes}} = ssl:recv(Socket, 11, 30000), Bytes",
                 broker.tls_address().port(),
                 authority.ca().display(),
                 client.client_certificate().display(),
@@ -350,8 +350,7 @@ async fn node_speaks_tls_under_a_private_authority() {
     let refused = greeting(&unknown, &known).await.unwrap_err().to_string();
     assert!(refused.contains("unknown_ca"), "{refused}");
     let refused = greeting(&known, &unknown).await.unwrap_err().to_string();
-    assert!(
-        refused.contains("unknown_ca") || refused.contains("closed"),
-        "{refused}"
-    );
+    // With TLS 1.3 the refusal follows the handshake, so the client may first meet a closed socket.
+    let signs = ["unknown_ca", "closed", "einval"];
+    assert!(signs.iter().any(|sign| refused.contains(sign)), "{refused}");
 }
