@@ -264,7 +264,8 @@ impl Plan {
         repair.is_unanswered = error.kind() == ErrorKind::Timeout;
         repair.is_refused = !matches!(Verdict::of(error), Verdict::Unavailable | Verdict::Expired);
         let is_starting: bool = step.item.is_stream() && error.closed().is_some_and(bypasses_queue);
-        repair.is_starting = is_starting;
+        // Another error does not show that the stream has started.
+        repair.is_starting |= is_starting;
         let failure = NotDeclared::new(&step.item, error.duplicate());
         self.effects.push(match repair.has_failed {
             true => Effect::StillMissing(failure),

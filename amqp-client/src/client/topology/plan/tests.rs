@@ -270,13 +270,15 @@ fn messages_wait_for_a_stream_that_has_not_started() {
         };
 
         stage.reconnect(&shutdown());
-        let down = UsageError::ChannelClosed(closed(404, text, MethodId::QUEUE_DECLARE));
-        stage.answer_all(|| Ending::Failed(down.clone().into()));
-        stage.plan.admit_calls(stage.now);
-        assert_eq!(held(&mut stage), expected, "{text}");
-        assert!(!stage.plan.is_repairing(&Key::Queue(short!("other"))));
+        for text in [text, timeout] {
+            let down = UsageError::ChannelClosed(closed(404, text, MethodId::QUEUE_DECLARE));
+            stage.answer_all(|| Ending::Failed(down.clone().into()));
+            stage.plan.admit_calls(stage.now);
+            assert_eq!(held(&mut stage), expected, "{text}");
+            assert!(!stage.plan.is_repairing(&Key::Queue(short!("other"))));
+            stage.now += DEADLINE;
+        }
 
-        stage.now += DEADLINE;
         stage.answer_all(|| Ending::Done(None));
         assert_eq!(held(&mut stage), [false; 3], "{text}");
     }
