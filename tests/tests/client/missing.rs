@@ -1,9 +1,11 @@
 //! Queues and messages that are gone when the client comes for them.
 
 use amqp_client::QueueType::Stream;
-use amqp_client::client::ClientEvent;
-use amqp_client::{QueueDeclare, QueueDelete, Topology};
+use amqp_client::client::{ClientEvent, Interruption, Item};
+use amqp_client::codec::MethodId;
+use amqp_client::{Binding, QueueDeclare, QueueDelete, Topology};
 use amqp_tests::Version;
+use amqp_tests::wrong::{drops, serve};
 
 use crate::consuming::queue::{Queue, Stage, ack};
 use crate::support::*;
@@ -72,4 +74,42 @@ async fn what_retention_removes_during_an_outage_is_reported() {
         _ => None,
     });
     assert_eq!(Vec::from_iter(losses), [oldest - 1]);
+}
+
+/// The consumer with the new prefetch can meet the deletion before the broker cancels the old one.
+#[tokio::test]
+async fn a_stream_that_is_deleted_during_a_change_of_the_prefetch_interrupts_its_reader() {
+    for is_replaced in [true, false] {
+        let (broker, operator) = stage().await;
+        let without_cancel = serve(broker.address(), drops(MethodId::BASIC_CANCEL)).await;
+        let client = connect(options(without_cancel)).await;
+        let stream = Topology::new().queue(QueueDeclare::new("log").durable().queue_type(Stream));
+        let bound = stream
+            .clone()
+            .binding(Binding::queue("log").to("amq.fanout"));
+        client.declare(bound).await.unwrap();
+        let mut log = consume(&client, "log").await;
+        broker.queue("log").put("old");
+        next(&mut log).await.ack();
+
+        assert!(broker.queue("log").delete());
+        if is_replaced {
+            operator.declare(stream).await.unwrap();
+            broker.queue("log").put("new");
+        }
+        log.set_prefetch(7).unwrap();
+        let item = soon("the interruption", log.next_item()).await;
+        assert!(
+            matches!(item, Some(Item::Interrupted(Interruption::Cancelled))),
+            "{item:?}"
+        );
+        if is_replaced {
+            assert_eq!(next(&mut log).await.body(), b"new");
+        }
+
+        let publisher = operator.publisher();
+        let publish = || publisher.publish("amq.fanout", "", message("routed"));
+        soon("the binding", async { while publish().await.is_err() {} }).await;
+        assert_eq!(next(&mut log).await.body(), b"routed");
+    }
 }

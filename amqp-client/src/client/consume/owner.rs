@@ -147,12 +147,16 @@ impl Owner {
     /// Lets the application read from a consumer, and from its successors with another prefetch, until one of them
     /// ends. Returns `None` if a new consumer is needed although nothing was interrupted.
     async fn serve(&mut self, source: &mut Arc<Source>) -> Option<Interruption> {
+        self.activate(source).await?;
         let end = loop {
-            self.activate(source).await?;
             match self.watch(source).await {
                 Step::Ended(end) => break end,
                 Step::Successor(next) => self.hand_over(source, next),
                 Step::Restart => return None,
+            }
+            // The successor has found another stream, ahead of the broker's cancel.
+            if self.activate(source).await.is_none() {
+                break ConsumerEnd::CancelledByServer;
             }
         };
         let interruption = match end {

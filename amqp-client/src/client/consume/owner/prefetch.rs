@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::Owner;
 use crate::api::{Consume, Consumer};
 use crate::client::backoff::Backoff;
+use crate::client::broker_errors::Verdict;
 use crate::client::consume::feed::{Acks, Feed, Interruption, Source};
 use crate::client::consume::life::{Life, Trigger};
 use crate::client::consume::state::ConsumeState;
@@ -156,8 +157,17 @@ impl Owner {
         // Each consumer of a stream gets all messages, so the successor takes over at once. Its
         // unread deliveries could keep the old consumer's cancel-ok from being read.
         if self.feed.is_stream() {
-            self.start_successor(old).await;
-            return self.changes.successor.take().map(Step::Successor);
+            return match self.resume(Some(old)).await {
+                Ok(successor) => Some(Step::Successor(successor)),
+                // The stream is deleted, although the broker's cancel has not arrived.
+                Err(error) if Verdict::of(&error) == Verdict::Gone => {
+                    Some(Step::Ended(ConsumerEnd::CancelledByServer))
+                }
+                Err(error) => {
+                    self.postpone_change(&error);
+                    None
+                }
+            };
         }
         // Two consumers at a time share the messages, which mixes up their order. But an
         // auto-delete queue needs a consumer at all times.
