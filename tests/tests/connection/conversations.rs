@@ -1,4 +1,6 @@
 //! Brokers accept the generated conversations of a client, and answer each violation with its reply code.
+//!
+//! Each answer has a deadline. A whole test has none, because its size varies.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,7 +13,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::broker::Broker;
-use crate::support::{run, soon};
+use crate::support::soon;
 
 type Close = Option<(Scope, ReplyCode)>;
 
@@ -43,26 +45,23 @@ const DIFFERENCES: [(Violation, Close, &str); 5] = [
 
 #[tokio::test]
 async fn valid_ones_on_v4_3() {
-    run(Broker::shared(Version::V4_3), valid_ones).await;
+    valid_ones(&Broker::shared(Version::V4_3).await).await;
 }
 
 #[tokio::test]
 async fn valid_ones_in_memory() {
-    run(Broker::in_memory(), valid_ones).await;
+    valid_ones(&Broker::in_memory().await).await;
 }
 
 #[tokio::test]
 async fn violations_on_v4_3() {
-    run(Broker::shared(Version::V4_3), |it| {
-        violations(it, &DIFFERENCES)
-    })
-    .await;
+    violations(&Broker::shared(Version::V4_3).await, &DIFFERENCES).await;
 }
 
 /// The broker in memory refuses an unknown type of exchange as RabbitMQ does.
 #[tokio::test]
 async fn violations_in_memory() {
-    run(Broker::in_memory(), |it| violations(it, &DIFFERENCES[4..])).await;
+    violations(&Broker::in_memory().await, &DIFFERENCES[4..]).await;
 }
 
 #[test]
@@ -103,7 +102,7 @@ async fn converse(address: SocketAddr, mut client: Peer) -> Peer {
     }
 }
 
-async fn valid_ones(broker: &'static Broker) {
+async fn valid_ones(broker: &Broker) {
     const DEPTHS: [&str; 12] = [
         "client basic.publish",
         "client basic.ack",
@@ -144,7 +143,7 @@ async fn valid_ones(broker: &'static Broker) {
     assert!(reached.values().all(|it| it * 10 >= count()), "{reached:?}");
 }
 
-async fn violations(broker: &'static Broker, differences: &[(Violation, Close, &str)]) {
+async fn violations(broker: &Broker, differences: &[(Violation, Close, &str)]) {
     let vhost = broker.vhost("violations").await;
     let each = 2 + count() / 50;
     let cases = Violation::OF_CLIENTS
