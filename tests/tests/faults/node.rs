@@ -5,8 +5,8 @@ use std::time::Duration;
 use amqp_tests::{Broker, Version};
 use tokio::time::timeout;
 
-/// How long one test may take. It only ends tests that hang.
-const TEST_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long one test may take, at its full size on a busy machine. It only ends tests that hang.
+const TEST_TIMEOUT: Duration = Duration::from_secs(1500);
 
 /// Runs a test on a node of this version.
 pub(crate) async fn run(version: Version, test: impl AsyncFnOnce(&Broker)) {
