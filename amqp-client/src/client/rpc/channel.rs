@@ -187,3 +187,25 @@ async fn dispatch_replies(mut replies: Consumer, dispatch: Dispatch) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use amqp_codec::short;
+
+    use super::*;
+
+    #[test]
+    fn a_request_that_gives_up_leaves_nothing_behind() {
+        let (id, other) = (short!("dropped"), short!("other"));
+        let (sender, receiver) = oneshot::channel();
+        let requests = [(id.clone(), sender), (other.clone(), oneshot::channel().0)];
+        let waiting = Mutex::new(Some(HashMap::from(requests)));
+        drop(PendingReply {
+            waiting: &waiting,
+            id: &id,
+            receiver,
+        });
+        let left: Vec<_> = waiting.into_inner().unwrap().into_keys().collect();
+        assert_eq!(left, [other]);
+    }
+}

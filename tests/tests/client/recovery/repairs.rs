@@ -1,6 +1,7 @@
 //! What the client declares by itself, and who waits for that. The server is scripted, and time is virtual.
 
-use amqp_client::client::TopologyError;
+use amqp_client::QueueType;
+use amqp_client::client::{FailureReason, NotSentReason, TopologyError};
 use amqp_client::codec::{Method, MethodId, ReplyCode, channel, queue};
 use amqp_client::error::Operation;
 use amqp_tests::Peer;
@@ -114,6 +115,31 @@ async fn after_a_reconnect_a_publish_waits_for_the_bindings_that_may_be_lost() {
         published.await.unwrap_err();
         assert_eq!(is_sent, !waits);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_publish_to_a_stream_that_never_starts_fails_as_not_restored() {
+    let not_started =
+        "NOT_FOUND - home node 'a@b' of durable queue 'q' in vhost '/' is down or inaccessible";
+    let (client, mut peer, mut servers) = connected().await;
+    let stream = QueueDeclare::new("q")
+        .durable()
+        .queue_type(QueueType::Stream);
+    let declare = client.declare(Topology::new().queue(stream));
+    serve(&mut peer, declare, |_| None).await.unwrap();
+    drop(peer);
+    let mut peer = servers.accept().await;
+    let publisher = client.publisher().deadline(seconds(20));
+    let publish = publisher.publish("", "q", message(""));
+    let published = serve(&mut peer, publish, |method| {
+        assert_ne!(method.id(), MethodId::BASIC_PUBLISH);
+        (method.id() == MethodId::QUEUE_DECLARE).then_some(not_started)
+    });
+    let reason = published.await.unwrap_err().reason;
+    assert!(
+        matches!(reason, FailureReason::NotSent(NotSentReason::NotRestored)),
+        "{reason:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
