@@ -337,6 +337,28 @@ async fn confirmed_messages_behind_an_open_one_count_as_in_flight() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn each_confirm_frees_its_bytes_for_the_next_message() {
+    let (client, mut peer, _servers) = connected().await;
+    let publisher = client
+        .publisher()
+        .not_mandatory()
+        .in_flight(1024, 2)
+        .ordered();
+    let server = async {
+        let channel = peer.open_confirm_channel().await;
+        peer.expect_publish().await;
+        // One message of one byte is always unconfirmed.
+        for tag in 1..9 {
+            peer.expect_publish().await;
+            peer.send_ack(channel, tag, false).await;
+        }
+        peer.send_ack(channel, 9, false).await;
+    };
+    let (outcomes, ()) = tokio::join!(publish(Way::Calls, &publisher, work(9)), server);
+    assert_eq!(Vec::from_iter(outcomes.iter().map(word)), ["ok"; 9]);
+}
+
 #[tokio::test]
 async fn a_rerouted_message_does_not_stop_the_publisher_but_a_panic_does() {
     let (broker, client) = stage().await;
