@@ -154,9 +154,12 @@ impl Owner {
                 Step::Successor(next) => self.hand_over(source, next),
                 Step::Restart => return None,
             }
-            // The successor has found another stream, ahead of the broker's cancel.
-            if self.activate(source).await.is_none() {
-                break ConsumerEnd::CancelledByServer;
+            match self.activate(source).await {
+                Some(()) => {}
+                // The successor has found another stream, ahead of the broker's cancel.
+                None if self.feed.is_stream() => break ConsumerEnd::CancelledByServer,
+                // In any other queue, offsets can come from a shovel, and prove nothing.
+                None => return None,
             }
         };
         let interruption = match end {
