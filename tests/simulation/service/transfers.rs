@@ -39,6 +39,8 @@ pub(super) struct Transfers {
     rejected: BTreeSet<u64>,
     is_transactional: bool,
     has_uncommitted_settlement: bool,
+    /// The broker's last method, other than a return, was basic.ack.
+    has_just_acked: bool,
 }
 
 /// A consumer or a basic.get.
@@ -75,6 +77,7 @@ impl Transfers {
             rejected: BTreeSet::new(),
             is_transactional: false,
             has_uncommitted_settlement: false,
+            has_just_acked: false,
         }
     }
 
@@ -108,13 +111,12 @@ impl Transfers {
     }
 
     fn is_excused(&self, rule: &Rule) -> bool {
+        let is_robustmq: bool = self.stage.plan.version == Version::RobustMq;
         match rule {
-            // RobustMQ returns a message after its ack, and a fault can return any message.
-            Rule::UnexpectedReturn => true,
+            // RobustMQ returns a message right after its ack.
+            Rule::UnexpectedReturn => is_robustmq && self.has_just_acked,
             // RobustMQ applies a settlement before its commit, so it delivers sooner than it may.
-            Rule::PrefetchExceeded(_) => {
-                self.has_uncommitted_settlement && self.stage.plan.version == Version::RobustMq
-            }
+            Rule::PrefetchExceeded(_) => is_robustmq && self.has_uncommitted_settlement,
             _ => false,
         }
     }
@@ -155,7 +157,10 @@ impl Transfers {
         }
     }
 
-    fn broker_sends(&self, method: &Method<'_>) {
+    fn broker_sends(&mut self, method: &Method<'_>) {
+        if !matches!(method, Method::BasicReturn(_)) {
+            self.has_just_acked = matches!(method, Method::BasicAck(_));
+        }
         match method {
             Method::TxCommitOk(_) => self.look_for_full_queue(),
             // RabbitMQ 4.3 ends a consumer that has timed out in this way.
