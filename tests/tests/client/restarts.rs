@@ -1,5 +1,6 @@
 //! Restarts under load: every call ends, and no queue misses a message.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -78,7 +79,8 @@ async fn a_live_node_that_is_restarted_and_killed_leaves_none_hanging_on_v4_3() 
 async fn no_stream_misses_the_first_message_after_a_restart_of_v4_0() {
     let node = Broker::start(Version::V4_0).await;
     let often = Duration::from_millis(2);
-    let client = connect(options(node.address()).backoff(often, often)).await;
+    let eager = || connect(options(node.address()).backoff(often, often));
+    let (client, passive_client) = (eager().await, eager().await);
     let bound = |name: &str, queue_type| {
         Topology::new()
             .queue(QueueDeclare::new(name).durable().queue_type(queue_type))
@@ -89,33 +91,37 @@ async fn no_stream_misses_the_first_message_after_a_restart_of_v4_0() {
         .declare(bound("work", QueueType::Classic))
         .await
         .unwrap();
-    client
-        .declare(bound("log", QueueType::Stream))
-        .await
-        .unwrap();
-    let publisher = client.publisher().deadline(Duration::from_secs(120));
-    let mut sent = Vec::new();
+    let stream = bound("log", QueueType::Stream);
+    client.declare(stream.clone()).await.unwrap();
+    passive_client.declare(stream.passive()).await.unwrap();
+    let [publisher, passive_publisher] = [&client, &passive_client]
+        .map(|client| client.publisher().deadline(Duration::from_secs(120)));
+    let mut sent = BTreeSet::new();
     for restart in 0..number("AMQP_RESTARTS", 2) {
         node.stop().await;
-        let publish = publisher.publish("amq.fanout", "", Message::new(restart.to_string()));
-        let (published, ()) = tokio::join!(publish, node.start_again());
-        published.unwrap();
-        sent.push(restart.to_string());
+        let bodies = [format!("declared {restart}"), format!("passive {restart}")];
+        let (declared, passive, ()) = tokio::join!(
+            publisher.publish("amq.fanout", "", Message::new(bodies[0].clone())),
+            passive_publisher.publish("amq.fanout", "", Message::new(bodies[1].clone())),
+            node.start_again(),
+        );
+        declared.unwrap();
+        passive.unwrap();
+        sent.extend(bodies);
         until("health", || client.health().is_ready()).await;
     }
     publisher.publish("", "log", message("end")).await.unwrap();
 
     let from_the_start = Consume::new("log").stream_offset(StreamOffset::First);
     let mut log = client.consume(from_the_start).await.unwrap();
-    let mut stored = Vec::new();
+    let mut stored = BTreeSet::new();
     loop {
         let delivery = next(&mut log).await;
         delivery.ack();
         match String::from_utf8_lossy(delivery.body()).as_ref() {
             "end" => break,
-            body => stored.push(body.to_owned()),
+            body => _ = stored.insert(body.to_owned()),
         }
     }
-    stored.dedup();
     assert_eq!(stored, sent);
 }
