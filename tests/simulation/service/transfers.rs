@@ -11,7 +11,7 @@ use amqp_codec::observer::{
 };
 use amqp_codec::{Frame, Limits, Method, OwnedFrame, ShortStr};
 
-use super::incident::{Cause, OPEN, Target};
+use super::incident::{Cause, OPEN, Span, Target};
 use super::ledger::{Answer, Channel, Transfer};
 use super::plan::Kind;
 use super::stage::{Body, Stage};
@@ -114,11 +114,20 @@ impl Transfers {
         let is_robustmq: bool = self.stage.plan.version == Version::RobustMq;
         match rule {
             // RobustMQ returns a message right after its ack.
-            Rule::UnexpectedReturn => is_robustmq && self.has_just_acked,
+            Rule::UnexpectedReturn if is_robustmq && self.has_just_acked => true,
+            // The fault that returns messages also strikes replies and those of `FireAndForget`.
+            Rule::UnexpectedReturn => self.stage.plan.is_strict && self.meets_bad_confirms(),
             // RobustMQ applies a settlement before its commit, so it delivers sooner than it may.
             Rule::PrefetchExceeded(_) => is_robustmq && self.has_uncommitted_settlement,
             _ => false,
         }
+    }
+
+    fn meets_bad_confirms(&self) -> bool {
+        let (now, ledger) = (self.stage.now(), self.stage.ledger());
+        let span: Span = ledger.made_at(self.channel, now)..=now;
+        let mut faults = ledger.with_cause(Cause::BadConfirms);
+        faults.any(|fault| fault.meets(&span, 0))
     }
 
     fn record(&mut self, event: Event) {
