@@ -33,10 +33,11 @@ use crate::error::Error;
 /// The subscription ends when the client closes, or when the broker has refused the consumer for
 /// [too long](crate::client::ClientOptions::give_up_consuming). [`error`](Self::error) returns the reason.
 ///
-/// After the subscription is dropped, the client waits a second for the deliveries that the application holds. Then it
-/// cancels the consumer, and requeues the unread deliveries. The held ones can still be settled after that.
-/// Before RabbitMQ 4.3 the requeue counts against their delivery limit, so do not drop a subscription to
-/// [pause](crate::guide::consuming#pausing).
+/// After the subscription is dropped, the client [waits](crate::guide::consuming#how-a-consumer-ends)
+/// for the deliveries that the application holds, usually for up to a second. Then it cancels the
+/// consumer, and requeues the unread deliveries. The held ones can still be settled after that.
+/// Before RabbitMQ 4.3 the requeue counts against their delivery limit, so do not drop a
+/// subscription to [pause](crate::guide::consuming#pausing).
 pub struct Subscription {
     _handle: Arc<Handle>,
     reader: Reader,
@@ -83,8 +84,8 @@ impl Subscription {
     }
 
     /// Returns a handle with which another task can end the subscription, with the same effect as
-    /// dropping it. The stream ends at once, but the client waits up to a second for the deliveries
-    /// that you hold before it cancels the consumer. Then unread deliveries are requeued, or with
+    /// dropping it. The stream ends at once, but the client usually waits for the deliveries that
+    /// you hold before it cancels the consumer. Then unread deliveries are requeued, or with
     /// [`no_ack`](Consume::no_ack) they are [lost](crate::client::ClientEvent::MessagesLost).
     pub fn canceller(&self) -> Canceller {
         let client: Weak<ConsumeState> = Arc::downgrade(&self.reader.client);

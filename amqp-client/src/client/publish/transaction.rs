@@ -40,8 +40,8 @@ use crate::proto::Behaviour;
 /// can lose the messages of a transaction, although the commit succeeds.** On RabbitMQ a quorum
 /// queue does that, and on LavinMQ every queue. Use a [`Publisher`](crate::Publisher) for such a
 /// queue. Its confirms are also faster. If the client's topology shows such a queue, the client
-/// logs a warning, and [looks for room](crate::guide::losses#commits-into-a-full-queue) before each
-/// commit.
+/// logs a warning. If it shows the queue's limit too, the client
+/// [looks for room](crate::guide::losses#commits-into-a-full-queue) before each commit.
 ///
 /// RobustMQ applies each publish at once. On every broker that the client does not [know](crate::ConnectOptions::broker),
 /// it therefore keeps the messages until the commit, up to 64 MiB or 65,536 messages. A rollback or a drop then

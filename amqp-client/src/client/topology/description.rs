@@ -67,7 +67,7 @@ pub(in crate::client) struct QueueFacts {
     pub(in crate::client) is_stream: Option<bool>,
     pub(in crate::client) max_length: Option<u64>,
     pub(in crate::client) max_length_bytes: Option<u64>,
-    /// Whether a full queue refuses new messages. Otherwise it drops the oldest.
+    /// Whether the overflow is `reject-publish`. `reject-publish-dlx` does not count.
     pub(in crate::client) rejects_publish: bool,
     pub(in crate::client) single_active: bool,
     pub(in crate::client) auto_delete: bool,
