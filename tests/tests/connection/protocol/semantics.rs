@@ -1,9 +1,9 @@
-//! Direct reply-to, and the prefetch limit for a whole channel.
+//! Direct reply-to, the prefetch limit for a whole channel, and a consumer tag that is used again.
 
 use std::time::Duration;
 
 use amqp_client::codec::{MethodId, ReplyCode, short};
-use amqp_client::{Consume, Message, Outcome, UnknownReason};
+use amqp_client::{Consume, Message, Outcome, QueueDeclare, QueueType, UnknownReason};
 use amqp_tests::Version;
 
 use crate::broker::Broker;
@@ -11,7 +11,11 @@ use crate::support::{
     channel, confirm_channel, connect, declare, name, next_delivery, poll_once, raw, soon, until,
 };
 
-on_each_broker!(direct_reply_to, prefetch_of_a_channel);
+on_each_broker!(
+    direct_reply_to,
+    prefetch_of_a_channel,
+    tag_of_a_cancelled_consumer
+);
 
 async fn direct_reply_to(broker: &'static Broker) {
     let vhost = broker.vhost("facts").await;
@@ -151,4 +155,29 @@ async fn prefetch_of_a_channel(broker: &'static Broker) {
     })
     .await;
     connection.close().await.unwrap();
+}
+
+async fn tag_of_a_cancelled_consumer(broker: &'static Broker) {
+    let vhost = broker.vhost("facts").await;
+    let connection = connect(&vhost.uri).await;
+    let channel = confirm_channel(&connection).await;
+    let queue = QueueDeclare::new("jobs").durable();
+    let queue = queue.queue_type(QueueType::Quorum);
+    channel.queue_declare(queue).await.unwrap();
+    for body in ["held", "next"] {
+        let confirm = channel.publish("", "jobs", Message::new(body)).await;
+        assert_eq!(soon("an ack", confirm.unwrap()).await, Outcome::Acked);
+    }
+    let consume = |prefetch| channel.consume(Consume::new("jobs").tag("same").prefetch(prefetch));
+    let mut cancelled = consume(1).await.unwrap();
+    let _held = next_delivery(&mut cancelled).await;
+    cancelled.cancel().await.unwrap();
+
+    let successor = consume(2).await;
+    if broker.version() == Version::V3_10 {
+        let closed = soon("the end", connection.closed()).await;
+        assert_eq!(closed.code, ReplyCode::INTERNAL_ERROR, "{closed}");
+    } else {
+        assert_eq!(next_delivery(&mut successor.unwrap()).await.body(), b"next");
+    }
 }

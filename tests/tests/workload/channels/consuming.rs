@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use amqp_client::error::UsageError;
 use amqp_client::{Consume, Consumer, Error, StreamOffset};
+use amqp_tests::Version;
 use futures_util::FutureExt as _;
 use tokio::time::timeout;
 
@@ -52,6 +53,11 @@ impl<M: Mode> Session<'_, M> {
         // `catch_up` needs the only consumer of a private queue.
         self.readers
             .retain(|reader| reader.queue != queue || queue.usage != Usage::Private);
+        // On 3.10, a tag that comes back to a quorum queue can crash the channel. After our
+        // channel.close nothing reports that crash, and no close-ok comes (fact 63).
+        let is_repeated = !self.tags.insert((queue.clone(), tag.to_owned()));
+        let may_crash = (self.seed.version, queue.kind) == (Version::V3_10, Kind::Quorum);
+        let tag = if is_repeated && may_crash { "" } else { tag };
         let rng = &mut self.actor.rng;
         let mut consume = Consume::new(&queue.name)
             .tag(tag)

@@ -1,5 +1,6 @@
 //! An actor's use of one channel: some random steps, and an ending.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -10,6 +11,7 @@ use super::consuming::Reader;
 use super::settling::Deliveries;
 use super::steps::Step;
 use crate::ledger::Id;
+use crate::queues::Queue;
 use crate::seed::Seed;
 
 /// The steps end after this many publishes, well within a channel's first 400 credits. On 3.10, a
@@ -21,6 +23,8 @@ pub(super) struct Session<'a, M> {
     pub(super) seed: Arc<Seed>,
     pub(super) channel: Channel<M>,
     pub(super) readers: Vec<Reader>,
+    /// The consumer tags that the actor has chosen on this channel, each with its queue.
+    pub(super) tags: BTreeSet<(Queue, String)>,
     pub(super) replies: Option<Consumer>,
     pub(super) deliveries: Deliveries,
     pub(super) confirms: Vec<(Id, Confirm)>,
@@ -37,6 +41,7 @@ impl<'a, M: Mode> Session<'a, M> {
             actor,
             channel,
             readers: Vec::new(),
+            tags: BTreeSet::new(),
             replies: None,
             deliveries: Deliveries::default(),
             confirms: Vec::new(),
