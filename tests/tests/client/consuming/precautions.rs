@@ -318,12 +318,15 @@ async fn repeated_endings_spare_the_unread_messages(stage: Stage) {
                 subscription = client.consume(queue.consume().prefetch(20)).await.unwrap();
             }
         }
-        while handled.len() < 30 {
+        // Only a first delivery restores the prefetch. None may be left among the 30, because a
+        // consumer gets the newer ones if the broker is slow to take back those of its predecessor.
+        queue.fill(30..31).await;
+        while handled.len() < 31 {
             handled.extend(ack(&mut subscription, 1).await);
         }
-        // The prefetch is 20 again.
+        // The prefetch is 20 again. The consumer that had a prefetch of 1 may take one more.
         queue.fill(0..25).await;
-        queue.until_ready(5).await;
+        queue.until_ready_in(4..=5).await;
     }
 }
 

@@ -1,7 +1,7 @@
 //! A queue that an operator has made, with numbered messages, and a worker that a test can stop.
 
 use std::net::SocketAddr;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -200,9 +200,19 @@ impl Queue {
     }
 
     pub(crate) async fn until_ready(&self, count: u32) {
+        self.until_ready_in(count..=count).await;
+    }
+
+    /// Prints each new count, so that a failure shows what the queue had.
+    pub(crate) async fn until_ready_in(&self, counts: RangeInclusive<u32>) {
         let info = || self.operator.queue_declare(self.declare.clone().passive());
+        let mut last = None;
         wait::until("the ready messages", async || {
-            info().await.unwrap().message_count == count
+            let count = info().await.unwrap().message_count;
+            if last.replace(count) != Some(count) {
+                println!("{count} messages are ready, and {counts:?} are expected");
+            }
+            counts.contains(&count)
         })
         .await;
     }
