@@ -158,7 +158,7 @@ fn every_fact_has_a_test() {
         }
     }
     check(current);
-    let expected: BTreeSet<u32> = (1..=62).collect();
+    let expected: BTreeSet<u32> = (1..=63).collect();
     assert_eq!(numbers, expected);
 }
 
