@@ -1,6 +1,5 @@
 //! Restarts under load: every call ends, and no queue misses a message.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -96,7 +95,7 @@ async fn no_stream_misses_the_first_message_after_a_restart_of_v4_0() {
     passive_client.declare(stream.passive()).await.unwrap();
     let [publisher, passive_publisher] = [&client, &passive_client]
         .map(|client| client.publisher().deadline(Duration::from_secs(120)));
-    let mut sent = BTreeSet::new();
+    let mut sent = Vec::new();
     for restart in 0..number("AMQP_RESTARTS", 2) {
         node.stop().await;
         let bodies = [format!("declared {restart}"), format!("passive {restart}")];
@@ -114,14 +113,19 @@ async fn no_stream_misses_the_first_message_after_a_restart_of_v4_0() {
 
     let from_the_start = Consume::new("log").stream_offset(StreamOffset::First);
     let mut log = client.consume(from_the_start).await.unwrap();
-    let mut stored = BTreeSet::new();
+    let mut stored = Vec::new();
     loop {
         let delivery = next(&mut log).await;
         delivery.ack();
         match String::from_utf8_lossy(delivery.body()).as_ref() {
             "end" => break,
-            body => _ = stored.insert(body.to_owned()),
+            body => stored.push(body.to_owned()),
         }
     }
+    // Each publisher keeps its own order, and the stable sort keeps that.
+    for bodies in [&mut stored, &mut sent] {
+        bodies.sort_by_key(|body| body.starts_with("passive"));
+    }
+    stored.dedup();
     assert_eq!(stored, sent);
 }
