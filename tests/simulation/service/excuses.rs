@@ -271,8 +271,7 @@ impl<'a> Excuses<'a> {
     /// For a commit whose acks may be in effect without all their results.
     pub(super) fn missing_result(&self, commit: &Commit) -> Option<Excuse> {
         let span: &Span = commit.at_broker.as_ref()?;
-        let mut refusals = self.ledger.with_cause(Cause::BadConfirms);
-        let is_refused: bool = refusals.any(|refusal| refusal.meets(span, 0));
+        let is_refused: bool = self.ledger.had_bad_confirms(span);
         first! {
             // A broker that rejects or returns a result applies the rest.
             "ack without its refused result" if is_refused && commit.told == Told::Unknown;

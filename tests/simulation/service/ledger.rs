@@ -198,6 +198,12 @@ impl Ledger {
         all.filter(move |incident| incident.cause == cause)
     }
 
+    /// Whether a fault has nacked, lost, held or returned publishes during the span.
+    pub(super) fn had_bad_confirms(&self, span: &Span) -> bool {
+        let mut faults = self.with_cause(Cause::BadConfirms);
+        faults.any(|fault| fault.meets(span, 0))
+    }
+
     /// The earliest time at which the broker may have made a frame that it writes now.
     pub(super) fn made_at(&self, channel: usize, now: u64) -> u64 {
         let target = Target::Connection(self.channels[channel].connection);

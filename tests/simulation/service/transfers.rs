@@ -11,7 +11,7 @@ use amqp_codec::observer::{
 };
 use amqp_codec::{Frame, Limits, Method, OwnedFrame, ShortStr};
 
-use super::incident::{Cause, OPEN, Span, Target};
+use super::incident::{Cause, OPEN, Target};
 use super::ledger::{Answer, Channel, Transfer};
 use super::plan::Kind;
 use super::stage::{Body, Stage};
@@ -125,9 +125,7 @@ impl Transfers {
 
     fn meets_bad_confirms(&self) -> bool {
         let (now, ledger) = (self.stage.now(), self.stage.ledger());
-        let span: Span = ledger.made_at(self.channel, now)..=now;
-        let mut faults = ledger.with_cause(Cause::BadConfirms);
-        faults.any(|fault| fault.meets(&span, 0))
+        ledger.had_bad_confirms(&(ledger.made_at(self.channel, now)..=now))
     }
 
     fn record(&mut self, event: Event) {
