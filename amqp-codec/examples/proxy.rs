@@ -123,9 +123,9 @@ async fn serve(mut stream: TcpStream, shared: Negotiated, events: Events) -> Res
     end.inspect_err(|error| eprintln!("disconnected a client: {error}"))
 }
 
-/// A client, its number for the channel, and the message that it has begun. The broker gets only
-/// whole messages, since a client may vanish. There is no assembler after we sent channel.close.
-type Route = (Client, u16, Option<Assembler<Method<'static>>>);
+/// A client, its number for the channel, its unfinished message (`None` once we have closed), and
+/// whether we owe a close-ok. The broker gets only whole messages, since a client may vanish.
+type Route = (Client, u16, Option<Assembler<Method<'static>>>, bool);
 
 #[derive(Default)]
 struct Pool {
@@ -135,19 +135,19 @@ struct Pool {
 }
 
 impl Pool {
-    async fn on_broker(&mut self, frame: OwnedFrame) -> Result {
+    async fn on_broker(&mut self, mut frame: OwnedFrame) -> Result {
         let (number, id) = (frame.channel, frame.as_raw().method_id());
-        let Some(&(ref client, channel, ref open)) = self.routes.get(&number) else {
+        let Some((client, channel, open, owed)) = self.routes.get_mut(&number) else {
             // Channel 0 has no heartbeats or connection.blocked, so this is connection.close.
             return Err(format!("{:#}", frame.decode(&Limits::default())?).into());
         };
-        _ = client.send(OwnedFrame { channel, ..frame }).await; // The client may have gone.
-        if id == Some(Id::CHANNEL_CLOSE) {
+        frame.channel = *channel;
+        _ = client.send(frame).await; // The client may have gone.
+        *owed |= id == Some(Id::CHANNEL_CLOSE);
+        // If two closes cross, we answer last. Otherwise RabbitMQ can lose its own close-ok.
+        let ended: bool = id == Some(Id::CHANNEL_CLOSE_OK) || *owed && open.is_some();
+        if ended && let Some((.., true)) = self.routes.remove(&number) {
             frame::encode_method(number, &channel::CloseOk {}, &mut self.unsent)?;
-        }
-        // If two closes have crossed, the number stays in use until the broker has answered ours.
-        if id == Some(Id::CHANNEL_CLOSE_OK) || id == Some(Id::CHANNEL_CLOSE) && open.is_some() {
-            self.routes.remove(&number);
         }
         Ok(())
     }
@@ -165,8 +165,8 @@ impl Pool {
             (None, _) | (_, Id::CHANNEL_CLOSE_OK) => return Ok(None), // Closed, or a heartbeat.
             (Some((number, _)), _) => *number,
         };
-        let new = || (client.clone(), channel, Some(Assembler::new()));
-        let (_, _, open) = self.routes.entry(number).or_insert_with(new);
+        let new = || (client.clone(), channel, Some(Assembler::new()), false);
+        let (_, _, open, _) = self.routes.entry(number).or_insert_with(new);
         if let Some(assembler) = open
             && let Some(whole) = assembler.receive(&frame, &Limits::server(self.tune.frame_max))?
         {
@@ -190,7 +190,7 @@ impl Pool {
 
     fn on_gone(&mut self, client: &Client) -> Result {
         let close = channel::Close::new(ReplyCode::REPLY_SUCCESS, "the client has gone");
-        for (number, (owner, _, open)) in &mut self.routes {
+        for (number, (owner, _, open, _)) in &mut self.routes {
             if owner.same_channel(client) && open.take().is_some() {
                 frame::encode_method(*number, &close, &mut self.unsent)?;
             }

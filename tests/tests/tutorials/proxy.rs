@@ -6,8 +6,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use amqp_codec::{ProtocolHeader, ReplyCode, Table, basic, channel, connection, queue, short};
+use amqp_tests::peer::Greeting;
 use amqp_tests::wire::DEADLINE;
-use amqp_tests::{Broker, RawClient, Version, drain};
+use amqp_tests::{Broker, Peer, RawClient, Version, drain};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
@@ -22,7 +23,7 @@ fn has_at_most_200_lines() {
 async fn pools_the_channels_of_200_pika_connections_on_v4_3() {
     let broker = Broker::shared(Version::V4_3).await;
     let vhost = broker.vhost("proxy").await.name;
-    let (mut proxy, address) = start(&broker, &vhost).await;
+    let (mut proxy, address) = start(broker.address(), &vhost).await;
     let mut client = RawClient::open(address, &vhost).await;
     client.open_channel(1).await;
     for queue in ["all", "empty", "large"] {
@@ -68,11 +69,43 @@ async fn pools_the_channels_of_200_pika_connections_on_v4_3() {
     assert_eq!(status.code(), Some(1));
 }
 
-async fn start(broker: &Broker, vhost: &str) -> (Child, SocketAddr) {
+/// RabbitMQ can lose its close-ok if it gets ours first. The client would then wait forever.
+#[tokio::test]
+async fn answers_a_crossed_close_after_the_broker_has() {
+    let listener = Peer::listen().await;
+    let greet = async {
+        let mut broker = listener.accept().await;
+        broker.handshake(Greeting::default()).await;
+        broker
+    };
+    let (mut broker, (_proxy, address)) = tokio::join!(greet, start(listener.address(), "/"));
+    let mut client = RawClient::open(address, "/").await;
+    let (number, ()) = tokio::join!(broker.open_channel(), client.open_channel(7));
+
+    let close = channel::Close::new(ReplyCode::REPLY_SUCCESS, "");
+    client.send(7, close).await;
+    broker.expect::<channel::Close>(number).await;
+    let refusal = channel::Close::new(ReplyCode::NOT_FOUND, "no such queue");
+    broker.send(number, refusal).await;
+    client.expect::<channel::Close>(7).await;
+    client.send(7, channel::CloseOk {}).await;
+
+    // An early close-ok would arrive before this open.
+    let (other, ()) = tokio::join!(broker.open_channel(), client.open_channel(8));
+    assert_ne!(other, number);
+
+    broker.send(number, channel::CloseOk {}).await;
+    broker.expect::<channel::CloseOk>(number).await;
+    client.expect::<channel::CloseOk>(7).await;
+    let (reused, ()) = tokio::join!(broker.open_channel(), client.open_channel(7));
+    assert_eq!(reused, number);
+}
+
+async fn start(broker: SocketAddr, vhost: &str) -> (Child, SocketAddr) {
     let test = std::env::current_exe().unwrap();
     let mut proxy = Command::new(test.parent().unwrap().with_file_name("examples/proxy"))
         .env_clear()
-        .env("BROKER", broker.address().to_string())
+        .env("BROKER", broker.to_string())
         .env("LISTEN", "127.0.0.1:0")
         .env("VHOST", vhost)
         .stderr(Stdio::piped())
