@@ -1,5 +1,6 @@
 //! Deterministic simulations over a simulated network, each from one seed and in virtual time. [`service`] runs whole
-//! services with `Client`. The other modules run connections, their driver included, against a model of a broker:
+//! services with `Client`, and [`price`] measures short programs without a fault. The other modules
+//! run connections, their driver included, against a model of a broker:
 //!
 //! - The client is the real one: [`Connection::open_over`](amqp_client::Connection::open_over) one end of a stream that
 //!   [`network`] makes. Client, broker and programs are tasks of one runtime with a single thread and a paused clock.
@@ -29,6 +30,7 @@ mod journal;
 mod log;
 mod network;
 mod plan;
+mod price;
 mod races;
 mod random;
 mod runner;

@@ -8,7 +8,6 @@ use amqp_client::error::ErrorKind;
 use amqp_client::{Binding, ConnectOptions, Connection, ExchangeDeclare, ExchangeKind, Topology};
 use amqp_tests::peer::Greeting;
 use amqp_tests::{Peer, Proxy};
-use futures_util::future::try_join_all;
 use tokio::time::sleep;
 
 use crate::scripted::{connected, scripted};
@@ -33,26 +32,6 @@ async fn each_exchange_has_its_own_channel_until_there_are_64() {
         }
         assert_eq!(proxy.count(MethodId::CONFIRM_SELECT), channels);
     }
-}
-
-#[tokio::test]
-async fn ordered_publishers_need_no_new_channels_after_a_pause() {
-    let (broker, _) = stage().await;
-    let proxy = Proxy::start(broker.address()).await;
-    let client = connect(options(proxy.address())).await;
-    let publishers = Vec::from_iter((0..64).map(|_| client.publisher().ordered()));
-    for _ in 0..50 {
-        let publishes = publishers
-            .iter()
-            .map(|publisher| publisher.publish("", "work", message("tea")));
-        try_join_all(publishes).await.unwrap();
-        tokio::time::pause();
-        sleep(Duration::from_secs(1)).await;
-        tokio::time::resume();
-    }
-    assert_eq!(broker.queue("work").ready(), 3200);
-    let opened = proxy.count(MethodId::CONFIRM_SELECT);
-    assert!(opened <= 70, "{opened} channels");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,278 @@
+//! The budget of each program. Work it out from the protocol; never copy it from the output.
+//!
+//! Each row may also open and close one connection, and close the channels that it has opened.
+//! It may send no other method, and wait for no timer that it does not name.
+
+use amqp_client::QueueType::{Classic, Quorum};
+
+use super::client::{jobs, shop};
+use super::row::Row;
+use super::{client, connection};
+
+// Round trips. A channel waits for each reply before its next request, but channels work at once.
+const OPEN: u128 = 1;
+const SELECT: u128 = 1;
+const DECLARE: u128 = 1;
+const BIND: u128 = 1;
+const CONFIRM: u128 = 1;
+const COMMIT: u128 = 1;
+const GET: u128 = 1;
+/// With basic.qos, whose reply nothing waits for.
+const CONSUME: u128 = 1;
+/// From an ack or a publish to the delivery that it causes.
+const DELIVER: u128 = 1;
+const FLUSH: u128 = 1;
+/// Before a close, its reply proves that the acks are in effect.
+const CANCEL: u128 = 1;
+const CLOSE: u128 = 1;
+/// A passive declaration, without which a full queue would silently drop a commit's messages.
+const ASK_LENGTH: u128 = 1;
+const SUBSCRIBE: u128 = OPEN + CONSUME;
+const UNSUBSCRIBE: u128 = CANCEL + CLOSE;
+
+// Methods.
+const PUBLISHER: &str = "channel.open, confirm.select";
+const CONSUMER: &str = "channel.open, basic.qos, basic.consume, basic.cancel";
+const QUEUE: &str = "channel.open, queue.declare";
+
+// Reasons to wait for a timer.
+const CROSSED_CANCEL: &str = "a close would fail the deliveries that have crossed the cancel";
+const HELD_BACK: &str = "no reply tells that a quorum queue has the acks that were held back";
+
+macro_rules! row {
+    ($program:path $(, $argument:expr)?) => {
+        Row::new(stringify!($program $(, $argument)?), |stage| {
+            Box::pin($program(stage $(, $argument)?))
+        })
+    };
+}
+
+pub(super) fn rows() -> Vec<Row> {
+    vec![
+        // The README, the guide and RabbitMQ's tutorials.
+        row!(connection::hello_world)
+            .round_trips(OPEN + DECLARE + CONSUME + CANCEL)
+            .sends(CONSUMER)
+            .sends("queue.declare, basic.publish, basic.ack")
+            .peak_channels(1),
+        row!(connection::confirm_100_publishes)
+            .round_trips(OPEN + SELECT + DECLARE + CONFIRM)
+            .sends(PUBLISHER)
+            .sends("queue.declare, 100 basic.publish")
+            .peak_channels(1),
+        row!(connection::get_100_messages)
+            .round_trips(OPEN + 100 * GET)
+            .sends("channel.open, 100 basic.get, 100 basic.ack")
+            .peak_channels(1),
+        row!(client::hello_world)
+            .round_trips(OPEN + DECLARE + OPEN + SELECT + CONFIRM + SUBSCRIBE + UNSUBSCRIBE)
+            .sends(QUEUE)
+            .sends(PUBLISHER)
+            .sends(CONSUMER)
+            .sends("basic.publish, basic.ack")
+            .peak_channels(2),
+        row!(client::two_readers_share_20_jobs)
+            .round_trips(SUBSCRIBE + 9 * DELIVER + UNSUBSCRIBE)
+            .sends(CONSUMER)
+            .sends(CONSUMER)
+            .sends("20 basic.ack")
+            .peak_channels(2),
+        row!(client::subscribe_to_a_topic)
+            .round_trips(OPEN + DECLARE + BIND + OPEN + CONSUME)
+            .round_trips(OPEN + SELECT + CONFIRM + UNSUBSCRIBE)
+            .sends("2 channel.open, exchange.declare, queue.declare, queue.bind")
+            .sends(PUBLISHER)
+            .sends("channel.open, basic.consume, basic.cancel, basic.publish")
+            .peak_channels(2),
+        // The first request is sent while the server starts.
+        row!(client::serve_20_requests)
+            .round_trips(OPEN + DECLARE + SUBSCRIBE + OPEN + SELECT + 39 * DELIVER + UNSUBSCRIBE)
+            .sends(QUEUE)
+            .sends(CONSUMER)
+            .sends(PUBLISHER)
+            .sends(PUBLISHER)
+            .sends("basic.consume, 40 basic.publish, 20 basic.ack")
+            .peak_channels(3),
+        row!(client::ten_batches_of_100)
+            .round_trips(OPEN + SELECT + 10 * CONFIRM)
+            .sends(PUBLISHER)
+            .sends("1000 basic.publish")
+            .peak_channels(1),
+        row!(client::ten_ordered_pages_of_100)
+            .round_trips(OPEN + SELECT + 10 * CONFIRM)
+            .sends(PUBLISHER)
+            .sends("1000 basic.publish")
+            .peak_channels(1),
+        row!(client::fire_and_forget_100)
+            .round_trips(OPEN)
+            .sends("channel.open, 100 basic.publish")
+            .peak_channels(1),
+        // A worker looks for its queue, and declares those for retries and parked messages. Each
+        // step waits for the one before, so that a refusal leaves no further queue behind.
+        row!(client::a_worker_handles_100_jobs)
+            .round_trips(3 * (OPEN + DECLARE) + SUBSCRIBE + 4 * DELIVER + UNSUBSCRIBE)
+            .sends(CONSUMER)
+            .sends("3 channel.open, 3 queue.declare, 100 basic.ack")
+            .peak_channels(1),
+        row!(client::read_300_from_a_stream)
+            .round_trips(OPEN + DECLARE + SUBSCRIBE + 2 * DELIVER + UNSUBSCRIBE)
+            .sends(QUEUE)
+            .sends(CONSUMER)
+            .sends("300 basic.ack")
+            .peak_channels(1),
+        // Closing and flushing.
+        row!(connection::close_after_100_acks, Classic)
+            .round_trips(OPEN + DECLARE + CONSUME + CANCEL + CLOSE)
+            .sends(CONSUMER)
+            .sends("queue.declare, 100 basic.ack")
+            .peak_channels(1),
+        row!(connection::close_after_100_acks, Quorum)
+            .round_trips(OPEN + DECLARE + CONSUME + CANCEL + CLOSE)
+            .sends(CONSUMER)
+            .sends("queue.declare, 100 basic.ack")
+            .peak_channels(1)
+            .waits_ms(200, CROSSED_CANCEL),
+        row!(connection::publish_100_and_flush)
+            .round_trips(OPEN + FLUSH)
+            .sends("channel.open, 100 basic.publish, channel.flow")
+            .peak_channels(1),
+        row!(connection::flush_100_acks_and_publishes, Classic)
+            .round_trips(OPEN + DECLARE + CONSUME + 9 * DELIVER + FLUSH + CANCEL)
+            .sends(CONSUMER)
+            .sends("queue.declare, 100 basic.ack, 100 basic.publish, channel.flow")
+            .peak_channels(1),
+        row!(connection::flush_100_acks_and_publishes, Quorum)
+            .round_trips(OPEN + DECLARE + CONSUME + 9 * DELIVER + FLUSH + CANCEL)
+            .sends(CONSUMER)
+            .sends("queue.declare, 100 basic.ack, 100 basic.publish, channel.flow")
+            .peak_channels(1)
+            .waits_ms(200, HELD_BACK),
+        row!(client::close_after_100_acks, jobs(Classic))
+            .round_trips(OPEN + DECLARE + SUBSCRIBE + UNSUBSCRIBE)
+            .sends(QUEUE)
+            .sends(CONSUMER)
+            .sends("100 basic.ack")
+            .peak_channels(1),
+        row!(client::close_after_100_acks, jobs(Quorum))
+            .round_trips(OPEN + DECLARE + SUBSCRIBE + UNSUBSCRIBE)
+            .sends(QUEUE)
+            .sends(CONSUMER)
+            .sends("100 basic.ack")
+            .peak_channels(1)
+            .waits_ms(200, CROSSED_CANCEL),
+        row!(
+            client::close_after_100_acks,
+            jobs(Classic).single_active_consumer()
+        )
+        .round_trips(OPEN + DECLARE + SUBSCRIBE + UNSUBSCRIBE)
+        .sends(QUEUE)
+        .sends(CONSUMER)
+        .sends("100 basic.ack")
+        .peak_channels(1),
+        row!(client::leave_a_backlog)
+            .round_trips(SUBSCRIBE + UNSUBSCRIBE)
+            .sends(CONSUMER)
+            .sends("50 basic.ack, basic.nack")
+            .peak_channels(1),
+        row!(client::get_100_and_then_ack)
+            .round_trips(OPEN + DECLARE + OPEN + 100 * GET + CLOSE)
+            .sends(QUEUE)
+            .sends("channel.open, 100 basic.get, 100 basic.ack")
+            .peak_channels(1),
+        // Short lives. A dropped channel closes while the next one opens.
+        row!(connection::close_a_channel_for_each_of_20_requests)
+            .round_trips(20 * (OPEN + CONSUME + GET + DELIVER + CANCEL + CLOSE))
+            .sends("20 channel.open, 20 basic.consume, 20 basic.cancel")
+            .sends("40 basic.publish, 20 basic.get")
+            .peak_channels(1),
+        row!(connection::drop_a_channel_for_each_of_20_jobs)
+            .round_trips(20 * SUBSCRIBE + UNSUBSCRIBE)
+            .sends("20 channel.open, 20 basic.qos, 20 basic.consume, 20 basic.cancel")
+            .sends("20 basic.ack")
+            .peak_channels(2),
+        // A subscription waits for the cancel of the one before, which keeps the queue's order.
+        // Each job comes from another program, in half a round trip.
+        row!(client::subscribe_for_each_of_20_jobs)
+            .round_trips(20 * (SUBSCRIBE + CANCEL) + 20 * DELIVER / 2 + CLOSE)
+            .sends("20 channel.open, 20 basic.qos, 20 basic.consume, 20 basic.cancel")
+            .sends("20 basic.ack")
+            .peak_channels(2),
+        row!(client::tasks_get_10_each, 1)
+            .round_trips(OPEN + 10 * GET + CLOSE)
+            .sends("channel.open, 10 basic.get, 10 basic.ack")
+            .peak_channels(1),
+        // Many tasks at once. No get is slower than it would be on a new channel.
+        row!(client::tasks_get_10_each, 50)
+            .round_trips(10 * (OPEN + GET) + CLOSE)
+            .sends("50 channel.open, 500 basic.get, 500 basic.ack")
+            .peak_channels(50),
+        row!(client::fifty_tasks_publish_10_each)
+            .round_trips(OPEN + SELECT + 10 * CONFIRM)
+            .sends(PUBLISHER)
+            .sends("500 basic.publish")
+            .peak_channels(1),
+        row!(connection::fifty_tasks_with_a_channel_each)
+            .round_trips(OPEN + SELECT + CONFIRM + CLOSE)
+            .sends("50 channel.open, 50 confirm.select, 50 basic.publish")
+            .peak_channels(50),
+        row!(client::ordered_publishers_send_each_second)
+            .round_trips(OPEN + SELECT + 50 * CONFIRM)
+            .sends("64 channel.open, 64 confirm.select, 3200 basic.publish")
+            .peak_channels(64)
+            .waits_ms(50_000, "the program itself sleeps"),
+        // Large topologies. The client declares 32 queues or 256 bindings at a time.
+        row!(client::declare_and_consume_96_queues)
+            .round_trips(OPEN + 3 * DECLARE + BIND)
+            .round_trips(OPEN + SELECT + CONFIRM + SUBSCRIBE + UNSUBSCRIBE)
+            .sends("32 channel.open, 96 queue.declare, 96 queue.bind")
+            .sends("96 channel.open, 96 basic.qos, 96 basic.consume, 96 basic.cancel")
+            .sends(PUBLISHER)
+            .sends("basic.publish, 96 basic.ack")
+            .peak_channels(97),
+        row!(client::miss_2000_bindings, shop())
+            .round_trips(OPEN + DECLARE + OPEN + 8 * BIND + OPEN + SELECT + 11 * CONFIRM)
+            .sends("2 channel.open, exchange.declare, 2000 queue.bind, 31 basic.publish")
+            .sends(PUBLISHER)
+            .peak_channels(2),
+        row!(client::miss_2000_bindings, shop().passive())
+            .round_trips(OPEN + DECLARE + OPEN + 8 * BIND + OPEN + SELECT + 11 * CONFIRM)
+            .sends("2 channel.open, exchange.declare, 2000 queue.bind, 31 basic.publish")
+            .sends(PUBLISHER)
+            .peak_channels(2),
+        // Transactions.
+        row!(connection::commit_20_acks_with_results)
+            .round_trips(SUBSCRIBE + SELECT + 20 * COMMIT + CANCEL)
+            .sends(CONSUMER)
+            .sends("tx.select, 20 basic.publish, 20 basic.ack, 20 tx.commit")
+            .peak_channels(1),
+        row!(client::commit_20_publishes)
+            .round_trips(OPEN + SELECT + 20 * COMMIT)
+            .sends("channel.open, tx.select, 20 basic.publish, 20 tx.commit")
+            .peak_channels(1),
+        row!(client::commit_20_acks_with_results)
+            .round_trips(SUBSCRIBE + SELECT + 20 * COMMIT + UNSUBSCRIBE)
+            .sends(CONSUMER)
+            .sends("tx.select, 20 basic.publish, 20 basic.ack, 20 tx.commit")
+            .peak_channels(1),
+        row!(client::commit_next_steps_into_a_nearly_full_queue)
+            .round_trips(OPEN + DECLARE + SUBSCRIBE + SELECT + 360 * COMMIT + UNSUBSCRIBE)
+            .round_trips(OPEN + 180 * ASK_LENGTH)
+            .sends(QUEUE)
+            .sends(CONSUMER)
+            .sends("tx.select, 180 basic.publish, 360 basic.ack, 360 tx.commit")
+            .sends("channel.open, 180 queue.declare")
+            .peak_channels(2),
+        row!(client::commit_a_large_result_and_299_small_ones)
+            .round_trips(OPEN + DECLARE + OPEN + SELECT + OPEN + 300 * (ASK_LENGTH + COMMIT))
+            .sends(QUEUE)
+            .sends("channel.open, tx.select, 300 basic.publish, 300 tx.commit")
+            .sends("channel.open, 300 queue.declare")
+            .peak_channels(2),
+        row!(client::commit_5_times_into_ten_queues_with_limits)
+            .round_trips(OPEN + DECLARE + OPEN + SELECT + OPEN + 5 * (ASK_LENGTH + COMMIT))
+            .sends("10 channel.open, 10 queue.declare")
+            .sends("channel.open, tx.select, 50 basic.publish, 5 tx.commit")
+            .sends("10 channel.open, 50 queue.declare")
+            .peak_channels(11),
+    ]
+}
