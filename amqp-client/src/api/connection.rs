@@ -5,6 +5,7 @@ use std::sync::Arc;
 use amqp_codec::connection::{TuneOk, UpdateSecret};
 use amqp_codec::{MethodId, ReplyCode, ShortStr, TooLong};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
 
 use super::{Channel, Events};
 use crate::auth::Secret;
@@ -84,7 +85,8 @@ impl Connection {
         })
     }
 
-    /// Opens a channel (channel.open).
+    /// Opens a channel (channel.open). If no number is free, but a closed or dropped channel only
+    /// [pauses](Channel::close) for a quorum queue, waits for that one.
     ///
     /// # Errors
     /// All channel numbers are in use, the connection ended, or there was no reply within the RPC deadline.
@@ -92,7 +94,15 @@ impl Connection {
     /// # Cancel safety
     /// Dropping the future closes the channel.
     pub async fn open_channel(&self) -> Result<Channel, Error> {
-        self.start_channel()?.await
+        let began: Instant = Instant::now();
+        loop {
+            match self.start_channel() {
+                Err(UsageError::TooManyChannels { .. })
+                    if began.elapsed() < self.core.rpc_deadline()
+                        && self.core.shared().wait_for_pausing_channel().await => {}
+                opening => return opening?.await,
+            }
+        }
     }
 
     /// Takes a channel number and sends channel.open. The future waits for the reply.

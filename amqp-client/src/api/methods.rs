@@ -440,6 +440,15 @@ impl<M> Channel<M> {
         self.core.why_unconfirmed()
     }
 
+    /// Tells the connection the type of a queue that it may not have declared itself.
+    pub(crate) fn note_quorum_queue(&self, queue: &ShortStr<'_>) {
+        // A channel that has ended reads no queue.
+        let _ = self.core.with(|view| {
+            view.note_quorum_queue(queue);
+            Ok(())
+        });
+    }
+
     pub(crate) fn requeue_too_large(&self) {
         // If the channel has ended, the messages are back already.
         let _ = self.core.with(|view| {

@@ -61,6 +61,18 @@ impl Shared {
         }
     }
 
+    /// Waits until a channel that pauses before its close has closed. Returns `false` if there is
+    /// none, or if its close gets no answer.
+    pub(crate) async fn wait_for_pausing_channel(self: &Arc<Self>) -> bool {
+        let Some(channel) = self.read(|state| state.conn.pausing_channel()) else {
+            return false;
+        };
+        match self.start_flush(channel) {
+            Ok(call) => call.answer(MethodId::CHANNEL_CLOSE).await.is_ok(),
+            Err(error) => matches!(error, UsageError::NoChannel),
+        }
+    }
+
     fn start_flush(self: &Arc<Self>, channel: ChannelId) -> Result<Call, UsageError> {
         let flush = |state: &mut State, request| {
             state.conn.channel(channel)?.flush(request);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use amqp_codec::connection::TuneOk;
 use amqp_codec::{MethodId, ReplyCode, Request, ShortStr};
@@ -80,6 +81,10 @@ impl ConnectionCore {
         let update = |state: &mut State, request| state.conn.update_secret(request, secret, reason);
         let (request, ()) = self.shared.with(|state| state.request(update))?;
         Ok(Call::of_connection(self.shared.clone(), request))
+    }
+
+    pub(crate) fn rpc_deadline(&self) -> Duration {
+        self.deadlines.rpc
     }
 
     pub(crate) fn is_open(&self) -> bool {

@@ -19,6 +19,8 @@ pub(crate) struct Behaviour {
     pub(crate) limits_deliveries: bool,
     /// A requeue with basic.nack counts as a failed delivery.
     pub(crate) counts_requeues: bool,
+    /// The close of a channel may count as a failed delivery where basic.nack does not.
+    pub(crate) close_costs_more_than_requeue: bool,
     /// When two channel.close cross, the broker always answers ours, unless our close-ok comes
     /// first. It can also send its close after it has forgotten the channel, and then takes our
     /// close-ok for an error.
@@ -73,6 +75,7 @@ impl Behaviour {
         requeues_before_cancel: false,
         limits_deliveries: false,
         counts_requeues: true,
+        close_costs_more_than_requeue: true,
         mishandles_crossed_closes: false,
         delivers_after_next_open: false,
         recover_skips_streams: true,
@@ -100,6 +103,7 @@ impl Behaviour {
                 requeues_before_cancel: (major, minor) >= (4, 3),
                 limits_deliveries: major >= 4,
                 counts_requeues: (major, minor) < (4, 3),
+                close_costs_more_than_requeue: (major, minor) >= (4, 3),
                 mishandles_crossed_closes: true,
                 delivers_after_next_open: true,
                 recover_skips_streams: true,
@@ -124,6 +128,7 @@ impl Behaviour {
                 requeues_before_cancel: false,
                 limits_deliveries: false,
                 counts_requeues: true,
+                close_costs_more_than_requeue: false,
                 mishandles_crossed_closes: false,
                 delivers_after_next_open: false,
                 recover_skips_streams: false,

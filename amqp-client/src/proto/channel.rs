@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use amqp_codec::content::Assembler;
 use amqp_codec::link::{Backlog, Outgoing};
-use amqp_codec::{MethodFields, MethodId, basic, channel, confirm, frame, tx};
+use amqp_codec::{MethodFields, MethodId, basic, channel, confirm, frame, queue, tx};
 
 use self::deliveries::Early;
 use self::life::{Life, Past};
@@ -21,6 +21,7 @@ use super::event::Events;
 use super::ids::{ChannelId, PublishSeq, RequestId};
 use super::publication;
 use super::publishes::{ConfirmStatus, PublishData, Publishes, Report};
+use super::queue_types::{IsQuorum, QueueTypes};
 use super::rpc::{Abandoned, Deadline, Rpc, RpcQueue};
 use super::settlements::Settlements;
 use super::transaction::Transaction;
@@ -59,6 +60,7 @@ pub(super) struct Shared<P> {
     pub(super) has_acks: Vec<u16>,
     pub(super) joins_acks: bool,
     pub(super) broker: Behaviour,
+    pub(super) queue_types: QueueTypes,
     pub(super) refiner: Option<Refiner>,
     /// The first failure that may have cost frames which get no answer, until the owner takes it.
     pub(super) discard: Option<UsageError>,
@@ -248,6 +250,15 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
+    /// The most publishes that a queue may not have stored yet. A commit waits for its own.
+    pub(super) fn max_unconfirmed(&self) -> u64 {
+        match &self.mode {
+            Mode::Plain | Mode::Selecting(_) => u64::MAX,
+            Mode::Confirm(publishes) => publishes.in_flight() as u64,
+            Mode::Tx(_) => 0,
+        }
+    }
+
     /// Whether the outcome of any acked publish is delayed because a late basic.return may still arrive.
     #[inline]
     pub(super) fn awaits_returns(&self) -> bool {
@@ -285,6 +296,18 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) {
         self.queue(self.rpc(Some(request), method, false), shared);
+    }
+
+    pub(super) fn declare_queue(
+        &mut self,
+        request: RequestId,
+        declare: &queue::Declare<'_>,
+        shared: &mut Shared<P>,
+    ) {
+        let is_quorum: IsQuorum = IsQuorum::after(declare);
+        let mut rpc: Rpc = self.rpc(Some(request), declare, false);
+        rpc.declares = (is_quorum == IsQuorum::Yes || !declare.passive).then_some(is_quorum);
+        self.queue(rpc, shared);
     }
 
     fn queue(&mut self, rpc: Rpc, shared: &mut Shared<P>) {
@@ -394,6 +417,7 @@ impl<P: PublishData> Channel<P> {
     ) -> Option<PublishSeq> {
         self.send_acks(shared);
         let publication = unsent.publication();
+        self.settlements.count_publish(publication);
         let (mut seq, mut return_number) = (None, None);
         if let Mode::Confirm(publishes) = &mut self.mode {
             seq = Some(publishes.next_seq().0);

@@ -26,6 +26,7 @@ use super::event::Events;
 use super::handshake::{self, Handshake, ServerInfo};
 use super::ids::{ChannelId, RequestId};
 use super::publishes::{ConfirmStatus, PublishData, Publishes};
+use super::queue_types::QueueTypes;
 use super::rpc::{Rpc, RpcQueue};
 use super::view::{ChannelView, Refusal, frame_max};
 use crate::config::{BrokerKind, ConnectOptions, Limits};
@@ -167,6 +168,7 @@ impl<P: PublishData> Connection<P> {
                 joins_acks: options.joins_acks,
                 broker: Behaviour::default(),
                 refiner: options.refiner.clone(),
+                queue_types: QueueTypes::default(),
                 discard: None,
             },
             channels: Vec::new(),

@@ -22,6 +22,7 @@ use amqp_codec::{ShortStr, basic};
 
 use super::delivery::{Recipient, STREAM_OFFSET};
 use super::ids::ConsumerId;
+use super::queue_types::IsQuorum;
 
 /// So many ended consumers are remembered. Each end takes a round trip, and RabbitMQ's late frames
 /// arrive within the next one.
@@ -60,11 +61,13 @@ enum Trigger {
     CancelOk,
 }
 
-/// What a consumer reads. Its arguments tell, or else its first delivery.
+/// What a consumer reads. Its arguments or the declaration tell, or else its first delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
     Unknown,
+    /// A classic queue, or a quorum queue that has not shown itself.
     Queue,
+    QuorumQueue,
     Stream,
 }
 
@@ -82,12 +85,13 @@ impl Life {
 }
 
 impl Consumer {
-    pub(super) fn new(consume: &basic::Consume<'_>) -> Self {
+    pub(super) fn new(consume: &basic::Consume<'_>, is_quorum: IsQuorum) -> Self {
         Consumer {
             life: Life::Starting,
             needs_acks: !consume.no_ack,
             source: match consume.arguments.get(STREAM_OFFSET) {
                 Some(_) => Source::Stream,
+                None if is_quorum == IsQuorum::Yes => Source::QuorumQueue,
                 None => Source::Unknown,
             },
         }

@@ -362,6 +362,12 @@ impl Delivery {
         !self.redelivered && self.header(STREAM_OFFSET).is_some()
     }
 
+    /// Whether the message has a header that a quorum queue adds to its redeliveries.
+    pub(super) fn is_from_quorum_queue(&self) -> bool {
+        let has = |name: &str| self.header(name).is_some();
+        self.redelivered && (has("x-delivery-count") || has("x-acquired-count"))
+    }
+
     /// How often a quorum queue has counted the message against its delivery limit.
     #[cfg(feature = "tokio")]
     pub(crate) fn delivery_count(&self) -> u64 {

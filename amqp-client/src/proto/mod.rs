@@ -145,6 +145,7 @@ mod methods;
 mod numbers;
 mod publication;
 mod publishes;
+mod queue_types;
 mod ring;
 mod rpc;
 mod settlements;

@@ -12,6 +12,7 @@ use amqp_codec::{MethodId, ShortStr};
 
 use super::consumers::{Consumer, Source};
 use super::ids::{ConsumerId, RequestId};
+use super::queue_types::IsQuorum;
 
 /// The place of a method in the order of its queue. It counts from 1, and never changes.
 pub(super) type Position = u64;
@@ -38,6 +39,8 @@ pub(super) struct Rpc {
     pub(super) consumer: Option<Consumer>,
     /// The id of that consumer, if the program has it already and does not wait for the reply.
     pub(super) no_wait_id: Option<ConsumerId>,
+    /// What the reply to a queue.declare proves about its queue.
+    pub(super) declares: Option<IsQuorum>,
     pub(super) position: Position,
     /// The encoded method frame. Empty once it is sent.
     pub(super) frame: Vec<u8>,
@@ -55,6 +58,7 @@ impl Rpc {
             consumer_tag: ShortStr::EMPTY,
             consumer: None,
             no_wait_id: None,
+            declares: None,
             position: 0,
             frame,
             deadline: Deadline::NotStarted,

@@ -3,12 +3,22 @@
 //! A RabbitMQ channel holds back settlements while a quorum queue has 32 of its commands pending, and discards them
 //! when it closes (`rabbit_fifo_client.erl`). basic.cancel and basic.get go through the queue's log, so their replies
 //! prove that earlier settlements are in effect. No method without side effects proves that for later ones.
+//!
+//! The commands are the channel's settlements, its publishes to that queue, and the returns of the
+//! deliveries that have crossed a cancel.
 
 use std::time::{Duration, Instant};
 
-use amqp_codec::MethodId;
+use amqp_codec::{MethodId, ShortStr};
 
 use super::after;
+use super::brokers::Behaviour;
+use super::delivery::Settle;
+use super::queue_types::{IsQuorum, QueueTypes};
+use crate::message::Publication;
+
+/// A channel holds back settlements while so many of its commands for the queue are pending.
+const MAX_PENDING: u64 = 32;
 
 /// So many settlements are never held back. Each can cause a second command: the return of a delivery that arrives at
 /// the channel after basic.cancel.
@@ -21,15 +31,23 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// the broker makes a command for each consumer.
 #[derive(Debug, Default)]
 pub(super) struct Settlements {
-    /// The calls since the last basic.get.
+    /// The queues that the channel has read, and that may be quorum queues.
+    queues: QueueTypes,
+    /// Whether any queue that the channel has read is a quorum queue.
+    reads_quorum: IsQuorum,
     sent: u64,
-    /// How many of `sent` came before the last basic.cancel.
-    before_cancel: u64,
-    /// Whether a cancel may have crossed many deliveries. The broker's channel returns each of them
-    /// with a command of its own. Those that it still holds back at the close count as failed.
-    may_return_many: bool,
+    /// How many of the last calls were requeues that the end of the channel would make up for.
+    dispensable: u64,
+    /// How many of `sent` came before the last basic.get.
+    before_get: u64,
+    /// How many of `sent` came before the last basic.cancel or basic.get.
+    before_proof: u64,
     /// How many of `sent` came before the last pause of a flush.
     before_pause: u64,
+    /// The publishes that may have gone to `queues` since the last basic.get or pause.
+    published: u64,
+    /// Whether a cancel may have crossed many deliveries of a quorum queue.
+    may_return_many: bool,
     pause_ends: Option<Instant>,
     /// How many of `sent` came before the last call of `take_new`.
     taken: u64,
@@ -45,9 +63,39 @@ pub(super) enum Wait {
 }
 
 impl Settlements {
+    /// Records that the channel consumes from a queue, or gets a message from it.
+    pub(super) fn read_from(&mut self, queue: &ShortStr<'_>, is_quorum: IsQuorum) {
+        self.reads_quorum = self.reads_quorum.max(is_quorum);
+        if is_quorum != IsQuorum::No {
+            self.queues.set(queue, is_quorum);
+        }
+    }
+
     #[inline]
-    pub(super) fn count(&mut self) {
+    pub(super) fn count(&mut self, how: Settle, broker: &Behaviour) {
         self.sent = self.sent.wrapping_add(1);
+        self.dispensable = match how {
+            Settle::Nack { requeue: true } if !broker.close_costs_more_than_requeue => {
+                self.dispensable.saturating_add(1)
+            }
+            Settle::Ack | Settle::Nack { .. } | Settle::Reject { .. } => 0,
+        };
+    }
+
+    #[inline]
+    pub(super) fn count_publish(&mut self, publication: &Publication) {
+        if self.reads_quorum != IsQuorum::No && self.may_reach_a_queue(publication) {
+            self.published = self.published.saturating_add(1);
+        }
+    }
+
+    /// The route through a named exchange is unknown, so it counts only if the type is known.
+    #[inline(never)]
+    fn may_reach_a_queue(&self, publication: &Publication) -> bool {
+        match publication.exchange.is_empty() {
+            true => self.queues.get(&publication.routing_key).is_some(),
+            false => self.reads_quorum == IsQuorum::Yes,
+        }
     }
 
     /// Returns whether there were settlements since the last call.
@@ -55,30 +103,54 @@ impl Settlements {
         std::mem::replace(&mut self.taken, self.sent) != self.sent
     }
 
-    /// `prefetch` is the limit of the channel's last consumer, or 0 for none.
-    pub(super) fn method_sent(&mut self, method: MethodId, prefetch: u16) {
+    pub(super) fn method_sent(&mut self, method: MethodId) {
         match method {
-            MethodId::BASIC_CANCEL => {
-                self.before_cancel = self.sent;
-                self.may_return_many |= prefetch == 0 || u64::from(prefetch) > NEVER_HELD_BACK;
+            MethodId::BASIC_CANCEL => self.before_proof = self.sent,
+            MethodId::BASIC_GET => {
+                (self.before_get, self.before_proof) = (self.sent, self.sent);
+                self.published = 0;
+                self.may_return_many = false;
             }
-            MethodId::BASIC_GET => *self = Settlements::default(),
             _ => {}
         }
     }
 
-    /// Returns until when a flush pauses, once the broker has read the settlements.
-    pub(super) fn pause_after_flush(&mut self, now: Instant) -> Option<Instant> {
-        let in_effect: u64 = self.before_cancel.max(self.before_pause);
-        if self.sent.saturating_sub(in_effect) > NEVER_HELD_BACK {
+    /// `prefetch` is the limit of the channel's last consumer, or 0 for none.
+    pub(super) fn quorum_consumer_ended(&mut self, prefetch: u16) {
+        self.reads_quorum = IsQuorum::Yes;
+        self.may_return_many |= prefetch == 0 || u64::from(prefetch) > NEVER_HELD_BACK;
+    }
+
+    /// Returns until when a flush pauses, once the broker has read the settlements. At most
+    /// `unconfirmed` publishes are still pending.
+    pub(super) fn pause_after_flush(&mut self, now: Instant, unconfirmed: u64) -> Option<Instant> {
+        let in_effect: u64 = self.before_proof.max(self.before_pause);
+        if self.needs_any_after(in_effect) && self.has_many_after(in_effect, unconfirmed) {
             self.before_pause = self.sent;
+            self.published = 0;
             self.pause_ends = Some(after(now, PAUSE));
         }
         self.pause_ends.filter(|end| *end > now)
     }
 
-    pub(super) fn may_be_held_back(&self) -> bool {
-        self.may_return_many || self.sent > self.before_cancel.max(NEVER_HELD_BACK)
+    /// Whether a close could discard a command, and that would make a difference.
+    pub(super) fn may_be_held_back(&self, unconfirmed: u64, broker: &Behaviour) -> bool {
+        match self.needs_any_after(self.before_proof) {
+            true => self.may_return_many || self.has_many_after(self.before_get, unconfirmed),
+            false => self.may_return_many && broker.close_costs_more_than_requeue,
+        }
+    }
+
+    /// Whether a quorum queue may still have to get a settlement beyond the first `earlier` ones.
+    fn needs_any_after(&self, earlier: u64) -> bool {
+        self.reads_quorum != IsQuorum::No && self.sent.saturating_sub(self.dispensable) > earlier
+    }
+
+    /// Whether the commands beyond the first `earlier` settlements can reach the broker's limit.
+    fn has_many_after(&self, earlier: u64, unconfirmed: u64) -> bool {
+        let settlements: u64 = self.sent.saturating_sub(earlier);
+        let publishes: u64 = self.published.min(unconfirmed);
+        settlements > NEVER_HELD_BACK || settlements.saturating_add(publishes) >= MAX_PENDING
     }
 }
 

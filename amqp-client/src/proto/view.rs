@@ -11,6 +11,7 @@ use super::channel::{Channel, Mode, Select, Shared};
 use super::delivery::{Delivery, DeliveryTag, Settle};
 use super::ids::{ChannelId, ConsumerId, RequestId};
 use super::publishes::PublishData;
+use super::queue_types::IsQuorum;
 use crate::config::ConfirmOptions;
 use crate::error::{CloseCause, Closed, UsageError};
 
@@ -249,7 +250,8 @@ impl<P: PublishData> ChannelView<'_, P> {
 
     /// Returns until when the broker may hold back the settlements that it has just read.
     pub(crate) fn pause_after_flush(&mut self, now: Instant) -> Option<Instant> {
-        let end: Option<Instant> = self.channel.settlements.pause_after_flush(now);
+        let unconfirmed: u64 = self.channel.max_unconfirmed();
+        let end: Option<Instant> = self.channel.settlements.pause_after_flush(now, unconfirmed);
         end.filter(|_| self.shared.broker.holds_back_settlements)
     }
 
@@ -262,6 +264,11 @@ impl<P: PublishData> ChannelView<'_, P> {
     }
 
     // ----- consuming -----
+
+    /// Records the type of a queue that no reply on this connection has shown.
+    pub(crate) fn note_quorum_queue(&mut self, queue: &ShortStr<'_>) {
+        self.shared.queue_types.set(queue, IsQuorum::Yes);
+    }
 
     /// Acks, nacks or rejects a delivery. A delivery can be settled only once.
     ///

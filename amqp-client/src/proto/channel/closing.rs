@@ -95,7 +95,17 @@ impl<P: PublishData> Channel<P> {
         {
             return Some(Wait::Reply);
         }
-        (needs_care && self.settlements.may_be_held_back()).then_some(Wait::Pause)
+        (needs_care && self.needs_pause(shared)).then_some(Wait::Pause)
+    }
+
+    fn needs_pause(&self, shared: &Shared<P>) -> bool {
+        self.settlements
+            .may_be_held_back(self.max_unconfirmed(), &shared.broker)
+    }
+
+    /// Whether the program has closed the channel, and a pause has kept its number in use.
+    pub(in crate::proto) fn closes_after_pause(&self, shared: &Shared<P>) -> bool {
+        matches!(self.life, Life::Draining | Life::Closing) && self.needs_pause(shared)
     }
 
     /// Returns what the present state waits for, if that wait needs a timeout. Confirms have their own.

@@ -10,6 +10,7 @@ use crate::proto::delivery::Delivery;
 use crate::proto::delivery::Settle;
 use crate::proto::ids::{ConsumerId, RequestId};
 use crate::proto::publishes::PublishData;
+use crate::proto::queue_types::IsQuorum;
 use crate::proto::rpc::Rpc;
 
 impl<P: PublishData> Channel<P> {
@@ -22,13 +23,24 @@ impl<P: PublishData> Channel<P> {
         prefetch: Option<u16>,
         shared: &mut Shared<P>,
     ) {
-        self.queue(self.consume_rpc(Some(request), consume, prefetch), shared);
+        let consumer: Consumer = self.new_consumer(consume, shared);
+        let rpc: Rpc = self.consume_rpc(Some(request), consume, consumer, prefetch);
+        self.queue(rpc, shared);
+    }
+
+    fn new_consumer(&mut self, consume: &basic::Consume<'_>, shared: &Shared<P>) -> Consumer {
+        let is_quorum: IsQuorum = shared.queue_types.is_quorum(&consume.queue);
+        if !consume.no_ack {
+            self.settlements.read_from(&consume.queue, is_quorum);
+        }
+        Consumer::new(consume, is_quorum)
     }
 
     fn consume_rpc(
         &self,
         request: Option<RequestId>,
         consume: &basic::Consume<'_>,
+        consumer: Consumer,
         prefetch: Option<u16>,
     ) -> Rpc {
         let consume = basic::Consume {
@@ -38,7 +50,7 @@ impl<P: PublishData> Channel<P> {
         Rpc {
             consumer_tag: consume.consumer_tag.clone().into_owned(),
             prefetch,
-            consumer: Some(Consumer::new(&consume)),
+            consumer: Some(consumer),
             ..self.rpc(request, &consume, consume.no_ack)
         }
     }
@@ -52,15 +64,16 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) {
         let tag = consume.consumer_tag.clone().into_owned();
+        let consumer: Consumer = self.new_consumer(consume, shared);
         // Only a consume-ok separates its deliveries from those of an earlier consumer with the tag.
         if self.consumers.ended(tag.as_bytes()).is_some()
             || self.rpcs.last_for_consumer(&tag).is_some()
         {
-            let mut rpc: Rpc = self.consume_rpc(None, consume, prefetch);
+            let mut rpc: Rpc = self.consume_rpc(None, consume, consumer, prefetch);
             rpc.no_wait_id = Some(id);
             return self.queue(rpc, shared);
         }
-        self.consumers.start(tag, Consumer::new(consume), Some(id));
+        self.consumers.start(tag, consumer, Some(id));
         self.send_prefetch(prefetch, shared);
         self.send(consume, shared);
     }
@@ -120,6 +133,8 @@ impl<P: PublishData> Channel<P> {
         get: &basic::Get<'_>,
         shared: &mut Shared<P>,
     ) {
+        let is_quorum: IsQuorum = shared.queue_types.is_quorum(&get.queue);
+        self.settlements.read_from(&get.queue, is_quorum);
         let rpc = self.rpc(Some(request), get, get.no_ack);
         self.queue(rpc, shared);
     }
@@ -210,7 +225,7 @@ impl<P: PublishData> Channel<P> {
 
     #[inline]
     fn ack_at_next_write(&mut self, delivery_tag: u64, shared: &mut Shared<P>) {
-        self.settlements.count();
+        self.settlements.count(Settle::Ack, &shared.broker);
         self.acks.push(delivery_tag, self.joinable_below());
         if self.acks.is_full() {
             self.send_acks(shared);
@@ -284,7 +299,7 @@ impl<P: PublishData> Channel<P> {
         how: Settle,
         shared: &mut Shared<P>,
     ) {
-        self.settlements.count();
+        self.settlements.count(how, &shared.broker);
         match how {
             Settle::Ack => {
                 let ack = basic::Ack {

@@ -10,7 +10,7 @@ use super::{Channel, Mode, Shared};
 use crate::error::{RequestError, Violation};
 use crate::message::{Message, Publication, RETURN_NUMBER};
 use crate::outcome::{FollowedBy, Returned};
-use crate::proto::delivery::{Delivery, DeliveryHead, DeliveryTag, Origin, short};
+use crate::proto::delivery::{Delivery, DeliveryHead, DeliveryTag, Origin, Settle, short};
 use crate::proto::event::{Event, Reply};
 use crate::proto::publishes::{IncomingReturn, PublishData, ReturnOf};
 
@@ -242,7 +242,8 @@ impl<P: PublishData> Channel<P> {
         {
             self.unsettled.lose_track();
         }
-        self.settlements.count();
+        self.settlements
+            .count(Settle::Nack { requeue: true }, &shared.broker);
         let nack = basic::Nack {
             delivery_tag: tag,
             requeue: true,

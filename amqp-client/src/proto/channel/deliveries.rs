@@ -126,6 +126,7 @@ impl<P: PublishData> Channel<P> {
             let is_stream: bool = needs_ack && delivery.may_be_from_stream();
             let source: Source = match is_stream {
                 true => Source::Stream,
+                false if delivery.is_from_quorum_queue() => Source::QuorumQueue,
                 false => Source::Queue,
             };
             self.consumers.set_source(id, source);
@@ -296,8 +297,11 @@ impl<P: PublishData> Channel<P> {
     /// Ends a consumer. Returns its id, unless the program has dropped it.
     fn end_consumer(&mut self, tag: &ShortStr<'_>) -> Option<ConsumerId> {
         let consumer: Consumer = self.consumers.end(tag.as_bytes())?;
-        if consumer.source == Source::Stream {
-            self.unsettled.note_stream();
+        let prefetch: u16 = self.prefetch.unwrap_or(0);
+        match consumer.source {
+            Source::Stream => self.unsettled.note_stream(),
+            Source::QuorumQueue => self.settlements.quorum_consumer_ended(prefetch),
+            Source::Unknown | Source::Queue => {}
         }
         consumer.id()
     }

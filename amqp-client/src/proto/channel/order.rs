@@ -190,8 +190,7 @@ impl<P: PublishData> Channel<P> {
         // Its reply says nothing about what is deferred.
         if self.deferred.is_empty() {
             self.uncovered.before_request = self.take_after_request();
-            self.settlements
-                .method_sent(method, self.prefetch.unwrap_or(0));
+            self.settlements.method_sent(method);
         }
         match prefetch {
             Some(count) if method == MethodId::BASIC_QOS => self.shared_prefetch = count,

@@ -183,6 +183,9 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
         let rpc = self.take_answered_rpc(method)?;
+        if let (Some(is_quorum), Method::QueueDeclareOk(ok)) = (rpc.declares, method) {
+            shared.queue_types.set(&ok.queue, is_quorum);
+        }
         self.reply_as_is(&rpc, method, shared);
         Ok(())
     }

@@ -11,6 +11,7 @@ use crate::proto::after;
 use crate::proto::buffers::Buffers;
 use crate::proto::event::Event;
 use crate::proto::handshake::Handshake;
+use crate::proto::ids::ChannelId;
 use crate::proto::publishes::PublishData;
 use crate::proto::settlements::Wait;
 
@@ -40,6 +41,15 @@ impl<P: PublishData> Connection<P> {
             }
             State::Draining { .. } | State::Closing { .. } | State::Closed(_) => {}
         }
+    }
+
+    /// The oldest channel whose number is in use only because of the pause before its close.
+    pub(crate) fn pausing_channel(&self) -> Option<ChannelId> {
+        let channels = self.channels.iter().flatten();
+        let pausing = channels.filter(|channel| channel.closes_after_pause(&self.shared));
+        pausing
+            .map(|channel| channel.id)
+            .min_by_key(|id| id.incarnation)
     }
 
     pub(super) fn close_if_drained(&mut self, now: Instant) {

@@ -9,6 +9,7 @@ use crate::proto::channel::Mode;
 use crate::proto::delivery::{DeliveryTag, Settle};
 use crate::proto::ids::RequestId;
 use crate::proto::publishes::PublishData;
+use crate::proto::queue_types::IsQuorum;
 
 impl<P: PublishData> ChannelView<'_, P> {
     /// Sends a method that has a reply, as soon as all earlier ones on the channel have been answered. The reply arrives
@@ -49,6 +50,10 @@ impl<P: PublishData> ChannelView<'_, P> {
                 return self.cancel(request, it.consumer_tag.into_owned());
             }
             (Some(Method::BasicGet(get)), _) => return self.get(request, &get),
+            (Some(Method::QueueDeclare(declare)), _) => {
+                self.channel.declare_queue(request, &declare, self.shared);
+                return Ok(());
+            }
             (Some(Method::BasicQos(qos)), _) if qos.global && qos.prefetch_size == 0 => {
                 return self.set_shared_prefetch(request, qos.prefetch_count);
             }
@@ -117,6 +122,10 @@ impl<P: PublishData> ChannelView<'_, P> {
                     ..Default::default()
                 };
                 self.channel.recover(&recover, self.shared);
+            }
+            Some(Method::QueueDeclare(declare)) if IsQuorum::after(&declare) == IsQuorum::Yes => {
+                self.note_quorum_queue(&declare.queue);
+                self.channel.send(method, self.shared);
             }
             _ => self.channel.send(method, self.shared),
         }

@@ -10,6 +10,7 @@ use crate::client::consume::feed::{Acks, Inlet};
 use crate::client::consume::state::ConsumeState;
 use crate::client::consume::tx::committer::Committer;
 use crate::client::session::pool::Pool;
+use crate::declare::QueueType;
 use crate::error::{Error, ErrorKind};
 
 /// Starts a consumer on a new channel.
@@ -59,6 +60,9 @@ async fn consume_on(
     let mut sent = consume.clone();
     let name = shared.topology.name(&consume.method.queue)?;
     sent.method.queue = name.clone();
+    if shared.topology.facts(&consume.method.queue).queue_type == Some(QueueType::Quorum) {
+        channel.note_quorum_queue(&name);
+    }
     let reading = (MethodId::BASIC_CONSUME, consume.method.queue.clone());
     let mut attempt = Attempt {
         shared,
