@@ -206,6 +206,10 @@ impl State {
             let Some(slot) = self.consumers.get_mut(&consumer) else {
                 continue;
             };
+            // Before RabbitMQ 4.3, a direct reply shares its tag with the next delivery.
+            if !slot.acks {
+                continue;
+            }
             let find_tag = |delivery: &Delivery| tags.binary_search(&delivery.tag().number());
             for unread in [&mut slot.queue, &mut *slot.taken.lock()] {
                 unread.retain(|delivery| find_tag(delivery).is_err());
