@@ -457,6 +457,15 @@ impl<M> Channel<M> {
         });
     }
 
+    /// Sends each get without waiting for the replies to earlier ones. All must be alike.
+    pub(crate) fn with_pipelined_gets(self) -> Result<Self, Error> {
+        self.core.with(|view| {
+            view.pipeline_gets();
+            Ok(())
+        })?;
+        Ok(self)
+    }
+
     /// Keeps no messages for [`returns`](Self::returns), which nobody will call.
     pub(crate) fn without_returns(self) -> Self {
         self.core.discard_returns();

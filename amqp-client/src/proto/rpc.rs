@@ -14,6 +14,10 @@ use super::consumers::{Consumer, Source};
 use super::ids::{ConsumerId, RequestId};
 use super::queue_types::IsQuorum;
 
+/// The most gets that wait for their replies at a time. Their frames count towards the limit for a
+/// peer that does not read.
+const MAX_PIPELINED: usize = 1024;
+
 /// The place of a method in the order of its queue. It counts from 1, and never changes.
 pub(super) type Position = u64;
 
@@ -121,6 +125,8 @@ pub(super) struct ToSend {
     /// prefetch of the whole channel.
     pub(super) prefetch: Option<u16>,
     pub(super) frame: Vec<u8>,
+    /// Whether the next reply is the one to this method.
+    pub(super) is_alone: bool,
 }
 
 /// The state of a request when its caller abandoned it.
@@ -143,9 +149,12 @@ impl Abandoned {
 /// RabbitMQ may answer pipelined methods on one channel out of order (for example, queue.delete-ok before consume-ok).
 #[derive(Debug, Default)]
 pub(super) struct RpcQueue {
-    /// The methods in sending order. If `in_flight` is set, the first method has been sent and waits for its reply.
+    /// The methods in sending order. The first `in_flight` of them wait for their replies.
     queue: VecDeque<Rpc>,
-    in_flight: bool,
+    in_flight: usize,
+    /// Whether a basic.get need not wait for the replies to earlier gets. That is safe if they are
+    /// all alike, because any reply then suits any of them.
+    pub(super) pipelines_gets: bool,
     last_position: Position,
     /// The number of unanswered basic.qos methods that the client sent to set a consumer's prefetch. These methods are
     /// not in `queue`.
@@ -163,22 +172,31 @@ impl RpcQueue {
     /// Adds a method to the front of the queue. The client uses this to undo an abandoned request whose reply has just
     /// arrived.
     pub(super) fn push_first(&mut self, rpc: Rpc) {
-        debug_assert!(!self.in_flight, "no method is in flight after a reply");
+        debug_assert!(self.in_flight == 0, "no method is in flight after a reply");
         self.queue.push_front(rpc);
     }
 
-    /// Returns the method to send now. `None` while an earlier method is unanswered.
+    /// Returns the method to send now. `None` while it has to wait for an earlier reply.
     pub(super) fn next(&mut self) -> Option<ToSend> {
-        if self.in_flight {
+        if self.in_flight > 0 && !self.can_pipeline() {
             return None;
         }
-        let front = self.queue.front_mut()?;
-        self.in_flight = true;
+        let next: &mut Rpc = self.queue.get_mut(self.in_flight)?;
+        self.in_flight += 1;
         Some(ToSend {
-            method: front.method,
-            prefetch: front.prefetch,
-            frame: std::mem::take(&mut front.frame),
+            method: next.method,
+            prefetch: next.prefetch,
+            frame: std::mem::take(&mut next.frame),
+            is_alone: self.in_flight == 1,
         })
+    }
+
+    fn can_pipeline(&self) -> bool {
+        let is_get = |rpc: &Rpc| rpc.method == MethodId::BASIC_GET;
+        self.pipelines_gets
+            && self.in_flight < MAX_PIPELINED
+            && self.awaited().is_some_and(is_get)
+            && self.unsent().next().is_some_and(is_get)
     }
 
     /// Records that the client sends `count` basic.qos methods to set a consumer's prefetch.
@@ -199,7 +217,7 @@ impl RpcQueue {
 
     /// Returns the method that has been sent and is waiting for its reply.
     pub(super) fn awaited(&self) -> Option<&Rpc> {
-        self.queue.front().filter(|_| self.in_flight)
+        self.queue.front().filter(|_| self.in_flight > 0)
     }
 
     /// Like [`awaited`](Self::awaited), unless that method has named another consumer tag.
@@ -244,14 +262,14 @@ impl RpcQueue {
         self.queue.iter().filter(ends).count()
     }
 
-    /// Whether a method waits for the reply to an earlier one.
+    /// Whether a method may be waiting for the reply to an earlier one.
     #[inline]
     pub(super) fn has_unsent(&self) -> bool {
         self.queue.len() > 1
     }
 
     fn unsent(&self) -> impl DoubleEndedIterator<Item = &Rpc> {
-        self.queue.iter().skip(self.in_flight.into())
+        self.queue.iter().skip(self.in_flight)
     }
 
     /// The position of the next method to send. All methods before it were sent or abandoned.
@@ -281,7 +299,7 @@ impl RpcQueue {
         if !expected {
             return None;
         }
-        self.in_flight = false;
+        self.in_flight -= 1;
         self.queue.pop_front()
     }
 
@@ -298,7 +316,7 @@ impl RpcQueue {
         let rpc = self.queue.get_mut(index)?;
         // A basic.cancel stays queued even if it is unsent. The client may rely on this cancel to stop a dropped
         // consumer, or to free the tag for a later basic.consume.
-        if (index == 0 && self.in_flight) || rpc.is_cancel() {
+        if index < self.in_flight || rpc.is_cancel() {
             rpc.request = None;
             return Some(Abandoned::Unanswered(rpc.method));
         }
@@ -334,7 +352,7 @@ impl RpcQueue {
 
     /// Removes all methods. Returns the requests that wait for a reply, with their methods.
     pub(super) fn fail_all(&mut self) -> impl Iterator<Item = (RequestId, MethodId)> + use<> {
-        self.in_flight = false;
+        self.in_flight = 0;
         std::mem::take(&mut self.queue)
             .into_iter()
             .filter_map(|rpc| Some((rpc.request?, rpc.method)))

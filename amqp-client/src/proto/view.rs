@@ -181,6 +181,11 @@ impl<P: PublishData> ChannelView<'_, P> {
         Ok(())
     }
 
+    /// Sends each get without waiting for the replies to earlier ones. All must be alike.
+    pub(crate) fn pipeline_gets(&mut self) {
+        self.channel.pipeline_gets();
+    }
+
     /// Puts the channel in confirm mode. The channel refuses publishes until the reply arrives.
     ///
     /// # Errors

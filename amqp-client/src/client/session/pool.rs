@@ -114,7 +114,7 @@ impl Pool {
         let slot: Arc<Slot<Channel>> = self.slot_for_gets(queue);
         let pool: Arc<Pool> = self.clone();
         let is_open = |channel: &Channel| channel.close_reason().is_none();
-        let open = || async move { pool.channel().await };
+        let open = || async move { pool.channel().await?.with_pipelined_gets() };
         let channel: Channel = slot.get(&self.runtime, is_open, open).await?.share();
         Ok((slot, channel))
     }

@@ -139,6 +139,10 @@ impl<P: PublishData> Channel<P> {
         self.queue(rpc, shared);
     }
 
+    pub(in crate::proto) fn pipeline_gets(&mut self) {
+        self.rpcs.pipelines_gets = true;
+    }
+
     /// Refuses basic.recover if it would hit the deliveries of a stream.
     pub(in crate::proto) fn check_recover(&self, shared: &Shared<P>) -> Result<(), UsageError> {
         let has_stream: bool = self.rpcs.starts_a_stream_consumer()

@@ -178,18 +178,24 @@ impl<P: PublishData> Channel<P> {
 
     /// Sends the next request unless one waits for its reply, and what was deferred behind it.
     pub(super) fn send_next_rpc(&mut self, shared: &mut Shared<P>) {
-        let Some(ToSend {
+        while let Some(next) = self.rpcs.next() {
+            self.send_rpc(next, shared);
+        }
+    }
+
+    fn send_rpc(&mut self, rpc: ToSend, shared: &mut Shared<P>) {
+        let ToSend {
             method,
             frame,
             prefetch,
-        }) = self.rpcs.next()
-        else {
-            return;
-        };
+            is_alone,
+        } = rpc;
         self.send_acks(shared);
         // Its reply says nothing about what is deferred.
         if self.deferred.is_empty() {
-            self.uncovered.before_request = self.take_after_request();
+            if is_alone {
+                self.uncovered.before_request = self.take_after_request();
+            }
             self.settlements.method_sent(method);
         }
         match prefetch {
