@@ -88,6 +88,23 @@ impl ChannelCore {
             .with(|state| state.cancel_once(self.id(), consumer, tag));
     }
 
+    /// Cancels a consumer if its channel has so many unsettled deliveries, or has ended. The lock
+    /// keeps any ack from coming between the count and the cancel.
+    pub(crate) fn cancel_if_unsettled(
+        &self,
+        consumer: ConsumerId,
+        tag: ShortStr<'static>,
+        deliveries: usize,
+    ) -> bool {
+        self.shared().with(|state| {
+            if matches!(state.conn.channel(self.id()), Ok(view) if view.unsettled() < deliveries) {
+                return false;
+            }
+            state.cancel_once(self.id(), consumer, tag);
+            true
+        })
+    }
+
     /// Returns the next delivery, and moves further deliveries to the consumer's [`DeliveryBatch`] buffer,
     /// which must be empty.
     pub(crate) fn poll_deliveries(

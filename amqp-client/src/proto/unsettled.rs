@@ -79,6 +79,10 @@ impl Unsettled {
         self.tags.iter_after(0).map(|(tag, ())| tag)
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.tags.len()
+    }
+
     pub(super) fn contains(&self, tag: u64) -> bool {
         self.tags.contains(tag)
     }

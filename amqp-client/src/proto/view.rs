@@ -275,6 +275,11 @@ impl<P: PublishData> ChannelView<'_, P> {
         self.shared.queue_types.set(queue, IsQuorum::Yes);
     }
 
+    /// The number of deliveries that have arrived and are not settled.
+    pub(crate) fn unsettled(&self) -> usize {
+        self.channel.unsettled.len()
+    }
+
     /// Acks, nacks or rejects a delivery. A delivery can be settled only once.
     ///
     /// Acks that wait for the same [write](super::Connection::poll_transmit) become one frame with `multiple`, up to

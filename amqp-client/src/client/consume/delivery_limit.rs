@@ -2,7 +2,9 @@
 //!
 //! Whatever ends consumers again and again would take all prefetched messages to their delivery
 //! limit. Once they have used up half of it, the subscription therefore becomes *careful*: it
-//! prefetches only what the application asks for, until a message arrives for the first time.
+//! prefetches only what the application keeps up with, until a message arrives for the first time.
+
+use std::time::Duration;
 
 use super::feed::Source;
 use super::state::ConsumeState;
@@ -11,6 +13,15 @@ use crate::error::OneLine;
 
 /// The delivery limit of RabbitMQ 4, unless the queue or a policy sets another one.
 const DEFAULT_DELIVERY_LIMIT: u64 = 20;
+
+/// A slower reader gains little from a higher prefetch, and could run into the consumer timeout.
+const QUICK: Duration = Duration::from_millis(200);
+
+/// Whether the ack of a message speaks for prefetching more of its kind: it has come quickly, and
+/// the message would have survived one more fault.
+pub(super) fn allows_more(held_for: Duration, delivery_count: u64, facts: QueueFacts) -> bool {
+    held_for < QUICK && delivery_count < facts.delivery_limit.unwrap_or(DEFAULT_DELIVERY_LIMIT)
+}
 
 /// Whether the unread deliveries of a consumer that has ended call for care.
 pub(super) fn endangers(source: &Source, facts: QueueFacts) -> bool {

@@ -25,8 +25,8 @@ use crate::driver::Unread;
 const GRACE: Duration = Duration::from_secs(1);
 
 /// How long a queue with a backlog gets to fill the prefetch limit. The broker does not say that it has no more to
-/// send. If the time is too short, only the order suffers.
-const REFILL: Duration = Duration::from_millis(500);
+/// send. If the time is too short, the cancel can cross deliveries or change their order.
+pub(super) const REFILL: Duration = Duration::from_millis(500);
 
 /// Ends the last consumer of a subscription that has stopped. `facts` are those of its queue.
 pub(super) async fn end(shared: &ConsumeState, feed: &Feed, source: &Source, facts: QueueFacts) {

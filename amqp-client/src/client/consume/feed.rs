@@ -240,7 +240,7 @@ impl Feed {
     /// Whether the application expects deliveries, but has no consumer that can get them.
     pub(in crate::client) fn lacks_consumer(&self) -> bool {
         match self.phase() {
-            Phase::Starting | Phase::Changing | Phase::HandingOver => false,
+            Phase::Starting | Phase::Filling | Phase::Changing | Phase::HandingOver => false,
             Phase::Checking | Phase::Active => !self.has_consumer(),
             Phase::Waiting | Phase::Emptying | Phase::Resuming => true,
             Phase::Stopping(cause) | Phase::Released(cause) | Phase::Ended(cause) => {

@@ -17,7 +17,8 @@
 //!
 //! A subscription reads from one consumer at a time, its *current* one. The application may still
 //! hold deliveries of earlier ones, and the [`Window`] counts them all. On a stream, a successor
-//! is `Accepted` straight from `Active`.
+//! is `Accepted` straight from `Active`. Near the delivery limit, `ChangeDue` leads from `Active` to
+//! `Filling`, and the change begins from there.
 
 use super::window::{ConsumerKey, Window};
 
@@ -30,6 +31,8 @@ pub(super) enum Phase {
     /// The stream does not have the message at which the consumer is to resume, or not yet.
     Waiting,
     Active,
+    /// Nothing is handed out, so that the prefetch limit fills and no delivery crosses the cancel.
+    Filling,
     /// The consumer is cancelled in favour of a successor. Its unread deliveries come first.
     Changing,
     /// Those deliveries are read, and the successor is about to take over.
@@ -62,6 +65,7 @@ pub(super) enum Trigger {
     Accepted(ConsumerKey),
     OffsetMissing,
     Checked,
+    ChangeDue,
     ChangeBegun,
     ConsumerEnded,
     /// The application has found the end of the current consumer's deliveries.
@@ -89,17 +93,19 @@ impl Phase {
             (_, Trigger::Accepted(_)) => Checking,
             (Checking, Trigger::OffsetMissing) => Waiting,
             (Checking | Waiting, Trigger::Checked) => Active,
-            (Active, Trigger::ChangeBegun) => Changing,
+            (Active, Trigger::ChangeDue) => Filling,
+            (Active | Filling, Trigger::ChangeBegun) => Changing,
             (Changing, Trigger::ReadOut) => HandingOver,
             (Active | Changing, Trigger::ConsumerEnded) => Emptying,
             // The application can find the end of a consumer before the owner does.
-            (Active | Emptying, Trigger::ReadOut)
+            (Active | Filling | Emptying, Trigger::ReadOut)
             | (HandingOver, Trigger::ConsumerEnded)
             | (_, Trigger::Interrupted) => Resuming,
             (
                 _,
                 Trigger::OffsetMissing
                 | Trigger::Checked
+                | Trigger::ChangeDue
                 | Trigger::ChangeBegun
                 | Trigger::ConsumerEnded
                 | Trigger::ReadOut
@@ -166,7 +172,7 @@ impl Life {
         self.phase = self.phase.next(trigger);
         self.current = match (self.phase, trigger) {
             (Phase::Checking, Trigger::Accepted(consumer)) => Some(consumer),
-            (Phase::Checking | Phase::Waiting, _) => self.current,
+            (Phase::Checking | Phase::Waiting | Phase::Filling, _) => self.current,
             (phase, _) => self.current.filter(|_| phase.hands_out()),
         };
     }

@@ -5,7 +5,8 @@
 //!
 //! A consumer may get a lower limit than the application has asked for, to protect messages. That
 //! limit doubles whenever the application holds all it allows and asks for more, so a program that
-//! collects a batch is never starved.
+//! collects a batch is never starved. Near the delivery limit, it also doubles when a fast reader
+//! has worked it off and has to wait. A fault then hits about as many messages as were just handled.
 
 use slab::Slab;
 
@@ -43,6 +44,8 @@ struct Tally {
     /// The highest delivery count among those that are too large.
     highest_too_large: Option<u64>,
     acked: u64,
+    /// The acks that speak for a higher limit near the delivery limit.
+    quick_acks: u64,
 }
 
 /// What the deliveries of a consumer are worth, in the order in which that can change.
@@ -106,7 +109,8 @@ impl Window {
     /// consumer.
     pub(super) fn ask_for_more(&mut self, key: ConsumerKey) -> bool {
         let tally: &Tally = &self.consumers[key.0];
-        if self.room(key).is_none_or(|room| tally.held < room) || self.is_full(tally) {
+        let is_enough = |room: u64| tally.held < room && tally.quick_acks < room;
+        if self.room(key).is_none_or(is_enough) || self.is_full(tally) {
             return false;
         }
         let prefetch: u16 = tally.prefetch;
@@ -182,6 +186,11 @@ impl Window {
         self.consumers[key.0].held
     }
 
+    /// The valid deliveries that the application holds of the other consumers.
+    pub(super) fn held_of_others(&self, key: ConsumerKey) -> u64 {
+        self.held.saturating_sub(self.held_of(key))
+    }
+
     pub(super) fn has_acked(&self, key: ConsumerKey) -> bool {
         self.consumers[key.0].acked > 0
     }
@@ -218,6 +227,10 @@ impl Window {
     #[inline]
     pub(super) fn count_ack(&mut self, key: ConsumerKey) {
         self.consumers[key.0].acked += 1;
+    }
+
+    pub(super) fn count_quick_ack(&mut self, key: ConsumerKey) {
+        self.consumers[key.0].quick_acks += 1;
     }
 
     /// Counts a delivery that was dropped unsettled. Returns whether the broker still waits for it.

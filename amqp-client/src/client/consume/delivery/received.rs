@@ -120,14 +120,27 @@ impl Received {
             Settled::ComesAgain
         };
         (self.client.recorder).settle(self.since.elapsed(), progress.failure);
+        let is_acked: bool = (verdict, settled) == (Verdict::Ack, Settled::Sent);
+        if is_acked && self.source.is_near_limit {
+            self.note_ack_near_limit();
+        }
         // This comes last, because the owner may cancel the consumer and close the channel at once.
         self.source.feed.step(|life| {
-            if (verdict, settled) == (Verdict::Ack, Settled::Sent) {
+            if is_acked {
                 life.window.count_ack(self.source.key);
             }
             life.release(self.source.key)
         });
         settled
+    }
+
+    #[cold]
+    fn note_ack_near_limit(&self) {
+        let facts: QueueFacts = self.client.topology.facts(self.queue());
+        if delivery_limit::allows_more(self.since.elapsed(), self.message.delivery_count(), facts) {
+            let Source { feed, key, .. } = &*self.source;
+            feed.change(|life| life.window.count_quick_ack(*key));
+        }
     }
 
     #[cold]

@@ -30,6 +30,8 @@ pub(in crate::client::consume) struct Source {
     inlet: Inlet,
     pub(in crate::client::consume) key: ConsumerKey,
     pub(in crate::client::consume) feed: Arc<Feed>,
+    /// Whether the consumer has started while messages were near their delivery limit.
+    pub(in crate::client::consume) is_near_limit: bool,
     /// Is used only if the queue may be a stream.
     pub(in crate::client::consume) track: Track,
     /// Keeps the changes of the running consumer's prefetch limit in order.
@@ -44,6 +46,7 @@ impl Source {
     ) -> Arc<Self> {
         Arc::new(Source {
             key: feed.change(|life| life.window.add(inlet.consume.prefetch)),
+            is_near_limit: feed.read(|life| life.window.is_careful()),
             inlet,
             feed: feed.clone(),
             track,

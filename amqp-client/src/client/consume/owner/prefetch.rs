@@ -180,9 +180,11 @@ impl Owner {
         if overlaps && !self.start_successor(old).await {
             return None;
         }
+        if old.is_near_limit && old.broker.counts_requeues {
+            self.cancel_when_full(old, consumer).await;
+        }
         self.feed.advance(Trigger::ChangeBegun);
-        // This fails only if the channel has ended, and the consumer with it.
-        let _ = consumer.start_cancel();
+        consumer.cancel_once();
         match timeout(self.shared.options.call_deadline(), consumer.ended()).await {
             Ok(ConsumerEnd::Cancelled) => {}
             Ok(end) => return Some(Step::Ended(end)),
@@ -201,6 +203,33 @@ impl Owner {
             None if self.pool.connection.is_open() => Step::Restart,
             None => Step::Ended(ConsumerEnd::Cancelled),
         })
+    }
+
+    /// Cancels a consumer at a moment when its prefetch limit is full, because a delivery that
+    /// crosses the cancel counts as failed. Gives up if the queue has too few messages for that.
+    async fn cancel_when_full(&self, old: &Source, consumer: &Consumer) {
+        self.feed.advance(Trigger::ChangeDue);
+        let held = || self.feed.read(|life| life.window.held_of(old.key));
+        loop {
+            let before: u64 = held();
+            let cancel = consumer.cancel_when_unsettled(self.unsettled_when_full(old));
+            // Each settlement fetches another delivery, which gets the whole time too.
+            if timeout(ending::REFILL, cancel).await.is_ok() || held() == before {
+                return;
+            }
+        }
+    }
+
+    /// How many unsettled deliveries on its channel prove that a consumer's limit is full.
+    fn unsettled_when_full(&self, source: &Source) -> usize {
+        let limit = |source: &Source| usize::from(source.consume.prefetch);
+        if self.feed.acks == Acks::Plain {
+            return limit(source);
+        }
+        let earlier: u64 = self
+            .feed
+            .read(|life| life.window.held_of_others(source.key));
+        earlier as usize + limit(source) + self.changes.successor.as_deref().map_or(0, limit)
     }
 
     async fn start_successor(&mut self, old: &Source) -> bool {
@@ -245,7 +274,10 @@ impl Owner {
     /// Makes `next` the source of the subscription.
     pub(super) fn hand_over(&mut self, source: &mut Arc<Source>, next: Arc<Source>) {
         self.feed.accept(&next);
-        self.changes.not_before = Some(Instant::now() + INTERVAL);
+        // A limit can double only a few times.
+        let has_doubled: bool =
+            next.is_near_limit && next.consume.prefetch > source.consume.prefetch;
+        self.changes.not_before = (!has_doubled).then(|| Instant::now() + INTERVAL);
         self.changes.backoff.reset();
         let old = std::mem::replace(source, next);
         if self.feed.is_stream() {
