@@ -164,6 +164,20 @@ impl ChannelCore {
         self.shared().read(|state| state.stalls(consumer))
     }
 
+    pub(crate) fn poll_stalled(&self, consumer: ConsumerId, cx: &mut Context<'_>) -> Poll<()> {
+        self.shared()
+            .poll(cx, |state, wakeup| state.poll_stalled(consumer, wakeup))
+    }
+
+    pub(crate) fn has_others_waiting(&self, consumer: ConsumerId) -> bool {
+        self.shared()
+            .read(|state| state.has_others_waiting(consumer))
+    }
+
+    pub(crate) fn requeue_overflow(&self, consumer: ConsumerId) {
+        self.shared().with(|state| state.requeue_overflow(consumer));
+    }
+
     pub(crate) fn why_unconfirmed(&self) -> UnknownReason {
         self.shared().read(State::why_unconfirmed)
     }

@@ -43,6 +43,21 @@ impl Consumer {
         self.core.stalls(self.id)
     }
 
+    /// Waits until the consumer [stalls](Self::stalls). The same task may also wait for its end.
+    pub(crate) async fn stalled(&self) {
+        poll_fn(|cx| self.core.poll_stalled(self.id, cx)).await;
+    }
+
+    /// Whether another consumer or a call needs the connection too.
+    pub(crate) fn holds_up_others(&self) -> bool {
+        self.core.has_others_waiting(self.id)
+    }
+
+    /// Once the buffer of this cancelled consumer is full, requeues all that follows.
+    pub(crate) fn requeue_overflow(&self) {
+        self.core.requeue_overflow(self.id);
+    }
+
     /// Cancels a consumer that nobody reads any more, once. Whenever its buffer is full, that is
     /// emptied, so that cancel-ok can arrive.
     pub(crate) fn stop(&self) {

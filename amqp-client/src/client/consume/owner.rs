@@ -2,6 +2,7 @@
 
 mod exclusive;
 mod prefetch;
+mod stall;
 
 use std::sync::Arc;
 
@@ -228,12 +229,16 @@ impl Owner {
         let Some(consumer) = &source.consumer else {
             return Step::Restart;
         };
+        let can_end_stall: bool = self.can_end_stall(source);
         loop {
             tokio::select! {
                 biased;
                 end = consumer.ended() => return Step::Ended(end),
                 closed = prefetch::lost(&mut self.retired) => return Step::Ended(ConsumerEnd::ChannelClosed(closed)),
                 () = self.changes.due(&self.feed) => {}
+                () = stall::harms_others(source, consumer, self.facts), if can_end_stall => {
+                    return self.end_stall(source, consumer).await;
+                }
                 never = self.bookmark.watch(&self.shared, &self.pool) => match never {},
             }
             if let Some(step) = self.change_prefetch(source, consumer).await {

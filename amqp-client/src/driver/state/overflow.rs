@@ -42,6 +42,8 @@ pub(super) enum WhenFull {
     #[default]
     Stall,
     CloseChannel,
+    /// The buffer stays as it is, and later deliveries go back to their queue.
+    RequeueTheRest,
     /// Nobody will read the buffer.
     Empty,
 }
@@ -84,6 +86,7 @@ impl State {
             WhenFull::Stall if self.stalling.contains(&consumer) => {}
             WhenFull::Stall => {
                 self.stalling.push(consumer);
+                self.later.wake(slot.watcher.take());
                 if slot.stalled_at.replace(slot.queue.len()).is_none() {
                     self.emit_event(Level::WARN, Event::Stalled { channel });
                 }
@@ -92,6 +95,11 @@ impl State {
                 if let Ok(mut view) = self.conn.channel(channel) {
                     let cause = CloseCause::ConsumerOverflow { budget };
                     view.close_because(ReplyCode::RESOURCE_ERROR, cause);
+                }
+            }
+            WhenFull::RequeueTheRest => {
+                if let Ok(mut view) = self.conn.channel(channel) {
+                    view.forget_consumer(consumer);
                 }
             }
             WhenFull::Empty if slot.acks => self.give_back(consumer),

@@ -27,6 +27,31 @@ impl State {
         self.stalling.contains(&consumer)
     }
 
+    pub(in crate::driver) fn poll_stalled(
+        &mut self,
+        consumer: ConsumerId,
+        wakeup: &mut Wakeup<'_>,
+    ) -> Poll<()> {
+        if self.stalls(consumer) {
+            return Poll::Ready(());
+        }
+        if let Some(slot) = self.consumers.get_mut(&consumer) {
+            wakeup.store(&mut slot.watcher, &mut self.later);
+        }
+        Poll::Pending
+    }
+
+    /// Whether a call waits for its reply, or another consumer for deliveries.
+    pub(in crate::driver) fn has_others_waiting(&self, consumer: ConsumerId) -> bool {
+        let mut consumers = self.consumers.iter();
+        !self.requests.is_empty()
+            || consumers.any(|(id, slot)| *id != consumer && slot.end.is_none())
+    }
+
+    pub(in crate::driver) fn requeue_overflow(&mut self, consumer: ConsumerId) {
+        self.stall_no_more(consumer, WhenFull::RequeueTheRest);
+    }
+
     /// Records that nobody reads the consumer any more. Returns `false` if that was known.
     pub(in crate::driver) fn stop_reading(&mut self, consumer: ConsumerId) -> bool {
         let slot = self.consumers.get(&consumer);

@@ -91,7 +91,7 @@ pub(in crate::client::consume) fn can_replace_consumer(shared: &ConsumeState, fe
 }
 
 /// Whether the broker may delete the queue when it has no consumer. No method tells, so only the topology can say no.
-fn may_be_auto_delete(facts: QueueFacts) -> bool {
+pub(super) fn may_be_auto_delete(facts: QueueFacts) -> bool {
     facts.auto_delete || !facts.is_described
 }
 
@@ -122,12 +122,8 @@ impl Owner {
         if !ended.needs_acks() || !can_replace_consumer(&self.shared, &self.feed) {
             return;
         }
-        if let Some(consumer) = &ended.consumer
-            && let Some(buffered) = consumer.unread().stalled_at
-        {
-            let fitting: u16 =
-                Consume::DEFAULT_PREFETCH.min(buffered.try_into().unwrap_or(u16::MAX));
-            self.feed.change(|life| life.window.set_fitting(fitting));
+        if let Some(consumer) = &ended.consumer {
+            self.limit_after_stall(consumer);
         }
         if delivery_limit::endangers(ended, self.facts) {
             self.feed.change(|life| life.window.begin_care());
@@ -190,19 +186,29 @@ impl Owner {
             Ok(end) => return Some(Step::Ended(end)),
             Err(_) => return Some(Step::Restart),
         }
-        if !overlaps && !self.start_successor(old).await {
+        self.ensure_successor(old).await;
+        Some(self.finish_change(old, consumer).await)
+    }
+
+    /// Starts the successor of a cancelled consumer, unless it has one.
+    pub(super) async fn ensure_successor(&mut self, old: &Source) {
+        if self.changes.successor.is_none() && !self.start_successor(old).await {
             self.feed.advance(Trigger::ConsumerEnded);
         }
+    }
+
+    /// Lets the application read what a cancelled consumer has left.
+    pub(super) async fn finish_change(&mut self, old: &Source, consumer: &Consumer) -> Step {
         if consumer.unread().count > 0
             && let Err(end) = self.until_read(old).await
         {
-            return Some(Step::Ended(end));
+            return Step::Ended(end);
         }
-        Some(match self.changes.successor.take() {
+        match self.changes.successor.take() {
             Some(successor) => Step::Successor(successor),
             None if self.pool.connection.is_open() => Step::Restart,
             None => Step::Ended(ConsumerEnd::Cancelled),
-        })
+        }
     }
 
     /// Cancels a consumer at a moment when its prefetch limit is full, because a delivery that
