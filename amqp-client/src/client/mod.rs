@@ -311,9 +311,9 @@ impl Client {
     /// RabbitMQ 4.3 a quorum queue counts each unread message against its delivery limit. For a steady flow,
     /// [`consume`](Self::consume) is much faster.
     ///
-    /// The unsettled deliveries from one queue share a channel, so you can hold any number of them. Concurrent calls
-    /// do not wait for each other's replies. If you drop a delivery,
-    /// the message goes back to the queue as a failed delivery.
+    /// The unsettled deliveries from one queue share a channel, so you can hold any number of them.
+    /// Concurrent calls do not wait for each other, and use up to eight channels. If you drop a
+    /// delivery, the message goes back to the queue as a failed delivery.
     ///
     /// # Errors
     /// Fails if the client is closed or does not connect in time, if the queue does not exist, or if it is a quorum

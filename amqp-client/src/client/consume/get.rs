@@ -1,7 +1,6 @@
 //! Takes one message from a queue.
 //!
-//! The gets from a queue share a channel while any of their messages is unsettled. Each queue has
-//! its own, because a get that fails closes the channel.
+//! Later gets from the queue share the channel while any of its messages is unsettled.
 
 use std::sync::Arc;
 
@@ -13,12 +12,11 @@ use super::feed::{Acks, Feed, Inlet, Source};
 use super::state::ConsumeState;
 use super::stream::position::Track;
 use crate::api::{Channel, Consume};
-use crate::client::session::lazy::Slot;
-use crate::client::session::pool::Pool;
+use crate::client::session::pool::{GetCall, GetChannel, Pool};
 use crate::error::{Error, ErrorKind, UsageError};
 
 /// One use of the shared channel.
-type Share = Arc<Slot<Channel>>;
+type Share = Arc<GetChannel>;
 
 pub(in crate::client) async fn get(
     shared: &Arc<ConsumeState>,
@@ -37,18 +35,18 @@ pub(in crate::client) async fn get(
             return Err(shared.connections.why_closed());
         }
         let name: ShortStr<'static> = shared.topology.name(queue)?;
-        let (share, channel): (Share, Channel) = pool.channel_for_gets(&name).await?;
-        let get = channel.get(name.clone());
+        let call: GetCall = pool.channel_for_get(&name).await?;
+        let get = call.channel.get(name.clone());
         let quarantine = &shared.connections.quarantine;
         match quarantine
             .watch(reading.clone(), name, &pool.connection, get)
             .await
         {
             Err(error) if error.kind() == ErrorKind::MessageTooLarge => {
-                keep_open(shared, share, channel);
+                keep_open(shared, call.share, call.channel);
                 Err(error)
             }
-            got => Ok((share, channel, pool.connection.broker(), got?)),
+            got => Ok((call.share, call.channel, pool.connection.broker(), got?)),
         }
     };
     let (share, channel, broker, got) = shared.read_queue(reading, attempt).await?;

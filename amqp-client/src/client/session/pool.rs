@@ -2,27 +2,28 @@
 //!
 //! This file opens channels, and lets callers wait while the connection has no free one.
 
+mod gets;
 mod lease;
 mod publishing;
 mod shared;
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use amqp_codec::ShortStr;
-use parking_lot::Mutex;
 use tokio::runtime;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
+use self::gets::GetChannels;
+pub(in crate::client) use self::gets::{GetCall, GetChannel};
 use self::lease::IdleChannels;
 pub(in crate::client) use self::lease::Lease;
 pub(in crate::client) use self::publishing::PublishChannel;
 use self::publishing::Registry;
 use self::shared::SharedChannels;
-use super::lazy::{Opening, Slot};
+use super::lazy::Opening;
 use super::low_disk::LowDisk;
 use crate::api::{Channel, Connection};
 use crate::error::{Error, UsageError};
@@ -51,8 +52,7 @@ pub(in crate::client) struct Pool {
     publishing: Arc<Registry>,
     shared: SharedChannels,
     idle: IdleChannels,
-    /// The channel for basic.get of each queue.
-    getting: Mutex<BTreeMap<ShortStr<'static>, Weak<Slot<Channel>>>>,
+    gets: GetChannels,
     /// Callers wait for a channel in the order of their arrival, separately for each [`Purpose`].
     publishing_turn: tokio::sync::Mutex<()>,
     other_turn: tokio::sync::Mutex<()>,
@@ -84,7 +84,7 @@ impl Pool {
             publishing: Arc::default(),
             shared: SharedChannels::default(),
             idle: IdleChannels::default(),
-            getting: Mutex::default(),
+            gets: GetChannels::default(),
             publishing_turn: tokio::sync::Mutex::default(),
             other_turn: tokio::sync::Mutex::default(),
             freed: Notify::new(),
@@ -106,36 +106,12 @@ impl Pool {
         self.in_turn(Purpose::Other, start).await?.await
     }
 
-    /// Returns the channel for the gets from a queue. It is shared for as long as its slot is held.
-    pub(in crate::client) async fn channel_for_gets(
-        self: &Arc<Self>,
-        queue: &ShortStr<'static>,
-    ) -> Result<(Arc<Slot<Channel>>, Channel), Error> {
-        let slot: Arc<Slot<Channel>> = self.slot_for_gets(queue);
-        let pool: Arc<Pool> = self.clone();
-        let is_open = |channel: &Channel| channel.close_reason().is_none();
-        let open = || async move { pool.channel().await?.with_pipelined_gets() };
-        let channel: Channel = slot.get(&self.runtime, is_open, open).await?.share();
-        Ok((slot, channel))
-    }
-
     /// Closes the channels that a burst has left behind. `unused_for` is the time since the last
     /// call: an idle channel stays if somebody has used it since then.
     pub(in crate::client) fn trim(&self, unused_for: Duration) {
         let has_too_many = || self.publishing_channels() > SOFT_CHANNEL_LIMIT;
         while has_too_many() && self.idle.close_oldest(unused_for) {}
         while has_too_many() && self.shared.close_unused() {}
-    }
-
-    fn slot_for_gets(&self, queue: &ShortStr<'static>) -> Arc<Slot<Channel>> {
-        let mut getting = self.getting.lock();
-        if let Some(slot) = getting.get(queue).and_then(Weak::upgrade) {
-            return slot;
-        }
-        let slot: Arc<Slot<Channel>> = Arc::default();
-        getting.retain(|_, slot| slot.strong_count() > 0);
-        getting.insert(queue.clone(), Arc::downgrade(&slot));
-        slot
     }
 
     /// Calls `find` when it is the caller's turn, and again until the connection has a free
