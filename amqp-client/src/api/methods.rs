@@ -53,8 +53,9 @@ impl<M> Channel<M> {
     /// full queue, or lose it in a crash. In a transaction, nothing takes effect without a commit.
     ///
     /// RabbitMQ holds back settlements for a busy quorum queue, and no reply tells for how long.
-    /// Once more than 15 settlements have added up, a flush therefore also waits 200 milliseconds,
-    /// so do not flush after each ack. A queue that needs longer may deliver those messages again.
+    /// Once more than 15 settlements have added up, or fewer behind many publishes to their queue,
+    /// a flush therefore also waits 200 milliseconds, unless this connection has declared the queue
+    /// as classic or as a stream. A queue that needs longer may deliver those messages again.
     /// [`close`](Self::close) is safer, because it cancels the consumers first.
     ///
     /// # Errors
@@ -79,7 +80,9 @@ impl<M> Channel<M> {
     ///
     /// On RabbitMQ, `close` first cancels the consumers, requeues their unread deliveries, and waits for cancel-ok.
     /// Otherwise a quorum queue could miss acks, and would count the unread deliveries as failed. No reply confirms the
-    /// acks that follow the last cancel or get, so a channel that has sent many gives the broker 200 milliseconds.
+    /// acks that follow the last cancel or get, so a channel that has sent many pauses as a
+    /// [`flush`](Self::flush) does. From RabbitMQ 4.3 on, it also pauses after it has cancelled a
+    /// consumer of a known quorum queue, unless the prefetch was between 1 and 15.
     ///
     /// Outside confirm mode, `close` does not wait for publishes, so messages that the broker returns after this call are
     /// lost. To receive those messages, await a synchronous method such as a passive

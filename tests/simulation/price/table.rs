@@ -29,6 +29,8 @@ const CLOSE: u128 = 1;
 const ASK_LENGTH: u128 = 1;
 const SUBSCRIBE: u128 = OPEN + CONSUME;
 const UNSUBSCRIBE: u128 = CANCEL + CLOSE;
+/// One commit requeues the unread deliveries, and one those that are dropped or arrive late.
+const UNSUBSCRIBE_TX: u128 = UNSUBSCRIBE + 2 * COMMIT;
 
 // Methods.
 const PUBLISHER: &str = "channel.open, confirm.select";
@@ -38,6 +40,8 @@ const QUEUE: &str = "channel.open, queue.declare";
 // Reasons to wait for a timer.
 const CROSSED_CANCEL: &str = "a close would fail the deliveries that have crossed the cancel";
 const HELD_BACK: &str = "no reply tells that a quorum queue has the acks that were held back";
+const UNKNOWN_TYPE: &str = "it may be a quorum queue, and hold back a requeue behind many acks";
+const HAND_OVER: &str = "only a full prefetch lets a close hand the queue over in order";
 
 macro_rules! row {
     ($program:path $(, $argument:expr)?) => {
@@ -168,12 +172,14 @@ pub(super) fn rows() -> Vec<Row> {
         .sends(QUEUE)
         .sends(CONSUMER)
         .sends("100 basic.ack")
-        .peak_channels(1),
+        .peak_channels(1)
+        .waits_ms(500, HAND_OVER),
         row!(client::leave_a_backlog)
             .round_trips(SUBSCRIBE + UNSUBSCRIBE)
             .sends(CONSUMER)
             .sends("50 basic.ack, basic.nack")
-            .peak_channels(1),
+            .peak_channels(1)
+            .waits_ms(200, UNKNOWN_TYPE),
         row!(client::get_100_and_then_ack)
             .round_trips(OPEN + DECLARE + OPEN + 100 * GET + CLOSE)
             .sends(QUEUE)
@@ -201,11 +207,11 @@ pub(super) fn rows() -> Vec<Row> {
             .round_trips(OPEN + 10 * GET + CLOSE)
             .sends("channel.open, 10 basic.get, 10 basic.ack")
             .peak_channels(1),
-        // Many tasks at once. No get is slower than it would be on a new channel.
+        // Many tasks at once. A channel takes eight gets at a time.
         row!(client::tasks_get_10_each, 50)
-            .round_trips(10 * (OPEN + GET) + CLOSE)
-            .sends("50 channel.open, 500 basic.get, 500 basic.ack")
-            .peak_channels(50),
+            .round_trips(OPEN + 10 * GET + CLOSE)
+            .sends("7 channel.open, 500 basic.get, 500 basic.ack")
+            .peak_channels(7),
         row!(client::fifty_tasks_publish_10_each)
             .round_trips(OPEN + SELECT + 10 * CONFIRM)
             .sends(PUBLISHER)
@@ -250,16 +256,16 @@ pub(super) fn rows() -> Vec<Row> {
             .sends("channel.open, tx.select, 20 basic.publish, 20 tx.commit")
             .peak_channels(1),
         row!(client::commit_20_acks_with_results)
-            .round_trips(SUBSCRIBE + SELECT + 20 * COMMIT + UNSUBSCRIBE)
+            .round_trips(SUBSCRIBE + SELECT + 20 * COMMIT + UNSUBSCRIBE_TX)
             .sends(CONSUMER)
-            .sends("tx.select, 20 basic.publish, 20 basic.ack, 20 tx.commit")
+            .sends("tx.select, 20 basic.publish, 20 basic.ack, 22 tx.commit")
             .peak_channels(1),
         row!(client::commit_next_steps_into_a_nearly_full_queue)
-            .round_trips(OPEN + DECLARE + SUBSCRIBE + SELECT + 360 * COMMIT + UNSUBSCRIBE)
+            .round_trips(OPEN + DECLARE + SUBSCRIBE + SELECT + 360 * COMMIT + UNSUBSCRIBE_TX)
             .round_trips(OPEN + 180 * ASK_LENGTH)
             .sends(QUEUE)
             .sends(CONSUMER)
-            .sends("tx.select, 180 basic.publish, 360 basic.ack, 360 tx.commit")
+            .sends("tx.select, 180 basic.publish, 360 basic.ack, 362 tx.commit")
             .sends("channel.open, 180 queue.declare")
             .peak_channels(2),
         row!(client::commit_a_large_result_and_299_small_ones)

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use amqp_client::QueueType::{self, Classic, Quorum};
 use amqp_client::codec::basic::{self, Properties};
-use amqp_client::codec::{channel, short, table};
-use amqp_client::{Channel, ConnectOptions, Connection, Consume, Consumer};
+use amqp_client::codec::{channel, queue, short, table};
+use amqp_client::{Channel, ConnectOptions, Connection, Consume, Consumer, Message, QueueDeclare};
 use amqp_tests::peer::Greeting;
 
 use super::support::{MemoryPeer, connected_with, plain_channel, settle, timed};
@@ -13,15 +14,32 @@ const CANCEL_OK: basic::CancelOk = basic::CancelOk {
     consumer_tag: short!("c"),
 };
 
-/// A consumer on channel 1, with 50 unread deliveries.
+/// A consumer of a quorum queue of RabbitMQ 4.3 on channel 1, with 50 unread deliveries.
 async fn consuming(prefetch: u16) -> (MemoryPeer, Connection, Channel, Consumer) {
+    consuming_on("4.3", Some(Quorum), prefetch).await
+}
+
+async fn consuming_on(
+    version: &'static str,
+    kind: Option<QueueType>,
+    prefetch: u16,
+) -> (MemoryPeer, Connection, Channel, Consumer) {
     let greeting = Greeting {
-        server_properties: table! { "product" => "RabbitMQ" },
+        server_properties: table! { "product" => "RabbitMQ", "version" => version },
         ..Greeting::default()
     };
     let options = ConnectOptions::new().close_deadline(Duration::from_secs(4));
     let (mut peer, connection) = connected_with(1 << 16, greeting, options).await;
     let (channel, _) = plain_channel(&mut peer, &connection).await;
+    if let Some(kind) = kind {
+        let ok = queue::DeclareOk {
+            queue: short!("q"),
+            ..Default::default()
+        };
+        let declare = channel.queue_declare(QueueDeclare::new("q").durable().queue_type(kind));
+        let (declared, _) = tokio::join!(declare, peer.reply::<queue::Declare>(1, ok));
+        declared.unwrap();
+    }
     let ok = basic::ConsumeOk {
         consumer_tag: short!("c"),
     };
@@ -85,7 +103,7 @@ async fn one_nack_follows_the_cancel_and_the_wait_for_cancel_ok_has_an_end() {
 #[tokio::test(start_paused = true)]
 async fn acks_after_the_cancel_get_a_pause() {
     for whole in [true, false] {
-        let (mut peer, connection, channel, mut consumer) = consuming(15).await;
+        let (mut peer, connection, channel, mut consumer) = consuming_on("4.0", None, 15).await;
         let (cancelled, _) =
             tokio::join!(consumer.cancel(), peer.reply::<basic::Cancel>(1, CANCEL_OK));
         cancelled.unwrap();
@@ -113,7 +131,7 @@ async fn timed_out_deliveries_are_not_returned() {
 
 #[tokio::test(start_paused = true)]
 async fn a_flush_pauses_when_many_acks_have_added_up() {
-    let (mut peer, connection, channel, mut consumer) = consuming(50).await;
+    let (mut peer, connection, channel, mut consumer) = consuming_on("4.0", None, 50).await;
     for tag in 1..=32 {
         consumer.next().await.unwrap().unwrap().ack().unwrap();
         let flush = async {
@@ -128,5 +146,58 @@ async fn a_flush_pauses_when_many_acks_have_added_up() {
             peer.send(1, channel::FlowOk::default()).await;
         });
         assert_eq!(took.as_millis() >= 200, tag % 16 == 0, "{tag}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancel_causes_a_pause_only_where_that_helps() {
+    for (version, kind, acks_after_cancel, tenths) in [
+        ("4.3", Some(Quorum), false, 2),
+        ("4.3", Some(Classic), true, 0),
+        ("4.3", None, true, 0),
+        ("4.0", Some(Quorum), false, 0),
+        ("4.0", Some(Quorum), true, 2),
+    ] {
+        let (mut peer, connection, channel, mut consumer) = consuming_on(version, kind, 100).await;
+        let (cancelled, _) =
+            tokio::join!(consumer.cancel(), peer.reply::<basic::Cancel>(1, CANCEL_OK));
+        cancelled.unwrap();
+        if acks_after_cancel {
+            consumer.next().await.unwrap().unwrap().ack().unwrap();
+            peer.expect::<basic::Ack>(1).await;
+        }
+        let ((), waited) = tokio::join!(close(&connection, &channel, false), async {
+            peer.expect::<basic::Nack>(1).await;
+            accept_close(&mut peer, false).await
+        });
+        assert_eq!(waited, tenths, "{version} {kind:?} {acks_after_cancel}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flush_pauses_for_an_ack_behind_many_publishes_to_its_queue() {
+    for (kind, exchange, key, publishes, pauses) in [
+        (None, "", "q", 31, true),
+        (None, "", "q", 30, false),
+        (None, "events", "q", 50, false),
+        (Some(Quorum), "events", "", 50, true),
+        (Some(Quorum), "", "other", 50, false),
+        (Some(Classic), "", "q", 50, false),
+    ] {
+        let (mut peer, _connection, channel, mut consumer) = consuming_on("4.3", kind, 50).await;
+        for _ in 0..publishes {
+            channel
+                .try_publish(exchange, key, Message::new("m"))
+                .unwrap();
+            peer.expect_publish().await;
+        }
+        consumer.next().await.unwrap().unwrap().ack().unwrap();
+        let ((flushed, took), ()) = tokio::join!(timed(channel.flush()), async {
+            peer.expect::<basic::Ack>(1).await;
+            peer.expect::<channel::Flow>(1).await;
+            peer.send(1, channel::FlowOk::default()).await;
+        });
+        flushed.unwrap();
+        assert_eq!(took.as_millis() >= 200, pauses, "{kind:?} {exchange}/{key}");
     }
 }

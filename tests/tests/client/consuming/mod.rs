@@ -6,6 +6,7 @@ mod failures;
 mod no_loss;
 mod positions;
 mod precautions;
+mod progress;
 pub(crate) mod queue;
 mod reports;
 mod streams;

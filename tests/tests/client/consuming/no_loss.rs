@@ -320,13 +320,6 @@ fn padded_number(body: &[u8]) -> u32 {
     number(body.split(|byte| *byte == b' ').next().unwrap())
 }
 
-fn scaled<T>(small: T, full: T) -> T {
-    match crate::load::number("AMQP_FULL_BACKLOGS", 0) {
-        0 => small,
-        _ => full,
-    }
-}
-
 fn millis(small: u64, full: u64) -> Duration {
     Duration::from_millis(scaled(small, full))
 }

@@ -54,15 +54,6 @@ async fn fill_mixed(queue: &Queue, count: u32) {
     }
 }
 
-async fn client_that_knows(queue: &Queue) -> Client {
-    let client = queue.client().await;
-    client
-        .declare(Topology::new().queue(queue.declare.clone()))
-        .await
-        .unwrap();
-    client
-}
-
 async fn large_messages_clog_no_subscription(stage: Stage) {
     for (kind, has_acks) in [
         (Classic, true),
@@ -299,7 +290,7 @@ async fn repeated_endings_spare_the_unread_messages(stage: Stage) {
     for is_cut in [true, false] {
         let queue = Queue::with(stage, Quorum, |it| it.delivery_limit(6)).await;
         queue.fill(0..30).await;
-        let client = client_that_knows(&queue).await;
+        let client = queue.client_that_knows().await;
         let mut subscription = client.consume(queue.consume().prefetch(20)).await.unwrap();
         let mut handled = std::collections::BTreeSet::new();
         for _ in 0..9 {
@@ -324,9 +315,10 @@ async fn repeated_endings_spare_the_unread_messages(stage: Stage) {
         while handled.len() < 31 {
             handled.extend(ack(&mut subscription, 1).await);
         }
-        // The prefetch is 20 again. The consumer that had a prefetch of 1 may take one more.
-        queue.fill(0..25).await;
-        queue.until_ready_in(4..=5).await;
+        // The prefetch is 20 again. The consumer before that one may have taken up to 16 more.
+        queue.fill(0..60).await;
+        ack(&mut subscription, 10).await;
+        queue.until_ready_in(14..=30).await;
     }
 }
 
@@ -334,7 +326,7 @@ async fn unread_messages_at_their_limit_are_reported(stage: Stage) {
     let queue = Queue::with(stage, Quorum, |it| it.delivery_limit(2)).await;
     queue.fill(0..1).await;
     for run in 0..3 {
-        let client = client_that_knows(&queue).await;
+        let client = queue.client_that_knows().await;
         let _unread = client.consume(queue.consume()).await.unwrap();
         queue.until_ready(0).await;
         client
@@ -351,7 +343,7 @@ async fn unread_messages_at_their_limit_are_reported(stage: Stage) {
 async fn a_held_message_at_its_limit_is_reported(stage: Stage) {
     let queue = Queue::with(stage, Quorum, |it| it.delivery_limit(1)).await;
     queue.fill(0..1).await;
-    let client = client_that_knows(&queue).await;
+    let client = queue.client_that_knows().await;
     let mut subscription = client.consume(queue.consume()).await.unwrap();
     for losses in [0, 1] {
         let held = next(&mut subscription).await;

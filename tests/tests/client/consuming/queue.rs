@@ -8,7 +8,7 @@ use std::time::Duration;
 use amqp_client::client::{Client, ClientEvent, Delivery, Subscription, Worker};
 use amqp_client::{
     ConfirmChannel, ConnectOptions, Connection, Consume, Message, QueueDeclare, QueueDelete,
-    QueueType, StreamOffset,
+    QueueType, StreamOffset, Topology,
 };
 use amqp_test_support::wait;
 use amqp_tests::proxy::Ending;
@@ -145,6 +145,14 @@ impl Queue {
         self.client_with_events().await.0
     }
 
+    /// A client that has the queue in its topology.
+    pub(crate) async fn client_that_knows(&self) -> Client {
+        let client = self.client().await;
+        let topology = Topology::new().queue(self.declare.clone());
+        client.declare(topology).await.unwrap();
+        client
+    }
+
     pub(crate) async fn client_with_events(&self) -> (Client, broadcast::Receiver<ClientEvent>) {
         let uri = ConnectOptions::try_from(format!("amqp://{}", self.proxy.address())).unwrap();
         let options = quick(uri.connection_name(&self.name));
@@ -256,6 +264,13 @@ impl Queue {
 
 pub(crate) fn number(body: &[u8]) -> u32 {
     std::str::from_utf8(body).unwrap().parse().unwrap()
+}
+
+pub(crate) fn scaled<T>(small: T, full: T) -> T {
+    match crate::load::number("AMQP_FULL_BACKLOGS", 0) {
+        0 => small,
+        _ => full,
+    }
 }
 
 pub(crate) fn sorted(mut numbers: Vec<u32>) -> Vec<u32> {
