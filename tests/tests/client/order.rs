@@ -14,6 +14,7 @@ use futures_util::future::join_all;
 use futures_util::{FutureExt, SinkExt, StreamExt, poll, stream};
 use tokio::io::DuplexStream;
 
+use crate::consuming::queue::{Queue, Stage};
 use crate::load::number;
 use crate::scripted::connected;
 use crate::support::*;
@@ -44,6 +45,8 @@ fn word(outcome: &Outcome) -> &'static str {
         Ok(_) => "ok",
         Err(FailureReason::NotSent(NotSentReason::EarlierFailed)) => "stopped",
         Err(FailureReason::NotSent(NotSentReason::Blocked)) => "blocked",
+        Err(FailureReason::NotSent(NotSentReason::Disconnected)) => "disconnected",
+        Err(FailureReason::NotSent(NotSentReason::NoChannel(_))) => "no channel",
         Err(FailureReason::Rejected) => "rejected",
         Err(FailureReason::Unroutable { .. }) => "unroutable",
         Err(FailureReason::Unknown(_)) => "unknown",
@@ -126,7 +129,7 @@ mod without_the_option {
     }
 }
 
-/// What a batch has never sent waits for the next connection.
+/// What a batch has never sent waits for the next connection, unless a sent message is in doubt.
 mod unsent_batch {
     use super::*;
 
@@ -165,21 +168,46 @@ mod unsent_batch {
         }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn behind_messages_that_were_in_flight() {
-        let (client, mut peer, mut servers) = connected().await;
-        let publisher = client.publisher().in_flight(2, 1 << 20);
-        let server = async {
-            confirm(&mut peer, 0..1).await;
-            peer.expect_publish().await;
-            peer.expect_publish().await;
-            drop(peer);
-            let mut peer = servers.accept().await;
-            confirm(&mut peer, 3..6).await;
-            peer
-        };
-        let expected = ["ok", "unknown", "unknown", "ok", "ok", "ok"];
-        tokio::join!(finish(&publisher, &expected), server);
+    on_each_stage!(stays_behind_messages_in_doubt);
+
+    async fn stays_behind_messages_in_doubt(stage: Stage) {
+        let queue = Queue::new(stage, QueueType::Classic).await;
+        let publisher = queue.client().await.publisher();
+        let link = queue.proxy.link(0).await;
+        link.to_server()
+            .change(|faults| faults.cut_at(100_000, Ending::Reset));
+        let publication = |number| Publication::new("", &queue.name, numbered(number)).unwrap();
+        let first = publish(Way::Batch, &publisher, (0..5000).map(publication).collect()).await;
+        let mut words = Vec::from_iter(first.iter().map(word));
+        words.dedup();
+        let failures = first.into_iter().filter_map(Result::err);
+        let again = failures.map(|failure| *failure.publication).collect();
+        let second = publish(Way::Batch, &publisher, again).await;
+        assert!(second.iter().all(Result::is_ok));
+
+        let stored = queue.drain("").await;
+        let stored = first_copies(stored.iter().map(|got| parse(&got.body)).collect());
+        let misplaced = (0..)
+            .zip(&stored)
+            .filter(|(place, number)| place != *number);
+        assert_eq!((stored.len(), misplaced.count()), (5000, 0));
+        assert!(words.ends_with(&["unknown", "disconnected"]), "{words:?}");
+    }
+
+    #[tokio::test]
+    async fn stays_behind_messages_that_a_closed_channel_leaves_in_doubt() {
+        for (exchange, user, in_doubt) in
+            [("", "nobody", "unknown"), ("missing", "guest", "invalid")]
+        {
+            let (broker, client) = stage().await;
+            let publisher = client.publisher().in_flight(2, 1 << 20);
+            let refused = Publication::new(exchange, "work", numbered(9).user_id(user)).unwrap();
+            let outcomes =
+                publish(Way::Batch, &publisher, [vec![refused; 2], work(2)].concat()).await;
+            let words = Vec::from_iter(outcomes.iter().map(word));
+            assert_eq!(words, [in_doubt, in_doubt, "no channel", "no channel"]);
+            assert!(stored(&broker).is_empty());
+        }
     }
 }
 

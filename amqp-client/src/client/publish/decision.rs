@@ -291,6 +291,15 @@ impl History {
     }
 }
 
+/// Whether the channel of a sent message has ended, and a queue may or may not have the message.
+pub(super) fn is_left_in_doubt(reason: &FailureReason, neighbours: Neighbours) -> bool {
+    match reason {
+        FailureReason::Unknown(unknown) => unknown.closed().is_some(),
+        // The exchange may have been deleted between this message and a later one.
+        _ => lacks_exchange(reason) && neighbours.has_successor,
+    }
+}
+
 fn lacks_exchange(reason: &FailureReason) -> bool {
     matches!(reason, FailureReason::Invalid(UsageError::ChannelClosed(closed))
         if Verdict::of_close(closed) == Verdict::Gone)

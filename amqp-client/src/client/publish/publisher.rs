@@ -252,10 +252,15 @@ impl Publisher {
 
     /// Makes an ordered publisher send no message from `number` on.
     fn stop_if_ordered(&self, number: u64) {
+        if self.options.policy.keeps_order {
+            self.stop(number);
+        }
+    }
+
+    /// Makes an ordered publisher or a batch send no message from `number` on.
+    fn stop(&self, number: u64) {
         let options: &Options = &self.options;
-        if let Some(own) = &options.own_lane
-            && options.policy.keeps_order
-        {
+        if let Some(own) = &options.own_lane {
             options
                 .queue
                 .stop(own, number, NotSentReason::EarlierFailed);

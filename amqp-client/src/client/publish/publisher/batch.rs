@@ -8,17 +8,24 @@ use tokio::time::Instant;
 use super::Publisher;
 use super::publish::Publish;
 use super::ticket::Ticket;
-use crate::client::publish::failure::{Invalid, PublishFailure, Published, publication};
+use crate::client::publish::failure::{
+    FailureReason, Invalid, NotSentReason, PublishFailure, Published, publication,
+};
 use crate::client::publish::outcomes::PublishRecord;
 use crate::client::publish::prepare::id_origin;
+use crate::error::{NotSent, UsageError};
 use crate::message::{IdOrigin, Message, Publication};
+use crate::outcome::UnknownReason;
 
 /// A list of messages, which [`finish`](Self::finish) publishes in order. Returned by [`Publisher::batch`].
 ///
 /// A batch is not atomic, so some of its messages may be confirmed while others fail. The batch of an
 /// [ordered](Publisher::ordered) publisher retries and stops as the calls of that publisher do. Any other batch sends
-/// each message at most once, and does not call the handler of [`Publisher::on_unroutable`]. If the
-/// connection or channel ends, the messages that were not sent yet wait for a new one.
+/// each message at most once, and does not call the handler of [`Publisher::on_unroutable`].
+///
+/// If the connection or channel ends and leaves a sent message in doubt, the rest of such a batch
+/// fails as [`NotSent`](FailureReason::NotSent), so you can publish the failures again in their
+/// order. If no message is in doubt, the rest waits for a new channel.
 ///
 /// ```no_run
 /// # async fn example(client: amqp_client::Client) {
@@ -81,8 +88,12 @@ impl Batch {
             started.push((id, record, original, ticket));
         }
         let mut results = Vec::with_capacity(started.len());
+        let mut ending: Option<UsageError> = None;
         for (id, record, original, ticket) in started {
-            let result = async { ticket?.result().await }.await;
+            let mut result: Result<(), FailureReason> = async { ticket?.result().await }.await;
+            if !options.policy.keeps_order {
+                result = result.map_err(|reason| explain(reason, &mut ending));
+            }
             let failure = |reason| PublishFailure::new(reason, Arc::unwrap_or_clone(original));
             results.push(record.end(id, result.map_err(failure)));
         }
@@ -95,6 +106,27 @@ impl Batch {
     pub async fn commit(self) -> Vec<Result<Published, PublishFailure>> {
         self.finish().await
     }
+}
+
+/// Tells the rest of a batch what has stopped it, because `EarlierFailed` is about an ordered
+/// publisher. `ending` keeps the last end of a channel that an earlier message has met.
+fn explain(reason: FailureReason, ending: &mut Option<UsageError>) -> FailureReason {
+    match &reason {
+        FailureReason::NotSent(NotSentReason::EarlierFailed) => {
+            return ending
+                .clone()
+                .map_or(reason, |error| NotSent::Usage(error).into());
+        }
+        FailureReason::Unknown(UnknownReason::ConnectionClosed { closed, .. }) => {
+            *ending = Some(UsageError::ConnectionClosed(closed.clone()));
+        }
+        FailureReason::Unknown(UnknownReason::ChannelClosed(closed))
+        | FailureReason::Invalid(UsageError::ChannelClosed(closed)) => {
+            *ending = Some(UsageError::ChannelClosed(closed.clone()));
+        }
+        _ => {}
+    }
+    reason
 }
 
 impl std::fmt::Debug for Batch {

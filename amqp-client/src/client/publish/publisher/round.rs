@@ -21,7 +21,7 @@ use super::ticket::Entry;
 use crate::api::Confirm;
 use crate::client::publish::attempts::Next;
 use crate::client::publish::deadline::poll_once;
-use crate::client::publish::decision::Neighbours;
+use crate::client::publish::decision::{Neighbours, is_left_in_doubt};
 use crate::client::publish::failure::{FailureReason, NotSentReason};
 
 pub(super) struct Round<'s> {
@@ -162,6 +162,13 @@ impl Round<'_> {
         match catch_unwind(AssertUnwindSafe(settle)) {
             Ok(Next::End(result)) => {
                 self.takes_more &= result.is_ok() || self.channel.lease.is_usable();
+                if result
+                    .as_ref()
+                    .is_err_and(|reason| is_left_in_doubt(reason, neighbours))
+                {
+                    // The program may publish it again, and the rest of a batch must not get ahead.
+                    entry.publish.publisher.stop(entry.publish.number);
+                }
                 entry.end(result);
             }
             Ok(Next::SendAgain) => {
