@@ -382,7 +382,10 @@ impl Client {
     /// Returns a transaction, whose messages wait for its commit. For one that also acks, use
     /// [`consume_tx`](Self::consume_tx).
     pub fn transaction(&self) -> Transaction {
-        Transaction::new(self.publisher.client.clone())
+        Transaction::new(
+            self.publisher.client.clone(),
+            self.parts.transaction_gates.clone(),
+        )
     }
 
     /// Returns a requester, which sends requests and waits for their replies. All requesters of a client share a

@@ -42,6 +42,7 @@ pub struct ClientOptions {
     provider: Option<Provider>,
     separate_connections: bool,
     in_order: bool,
+    checks_full_queues: bool,
     first_connect: Duration,
     backoff: Backoff,
     give_up_consuming: Duration,
@@ -73,6 +74,7 @@ impl ClientOptions {
             provider: None,
             separate_connections: false,
             in_order: false,
+            checks_full_queues: true,
             first_connect: Duration::from_secs(60),
             backoff: Backoff::new(Duration::from_millis(200), Duration::from_secs(10)),
             give_up_consuming: Duration::from_secs(300),
@@ -191,6 +193,18 @@ impl ClientOptions {
         self
     }
 
+    /// Commits without [looking for room](crate::guide::losses#commits-into-a-full-queue) in the
+    /// queues that have `reject-publish`. This applies to each [`Transaction`](super::Transaction)
+    /// and [`TxSubscription`](super::TxSubscription) of the client.
+    ///
+    /// Use it if your queues stay within their limits, but the client overestimates the size of the
+    /// waiting messages. **A queue that does fill up then drops the messages of a commit**, while
+    /// the acks take effect and the commit may succeed.
+    pub fn skip_full_queue_check(mut self) -> Self {
+        self.checks_full_queues = false;
+        self
+    }
+
     /// Subscribes to the events of the client that is made from these options, beginning with its first attempt to
     /// connect. A receiver that is more than 256 events behind gets a `Lagged` error with the number of missed events.
     pub fn events(&self) -> broadcast::Receiver<ClientEvent> {
@@ -244,6 +258,10 @@ impl ClientOptions {
     #[inline]
     pub(super) fn publishes_separately(&self) -> bool {
         self.separate_connections
+    }
+
+    pub(super) fn checks_full_queues(&self) -> bool {
+        self.checks_full_queues
     }
 
     pub(super) fn first_connect_limit(&self) -> Duration {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::consume::feeds::Feeds;
@@ -10,6 +11,7 @@ use super::consume::state::ConsumeState;
 use super::ids::Ids;
 use super::metrics::recorder::Recorder;
 use super::options::ClientOptions;
+use super::publish::full_queues::Gates;
 use super::publish::state::PublishState;
 use super::session::connections::{Connections, Handle};
 use super::topology::writer::Writer;
@@ -22,6 +24,7 @@ pub(super) struct Parts {
     pub(super) consume: Arc<ConsumeState>,
     pub(super) recorder: Arc<Recorder>,
     pub(super) obstacles: Arc<Obstacles>,
+    pub(super) transaction_gates: Arc<Mutex<Gates>>,
 }
 
 impl Parts {
@@ -45,6 +48,7 @@ impl Parts {
             consume,
             recorder,
             obstacles: Arc::default(),
+            transaction_gates: Arc::default(),
         }
     }
 

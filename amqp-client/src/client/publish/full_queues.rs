@@ -3,63 +3,69 @@
 //! Such a queue drops the messages of a commit, while the acks take effect and the commit may even
 //! succeed. So the client first asks for the length of each such queue of the topology that the
 //! messages may reach. Somebody else can still fill it between the answer and the commit.
+//!
+//! Queues have their local names here.
+
+mod gates;
+mod lengths;
+mod room;
+mod sizes;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use amqp_codec::ShortStr;
+use parking_lot::Mutex;
 
-use crate::api::Channel;
-use crate::client::broker_errors::Verdict;
+pub(in crate::client) use self::gates::Gates;
+use self::lengths::{Counts, Lengths};
+use self::room::{NoRoom, Room};
+use self::sizes::{Backlog, Sizes};
+use super::state::PublishState;
 use crate::client::session::pool::Pool;
 use crate::client::topology::description::QueueFacts;
-use crate::client::topology::key::Key;
-use crate::client::topology::writer::Writer;
-use crate::declare::{QueueDeclare, QueueType};
+use crate::declare::QueueType;
 use crate::error::{Error, OneLine};
-use crate::message::{Message, Publication};
+use crate::message::Publication;
 use crate::proto::Behaviour;
 
-/// The number of queues whose largest message is remembered from commit to commit.
+/// The number of queues that are remembered from commit to commit.
 const MAX_QUEUES: usize = 1024;
 
-/// Counts the messages of one commit after another. Queues have their local names here.
+type ByQueue<T> = BTreeMap<ShortStr<'static>, T>;
+
+/// What a subscription or a transaction keeps from commit to commit, on all its channels.
 #[derive(Default)]
 pub(in crate::client) struct FullQueues {
+    backlogs: ByQueue<Backlog>,
+    lengths: Lengths,
+}
+
+/// Messages of a commit that pass or fail together, such as the results of one delivery.
+#[derive(Default)]
+pub(in crate::client) struct Part {
     /// Whether classic queues need no check, because the broker reports their refusals.
     skips_classic: bool,
-    /// What was added since the last check.
-    unchecked: BTreeMap<ShortStr<'static>, (QueueFacts, Load)>,
-    /// What has passed a check for this commit.
-    accepted: BTreeMap<ShortStr<'static>, Load>,
-    /// The broker's answers for this commit.
-    lengths: BTreeMap<ShortStr<'static>, Result<u64, Error>>,
-    /// The size of our largest message since each queue was last seen empty.
-    largest: BTreeMap<ShortStr<'static>, u64>,
-    /// A failed question closes its channel, so this is not that of the transaction.
-    channel: Option<(Weak<Pool>, Channel)>,
+    queues: ByQueue<(QueueFacts, Sizes)>,
 }
 
-/// Messages for one queue.
-#[derive(Default, Clone, Copy)]
-struct Load {
-    count: u64,
-    bytes: u64,
-    largest: u64,
+/// The indices of the parts that have not passed, and the error of the first one.
+pub(in crate::client) struct Refusal {
+    pub(in crate::client) error: Error,
+    pub(in crate::client) parts: Vec<usize>,
 }
 
-impl FullQueues {
-    /// For commits without acks. Those lose nothing silently if the broker refuses them.
+impl Part {
+    /// For a commit without acks. That loses nothing silently if the broker refuses it.
     pub(super) fn without_acks(broker: Behaviour) -> Self {
-        FullQueues {
+        Part {
             skips_classic: broker.refuses_commit_when_full,
-            ..FullQueues::default()
+            ..Part::default()
         }
     }
 
-    /// Counts a message of the next commit.
-    pub(in crate::client) fn add(&mut self, topology: &Writer, publication: &Publication) {
-        for queue in topology.rejecting_queues(publication) {
+    pub(in crate::client) fn add(&mut self, client: &PublishState, publication: &Publication) {
+        for queue in client.topology.rejecting_queues(publication) {
             let facts: QueueFacts = queue.facts;
             // A queue without a type is a quorum queue if that is the default of its virtual host.
             if self.skips_classic && facts.queue_type == Some(QueueType::Classic) {
@@ -68,136 +74,111 @@ impl FullQueues {
             if queue.is_first_use {
                 tracing::warn!(queue = %OneLine(&queue.local), "a commit can lose messages if this queue fills up, because it has reject-publish: use a Publisher");
             }
-            if facts.is_limited() {
-                let entry = self.unchecked.entry(queue.local);
-                let (_, load) = entry.or_insert((facts, Load::default()));
-                *load = load.plus(Load::of(&publication.message, facts));
+            if facts.is_limited() && client.connections.options.checks_full_queues() {
+                let entry = self.queues.entry(queue.local);
+                let (_, sizes) = entry.or_insert((facts, Sizes::default()));
+                sizes.add_message(&publication.message, facts);
             }
         }
     }
 
-    /// Fails unless the messages since the last check fit behind those that have passed before.
-    /// Asks the broker once for each queue and commit.
+    pub(in crate::client) fn needs_room(&self) -> bool {
+        !self.queues.is_empty()
+    }
+
+    /// Takes the room for this part in all its queues, or in none.
+    fn take_room(&self, rooms: &mut ByQueue<Result<Room, Error>>) -> Result<(), Error> {
+        for (queue, (_, sizes)) in &self.queues {
+            let checked: Result<(), NoRoom> = match rooms.get(queue) {
+                Some(room) => room.as_ref().map_err(Error::duplicate)?.check(sizes.load()),
+                None => Err(NoRoom::CommitTooLarge),
+            };
+            checked.map_err(|reason| reason.into_error(queue))?;
+        }
+        for (queue, (_, sizes)) in &self.queues {
+            if let Some(Ok(room)) = rooms.get_mut(queue) {
+                room.taken.add_all(sizes);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl FullQueues {
+    /// Checks a commit on the channel of `gates`, and counts it as sent if it passes. The room goes
+    /// to the first parts, which can then be committed without the others.
     pub(in crate::client) async fn check(
         &mut self,
+        client: &PublishState,
         pool: &Arc<Pool>,
-        topology: &Writer,
-    ) -> Result<(), Error> {
-        let mut totals: Vec<(ShortStr<'static>, Load)> = Vec::new();
-        for (queue, (facts, load)) in std::mem::take(&mut self.unchecked) {
-            let mut total: Load = load.plus(self.accepted.get(&queue).copied().unwrap_or_default());
-            if !total.fits(facts, 0) {
-                return Err(no_room(&queue, "the commit alone exceeds its limit"));
+        gates: &Mutex<Gates>,
+        parts: &[Part],
+    ) -> Result<(), Refusal> {
+        let mut rooms: ByQueue<Result<Room, Error>> = self.rooms(client, pool, parts).await;
+        let gates: &mut Gates = &mut gates.lock();
+        for (queue, room) in &mut rooms {
+            if let Ok(room) = room {
+                room.is_gate_open = gates.observe(queue, room);
             }
-            let length: u64 = self.length(&queue, pool, topology).await?;
-            if let Some(earlier) = self.largest.get(&queue).filter(|_| length > 0) {
-                total.largest = total.largest.max(*earlier);
-            }
-            if !total.fits(facts, length) {
-                return Err(no_room(&queue, &format!("its length is {length}")));
-            }
-            totals.push((queue, total));
         }
-        for (queue, total) in totals {
-            self.largest.insert(queue.clone(), total.largest);
-            self.accepted.insert(queue, total);
+        let mut refusal: Option<Refusal> = None;
+        for (index, part) in parts.iter().enumerate() {
+            if let Err(error) = part.take_room(&mut rooms) {
+                let parts: Vec<usize> = Vec::new();
+                refusal
+                    .get_or_insert(Refusal { error, parts })
+                    .parts
+                    .push(index);
+            }
+        }
+        if let Some(refusal) = refusal {
+            return Err(refusal);
+        }
+        for (queue, room) in rooms {
+            if let Ok(room) = room {
+                gates.note_commit(&queue, &room);
+                self.backlogs.entry(queue).or_default().add(&room.taken);
+            }
         }
         Ok(())
     }
 
-    /// Whether a queue with a limit has had room for this commit.
-    pub(in crate::client) fn has_found_room(&self) -> bool {
-        !self.accepted.is_empty()
+    /// Gives up the channels and the estimates. The sizes of our own messages stay true.
+    pub(super) fn start_over(&mut self) {
+        self.lengths = Lengths::default();
+        self.backlogs
+            .values_mut()
+            .for_each(Backlog::forget_estimate);
     }
 
-    /// Begins the next commit.
-    pub(in crate::client) fn clear(&mut self) {
-        self.unchecked.clear();
-        self.accepted.clear();
-        self.lengths.clear();
-        if self.largest.len() > MAX_QUEUES {
-            self.largest.clear();
-        }
-    }
-
-    async fn length(
+    /// Asks the broker about each queue, unless no part would fit even if it were empty.
+    async fn rooms(
         &mut self,
-        queue: &ShortStr<'static>,
+        client: &PublishState,
         pool: &Arc<Pool>,
-        topology: &Writer,
-    ) -> Result<u64, Error> {
-        let copy = |answer: &Result<u64, Error>| answer.as_ref().copied().map_err(Error::duplicate);
-        if let Some(answer) = self.lengths.get(queue) {
-            return copy(answer);
+        parts: &[Part],
+    ) -> ByQueue<Result<Room, Error>> {
+        let queues: ByQueue<QueueFacts> = parts
+            .iter()
+            .flat_map(|part| &part.queues)
+            .filter(|(_, (facts, sizes))| sizes.load().is_within(*facts))
+            .map(|(queue, (facts, _))| (queue.clone(), *facts))
+            .collect();
+        let answers: Vec<Result<Counts, Error>> = self
+            .lengths
+            .ask(pool, &client.topology, queues.keys())
+            .await;
+        if self.backlogs.len() > MAX_QUEUES {
+            self.backlogs.clear();
         }
-        let owner: Option<Arc<Pool>> = topology.exclusive_owner(queue);
-        let pool: &Arc<Pool> = owner.as_ref().unwrap_or(pool);
-        let answer: Result<u64, Error> = match self.ask(topology.name(queue)?, pool).await {
-            Err(error) if Verdict::of(&error) == Verdict::Gone => {
-                topology.check(&Key::Queue(queue.clone()));
-                Ok(0)
-            }
-            answer => answer,
-        };
-        copy(self.lengths.entry(queue.clone()).or_insert(answer))
-    }
-
-    async fn ask(&mut self, name: ShortStr<'static>, pool: &Arc<Pool>) -> Result<u64, Error> {
-        let wanted: Weak<Pool> = Arc::downgrade(pool);
-        let channel: Channel = match self.channel.take() {
-            Some((owner, open)) if owner.ptr_eq(&wanted) && open.close_reason().is_none() => open,
-            Some(_) | None => pool.channel().await?,
-        };
-        let passive: QueueDeclare = QueueDeclare::new(name).passive();
-        let length: u32 = channel.queue_declare(passive).await?.message_count;
-        self.channel = Some((wanted, channel));
-        Ok(length.into())
-    }
-}
-
-impl Load {
-    fn of(message: &Message, facts: QueueFacts) -> Load {
-        // A classic queue counts only the bodies.
-        let properties: usize = match facts.queue_type {
-            Some(QueueType::Classic) => 0,
-            _ => message.encoded_properties().encoded_len(),
-        };
-        let bytes = (message.body().len() + properties) as u64;
-        Load {
-            count: 1,
-            bytes,
-            largest: bytes,
+        let mut rooms: ByQueue<Result<Room, Error>> = ByQueue::new();
+        for ((queue, facts), answer) in queues.into_iter().zip(answers) {
+            let room: Result<Room, Error> = answer.map(|counts| {
+                let backlog: &mut Backlog = self.backlogs.entry(queue.clone()).or_default();
+                Room::new(facts, counts, backlog.resize(counts.length))
+            });
+            rooms.insert(queue, room);
         }
+        rooms
     }
-
-    fn plus(self, other: Load) -> Load {
-        Load {
-            count: self.count.saturating_add(other.count),
-            bytes: self.bytes.saturating_add(other.bytes),
-            largest: self.largest.max(other.largest),
-        }
-    }
-
-    /// Whether a queue that has `length` messages takes these too.
-    fn fits(self, facts: QueueFacts, length: u64) -> bool {
-        let is_within = |limit: u64, present: u64, added: u64| {
-            // A quorum queue that was over its limit rejects until it is down to 80% of it, and
-            // nothing shows whether it was.
-            let may_reject: bool =
-                facts.queue_type != Some(QueueType::Classic) && present > limit - limit.div_ceil(5);
-            !may_reject && present.saturating_add(added) <= limit
-        };
-        // The broker tells no bytes, so each waiting message counts as much as our largest.
-        let bytes: u64 = length.saturating_mul(self.largest);
-        let (max_length, max_bytes) = (facts.max_length, facts.max_length_bytes);
-        max_length.is_none_or(|limit| is_within(limit, length, self.count))
-            && max_bytes.is_none_or(|limit| is_within(limit, bytes, self.bytes))
-    }
-}
-
-fn no_room(queue: &ShortStr<'_>, why: &str) -> Error {
-    let queue = OneLine(queue);
-    Error::other(format!(
-        "the queue '{queue}' has no room for the messages: {why}"
-    ))
 }

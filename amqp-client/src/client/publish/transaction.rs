@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use amqp_codec::{ShortStr, TooLong};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::attempts::Attempts;
@@ -12,7 +13,7 @@ use super::decision::Policy;
 use super::failure::{
     FailureReason, Invalid, NotSentReason, PublishFailure, check_names, publication,
 };
-use super::full_queues::FullQueues;
+use super::full_queues::{FullQueues, Gates, Part};
 use super::held::Held;
 use super::outcomes::PublishRecord;
 use super::prepare::Defaults;
@@ -64,6 +65,10 @@ pub struct Transaction {
     client: Arc<PublishState>,
     /// `None` before the first publish, and after a failed commit or a rollback.
     open: Option<Open>,
+    full_queues: FullQueues,
+    /// Shared by all transactions of the client. Their channels come and go, and if each new one
+    /// could take the last room of a queue, several would do so at once.
+    gates: Arc<Mutex<Gates>>,
 }
 
 /// A channel in transaction mode, and what has been published on it since the last commit.
@@ -73,14 +78,20 @@ struct Open {
     broker: Behaviour,
     pool: Arc<Pool>,
     uncommitted: Uncommitted,
-    full_queues: FullQueues,
+    /// The messages for queues that may be full.
+    limited: Part,
     /// The messages that wait for the commit because the broker may not roll back.
     held: Held,
 }
 
 impl Transaction {
-    pub(in crate::client) fn new(client: Arc<PublishState>) -> Self {
-        Transaction { client, open: None }
+    pub(in crate::client) fn new(client: Arc<PublishState>, gates: Arc<Mutex<Gates>>) -> Self {
+        Transaction {
+            client,
+            open: None,
+            full_queues: FullQueues::default(),
+            gates,
+        }
     }
 
     /// Adds a message to the transaction. The message takes effect on [commit](Self::commit).
@@ -149,11 +160,14 @@ impl Transaction {
     /// # Cancel safety
     /// Dropping the future closes the channel. It is then unknown whether the transaction was committed.
     pub async fn commit(&mut self) -> Result<Committed, CommitError> {
-        // The channel is only kept if the commit succeeds. If this future is dropped, it closes.
+        // Channels are only kept if the commit succeeds. If this future is dropped, they close.
         let Some(mut open) = self.open.take_if(|open| !open.uncommitted.is_empty()) else {
             return Ok(Committed::default());
         };
-        let result: Result<Committed, CommitError> = open.commit(&self.client).await;
+        let mut queues: FullQueues = std::mem::take(&mut self.full_queues);
+        let result: Result<Committed, CommitError> =
+            open.commit(&self.client, &mut queues, &self.gates).await;
+        self.full_queues = queues;
         let messages: Uncommitted = std::mem::take(&mut open.uncommitted);
         match &result {
             Ok(committed) => {
@@ -167,6 +181,9 @@ impl Transaction {
                 }
             }
         }
+        if self.open.is_none() {
+            self.full_queues.start_over();
+        }
         result
     }
 
@@ -174,6 +191,7 @@ impl Transaction {
     pub fn rollback(&mut self) {
         // Closing the channel discards the open transaction.
         self.open = None;
+        self.full_queues.start_over();
     }
 
     /// The same as [`rollback`](Self::rollback).
@@ -194,7 +212,8 @@ impl Open {
                 broker,
                 pool,
                 uncommitted: Uncommitted::default(),
-                full_queues: FullQueues::without_acks(broker),
+                limited: Part::without_acks(broker),
+
                 held: Held::default(),
             })
         };
@@ -218,18 +237,27 @@ impl Open {
             false => self.held.push(publication)?,
         }
         self.uncommitted.add(publication);
-        self.full_queues.add(&client.topology, publication);
+        self.limited.add(client, publication);
         Ok(())
     }
 
-    async fn commit(&mut self, client: &PublishState) -> Result<Committed, CommitError> {
+    async fn commit(
+        &mut self,
+        client: &PublishState,
+        queues: &mut FullQueues,
+        gates: &Mutex<Gates>,
+    ) -> Result<Committed, CommitError> {
+        let parts: [Part; 1] = [std::mem::replace(
+            &mut self.limited,
+            Part::without_acks(self.broker),
+        )];
+        let check = queues.check(client, &self.pool, gates, &parts);
         // The commit itself reports a channel that has ended.
-        if let Err(error) = self.full_queues.check(&self.pool, &client.topology).await
+        if let Err(refusal) = check.await
             && self.channel.close_reason().is_none()
         {
-            return Err(CommitError::not_sent(error));
+            return Err(CommitError::not_sent(refusal.error));
         }
-        self.full_queues.clear();
         let held: Held = std::mem::take(&mut self.held);
         if let Some(first) = held.publications().next() {
             self.channel

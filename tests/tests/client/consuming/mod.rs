@@ -9,5 +9,6 @@ mod precautions;
 mod progress;
 pub(crate) mod queue;
 mod reports;
+mod room;
 mod streams;
 mod transactions;

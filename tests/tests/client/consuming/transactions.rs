@@ -29,7 +29,11 @@ on_each_stage!(
 );
 
 /// Takes the next delivery, and publishes a copy.
-async fn forward(subscription: &mut TxSubscription, exchange: &str, key: &str) -> TxDelivery {
+pub(super) async fn forward(
+    subscription: &mut TxSubscription,
+    exchange: &str,
+    key: &str,
+) -> TxDelivery {
     let mut delivery = soon("a delivery", subscription.next()).await.unwrap();
     let copy = Message::from(&delivery);
     delivery.publish(exchange, key, copy).unwrap();
@@ -117,14 +121,14 @@ async fn what_has_no_ack_to_commit_is_refused(stage: Stage) {
     assert!(refusal(stream.consume()).await.contains("a stream"));
 }
 
-fn with_room(queue: QueueDeclare, room: u64) -> QueueDeclare {
+pub(super) fn with_room(queue: QueueDeclare, room: u64) -> QueueDeclare {
     queue
         .max_length(room)
         .overflow(QueueOverflow::RejectPublish)
 }
 
 /// Returns `false` if the commit has found no room.
-async fn fits(deliveries: impl IntoIterator<Item = TxDelivery>) -> bool {
+pub(super) async fn fits(deliveries: impl IntoIterator<Item = TxDelivery>) -> bool {
     match TxDelivery::commit_all(deliveries.into_iter().map(|delivery| (delivery, Ack))).await {
         Ok(_) => true,
         Err(CommitError::NotSent(error)) if error.to_string().contains("has no room") => false,

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use super::precheck::{Failed, Precheck};
 use crate::api::{Acker, Channel, Committed, TxChannel};
+use crate::client::publish::full_queues::Gates;
 use crate::client::publish::held::Held;
 use crate::client::publish::state::PublishState;
 use crate::client::session::pool::{Pool, PublishChannel};
@@ -29,6 +30,8 @@ struct Turn {
     channel: PublishChannel<TxChannel>,
     /// Whether a commit has failed or was dropped, and may have sent a part of its transaction.
     needs_rollback: bool,
+    /// `None` before the first commit.
+    gates: Option<Mutex<Gates>>,
 }
 
 impl Committer {
@@ -41,6 +44,7 @@ impl Committer {
         let turn = Turn {
             channel: publishing.select(Channel::tx_select).await?,
             needs_rollback: false,
+            gates: None,
         };
         let committer = Committer {
             turn: tokio::sync::Mutex::new(turn),
@@ -76,7 +80,8 @@ impl Committer {
         let cleared: Result<(), Error> = turn.clear().await;
         check().map_err(CommitError::NotCommitted)?;
         cleared.map_err(CommitError::not_sent)?;
-        precheck.run(&self.pool, &client.topology, messages).await?;
+        let gates: &Mutex<Gates> = turn.gates.get_or_insert_with(|| precheck.new_gates());
+        precheck.run(client, &self.pool, gates, messages).await?;
         check().map_err(CommitError::NotCommitted)?;
 
         turn.needs_rollback = true;

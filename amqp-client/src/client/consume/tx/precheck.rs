@@ -15,8 +15,9 @@ use parking_lot::Mutex;
 use crate::api::TxChannel;
 use crate::client::backoff::Backoff;
 use crate::client::broker_errors::Verdict;
-use crate::client::publish::full_queues::FullQueues;
+use crate::client::publish::full_queues::{FullQueues, Gates, Part, Refusal};
 use crate::client::publish::held::Held;
+use crate::client::publish::state::PublishState;
 use crate::client::session::pool::Pool;
 use crate::client::topology::key::Key;
 use crate::client::topology::writer::Writer;
@@ -34,6 +35,8 @@ const HEAD_START: Duration = Duration::from_millis(100);
 pub(super) struct Precheck(Mutex<Learned>);
 
 struct Learned {
+    /// The queue of the subscription.
+    queue: ShortStr<'static>,
     exchanges: BTreeMap<ShortStr<'static>, Exchange>,
     /// Whether the broker has refused a message for its size or its properties.
     doubts_messages: bool,
@@ -66,8 +69,9 @@ impl From<CommitError> for Failed {
 }
 
 impl Precheck {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(queue: ShortStr<'static>) -> Self {
         Precheck(Mutex::new(Learned {
+            queue,
             exchanges: BTreeMap::new(),
             doubts_messages: false,
             doubts_topology: false,
@@ -81,48 +85,53 @@ impl Precheck {
         HEAD_START + self.0.lock().backoff.next()
     }
 
+    /// Returns the gates for a new channel of the subscription.
+    pub(super) fn new_gates(&self) -> Mutex<Gates> {
+        Mutex::new(Gates::of_consumer(self.0.lock().queue.clone()))
+    }
+
     /// Checks the results of each delivery of a commit.
     pub(super) async fn run(
         &self,
+        client: &PublishState,
         pool: &Arc<Pool>,
-        topology: &Writer,
+        gates: &Mutex<Gates>,
         results: &[Held],
     ) -> Result<(), Failed> {
-        self.find_refusals(pool, topology, results).await?;
+        self.find_refusals(pool, &client.topology, results).await?;
         // This comes last, so that the lengths are fresh.
-        self.find_room(pool, topology, results).await
+        self.find_room(client, pool, gates, results).await
     }
 
-    /// Gives the room to the first deliveries, which can then be committed without the others.
     async fn find_room(
         &self,
+        client: &PublishState,
         pool: &Arc<Pool>,
-        topology: &Writer,
+        gates: &Mutex<Gates>,
         results: &[Held],
     ) -> Result<(), Failed> {
-        let mut queues: FullQueues = std::mem::take(&mut self.0.lock().full_queues);
-        let mut failed: Option<Failed> = None;
-        for (index, held) in results.iter().enumerate() {
+        let part_of = |held: &Held| {
+            let mut part: Part = Part::default();
             for result in held.publications() {
-                queues.add(topology, result);
+                part.add(client, result);
             }
-            if let Err(error) = queues.check(pool, topology).await {
-                let is_silent: bool = error.kind() == ErrorKind::Timeout;
-                let error = CommitError::not_sent(error);
-                failed.get_or_insert(error.into()).culprits.push(index);
-                // A silent broker must not cost one deadline for each queue.
-                if is_silent {
-                    break;
-                }
-            }
+            part
+        };
+        let parts: Vec<Part> = results.iter().map(part_of).collect();
+        if !parts.iter().any(Part::needs_room) {
+            return Ok(());
         }
-        if failed.is_none() && queues.has_found_room() {
+        let mut queues: FullQueues = std::mem::take(&mut self.0.lock().full_queues);
+        let checked: Result<(), Refusal> = queues.check(client, pool, gates, &parts).await;
+        if checked.is_ok() {
             self.0.lock().backoff.reset();
         }
-        queues.clear();
         // What another commit has left there may have a channel, which closes outside of the lock.
         std::mem::swap(&mut self.0.lock().full_queues, &mut queues);
-        failed.map_or(Ok(()), Err)
+        checked.map_err(|refusal| Failed {
+            error: CommitError::not_sent(refusal.error),
+            culprits: refusal.parts,
+        })
     }
 
     async fn find_refusals(

@@ -50,6 +50,7 @@ impl TxSubscription {
         {
             return Err(Error::other(NO_STREAM));
         }
+        let precheck: Arc<Precheck> = Arc::new(Precheck::new(method.queue.clone()));
         Ok(TxSubscription {
             subscription: Subscription::start_with(
                 handle,
@@ -59,7 +60,7 @@ impl TxSubscription {
             )
             .await?,
             client,
-            precheck: Arc::new(Precheck::new()),
+            precheck,
         })
     }
 
