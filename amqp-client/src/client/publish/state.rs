@@ -80,8 +80,7 @@ impl PublishState {
         if !self.is_repairing(publication) {
             return Ok(());
         }
-        let (exchange, key) = (&publication.exchange, &publication.routing_key);
-        let _ = timeout_at(until, self.topology.repaired(exchange, key)).await;
+        let _ = timeout_at(until, self.topology.repaired(publication)).await;
         match self.is_repairing(publication) {
             false => Ok(()),
             true if self.connections.pool_now().is_some() => Err(NotSentReason::NotRestored),
@@ -91,8 +90,7 @@ impl PublishState {
 
     #[inline]
     pub(super) fn is_repairing(&self, publication: &Publication) -> bool {
-        let (exchange, key) = (&publication.exchange, &publication.routing_key);
-        self.topology.is_repairing(exchange, key)
+        self.topology.is_repairing(publication)
     }
 
     /// Whether a message with this exchange and routing key may have cost a connection.

@@ -34,6 +34,8 @@ pub use definitions::DefinitionsError;
 #[must_use]
 pub struct Topology {
     items: Vec<Item>,
+    /// The bindings of a passive topology, which someone else makes.
+    pub(super) assumed: Vec<Binding>,
 }
 
 /// Topologies are equal if they declare the same parts, in any order.
@@ -141,13 +143,20 @@ impl Topology {
     }
 
     /// Makes the client only check that the exchanges and queues exist, now and after each reconnect. Use this method
-    /// in services that lack the permission to declare. Bindings are ignored, because they cannot be checked. A passive
-    /// check does not replace an earlier declaration of the same exchange or queue. The client still repeats the
-    /// earlier declaration after each reconnect.
-    pub fn passive(self) -> Self {
-        Topology {
-            items: self.items.iter().filter_map(Item::passive).collect(),
+    /// in services that lack the permission to declare. A passive check does not replace an earlier
+    /// declaration of the same exchange or queue. The client still repeats the earlier declaration
+    /// after each reconnect.
+    ///
+    /// Bindings are neither made nor checked. They only tell the client which messages
+    /// [wait for a stream](crate::guide::guarantees#which-queues-a-confirm-covers) after a restart.
+    pub fn passive(mut self) -> Self {
+        for item in std::mem::take(&mut self.items) {
+            match item {
+                Item::Binding(binding) => self.assumed.push(binding),
+                Item::Exchange(_) | Item::Queue { .. } => self.items.extend(item.passive()),
+            }
         }
+        self
     }
 
     fn with(mut self, item: Item) -> Self {

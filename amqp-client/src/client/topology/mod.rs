@@ -10,6 +10,7 @@ pub(super) mod description;
 mod job;
 pub(super) mod key;
 mod order;
+mod outgoing;
 pub(super) mod plan;
 mod record;
 mod repairs;

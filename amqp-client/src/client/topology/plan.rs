@@ -7,6 +7,7 @@ mod endings;
 mod jobs;
 mod missed;
 mod returns;
+mod streams;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Range;
@@ -26,6 +27,7 @@ use super::repairs::Repairs;
 use crate::client::backoff::Backoff;
 use crate::client::event::{ClientEvent, NotDeclared};
 use crate::client::session::quarantine::{Quarantine, Suspect};
+use crate::declare::Binding;
 use crate::error::{Error, Operation};
 
 /// The ids below are for the repairs that are made before the client is ready, which come before all calls.
@@ -122,6 +124,8 @@ struct Running {
 
 struct Call {
     steps: Range<Id>,
+    /// Recorded at the end, when their queues are.
+    assumed: Vec<Binding>,
     failures: BTreeMap<Id, (Arc<Item>, Error)>,
     /// Moves on with each answer of the broker.
     until: Instant,
@@ -187,10 +191,12 @@ impl Plan {
         &mut self,
         action: Action,
         mut items: Vec<(Key, Arc<Item>)>,
+        assumed: Vec<Binding>,
         reply: oneshot::Sender<Report>,
         now: Instant,
     ) {
         if items.is_empty() {
+            self.record.assume(assumed);
             return self.effects.push(Effect::Report(reply, Ok(Vec::new())));
         }
         self.end_overdue_calls(now);
@@ -220,6 +226,7 @@ impl Plan {
         }
         let call = Call {
             steps: first..self.next_id,
+            assumed,
             failures: BTreeMap::new(),
             until,
             reply,

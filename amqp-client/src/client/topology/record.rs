@@ -8,12 +8,20 @@ use tokio::time::Instant;
 
 use super::description::Item;
 use super::key::Key;
+use super::outgoing::Outgoing;
+use crate::declare::Binding;
 
 #[derive(Default)]
 pub(super) struct Record {
     nodes: HashMap<Key, Node>,
     /// The bindings from and to each exchange or queue, which need not be in the record itself.
     bindings: HashMap<Key, BTreeSet<Key>>,
+    /// The same bindings, by their source.
+    outgoing: HashMap<Key, Outgoing>,
+    /// The bindings of passive topologies. Both indexes have them, but they are never declared.
+    assumed: HashMap<Key, Item>,
+    /// The queues that are or were server-named.
+    server_named: BTreeSet<Key>,
     /// When each queue with `x-expires` has been unused for that long.
     expiring: BTreeSet<(Instant, Key)>,
     /// Counts the successful declarations.
@@ -46,8 +54,32 @@ impl Record {
         self.nodes.get_mut(key)
     }
 
+    /// The declared bindings from and to an exchange or queue.
     pub(super) fn bindings_of(&self, end: &Key) -> impl Iterator<Item = &Key> + use<'_> {
-        self.bindings.get(end).into_iter().flatten()
+        let bindings = self.bindings.get(end).into_iter().flatten();
+        bindings.filter(|binding| !self.is_assumed(binding))
+    }
+
+    /// Whether a queue has a declared or an assumed binding.
+    pub(super) fn is_bound(&self, queue: &Key) -> bool {
+        self.bindings.contains_key(queue)
+    }
+
+    pub(super) fn is_assumed(&self, binding: &Key) -> bool {
+        self.assumed.contains_key(binding)
+    }
+
+    /// Finds a declared or an assumed binding.
+    pub(super) fn binding(&self, key: &Key) -> Option<&Item> {
+        self.item(key).or_else(|| self.assumed.get(key))
+    }
+
+    pub(super) fn outgoing(&self, exchange: &Key) -> Option<&Outgoing> {
+        self.outgoing.get(exchange)
+    }
+
+    pub(super) fn outgoing_mut(&mut self, exchange: &Key) -> Option<&mut Outgoing> {
+        self.outgoing.get_mut(exchange)
     }
 
     pub(super) fn item(&self, key: &Key) -> Option<&Item> {
@@ -60,9 +92,9 @@ impl Record {
         if self.item(&key).is_some_and(|item| !item.is_server_named()) {
             return Some(key);
         }
-        let mut nodes = self.has_server_named.then(|| self.nodes.iter())?;
-        let (key, _) = nodes.find(|(_, node)| node.name.as_ref() == Some(&name))?;
-        Some(key.clone())
+        let name_of = |key: &Key| self.get(key)?.name.as_ref();
+        let mut queues = self.server_named.iter();
+        queues.find(|key| name_of(key) == Some(&name)).cloned()
     }
 
     /// All keys, each after those that it depends on.
@@ -97,13 +129,56 @@ impl Record {
             next_check: old.and_then(|old| old.next_check),
             is_used_in_transaction: old.is_some_and(|old| old.is_used_in_transaction),
         };
+        if item.is_server_named() {
+            self.server_named.insert(key.clone());
+        }
         if self.nodes.insert(key.clone(), node).is_none() {
-            for end in key.ends() {
-                let bindings = self.bindings.entry(end.clone()).or_default();
-                bindings.insert(key.clone());
-            }
+            self.assumed.remove(key);
+            self.index(key);
         }
         true
+    }
+
+    /// Notes the bindings of a passive topology that can lead to a stream.
+    pub(super) fn assume(&mut self, bindings: Vec<Binding>) {
+        for binding in bindings {
+            let key: Key = Key::of_binding(&binding);
+            let is_stream = |queue: &Key| self.item(queue).is_some_and(Item::is_stream);
+            if key.queue().is_none_or(is_stream) && self.binding(&key).is_none() {
+                self.index(&key);
+                self.assumed.insert(key, Item::Binding(binding));
+            }
+        }
+    }
+
+    fn index(&mut self, key: &Key) {
+        for end in key.ends() {
+            let bindings = self.bindings.entry(end.clone()).or_default();
+            bindings.insert(key.clone());
+        }
+        if let Some(source) = key.ends().first() {
+            self.outgoing.entry(source.clone()).or_default().insert(key);
+        }
+    }
+
+    fn unindex(&mut self, key: &Key) {
+        self.server_named.remove(key);
+        for end in key.ends() {
+            if let Some(bindings) = self.bindings.get_mut(end)
+                && bindings.remove(key)
+                && bindings.is_empty()
+            {
+                self.bindings.remove(end);
+            }
+        }
+        if let Some(source) = key.ends().first()
+            && let Some(outgoing) = self.outgoing.get_mut(source)
+        {
+            outgoing.remove(key);
+            if outgoing.distinct_keys() == 0 {
+                self.outgoing.remove(source);
+            }
+        }
     }
 
     /// Notes that the client has used a queue.
@@ -138,13 +213,9 @@ impl Record {
                 self.expiring.remove(&(at, key.clone()));
             }
             pending.extend(self.bindings.remove(&key).into_iter().flatten());
-            for end in key.ends() {
-                if let Some(bindings) = self.bindings.get_mut(end)
-                    && bindings.remove(&key)
-                    && bindings.is_empty()
-                {
-                    self.bindings.remove(end);
-                }
+            self.unindex(&key);
+            if self.assumed.remove(&key).is_some() {
+                continue;
             }
             let source = key.ends().first();
             pending.extend(source.filter(|it| self.is_auto_deleted(it)).cloned());

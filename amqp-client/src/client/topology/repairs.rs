@@ -23,8 +23,8 @@ pub(super) struct Repair {
     pub(super) is_unanswered: bool,
     /// The last attempt has failed with an error that is not temporary, and the next one has not begun.
     pub(super) is_refused: bool,
-    /// The item is a stream that the broker has not started since its restart.
-    pub(super) is_starting: bool,
+    /// For a stream that the broker has not started, when it first said so on this connection.
+    pub(super) starting_since: Option<Instant>,
     pub(super) is_given_up: bool,
     /// Nothing has shown that the item is gone.
     pub(super) is_precaution: bool,
@@ -47,6 +47,11 @@ impl Repairs {
 
     pub(super) fn get_mut(&mut self, key: &Key) -> Option<&mut Repair> {
         self.items.get_mut(key)
+    }
+
+    pub(super) fn is_starting(&self, key: &Key) -> bool {
+        self.get(key)
+            .is_some_and(|repair| repair.starting_since.is_some())
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Key, &Repair)> {
@@ -98,7 +103,7 @@ impl Repairs {
             has_failed: false,
             is_unanswered: false,
             is_refused: false,
-            is_starting: false,
+            starting_since: None,
             is_given_up: false,
             is_precaution: false,
             retry_at: None,

@@ -1,13 +1,25 @@
 //! Where a message goes, according to the record. Others may have made further bindings.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use amqp_codec::routing::{headers_match, topic_matches};
 use amqp_codec::{ShortStr, Table};
+use tokio::time::Instant;
 
 use super::description::Item;
 use super::key::Key;
+use super::outgoing::Outgoing;
 use super::record::Record;
+use crate::message::Publication;
+
+/// An exchange of an unknown type is taken to route by key if its bindings have more keys than this.
+const MANY_KEYS: usize = 32;
+
+#[cfg(test)]
+thread_local! {
+    /// How often a message was compared with a binding. Tests count this in place of time.
+    pub(super) static COMPARISONS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
 
 /// What exchanges look at.
 pub(super) struct Envelope<'a> {
@@ -21,8 +33,21 @@ pub(super) struct Envelope<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Match {
     No,
+    /// Nothing in the record says so, but it lacks a fact that would rule it out.
+    Unlikely,
     Maybe,
     Yes,
+}
+
+/// Why a route is looked up. That decides which bindings count.
+#[derive(Clone, Copy)]
+pub(super) enum Purpose<'a> {
+    /// All declared bindings.
+    Commit,
+    /// The same, without those that could only get a precaution which is not due at this time.
+    Return(Instant),
+    /// The declared and assumed bindings that can lead to this stream.
+    Stream(&'a Key),
 }
 
 #[derive(Clone, Copy)]
@@ -34,17 +59,30 @@ enum Kind {
     /// Routes nothing at the time of the publish.
     Delayed,
     Plugin,
-    Unknown,
+    /// The client has not declared the exchange.
+    Unknown {
+        /// Whether a message passes a binding whose key it does not match.
+        other_key: Match,
+    },
 }
 
-impl Envelope<'_> {
+impl<'a> Envelope<'a> {
+    pub(super) fn of(publication: &'a Publication) -> Self {
+        let headers = publication.message.headers_checked().ok();
+        Envelope {
+            exchange: &publication.exchange,
+            routing_key: &publication.routing_key,
+            headers: headers.map(Option::unwrap_or_default),
+        }
+    }
+
     /// Returns the queues that the message may reach, each once.
     pub(super) fn queues(&self, record: &Record) -> Vec<Key> {
         let mut queues: Vec<Key> = if self.exchange.is_empty() {
             let names = self.routing_keys().into_iter();
             names.filter_map(|name| record.queue_named(name)).collect()
         } else {
-            self.bindings(record)
+            self.bindings(record, Purpose::Commit)
                 .iter()
                 .filter_map(|(binding, _)| binding.queue().cloned())
                 .collect()
@@ -55,7 +93,7 @@ impl Envelope<'_> {
     }
 
     /// Returns the bindings that the message may pass.
-    pub(super) fn bindings(&self, record: &Record) -> Vec<(Key, Match)> {
+    pub(super) fn bindings(&self, record: &Record, purpose: Purpose<'_>) -> Vec<(Key, Match)> {
         let keys: Vec<ShortStr<'static>> = self.routing_keys();
         let mut passed: Vec<(Key, Match)> = Vec::new();
         let mut seen: HashSet<(Key, Match)> = HashSet::new();
@@ -64,11 +102,13 @@ impl Envelope<'_> {
             if exchange.queue().is_some() || !seen.insert((exchange.clone(), reached)) {
                 continue;
             }
-            let kind: Kind = Kind::of(&exchange, record);
+            let kind: Kind = Kind::of(&exchange, record, purpose);
             let mut best = Match::No;
-            for binding in record.bindings_of(&exchange) {
-                if let [source, destination] = binding.ends()
-                    && *source == exchange
+            let outgoing: Option<&Outgoing> = record.outgoing(&exchange);
+            let candidates = outgoing.map(|outgoing| kind.candidates(outgoing, &keys, purpose));
+            for binding in candidates.into_iter().flatten() {
+                if let [_, destination] = binding.ends()
+                    && purpose.concerns(binding, record)
                 {
                     let found: Match = self.matches(kind, &keys, binding, record);
                     best = best.max(found);
@@ -79,6 +119,11 @@ impl Envelope<'_> {
                 }
             }
             if best != Match::Yes {
+                let reached: Match = match purpose {
+                    // Bindings that others have made may well take the message.
+                    Purpose::Stream(_) => Match::Unlikely,
+                    Purpose::Commit | Purpose::Return(_) => reached,
+                };
                 pending.extend(alternate(&exchange, record).map(|next| (next, reached)));
             }
         }
@@ -96,24 +141,35 @@ impl Envelope<'_> {
     }
 
     fn matches(&self, kind: Kind, keys: &[ShortStr<'_>], binding: &Key, record: &Record) -> Match {
+        #[cfg(test)]
+        COMPARISONS.set(COMPARISONS.get() + 1);
         let pattern: &[u8] = binding.routing_key();
         let mut keys = keys.iter().map(ShortStr::as_bytes);
         match kind {
             Kind::Direct => keys.any(|key| key == pattern).into(),
             Kind::Fanout => Match::Yes,
             Kind::Topic => keys.any(|key| topic_matches(pattern, key)).into(),
-            Kind::Headers => match (record.item(binding), &self.headers) {
+            Kind::Headers => match (record.binding(binding), &self.headers) {
                 (Some(Item::Binding(binding)), Some(headers)) => {
                     headers_match(&binding.method.arguments, headers).into()
                 }
                 _ => Match::Maybe,
             },
             Kind::Delayed => Match::No,
+            Kind::Plugin => Match::Maybe,
+            Kind::Unknown { .. } if pattern.is_empty() => Match::Maybe,
             // A binding has a key because its exchange looks at keys.
-            Kind::Unknown if !pattern.is_empty() && keys.any(|key| topic_matches(pattern, key)) => {
-                Match::Yes
-            }
-            Kind::Plugin | Kind::Unknown => Match::Maybe,
+            Kind::Unknown { .. } if keys.any(|key| topic_matches(pattern, key)) => Match::Yes,
+            Kind::Unknown { other_key } => other_key,
+        }
+    }
+}
+
+impl Purpose<'_> {
+    fn concerns(self, binding: &Key, record: &Record) -> bool {
+        match self {
+            Purpose::Commit | Purpose::Return(_) => !record.is_assumed(binding),
+            Purpose::Stream(stream) => binding.queue().is_none_or(|queue| queue == stream),
         }
     }
 }
@@ -125,7 +181,7 @@ impl From<bool> for Match {
 }
 
 impl Kind {
-    fn of(exchange: &Key, record: &Record) -> Kind {
+    fn of(exchange: &Key, record: &Record, purpose: Purpose<'_>) -> Kind {
         let name: &[u8] = match (record.item(exchange), exchange) {
             // The broker ignores the type in a passive declaration.
             (Some(Item::Exchange(declare)), _) if !declare.method.passive => {
@@ -139,9 +195,58 @@ impl Kind {
             b"fanout" => Kind::Fanout,
             b"topic" => Kind::Topic,
             b"headers" | b"match" => Kind::Headers,
+            // The message may reach the stream later, or at once if it has no delay.
+            b"x-delayed-message" if matches!(purpose, Purpose::Stream(_)) => Kind::Unknown {
+                other_key: Match::Unlikely,
+            },
             b"x-delayed-message" => Kind::Delayed,
-            b"" => Kind::Unknown,
+            b"" => Kind::undeclared(exchange, record, purpose),
             _ => Kind::Plugin,
+        }
+    }
+
+    /// The type in a passive declaration is a hint, which the broker has not checked.
+    fn undeclared(exchange: &Key, record: &Record, purpose: Purpose<'_>) -> Kind {
+        let hint: &[u8] = match record.item(exchange) {
+            Some(Item::Exchange(declare)) => declare.method.kind.as_bytes(),
+            Some(Item::Queue { .. } | Item::Binding(_)) | None => b"",
+        };
+        let keys: usize = record.outgoing(exchange).map_or(0, Outgoing::distinct_keys);
+        let other_key: Match = match (hint, purpose) {
+            (b"headers", Purpose::Stream(_)) => return Kind::Headers,
+            // To overlook a full queue would lose the message.
+            (_, Purpose::Commit) => Match::Maybe,
+            (b"direct" | b"topic", Purpose::Stream(_)) => Match::No,
+            (b"direct" | b"topic" | b"", _) if keys > MANY_KEYS => Match::No,
+            (b"", _) => Match::Unlikely,
+            _ => Match::Maybe,
+        };
+        Kind::Unknown { other_key }
+    }
+
+    /// Returns the bindings that are worth comparing with a message that has these routing keys.
+    fn candidates<'r>(
+        self,
+        outgoing: &'r Outgoing,
+        keys: &[ShortStr<'_>],
+        purpose: Purpose<'_>,
+    ) -> BTreeSet<&'r Key> {
+        let by_key = keys
+            .iter()
+            .flat_map(|key| outgoing.matching(key.as_bytes()));
+        let is_too_soon: bool =
+            matches!(purpose, Purpose::Return(now) if !outgoing.is_precaution_due(now));
+        match self {
+            Kind::Delayed => BTreeSet::new(),
+            Kind::Direct | Kind::Topic => by_key.collect(),
+            Kind::Headers | Kind::Plugin if is_too_soon => outgoing.to_exchanges().collect(),
+            Kind::Unknown { .. } if is_too_soon => by_key.chain(outgoing.to_exchanges()).collect(),
+            Kind::Unknown {
+                other_key: Match::No,
+            } => by_key.chain(outgoing.without_key()).collect(),
+            Kind::Fanout | Kind::Headers | Kind::Plugin | Kind::Unknown { .. } => {
+                outgoing.all().collect()
+            }
         }
     }
 }

@@ -24,6 +24,7 @@ use crate::client::session::connections::Connections;
 use crate::client::session::links::Session;
 use crate::client::session::pool::Pool;
 use crate::config::NEVER;
+use crate::declare::Binding;
 use crate::error::{Chain, Closed, Error, ErrorKind, Operation};
 use crate::message::{Message, Publication};
 
@@ -176,7 +177,11 @@ impl Writer {
     }
 
     /// Adds a call to the plan, and waits for its end. The call goes on if the future is dropped.
-    async fn change(&self, action: Action, topology: Topology) -> Report {
+    async fn change(&self, action: Action, mut topology: Topology) -> Report {
+        let assumed: Vec<Binding> = match action {
+            Action::Declare => std::mem::take(&mut topology.assumed),
+            Action::Delete => Vec::new(),
+        };
         let items = topology.into_items();
         let declared: HashSet<Key> = items
             .iter()
@@ -187,7 +192,7 @@ impl Writer {
             .collect();
         let deadline: Duration = self.connections.options.call_deadline();
         let (reply, mut report) = oneshot::channel();
-        self.update(|plan, now| plan.submit(action, items, reply, now));
+        self.update(|plan, now| plan.submit(action, items, assumed, reply, now));
         self.work.notify_one();
         let failures: Vec<(Arc<Item>, Error)> = loop {
             match timeout(deadline, &mut report).await {
@@ -222,15 +227,7 @@ impl Writer {
             routing_key,
             headers: None,
         };
-        let has_work: bool = self.update(|plan, now| {
-            if exchange.is_empty() {
-                let queue: Option<Key> = plan.record.queue_named(routing_key.clone());
-                queue.is_some_and(|queue| plan.check(&queue))
-            } else {
-                plan.check_route(&returned, now)
-            }
-        });
-        if has_work {
+        if self.update(|plan, now| plan.check_route(&returned, now)) {
             self.work.notify_one();
         }
     }
@@ -238,22 +235,30 @@ impl Writer {
     /// Whether the broker might drop a message because an exchange or queue on its way was gone, and is not yet back
     /// with its bindings.
     #[inline]
-    pub(in crate::client) fn is_repairing(
-        &self,
-        exchange: &ShortStr<'static>,
-        routing_key: &ShortStr<'static>,
-    ) -> bool {
+    pub(in crate::client) fn is_repairing(&self, publication: &Publication) -> bool {
         self.has_missed.load(Ordering::Relaxed)
-            && self.update(|plan, _| plan.is_repairing(&Key::of_target(exchange, routing_key)))
+            && self.update(|plan, now| plan.held_until(&Envelope::of(publication), now).is_some())
+    }
+
+    /// Whether a message waits for a queue that others of its exchange may not need.
+    pub(in crate::client) fn awaits_queue(&self, publication: &Publication) -> bool {
+        if publication.exchange.is_empty() {
+            return self.is_repairing(publication);
+        }
+        self.has_missed.load(Ordering::Relaxed)
+            && self.update(|plan, now| {
+                plan.awaits_stream(&Envelope::of(publication), now)
+                    .is_some()
+            })
     }
 
     /// Waits until [`is_repairing`](Self::is_repairing) is false or the client is closed. The caller sets the deadline.
-    pub(in crate::client) async fn repaired(
-        &self,
-        exchange: &ShortStr<'static>,
-        routing_key: &ShortStr<'static>,
-    ) {
-        self.healed(&Key::of_target(exchange, routing_key)).await;
+    pub(in crate::client) async fn repaired(&self, publication: &Publication) {
+        tokio::select! {
+            biased;
+            () = self.wait(|plan| plan.held_until(&Envelope::of(publication), Instant::now())) => {}
+            () = self.connections.closed() => {}
+        }
     }
 
     /// Like [`repaired`](Self::repaired), for an exchange or queue.
@@ -367,12 +372,7 @@ impl Writer {
         if !self.has_rejecting.load(Ordering::Relaxed) {
             return Vec::new();
         }
-        let headers = publication.message.headers_checked().ok();
-        let envelope = Envelope {
-            exchange: &publication.exchange,
-            routing_key: &publication.routing_key,
-            headers: headers.map(Option::unwrap_or_default),
-        };
+        let envelope = Envelope::of(publication);
         let record = &mut self.plan.lock().record;
         let reached: Vec<Key> = envelope.queues(record);
         let rejecting = |key: Key| {

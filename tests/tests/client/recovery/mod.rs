@@ -21,7 +21,9 @@ mod publishing;
 mod races;
 mod refusals;
 mod repairs;
+mod returned;
 mod server_named;
+mod streams;
 mod tokens;
 mod topology;
 

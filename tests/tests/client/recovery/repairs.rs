@@ -17,7 +17,7 @@ const QUEUE_DOWN: &str =
     "NOT_FOUND - failed to perform operation on queue 'q' in vhost '/' due to timeout";
 
 /// Answers each method until `work` is done. If `refuse` returns a text, the answer is a 404.
-async fn serve<T>(
+pub(super) async fn serve<T>(
     peer: &mut Peer<DuplexStream>,
     work: impl Future<Output = T>,
     mut refuse: impl FnMut(&Method<'_>) -> Option<&'static str>,

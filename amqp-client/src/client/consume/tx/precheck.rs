@@ -218,7 +218,7 @@ impl Trial<'_> {
         let known: Option<Exchange> = self.learned.lock().exchanges.get(exchange).copied();
         let refusal: Option<Arc<Closed>> = match known {
             // The commit waits for the repair.
-            _ if self.topology.is_repairing(exchange, key) => None,
+            _ if self.topology.is_repairing(result) => None,
             None if !exchange.is_empty() => self.look_up(exchange).await?,
             Some(Exchange::Denied) => self.rehearse(exchange, key, Message::new("")).await?,
             Some(Exchange::NotMissing) | None => None,

@@ -138,9 +138,8 @@ impl Queue {
         };
         let publication: &Publication = publish.publication();
         let client: &PublishState = &publish.publisher.client;
-        // The repair of any other exchange concerns all its routing keys.
-        let is_held_up: bool = client.is_suspect(publication)
-            || publication.exchange.is_empty() && client.is_repairing(publication);
+        let is_held_up: bool =
+            client.is_suspect(publication) || client.topology.awaits_queue(publication);
         let key: LaneKey = LaneKey::destination(*channel, publication);
         (is_held_up || self.has_lane(&key)).then_some(key)
     }

@@ -123,7 +123,10 @@ impl Topology {
                 })
             }
             Some(item) if hosts.len() > 1 => Err(DefinitionsError::NoVirtualHost { item }),
-            Some(_) | None => Ok(Topology { items }),
+            Some(_) | None => Ok(Topology {
+                items,
+                ..Topology::new()
+            }),
         }
     }
 }

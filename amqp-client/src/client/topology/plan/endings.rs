@@ -225,6 +225,9 @@ impl Plan {
             let key = step.key.clone();
             if let Some(call) = step.call {
                 self.fail_call(call, id, &error, now);
+            } else if self.has_gone_with_its_queue(&key, &error) {
+                // The binding comes back with the next declaration of the queue.
+                self.repairs.remove(&key);
             } else if let Some(at) = self.fail_repair(id, &error, now) {
                 for end in self.missed_ends(&key, &error) {
                     self.miss(&end);
@@ -265,7 +268,9 @@ impl Plan {
         repair.is_refused = !matches!(Verdict::of(error), Verdict::Unavailable | Verdict::Expired);
         let is_starting: bool = step.item.is_stream() && error.closed().is_some_and(bypasses_queue);
         // Another error does not show that the stream has started.
-        repair.is_starting |= is_starting;
+        if is_starting && (repair.starting_since.is_none() || !repair.has_failed) {
+            repair.starting_since = Some(now);
+        }
         let failure = NotDeclared::new(&step.item, error.duplicate());
         self.effects.push(match repair.has_failed {
             true => Effect::StillMissing(failure),
@@ -286,6 +291,13 @@ impl Plan {
             self.miss(&step.key.clone());
         }
         at
+    }
+
+    /// Whether a binding has failed for lack of an auto-delete queue that is to stay deleted.
+    fn has_gone_with_its_queue(&self, binding: &Key, error: &Error) -> bool {
+        let stays_deleted =
+            |end: &Key| self.is_unread_auto_delete(end) && self.repairs.get(end).is_none();
+        self.missed_ends(binding, error).iter().any(stays_deleted)
     }
 
     /// Returns the recorded ends of a binding that may be gone, to judge by its error.
@@ -335,6 +347,7 @@ impl Plan {
             && self.steps.range(call.steps.clone()).next().is_none()
             && let Some(call) = self.calls.remove(&first)
         {
+            self.record.assume(call.assumed);
             let failures = call.failures.into_values().collect();
             self.effects.push(Effect::Report(call.reply, Ok(failures)));
         }

@@ -3,9 +3,12 @@
 
 use std::collections::HashSet;
 
+use tokio::time::Instant;
+
 use super::Plan;
-use crate::client::topology::description::Item;
 use crate::client::topology::key::Key;
+use crate::client::topology::routing::Envelope;
+use crate::config::NEVER;
 
 impl Plan {
     /// Notes that the broker may lack an exchange or queue, and finds the exchanges that route to it.
@@ -20,23 +23,28 @@ impl Plan {
         self.missed.insert(key.clone(), senders);
     }
 
-    /// Whether a message for this exchange or queue should wait for a repair.
+    /// Returns until when a message waits if no repair ends before that.
+    pub(in crate::client::topology) fn held_until(
+        &mut self,
+        message: &Envelope<'_>,
+        now: Instant,
+    ) -> Option<Instant> {
+        match self.is_repairing(&Key::of_target(message.exchange, message.routing_key)) {
+            true => Some(now + NEVER),
+            false => self.awaits_stream(message, now),
+        }
+    }
+
+    /// Whether a message for this exchange or queue should wait for a repair. For a stream behind
+    /// the exchange, that [depends on the message](Self::awaits_stream).
     pub(in crate::client::topology) fn is_repairing(&mut self, key: &Key) -> bool {
         self.forget_repaired();
         let is_refused = |key| self.repairs.get(key).is_some_and(|it| it.is_refused);
         self.missed.iter().any(|(missed, senders)| {
             let may_reach: bool =
-                senders.contains(key) || key.queue().is_none() && self.holds_all_exchanges(missed);
+                missed == key || senders.contains(key) && !self.repairs.is_starting(missed);
             may_reach && !is_refused(missed)
         })
-    }
-
-    /// A passive topology has no bindings, so any exchange may route to its starting stream.
-    fn holds_all_exchanges(&self, missed: &Key) -> bool {
-        self.repairs
-            .get(missed)
-            .is_some_and(|repair| repair.is_starting)
-            && self.record.item(missed).is_some_and(Item::is_passive)
     }
 
     /// Whether a binding of one of these exchanges and queues is about to be restored. One that has
@@ -59,10 +67,15 @@ impl Plan {
         let is_coming = |key| self.repairs.get(key).is_some_and(|it| !it.is_refused);
         // A binding fails for as long as its queue is missing, and is made when that is back.
         let is_awaited = |key| is_coming(key) || Key::queue(key).is_some_and(is_coming);
+        let is_starting = |key| self.repairs.is_starting(key);
+        // A stream that has not started holds up its own messages, not all of its exchange.
+        let holds_up = |key| is_awaited(key) && !Key::queue(key).is_some_and(is_starting);
         self.missed.retain(|key, _| match self.repairs.get(key) {
             // One broken queue must not stop the publishes for all others.
-            Some(repair) => key.queue().is_none() || !repair.has_failed || repair.is_starting,
-            None => self.record.bindings_of(key).any(is_awaited),
+            Some(repair) => {
+                key.queue().is_none() || !repair.has_failed || repair.starting_since.is_some()
+            }
+            None => self.record.bindings_of(key).any(holds_up),
         });
     }
 }

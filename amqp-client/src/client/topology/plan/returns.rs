@@ -1,8 +1,11 @@
-//! What follows when the broker returns a message from a named exchange.
+//! What follows when the broker returns a message.
 //!
 //! If the record routes the message to a queue, something on its way is gone. That is repaired, and
 //! later messages wait. If the record cannot tell, the message may be unroutable by design. The
 //! bindings are then made again as a *precaution*, which holds up nothing unless it fails.
+//!
+//! An auto-delete queue that this client does not read is meant to go. Its bindings get only the
+//! precaution, which does not bring the queue back.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,8 +13,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Plan;
+use crate::client::topology::description::Item;
 use crate::client::topology::key::Key;
-use crate::client::topology::routing::{Envelope, Match};
+use crate::client::topology::routing::{Envelope, Match, Purpose};
 
 /// In the long run, returns cause at most one repair of a binding in this time.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -29,7 +33,20 @@ impl Plan {
         returned: &Envelope<'_>,
         now: Instant,
     ) -> bool {
-        let mut bindings: Vec<(Key, Match)> = returned.bindings(&self.record);
+        if returned.exchange.is_empty() {
+            let queue: Option<Key> = self.record.queue_named(returned.routing_key.clone());
+            return queue
+                .is_some_and(|queue| !self.is_unread_auto_delete(&queue) && self.check(&queue));
+        }
+        let mut bindings: Vec<(Key, Match)> = returned.bindings(&self.record, Purpose::Return(now));
+        for (binding, found) in &mut bindings {
+            if binding
+                .queue()
+                .is_some_and(|queue| self.is_unread_auto_delete(queue))
+            {
+                *found = Match::Maybe;
+            }
+        }
         let should_arrive: bool = bindings
             .iter()
             .any(|(binding, found)| *found == Match::Yes && binding.queue().is_some());
@@ -55,14 +72,27 @@ impl Plan {
         for (binding, found) in &bindings {
             self.repair(binding);
             if let Some(repair) = self.repairs.get_mut(binding) {
-                repair.is_precaution = *found == Match::Maybe;
+                repair.is_precaution = *found != Match::Yes;
             }
         }
         !bindings.is_empty()
     }
 
+    /// Whether this is a queue that would fill without a reader if the client made it again.
+    pub(super) fn is_unread_auto_delete(&self, key: &Key) -> bool {
+        matches!(key, Key::Queue(_))
+            && self.record.item(key).is_some_and(Item::is_auto_delete)
+            && !self.readers.contains_key(key)
+    }
+
     /// Returns whether a binding may be repaired now, and counts that repair.
     fn take_turn(&mut self, binding: &Key, interval: Duration, ahead: u32, now: Instant) -> bool {
+        if let Some(source) = binding.ends().first()
+            && let Some(outgoing) = self.record.outgoing_mut(source)
+            && outgoing.is_precaution_due(now)
+        {
+            outgoing.next_precaution = Some(now + interval);
+        }
         let Some(node) = self.record.get_mut(binding) else {
             return false;
         };

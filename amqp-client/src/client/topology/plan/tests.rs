@@ -3,7 +3,7 @@ use amqp_codec::{MethodId, ReplyCode, short};
 use super::*;
 use crate::client::topology::description::Topology;
 use crate::client::topology::job::{Ending, Job};
-use crate::client::topology::routing::Envelope;
+use crate::client::topology::routing::{COMPARISONS, Envelope};
 use crate::declare::{Binding, ExchangeDeclare, ExchangeKind, QueueDeclare, QueueType};
 use crate::error::{Closed, UsageError};
 
@@ -34,7 +34,7 @@ impl Stage {
 
     fn call(&mut self, action: Action, topology: Topology) {
         let (reply, _) = oneshot::channel();
-        (self.plan).submit(action, topology.into_items(), reply, self.now);
+        (self.plan).submit(action, topology.into_items(), Vec::new(), reply, self.now);
     }
 
     fn next_job(&mut self) -> Option<Job> {
@@ -240,6 +240,37 @@ fn returns_cause_few_repairs_and_hold_up_messages_only_for_a_broken_route() {
 }
 
 #[test]
+fn returns_are_not_compared_with_each_binding() {
+    // The bindings of a headers exchange get one precaution.
+    for (kind, expected) in [
+        (Some("topic"), 0),
+        (Some("direct"), 0),
+        (None, 0),
+        (Some("headers"), 2000),
+    ] {
+        let mut stage = Stage::new();
+        let exchange = kind.map(|kind| ExchangeDeclare::new("x", kind));
+        let topology = exchange.into_iter().fold(queue(), Topology::exchange);
+        let binding = |number| Binding::queue("q").to("x").key(format!("*.{number}.#"));
+        stage.call(
+            Action::Declare,
+            (0..2000).map(binding).fold(topology, Topology::binding),
+        );
+        stage.answer_all(|| Ending::Done(None));
+        COMPARISONS.set(0);
+        for number in 2000..5000 {
+            let returned = Envelope {
+                exchange: &short!("x"),
+                routing_key: &format!("order.{number}").try_into().unwrap(),
+                headers: None,
+            };
+            stage.plan.check_route(&returned, stage.now);
+            assert_eq!(COMPARISONS.get(), expected, "{kind:?}");
+        }
+    }
+}
+
+#[test]
 fn messages_wait_for_a_stream_that_has_not_started() {
     let node_down =
         "NOT_FOUND - home node 'a@b' of durable queue 'q' in vhost '/' is down or inaccessible";
@@ -248,7 +279,11 @@ fn messages_wait_for_a_stream_that_has_not_started() {
     let typed = |queue_type| QueueDeclare::new("q").durable().queue_type(queue_type);
     let cases = [
         (typed(QueueType::Stream), node_down, [true, true, false]),
-        (typed(QueueType::Stream).passive(), node_down, [true; 3]),
+        (
+            typed(QueueType::Stream).passive(),
+            node_down,
+            [true, true, false],
+        ),
         (typed(QueueType::Stream), timeout, [false; 3]),
         (typed(QueueType::Classic), node_down, [false; 3]),
     ];
@@ -261,12 +296,14 @@ fn messages_wait_for_a_stream_that_has_not_started() {
         );
         stage.answer_all(|| Ending::Done(None));
         let held = |stage: &mut Stage| {
-            [
-                Key::Queue(short!("q")),
-                Key::Exchange(short!("x")),
-                Key::Exchange(short!("other")),
-            ]
-            .map(|key| stage.plan.is_repairing(&key))
+            [short!(""), short!("x"), short!("other")].map(|exchange| {
+                let message = Envelope {
+                    exchange: &exchange,
+                    routing_key: &short!("q"),
+                    headers: None,
+                };
+                stage.plan.held_until(&message, stage.now).is_some()
+            })
         };
 
         stage.reconnect(&shutdown());
