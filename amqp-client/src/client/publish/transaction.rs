@@ -213,7 +213,6 @@ impl Open {
                 pool,
                 uncommitted: Uncommitted::default(),
                 limited: Part::without_acks(broker),
-
                 held: Held::default(),
             })
         };

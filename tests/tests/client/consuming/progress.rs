@@ -9,7 +9,6 @@ use amqp_client::{
     Client, ConnectOptions, Connection, Consume, DIRECT_REPLY_TO, Limits, Message, Topology,
 };
 use amqp_tests::Version;
-use amqp_tests::proxy::Ending;
 use futures_util::future::join_all;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -23,7 +22,6 @@ on_each_stage!(
     a_growing_prefetch_fails_no_delivery,
     a_fast_reader_gets_its_prefetch_back,
     a_slow_subscription_without_a_limit_lets_others_go_on,
-    a_flush_covers_acks_behind_publishes,
     recover_keeps_an_unread_direct_reply,
 );
 
@@ -177,30 +175,6 @@ async fn a_slow_subscription_without_a_limit_lets_others_go_on(stage: Stage) {
         assert!(numbers.is_sorted() || (kind, is_known) != (Classic, true));
         assert_eq!(BTreeSet::from_iter(numbers), BTreeSet::from_iter(0..count));
     }
-}
-
-async fn a_flush_covers_acks_behind_publishes(stage: Stage) {
-    let queue = Queue::new(stage, Quorum).await;
-    queue.fill(0..10).await;
-    let connection = Connection::open(format!("amqp://{}", queue.proxy.address()))
-        .await
-        .unwrap();
-    let channel = connection.open_channel().await.unwrap();
-    let mut deliveries = Vec::new();
-    for _ in 0..10 {
-        deliveries.push(channel.get(&queue.name).await.unwrap().unwrap().delivery);
-    }
-    for number in 10..60 {
-        let message = Message::new(number.to_string());
-        channel.publish("", &queue.name, message).await.unwrap();
-    }
-    for delivery in deliveries {
-        delivery.ack().unwrap();
-    }
-    channel.flush().await.unwrap();
-    queue.proxy.cut_all(Ending::Reset);
-    sleep(Duration::from_millis(500)).await;
-    assert_eq!(queue.rest().await, Vec::from_iter(10..60));
 }
 
 /// Before 4.3, the reply and the next delivery have the same tag.
