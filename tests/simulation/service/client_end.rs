@@ -11,6 +11,7 @@ use tokio::time::sleep;
 
 use super::broker_end::BrokerEnd;
 use super::incident::{Cause, Target};
+use super::ledger::{Circumstance, NEGLECT};
 use super::stage::{Body, Stage, Trap, Wire};
 use super::tap::{Tap, Watcher};
 use crate::network::{self, End};
@@ -85,6 +86,7 @@ impl ClientEnd {
         if let Some(id) = frame.as_raw().method_id() {
             self.see(is_from_broker, id, frame);
             self.follow_bindings(id, frame);
+            self.count_channels();
             self.spring(id);
         } else if frame.kind == BODY
             && let Body::Message(id) = Body::of(&frame.payload)
@@ -141,6 +143,16 @@ impl ClientEnd {
                 _ => {}
             },
             _ => {}
+        }
+    }
+
+    /// Publishers leave an eighth of the channels to others, and some are not on the wire yet.
+    fn count_channels(&self) {
+        let (stage, wires) = (&self.stage, self.stage.wires());
+        let wire: &Wire = &wires.all[self.number];
+        if wire.channels.len() >= usize::from(stage.plan.channel_max) * 3 / 4 {
+            // Callers wait in turn, also behind one that is not polled.
+            stage.holds(wire.service, Circumstance::FewFreeChannels, NEGLECT);
         }
     }
 

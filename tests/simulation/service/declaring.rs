@@ -7,6 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
+use super::progress::Work;
 use super::user::User;
 
 /// The name of a queue. It is bound to `amq.direct` with that name.
@@ -20,7 +21,9 @@ async fn bind_to_deleted(user: &mut User) {
     let (stage, client) = (user.stage.clone(), user.client.clone());
     let name = scratch(user.service.number, 2);
     let queue = Topology::new().queue(QueueDeclare::new(&name).durable());
-    let declared = user.call("declare", 4, client.declare(queue)).await;
+    let declared = user
+        .call("declare", Work::Change(1), 4, client.declare(queue))
+        .await;
     if user.value("declare", declared).is_none() {
         return;
     }
@@ -66,8 +69,13 @@ pub(super) async fn declarer(mut user: User) {
             last[number] = Some((place, exists));
             calls.push(
                 async move {
-                    user.risk(["delete", "declare"][usize::from(exists)], 4, call)
-                        .await
+                    user.risk(
+                        ["delete", "declare"][usize::from(exists)],
+                        Work::Change(4),
+                        4,
+                        call,
+                    )
+                    .await
                 }
                 .boxed(),
             );

@@ -1,4 +1,4 @@
-//! Every excuse for a loss, a copy, a failure or a change of order.
+//! Every excuse for a loss, a copy, a failure, a delay or a change of order.
 //!
 //! An incident excuses only what it has touched, by its target and its span. The comment above an
 //! excuse names the behaviour of the broker that forces it. One that begins with `NOT FORCED` is a
@@ -9,8 +9,12 @@ use std::time::Duration;
 use amqp_broker::Version;
 
 use super::incident::{Cause, Incident, Span, Target};
-use super::ledger::{Answer, Channel, Commit, Entry, FLIGHT, Ledger, Sequence, Told, Transfer};
-use super::plan::{CONSUMER_TIMEOUT, Kind, Plan, Queue};
+use super::ledger::{
+    Answer, Channel, Circumstance, Commit, Entry, FLIGHT, Ledger, REACTION, Sequence, Told,
+    Transfer,
+};
+use super::plan::{Backlog, CONSUMER_TIMEOUT, Kind, Plan, Queue, Role};
+use super::progress::{CONNECT, REPAIR, Wait, Work};
 
 /// Its name, by which a run counts the seeds that have used it.
 pub(super) type Excuse = &'static str;
@@ -24,6 +28,16 @@ pub(super) struct Excuses<'a> {
 macro_rules! first {
     ($($name:literal if $condition:expr;)+) => {
         $(if $condition { Some(concat!("excuse: ", $name)) } else)+ { None }
+    };
+}
+
+/// Returns each excuse whose condition holds, with its amount.
+macro_rules! each {
+    ($($name:literal if $condition:expr => $amount:expr;)+) => {
+        [$($condition.then_some((concat!("excuse: ", $name), $amount))),+]
+            .into_iter()
+            .flatten()
+            .collect()
     };
 }
 
@@ -46,16 +60,40 @@ impl<'a> Excuses<'a> {
         }
     }
 
-    /// For a commit of `count` messages that the client has not sent.
-    pub(super) fn unsent_commit(&self, queue: usize, count: u64, since: u64) -> Option<Excuse> {
-        let limit: u64 = self.plan.queues[queue].max_length?;
-        let mut lengths = self.ledger.queues[queue].lengths.iter();
-        let is_full = |length: u64| length + count > limit || length > limit * 8 / 10;
-        first! {
-            // A full queue drops the messages of a commit, a quorum queue until it is down to 80 %.
-            "no room for a commit"
-                if is_full(0) || lengths.any(|&(at, length)| at >= since && is_full(length));
-        }
+    /// For a commit of `count` messages that the client has not sent. `last_commit` tells when the
+    /// last one on its channel began.
+    pub(super) fn unsent_commit(
+        &self,
+        service: usize,
+        queue: usize,
+        count: u64,
+        last_commit: Option<u64>,
+        span: Span,
+    ) -> Option<Excuse> {
+        let limit: u64 = self.plan.queues[queue].max_length.unwrap_or(u64::MAX);
+        let lengths = || self.ledger.queues[queue].lengths.iter();
+        let told = lengths().filter(|(at, _)| span.contains(at));
+        let length: u64 = told.map(|(_, length)| *length).max().unwrap_or(0);
+        let mark: u64 = limit - limit.div_ceil(5);
+        let has_risen: bool = last_commit.is_some_and(|since| {
+            length > mark && lengths().any(|&(at, earlier)| at >= since && earlier <= mark)
+        });
+        let mut causes = self
+            .ledger
+            .touching_service(service, Some(queue), span.clone());
+        let is_touched: bool = causes.any(|cause| !matches!(cause, Cause::Stop | Cause::FullQueue));
+        let excuse = first! {
+            // A full queue drops the messages of a commit.
+            "no room for a commit" if length + count > limit;
+            // A quorum queue that goes over its limit does so for its publishers of that time,
+            // until it is down to 80 %. Nothing tells whether it has between two commits.
+            "no commit into a queue that may have been full"
+                if has_risen && !self.plan.queues[queue].is_declared_classic();
+        };
+        excuse.or_else(|| {
+            self.error(service, Some(queue), span)
+                .filter(|_| is_touched)
+        })
     }
 
     /// For a subscription that has lost its consumer or its deliveries.
@@ -79,6 +117,118 @@ impl<'a> Excuses<'a> {
             // A consumer ends with its connection, its channel or its queue.
             "interrupted by a fault" if causes.any(Cause::ends_consumers);
         }
+    }
+
+    // ----- progress -----
+
+    /// For work that has taken longer than its usual time, by however much.
+    pub(super) fn delay(&self, wait: &Wait) -> Option<Excuse> {
+        let span: Span = wait.ready_at..=*wait.span.end();
+        let queues = (0..self.plan.queues.len()).filter(|queue| wait.involves(*queue));
+        let causes: Vec<Cause> = queues
+            .map(Some)
+            .chain([None])
+            .flat_map(|queue| {
+                self.ledger
+                    .touching_service(wait.service, queue, span.clone())
+            })
+            .collect();
+        let is_fault = |cause: &Cause| !matches!(cause, Cause::Stop | Cause::SlowReader);
+        first! {
+            // The broker does not answer, or the client has to try again.
+            "delay during a fault" if causes.iter().any(is_fault);
+            // The answer waits in the socket behind the deliveries.
+            "delay behind a slow reader" if causes.contains(&Cause::SlowReader);
+            // The broker allows no more than `channel_max`.
+            "delay for lack of channels" if self.was_under(wait, Circumstance::FewFreeChannels);
+            // The broker may deliver to another consumer.
+            "delay behind a single active consumer"
+                if wait.work == Work::Delivery && self.has_single_active(wait);
+        }
+    }
+
+    /// What else work may wait for without a fault, each with its milliseconds.
+    pub(super) fn pauses(&self, wait: &Wait) -> Vec<(Excuse, u64)> {
+        let is_stop: bool = wait.work == Work::Stop;
+        let is_start: bool = matches!(wait.work, Work::Consume | Work::Get);
+        let may_stall = |role: &Role| {
+            matches!(
+                role,
+                Role::Backlog(_, Backlog::Slow | Backlog::SlowWithoutAcks)
+            )
+        };
+        let mut earlier =
+            self.ledger
+                .touching_service(wait.service, wait.queue, 0..=*wait.span.end());
+        let round_trip: u64 = 2 * self.plan.roads.latency;
+        each! {
+            // A close discards the commands that a channel holds back for a quorum queue.
+            "pause before a close" if is_stop && self.may_hold_back(wait) => 200;
+            // The client waits whether the prefetch fills up, because a close then keeps the order.
+            "NOT FORCED: pause of a single active consumer"
+                if (is_stop || is_start) && self.has_single_active(wait) => 500;
+            // The next reader would get the messages of a dropped one out of order.
+            "NOT FORCED: pause behind the deliveries of a dropped reader"
+                if is_start && self.follows_dropped_reader(wait) => 2000;
+            // Each change leaves a channel behind.
+            "NOT FORCED: pause between two changes of the prefetch"
+                if wait.work == Work::Delivery && self.changes_consumer(wait) => 100;
+            // The first publish of a burst starts the write for all.
+            "NOT FORCED: pause behind a publish that is not polled"
+                if self.was_under(wait, Circumstance::CallNotPolled) => 10;
+            // The client looks from time to time whether a stall holds anybody up.
+            "NOT FORCED: pause until a slow reader gets a limit"
+                if self.was_under(wait, Circumstance::UnlimitedReader) => 100;
+            // The publishers leave a connection that has stalled.
+            "wait for the second connection"
+                if self.plan.services[wait.service].iter().any(may_stall)
+                => CONNECT * round_trip;
+            // Only the next use repairs what has vanished, or opens the spare connection.
+            "round trips after an earlier fault"
+                if earlier.any(Cause::ends_consumers) => REPAIR * round_trip;
+        }
+    }
+
+    /// The channels on which the service has read the queues of this work meanwhile.
+    fn channels_of(&self, wait: &Wait) -> impl Iterator<Item = (usize, &Channel)> {
+        let channels = self.ledger.channels.iter().enumerate();
+        channels.filter(|(number, channel)| {
+            self.ledger.service_of(*number) == wait.service
+                && channel.ended_at >= wait.span.start().saturating_sub(FLIGHT)
+                && channel.reads.iter().any(|queue| wait.involves(*queue))
+        })
+    }
+
+    /// A channel with up to 15 messages stays below the broker's 32 commands, but for its cancel.
+    fn may_hold_back(&self, wait: &Wait) -> bool {
+        self.channels_of(wait).any(|(_, channel)| {
+            let mut queues = channel
+                .reads
+                .iter()
+                .map(|number| &self.plan.queues[*number]);
+            queues.any(|queue| {
+                queue.kind == Kind::Quorum || channel.messages > 15 && !queue.is_declared_classic()
+            })
+        })
+    }
+
+    fn follows_dropped_reader(&self, wait: &Wait) -> bool {
+        let channels: Vec<usize> = self.channels_of(wait).map(|(number, _)| number).collect();
+        self.ledger.messages.iter().any(|entry| {
+            entry.deliveries.iter().any(|delivery| {
+                channels.contains(&delivery.channel)
+                    && delivery.span.end() > wait.span.start()
+                    && self.met(entry, delivery, Cause::Stop)
+            })
+        })
+    }
+
+    fn changes_consumer(&self, wait: &Wait) -> bool {
+        let lately: u64 = wait.span.start().saturating_sub(REACTION);
+        wait.queue.is_some_and(|queue| {
+            self.was_under(wait, Circumstance::PrefetchChanged(queue))
+                || self.ledger.has_cancelled(wait.service, queue, lately)
+        })
     }
 
     // ----- losses -----
@@ -382,6 +532,15 @@ impl<'a> Excuses<'a> {
 
     fn queue_of(&self, entry: &Entry) -> Option<&'a Queue> {
         entry.queue.map(|number| &self.plan.queues[number])
+    }
+
+    fn was_under(&self, wait: &Wait, circumstance: Circumstance) -> bool {
+        self.ledger.circumstances.get(&(wait.service, circumstance)) >= Some(wait.span.start())
+    }
+
+    fn has_single_active(&self, wait: &Wait) -> bool {
+        let mut queues = self.plan.queues.iter().enumerate();
+        queues.any(|(number, queue)| queue.single_active && wait.involves(number))
     }
 
     fn is_named_since(&self, queue: usize, deletion: &Incident) -> bool {

@@ -6,6 +6,7 @@ use amqp_client::{Binding, Consume, Message, QueueDeclare, QueueType, Topology};
 use tokio::time::sleep;
 
 use super::plan::Stay;
+use super::progress::Work;
 use super::reading::begins_again;
 use super::user::User;
 
@@ -23,7 +24,9 @@ async fn declare(user: &mut User, name: &str) -> Option<()> {
         .queue(queue.expires(EXPIRES))
         .binding(binding);
     let client = user.client.clone();
-    let declared = user.call("declare", 4, client.declare(topology)).await;
+    let declared = user
+        .call("declare", Work::Change(1), 4, client.declare(topology))
+        .await;
     user.value("declare", declared)
 }
 
@@ -52,7 +55,12 @@ pub(super) async fn uses(mut user: User) {
     let mut subscription = loop {
         if declare(&mut user, USED).await.is_some() {
             let started = user
-                .call("consume", 4, client.consume(Consume::new(USED)))
+                .call(
+                    "consume",
+                    Work::Consume,
+                    4,
+                    client.consume(Consume::new(USED)),
+                )
                 .await;
             if let Some(subscription) = user.value("consume", started) {
                 break subscription;

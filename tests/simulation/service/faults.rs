@@ -7,7 +7,7 @@ use amqp_client::codec::{MethodId, ReplyCode};
 use tokio::time::sleep;
 
 use super::incident::{Cause, Target};
-use super::plan::{Kind, Role, Route};
+use super::plan::{Kind, Route};
 use super::stage::{BY_OPERATOR, Stage, Trap};
 use crate::network::Ending;
 use crate::random::Random;
@@ -103,15 +103,7 @@ pub(super) async fn one(stage: Arc<Stage>, mut random: Random) {
             let fault = match how {
                 0 => publishes.nack(),
                 // Nothing would tell a transaction of the loss.
-                1 if !stage
-                    .plan
-                    .services
-                    .concat()
-                    .iter()
-                    .any(|it| matches!(it, Role::Transaction(_) | Role::Relay(..))) =>
-                {
-                    publishes.lose()
-                }
+                1 if !stage.plan.has_transactions() => publishes.lose(),
                 2 => publishes.hold(),
                 // No broker returns a message that is not mandatory.
                 _ if stage.plan.is_strict => publishes.return_message(),
@@ -191,7 +183,11 @@ pub(crate) enum Secret {
 }
 
 /// Each with what the checks must say.
-pub(crate) const SECRETS: [(Secret, &str); 6] = [
+pub(crate) const SECRETS: [(Secret, &str); 7] = [
+    (
+        Secret::Early(|broker| drop(broker.on_publish(None).nack().nth(2))),
+        "publish takes",
+    ),
     (
         Secret::Early(|broker| drop(broker.on_publish(None).cut().nth(20))),
         "has lost a delivery attempt",

@@ -1,6 +1,7 @@
 //! The tasks that run handlers: workers and servers.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use tokio::time::sleep;
 
 use super::incident::{Cause, Target};
 use super::plan::{Kind, REQUESTS, Stay};
+use super::progress::Work;
 use super::reading::{begins_again, end_of, enrol, has_started};
 use super::stage::{Stage, id_of};
 use super::user::User;
@@ -26,6 +28,8 @@ struct Desk {
     is_ordered: bool,
     /// The messages whose handlers run, by a number for each call.
     running: Mutex<BTreeSet<(u64, usize)>>,
+    /// When the last handler has ended, or the program has asked for the stop.
+    busy_until: AtomicU64,
 }
 
 /// A handler that runs.
@@ -37,6 +41,7 @@ struct Running {
 impl Drop for Running {
     fn drop(&mut self) {
         self.desk.running.lock().unwrap().remove(&self.key);
+        self.desk.busy_until.store(self.desk.stage.now(), Relaxed);
     }
 }
 
@@ -56,6 +61,7 @@ pub(super) async fn worker(mut user: User, queue: usize, stay: Stay) {
             concurrency: user.random.pick(&[1, 3, 10]),
             is_ordered: user.random.chance(250),
             running: Mutex::default(),
+            busy_until: AtomicU64::default(),
         });
         let mut worker = (user
             .client
@@ -74,10 +80,16 @@ pub(super) async fn worker(mut user: User, queue: usize, stay: Stay) {
         let end = end_of(&mut user, stay);
         let stop = async {
             end.await;
+            desk.busy_until.store(stage.now(), Relaxed);
             stage.begin(Cause::Stop, Target::Reader(reader));
         };
-        let run = worker.run(move |delivery| handle(desk.clone(), delivery), stop);
+        let shared: Arc<Desk> = desk.clone();
+        let run = worker.run(move |delivery| handle(shared.clone(), delivery), stop);
         let has_run: bool = run_to_its_end(&mut user, "a worker", run).await;
+        if has_run && !user.service.closing.is_set() {
+            let since: u64 = desk.busy_until.load(Relaxed);
+            user.has_waited("the stop of a worker", Work::Stop, since);
+        }
         if !has_run {
             stage.ledger().queues[queue]
                 .lasting_readers
@@ -121,7 +133,12 @@ async fn replay(user: &mut User, queue: usize) {
     let (stage, client) = (user.stage.clone(), user.client.clone());
     let planned = &stage.plan.queues[queue];
     let moved = user
-        .call("replay", 12, client.replay_parked(&planned.name))
+        .call(
+            "replay",
+            Work::Untimed,
+            12,
+            client.replay_parked(&planned.name),
+        )
         .await;
     // A client that cannot ask for the type of a queue does not replay what may be from a stream.
     let may_refuse = planned.is_shovelled && stage.plan.hides_type_of(planned);

@@ -37,7 +37,8 @@ pub(super) enum Cause {
     Exit,
     /// The program has closed its client, or has stopped or dropped a reader.
     Stop,
-    /// The program reads a backlog slowly and without a prefetch limit.
+    /// The program reads a backlog slowly and without a prefetch limit, and the client cannot give
+    /// the messages back: they need no ack, or a requeue may count as a failure.
     SlowReader,
 }
 

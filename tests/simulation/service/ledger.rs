@@ -8,6 +8,8 @@ use super::incident::{Cause, Incident, OPEN, Span, Target};
 pub(super) const FLIGHT: u64 = 100;
 /// How long a client may take to learn of an incident, and to act on it.
 pub(super) const REACTION: u64 = 600;
+/// How long a program may leave a call without a poll.
+pub(super) const NEGLECT: u64 = 2000;
 
 #[derive(Default)]
 pub(super) struct Ledger {
@@ -24,6 +26,19 @@ pub(super) struct Ledger {
     pub(super) queues: Vec<QueueHistory>,
     /// The queues that were declared or deleted on a connection which its client had given up.
     pub(super) changed_late: BTreeSet<String>,
+    /// Until when each circumstance has held for a service.
+    pub(super) circumstances: BTreeMap<(usize, Circumstance), u64>,
+}
+
+/// It is no fault, and can excuse only a delay.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Circumstance {
+    FewFreeChannels,
+    CallNotPolled,
+    /// Of a subscription to this queue.
+    PrefetchChanged(usize),
+    /// The program reads a backlog slowly, with acks and without a prefetch limit.
+    UnlimitedReader,
 }
 
 #[derive(Default)]
@@ -114,6 +129,8 @@ pub(super) struct Channel {
     /// The queues of the plan from which it takes messages.
     pub(super) reads: BTreeSet<usize>,
     pub(super) no_ack: bool,
+    /// How many messages it has carried in both directions.
+    pub(super) messages: usize,
     /// When the client last sent basic.consume or basic.get on it.
     pub(super) asked_at: u64,
     /// When the client last cancelled a consumer on it.

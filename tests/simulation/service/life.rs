@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use super::incident::{Cause, Target};
 use super::ledger::REACTION;
 use super::plan::{READ_MAX, Role, Stay};
+use super::progress::Work;
 use super::stage::{Flag, Stage};
 use super::user::{Service, User};
 use super::{backlog, client_end, declaring, expiring, handling, publishing, reading, relaying};
@@ -126,7 +127,7 @@ pub(super) async fn start(stage: Arc<Stage>, number: usize) -> Running {
         };
         match *role {
             Role::Publisher(queue) => tasks.spawn(publishing::publisher(user, queue)),
-            Role::Transaction(queue) => tasks.spawn(publishing::transactions(user, queue)),
+            Role::Transaction(queue) => tasks.spawn(publishing::transactions(user, queue, 5)),
             Role::Requester => tasks.spawn(publishing::requests(user)),
             Role::Getter(queue) => tasks.spawn(reading::getter(user, queue)),
             Role::Subscriber(queue, stay) => tasks.spawn(reading::subscriber(user, queue, stay)),
@@ -161,7 +162,7 @@ async fn declare(user: &mut User) {
             .then(|| client.declare(topology.clone()));
         let twice = futures_util::future::OptionFuture::from(twice);
         let both = async { tokio::join!(client.declare(topology.clone()), twice).0 };
-        let declared = user.risk("declare", 4, both).await;
+        let declared = user.risk("declare", Work::Start, 4, both).await;
         // This call names all queues, so a fault of any can fail it.
         user.queue = (0..user.stage.plan.queues.len()).find(|queue| {
             user.queue = Some(*queue);
@@ -216,8 +217,15 @@ impl Running {
         let began = self.user.stage.now();
         let service = Target::Service(self.user.service.number);
         self.user.stage.begin(Cause::Stop, service.clone());
+        let is_idle: bool = self.user.service.stop.is_set() && client.metrics().unacked == 0;
+        let work: Work = if is_idle { Work::Stop } else { Work::Untimed };
         // A close that is dropped can be called again.
-        while self.user.risk("close", 2, client.close()).await.is_none() {}
+        while self
+            .user
+            .risk("close", work, 2, client.close())
+            .await
+            .is_none()
+        {}
         if Duration::from_millis(self.user.stage.now() - began) >= self.user.stage.plan.deadline {
             // Handlers that are still running have lost their deliveries.
             self.user.stage.strike(Cause::Exit, service);

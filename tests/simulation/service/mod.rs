@@ -20,6 +20,7 @@ mod life;
 mod names;
 mod order;
 mod plan;
+mod progress;
 mod publishing;
 mod reading;
 mod relaying;

@@ -272,12 +272,13 @@ impl Plan {
         if !matches!(queue.kind, Kind::Classic | Kind::Quorum) || random.chance(500) {
             return;
         }
-        queue.max_length = None;
         queue.single_active = false;
         queue.route = Route::Default;
         queue.key = queue.name.clone();
-        self.queues.push(queue);
         let habit: Backlog = random.pick(&[Slow, SlowWithoutAcks, TooLarge, LongJobs, Gets]);
+        // The backlog fills 90 % of it, and commits then ask for the rest.
+        queue.max_length = random.chance(400).then_some(40);
+        self.queues.push(queue);
         self.services[0].push(Role::Backlog(number, habit));
         if habit == Gets {
             self.channel_max = 32;
@@ -318,6 +319,14 @@ impl Plan {
         }
     }
 
+    pub(super) fn has_transactions(&self) -> bool {
+        self.services.iter().flatten().any(|role| match *role {
+            Role::Transaction(_) | Role::Relay(..) => true,
+            Role::Backlog(queue, _) => self.queues[queue].max_length.is_some(),
+            _ => false,
+        })
+    }
+
     /// Whether neither the topology nor the broker can tell a client the type of this queue.
     pub(super) fn hides_type_of(&self, queue: &Queue) -> bool {
         let cannot_ask: bool =
@@ -333,6 +342,12 @@ impl Plan {
     /// Whether a quorum queue counts basic.nack with requeue as a failed delivery.
     pub(super) fn counts_requeues(&self) -> bool {
         self.version == Version::V4_0
+    }
+
+    /// Whether a client can know that a requeue costs the messages of this queue nothing.
+    pub(super) fn requeues_freely(&self, queue: usize) -> bool {
+        self.version == Version::V4_3 && !self.hides_its_name
+            || self.queues[queue].is_declared_classic()
     }
 
     /// How many readers the queue has when the faults have stopped.
@@ -464,6 +479,10 @@ impl Queue {
             transient: random.pick(&[0, 0, 800]),
             retries: (!is_plain || random.chance(850)).then_some(delays),
         }
+    }
+
+    pub(super) fn is_declared_classic(&self) -> bool {
+        self.kind == Kind::Classic && self.names_its_type && !self.is_foreign
     }
 
     fn is_for(&self, service: usize) -> bool {

@@ -14,6 +14,7 @@ use tokio::time::sleep;
 
 use super::ledger::{Sequence, Told};
 use super::plan::{MESSAGE_MAX, REQUESTS, Role, Stay};
+use super::progress::Work;
 use super::stage::id_of;
 use super::user::User;
 
@@ -70,7 +71,8 @@ fn conclude(user: &User, id: usize, outcome: Result<Published, PublishFailure>) 
 
 pub(super) async fn publisher(mut user: User, queue: usize) {
     let mut publisher = user.client.publisher().deadline(user.stage.plan.deadline);
-    publisher = match user.random.index(10) {
+    let setting: usize = user.random.index(10);
+    publisher = match setting {
         0 => publisher.attempts(1),
         1 => publisher.report_unknown(),
         2 => publisher.mark_duplicates().new_channel_after_nack(),
@@ -101,8 +103,9 @@ pub(super) async fn publisher(mut user: User, queue: usize) {
             let plain = Sequence::Plain(ids[0], entry.exchange.clone());
             entry.sequence = Some(start.map_or(plain, Sequence::Ordered));
         }
+        let work = Work::Publish(if setting == 4 || is_ordered { count } else { 1 });
         match user.random.index(10) {
-            0 => batch(&mut user, &publisher, messages).await,
+            0 => batch(&mut user, &publisher, work, messages).await,
             1 => sink(&mut user, &publisher, messages).await,
             2 if !is_log => forget(&mut user, messages).await,
             _ => {
@@ -118,7 +121,7 @@ pub(super) async fn publisher(mut user: User, queue: usize) {
                         if pause > 0 {
                             sleep(Duration::from_millis(pause * place)).await;
                         }
-                        match user.risk("publish", 1, publish).await {
+                        match user.risk("publish", work, 1, publish).await {
                             Some(outcome) => conclude(&user, id, outcome),
                             None => user.stage.tell(id, Told::Unknown),
                         }
@@ -136,13 +139,18 @@ pub(super) async fn publisher(mut user: User, queue: usize) {
     }
 }
 
-async fn batch(user: &mut User, publisher: &Publisher, messages: Vec<(usize, Publication)>) {
+async fn batch(
+    user: &mut User,
+    publisher: &Publisher,
+    work: Work,
+    messages: Vec<(usize, Publication)>,
+) {
     let (mut batch, mut ids) = (publisher.batch(), Vec::new());
     for (id, it) in messages {
         batch.add(it.exchange, it.routing_key, it.message);
         ids.push(id);
     }
-    let outcomes = user.risk("batch", 1, batch.finish()).await;
+    let outcomes = user.risk("batch", work, 1, batch.finish()).await;
     for (id, outcome) in ids.into_iter().zip(outcomes.into_iter().flatten()) {
         conclude(user, id, outcome);
     }
@@ -161,7 +169,12 @@ async fn sink(user: &mut User, publisher: &Publisher, messages: Vec<(usize, Publ
         };
         tokio::join!(send, outcomes.collect::<Vec<_>>()).1
     };
-    for outcome in user.call("sink", count, all).await.into_iter().flatten() {
+    for outcome in user
+        .call("sink", Work::Publish(3 * u64::from(count)), count, all)
+        .await
+        .into_iter()
+        .flatten()
+    {
         let id = match &outcome {
             Ok(published) => id_of(published.id.as_bytes()),
             Err(failure) => id_of(failure.publication.message.body()),
@@ -174,7 +187,7 @@ async fn forget(user: &mut User, messages: Vec<(usize, Publication)>) {
     let publisher = user.client.fire_and_forget();
     for (id, it) in messages {
         let publish = publisher.publish(it.exchange, it.routing_key, it.message);
-        let sent = user.risk("fire and forget", 7, publish).await;
+        let sent = user.risk("fire and forget", Work::Send, 7, publish).await;
         let sent = sent.map(|sent| sent.map_err(|failure| failure.reason));
         let is_sent = user.value("fire and forget", sent).is_some();
         user.service.tally().published.sent += u64::from(is_sent);
@@ -189,12 +202,14 @@ async fn forget(user: &mut User, messages: Vec<(usize, Publication)>) {
     }
 }
 
-pub(super) async fn transactions(mut user: User, queue: usize) {
+/// Makes up to five, at such a pace that about `steps` would fit into the busy time.
+pub(super) async fn transactions(mut user: User, queue: usize, steps: u64) {
+    let mut last_commit: Option<u64> = None;
     let mut transaction = user.client.transaction();
     let is_mandatory = user.stage.plan.is_strict || user.random.chance(300);
     for _ in 0..5 {
         user.begin("a transaction");
-        let began: u64 = user.ready_at;
+        let (began, started) = (user.ready_at, user.stage.now());
         let mut ids = Vec::new();
         for _ in 0..user.random.between(1, 3) {
             let (id, mut it) = draw(&mut user, queue, is_mandatory);
@@ -202,7 +217,9 @@ pub(super) async fn transactions(mut user: User, queue: usize) {
                 it.message = it.message.mandatory();
             }
             let publish = transaction.publish(it.exchange, it.routing_key, it.message);
-            let sent = user.risk("publish in a transaction", 7, publish).await;
+            let sent = user
+                .risk("publish in a transaction", Work::Send, 7, publish)
+                .await;
             match sent {
                 Some(Ok(())) => {
                     ids.push(id);
@@ -224,7 +241,7 @@ pub(super) async fn transactions(mut user: User, queue: usize) {
         } else {
             // On a broker that the client does not know, the commit first sends the messages.
             let held: u32 = u32::from(user.stage.plan.hides_its_name) * ids.len() as u32;
-            let commit = user.risk("commit", 2 + 7 * held, transaction.commit());
+            let commit = user.risk("commit", Work::Commit, 2 + 7 * held, transaction.commit());
             match commit.await {
                 Some(Ok(committed)) => {
                     user.stage.saw("committed");
@@ -236,11 +253,14 @@ pub(super) async fn transactions(mut user: User, queue: usize) {
                     );
                     told = Told::Committed;
                 }
-                Some(Err(CommitError::NotSent(_)))
-                    if user.stage.excuses(|excuses| {
-                        excuses.unsent_commit(queue, ids.len() as u64, began)
-                    }) => {}
-                Some(Err(error @ (CommitError::NotCommitted(_) | CommitError::NotSent(_)))) => {
+                Some(Err(error @ CommitError::NotSent(_))) => {
+                    let (service, span) = (user.service.number, began..=user.stage.now());
+                    let is_excused: bool = user.stage.excuses(|excuses| {
+                        excuses.unsent_commit(service, queue, ids.len() as u64, last_commit, span)
+                    });
+                    user.record(is_excused, "a commit", &error);
+                }
+                Some(Err(error @ CommitError::NotCommitted(_))) => {
                     user.failed_since("a commit", began, &error)
                 }
                 Some(Err(error)) => {
@@ -249,6 +269,9 @@ pub(super) async fn transactions(mut user: User, queue: usize) {
                 }
                 None => told = Told::Unknown,
             }
+        }
+        if !ids.is_empty() {
+            last_commit = (told == Told::Committed).then_some(started);
         }
         for id in ids {
             user.stage.tell(
@@ -260,7 +283,7 @@ pub(super) async fn transactions(mut user: User, queue: usize) {
                 },
             );
         }
-        if !user.goes_on(5).await {
+        if !user.goes_on(steps).await {
             break;
         }
     }
@@ -294,14 +317,22 @@ pub(super) async fn request(user: &mut User, size: usize) -> bool {
     // After an earlier fault, the server's client may still wait for its next connection.
     let has_server = user.service.number == 0 || stage.broker.queue(REQUESTS).consumers() > 0;
     let reply = user
-        .risk("request", 1, requester.request(REQUESTS, message))
+        .risk(
+            "request",
+            Work::Untimed,
+            1,
+            requester.request(REQUESTS, message),
+        )
         .await;
     let answered = match &reply {
         Some(Ok(reply)) => Some(id_of(reply.body())),
         Some(Err(RequestFailure::Failed(text))) if text.len() == 6 => Some(id_of(text.as_bytes())),
         Some(Err(RequestFailure::NotPublished(
-            FailureReason::Unroutable { .. } | FailureReason::NotSent(_),
+            reason @ (FailureReason::Unroutable { .. } | FailureReason::NotSent(_)),
         ))) => {
+            if matches!(reason, FailureReason::NotSent(_)) {
+                user.failed("a request", reason);
+            }
             stage.tell(id, Told::InNoQueue);
             return false;
         }

@@ -9,7 +9,9 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::incident::{Cause, Target};
+use super::ledger::{Circumstance, REACTION};
 use super::plan::{Kind, Stay};
+use super::progress::Work;
 use super::stage::{Stage, id_of};
 use super::user::{Service, User};
 
@@ -45,6 +47,17 @@ impl Holding {
             places: Arc::default(),
             since: 0,
         }
+    }
+
+    pub(super) fn change(&mut self, user: &User, subscription: &Subscription, limit: u16) {
+        self.limit = limit;
+        subscription.set_prefetch(limit).unwrap();
+        let changed = Circumstance::PrefetchChanged(user.queue.unwrap());
+        user.stage.holds(user.service.number, changed, REACTION);
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.limit == 0 || Arc::strong_count(&self.places) <= self.limit.into()
     }
 
     /// Counts a delivery until the result is dropped. It may exceed the limit only if the broker
@@ -159,7 +172,9 @@ pub(super) async fn subscriber(mut user: User, queue: usize, stay: Stay) {
         };
         let (reader, consume) = enrol(&mut user, queue, stay, consume);
         let client = user.client.clone();
-        let started = user.risk("consume", 4, client.consume(consume)).await;
+        let started = user
+            .risk("consume", Work::Consume, 4, client.consume(consume))
+            .await;
         match user.value("consume", started) {
             Some(subscription) => {
                 has_started(&stage, queue, reader);
@@ -198,6 +213,7 @@ async fn read(
     let mut holding = Holding::new(prefetch);
     let (began, started) = (user.ready_at, stage.now());
     loop {
+        let (asked_at, has_room) = (user.begin_wait(), holding.has_room());
         let item = tokio::select! {
             biased;
             () = &mut end => break,
@@ -220,6 +236,9 @@ async fn read(
         };
         user.service.tally().delivered += 1;
         let (id, place) = (id_of(delivery.body()), holding.take(user));
+        if has_room {
+            user.has_received(&delivery, asked_at);
+        }
         let is_calm = stage.calm.is_set();
         match habit {
             Habit::NoAck => stage.handled(id, reader),
@@ -251,8 +270,8 @@ async fn read(
             _ => settle(user, &delivery, queue, reader, stage.now()),
         }
         if habit == Habit::ChangesPrefetch && !is_calm && user.random.chance(200) {
-            holding.limit = user.random.pick(&[0, 1, 4, 50]);
-            subscription.set_prefetch(holding.limit).unwrap();
+            let limit: u16 = user.random.pick(&[0, 1, 4, 50]);
+            holding.change(user, &subscription, limit);
             stage.saw("prefetch changed");
         }
         if !is_calm && user.random.chance(60) {
@@ -325,7 +344,12 @@ pub(super) async fn getter(mut user: User, queue: usize) {
     let reader: u64 = enrol_getter(&user, queue);
     for _ in 0..5 {
         let got = user
-            .risk("get", 4, client.get(&stage.plan.queues[queue].name))
+            .risk(
+                "get",
+                Work::Get,
+                4,
+                client.get(&stage.plan.queues[queue].name),
+            )
             .await;
         if got.is_none() {
             stage.strike(Cause::Stop, Target::Reader(reader));

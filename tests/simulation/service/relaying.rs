@@ -14,6 +14,7 @@ use super::excuses::{Excuse, Excuses};
 use super::incident::{Cause, Target};
 use super::ledger::{Commit, Told};
 use super::plan::{RESULTS, Stay};
+use super::progress::Work;
 use super::reading::{Reading, begins_again, end_of, enrol};
 use super::stage::{Stage, id_of};
 use super::user::User;
@@ -36,7 +37,9 @@ pub(super) async fn relay(mut user: User, queue: usize, stay: Stay) {
         let prefetch = user.random.pick(&[0, 1, 3, 100]);
         let consume = Consume::new(&stage.plan.queues[queue].name).prefetch(prefetch);
         let (reader, consume) = enrol(&mut user, queue, stay, consume);
-        let started = user.risk("consume", 4, client.consume_tx(consume)).await;
+        let started = user
+            .risk("consume", Work::Consume, 4, client.consume_tx(consume))
+            .await;
         if let Some(subscription) = user.value("consume", started) {
             read(&mut user, subscription, queue, stay, reader).await;
         }
@@ -132,7 +135,12 @@ async fn commit(user: &mut User, batch: Vec<TxDelivery>, queue: usize, reader: u
         .map(|(delivery, _)| id_of(delivery.body()))
         .collect();
     let told = match user
-        .risk("commit", 8, TxDelivery::commit_all(settled))
+        .risk(
+            "commit",
+            Work::CommitWithAcks,
+            8,
+            TxDelivery::commit_all(settled),
+        )
         .await
     {
         Some(Ok(committed)) if committed.returned.is_empty() => Told::Committed,

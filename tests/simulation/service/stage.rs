@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 
 use super::excuses::{Excuse, Excuses};
 use super::incident::{Cause, Incident, OPEN, Target};
-use super::ledger::{Entry, Ledger, Told};
+use super::ledger::{Circumstance, Entry, Ledger, Told};
 use super::plan::Plan;
 use crate::journal::Journal;
 use crate::network::Ending;
@@ -242,6 +242,13 @@ impl Stage {
                 self.begin(cause, Target::Binding(queue, exchange));
             }
         }
+    }
+
+    /// Notes that a circumstance holds for so many more milliseconds.
+    pub(super) fn holds(&self, service: usize, circumstance: Circumstance, millis: u64) {
+        let circumstances = &mut self.ledger().circumstances;
+        let until: &mut u64 = circumstances.entry((service, circumstance)).or_default();
+        *until = (self.now() + millis).max(*until);
     }
 
     /// Whether there is an excuse. The journal counts it.

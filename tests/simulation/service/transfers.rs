@@ -57,6 +57,7 @@ impl Transfers {
             connection,
             reads: Default::default(),
             no_ack: false,
+            messages: 0,
             asked_at: stage.now(),
             cancelled_at: None,
             ended_at: OPEN,
@@ -91,7 +92,8 @@ impl Transfers {
             (Side::Server, Frame::Method { method, .. }) => self.broker_sends(method),
             (Side::Client, Frame::Body { payload, .. }) => self.published(payload),
             (Side::Server, Frame::Body { payload, .. }) => self.delivered(payload),
-            (_, Frame::Header { .. } | Frame::Heartbeat) => {}
+            (_, Frame::Header { .. }) => self.stage.ledger().channels[self.channel].messages += 1,
+            (_, Frame::Heartbeat) => {}
         }
         for event in self.observer.observe(side, &frame, Duration::ZERO) {
             self.record(event);

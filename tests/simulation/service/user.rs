@@ -6,11 +6,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use amqp_client::Client;
-use amqp_client::client::Outcomes;
+use amqp_client::client::{Delivery, Outcomes};
 use tokio::time::{sleep, timeout};
 
+use super::excuses::Excuses;
 use super::incident::Cause;
-use super::stage::{Flag, Stage};
+use super::ledger::{Circumstance, NEGLECT};
+use super::progress::{Wait, Work, ready_since};
+use super::stage::{Flag, Stage, id_of};
 use crate::random::Random;
 
 /// What the tasks of one service share.
@@ -85,21 +88,23 @@ impl User {
         self.stage.now() < self.stage.plan.busy && !self.service.stop.is_set()
     }
 
-    /// Makes a call, which must end within so many deadlines.
+    /// Makes a call, which must end in its usual time, or after a fault within so many deadlines.
     pub(super) async fn call<T>(
         &mut self,
         what: &str,
+        work: Work,
         deadlines: u32,
         call: impl Future<Output = T>,
     ) -> Option<T> {
         self.begin(what);
-        self.finish(what, deadlines, call).await
+        self.finish(what, work, deadlines, call).await
     }
 
     /// The same, but the user may drop the future, or not poll it for a while.
     pub(super) async fn risk<T>(
         &mut self,
         what: &str,
+        work: Work,
         deadlines: u32,
         call: impl Future<Output = T>,
     ) -> Option<T> {
@@ -119,9 +124,11 @@ impl User {
                 return None;
             }
             self.stage.saw("call not polled");
-            sleep(self.random.millis(2000)).await;
+            self.stage
+                .holds(self.service.number, Circumstance::CallNotPolled, NEGLECT);
+            sleep(self.random.millis(NEGLECT)).await;
         }
-        self.finish(what, deadlines, call).await
+        self.finish(what, work, deadlines, call).await
     }
 
     pub(super) fn begin(&mut self, what: &str) {
@@ -129,8 +136,14 @@ impl User {
             "service {}: begins {what}",
             self.service.number
         ));
+        self.begin_wait();
+    }
+
+    /// The same without a line in the trace. Returns the time.
+    pub(super) fn begin_wait(&mut self) -> u64 {
         self.is_ready();
         self.ready_at = self.service.tally().ready_at;
+        self.stage.now()
     }
 
     /// Asks for the client's health, and remembers when it was ready.
@@ -152,16 +165,55 @@ impl User {
     async fn finish<T>(
         &self,
         what: &str,
+        work: Work,
         deadlines: u32,
         call: impl Future<Output = T>,
     ) -> Option<T> {
         let limit = self.stage.plan.deadline * deadlines + Duration::from_millis(50);
+        let began: u64 = self.stage.now();
         let result = timeout(limit, call).await;
+        self.has_waited(what, work, began);
         if result.is_err() {
             self.stage
                 .fault(format_args!("{what} has not ended after {limit:?}"));
         }
         result.ok()
+    }
+
+    /// Checks that work which has begun then has ended in its usual time.
+    pub(super) fn has_waited(&self, what: &str, work: Work, began: u64) {
+        let wait = Wait {
+            work,
+            service: self.service.number,
+            queue: self.queue,
+            span: began..=self.stage.now(),
+            ready_at: self.ready_at.min(began),
+        };
+        let Some(usual) = work.usual_time(&self.stage.plan) else {
+            return;
+        };
+        let (stage, taken) = (&self.stage, self.stage.now() - began);
+        let is_void: bool = self.service.closing.is_set() && work != Work::Stop;
+        if taken <= usual || is_void || stage.excuses(|excuses| excuses.delay(&wait)) {
+            return;
+        }
+        let mut limit: u64 = usual;
+        for (excuse, length) in Excuses::new(&stage.plan, &stage.ledger()).pauses(&wait) {
+            stage.saw(excuse);
+            limit += length;
+        }
+        if taken > limit {
+            stage.fault(format_args!(
+                "{what} takes {taken} ms without a fault, not {limit}: {wait:?}"
+            ));
+        }
+    }
+
+    /// The same for a message, for which the reader has had room since then.
+    pub(super) fn has_received(&self, delivery: &Delivery, since: u64) {
+        let id: usize = id_of(delivery.body());
+        let ready: u64 = ready_since(&self.stage.ledger().messages[id], delivery.redelivered());
+        self.has_waited("a delivery", Work::Delivery, since.max(ready));
     }
 
     /// Records the error of the last call.
@@ -187,7 +239,8 @@ impl User {
         self.record(is_excused, what, error);
     }
 
-    fn record(&self, is_excused: bool, what: &str, error: &dyn Debug) {
+    /// Records an error, which needs an excuse until the client closes.
+    pub(super) fn record(&self, is_excused: bool, what: &str, error: &dyn Debug) {
         if !is_excused && !self.service.closing.is_set() {
             self.stage
                 .fault(format_args!("{what} fails without a fault: {error:?}"));
