@@ -183,6 +183,8 @@ impl Owner {
         consumer.cancel_once();
         match timeout(self.shared.options.call_deadline(), consumer.ended()).await {
             Ok(ConsumerEnd::Cancelled) => {}
+            // The successor may be able to go on.
+            Ok(ConsumerEnd::ChannelClosed(_)) if overlaps => {}
             Ok(end) => return Some(Step::Ended(end)),
             Err(_) => return Some(Step::Restart),
         }
@@ -199,7 +201,7 @@ impl Owner {
 
     /// Lets the application read what a cancelled consumer has left.
     pub(super) async fn finish_change(&mut self, old: &Source, consumer: &Consumer) -> Step {
-        if consumer.unread().count > 0
+        if (consumer.unread().count > 0 || old.channel.close_reason().is_some())
             && let Err(end) = self.until_read(old).await
         {
             return Step::Ended(end);
