@@ -96,7 +96,7 @@ impl NoRoom {
                  ClientOptions::skip_full_queue_check turns this check off"
             ),
             NoRoom::GateMayBeShut => "it is above 80% of its limit and others use it too, so it \
-                 may drop them unreported"
+                 may drop them unreported; wait until it is shorter, or subscribe again"
                 .to_owned(),
         };
         let queue = OneLine(queue);
