@@ -5,6 +5,7 @@ mod prefetch;
 mod stall;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use amqp_codec::MethodId;
 use tokio::sync::watch;
@@ -123,6 +124,12 @@ impl Owner {
                 interruption,
                 Some(Interruption::Cancelled | Interruption::Channel(_))
             );
+            // A stream that turns out to be a new one is ready, so the time since the last start
+            // counts towards the delay.
+            let waited: Duration = match interruption {
+                None if self.feed.is_stream() => started.elapsed(),
+                None | Some(_) => Duration::ZERO,
+            };
             if let Some(interruption) = interruption {
                 self.feed.tell_reader(interruption);
             }
@@ -132,7 +139,7 @@ impl Owner {
                 true => self.backoff.reset(),
                 false => self.backoff.reset_if_lasted(started.elapsed()),
             }
-            source = match self.consume_again().await {
+            source = match self.consume_again(waited).await {
                 Ok(source) => source,
                 Err(error) => return error,
             };
@@ -248,7 +255,8 @@ impl Owner {
     }
 
     /// Tries to start a consumer until an attempt succeeds or the broker has refused for too long.
-    async fn consume_again(&mut self) -> Result<Arc<Source>, Error> {
+    /// The first delay is shorter by `waited`.
+    async fn consume_again(&mut self, mut waited: Duration) -> Result<Arc<Source>, Error> {
         let (shared, queue) = (self.shared.clone(), self.feed.queue().clone());
         let key = Key::Queue(queue.clone());
         let mut refused_since: Option<Instant> = None;
@@ -256,11 +264,15 @@ impl Owner {
             // No delay goes beyond the time to give up.
             let patience = shared.options.give_up_consuming_after().min(NEVER);
             let until = refused_since.map_or_else(|| Instant::now() + NEVER, |at| at + patience);
+            let delay: Duration = self
+                .backoff
+                .next()
+                .saturating_sub(std::mem::take(&mut waited));
             let was_declared = tokio::select! {
                 biased;
                 // Not for the first attempt: the client declares the queue after each cancel.
                 () = shared.topology.declared(&key), if refused_since.is_some() => true,
-                _ = pause(self.backoff.next(), until) => false,
+                _ = pause(delay, until) => false,
                 _ = self.pool.connection.closed() => false,
             };
             let session = self.choose_connection(until).await;
