@@ -549,6 +549,11 @@ impl Channel {
         });
     }
 
+    /// The wire sees a whole read before the broker handles it, so it tells of a requeue itself.
+    pub(super) fn given_back(&mut self, delivery_tag: u64) {
+        self.gets.remove(&delivery_tag);
+    }
+
     /// If the caller of a basic.get had given up, the client must have given the message back before the next request.
     pub(super) fn check_no_get_kept(&mut self, desk: &Desk) {
         let told = self.with_truth(desk, |truth| (truth.token, truth.transacted));

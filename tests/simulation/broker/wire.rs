@@ -126,6 +126,9 @@ impl Wire {
             if line.transacted {
                 channel.transacted(settled, desk);
             }
+            if matches!(method, Method::BasicNack(nack) if nack.requeue) {
+                channel.given_back(settled);
+            }
             if is_asked {
                 channel.check_no_get_kept(desk);
             }
