@@ -47,6 +47,10 @@ macro_rules! on_each_broker {
 /// Ignores a test that the broker in memory does not pass, with the reason. In all other tests it behaves like RabbitMQ
 /// 4.0.
 macro_rules! unless_different_in_memory {
+    (ack_for_a_replaced_queue $($test:tt)+) => {
+        #[ignore = "it does not mix up the messages of two queues with one name"]
+        $($test)+
+    };
     (header_of_another_protocol $($test:tt)+) => {
         #[ignore = "RabbitMQ 4.0 speaks AMQP 1.0 too"]
         $($test)+

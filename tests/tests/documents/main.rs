@@ -158,7 +158,7 @@ fn every_fact_has_a_test() {
         }
     }
     check(current);
-    let expected: BTreeSet<u32> = (1..=63).collect();
+    let expected: BTreeSet<u32> = (1..=64).collect();
     assert_eq!(numbers, expected);
 }
 

@@ -1,9 +1,9 @@
-//! Direct reply-to, the prefetch limit for a whole channel, and a consumer tag that is used again.
+//! Direct reply-to, the prefetch limit for a whole channel, and names that are used again.
 
 use std::time::Duration;
 
 use amqp_client::codec::{MethodId, ReplyCode, short};
-use amqp_client::{Consume, Message, Outcome, QueueDeclare, QueueType, UnknownReason};
+use amqp_client::{Consume, Message, Outcome, QueueDeclare, QueueDelete, QueueType, UnknownReason};
 use amqp_tests::Version;
 
 use crate::broker::Broker;
@@ -14,7 +14,8 @@ use crate::support::{
 on_each_broker!(
     direct_reply_to,
     prefetch_of_a_channel,
-    tag_of_a_cancelled_consumer
+    tag_of_a_cancelled_consumer,
+    ack_for_a_replaced_queue
 );
 
 async fn direct_reply_to(broker: &'static Broker) {
@@ -180,4 +181,27 @@ async fn tag_of_a_cancelled_consumer(broker: &'static Broker) {
     } else {
         assert_eq!(next_delivery(&mut successor.unwrap()).await.body(), b"next");
     }
+}
+
+async fn ack_for_a_replaced_queue(broker: &'static Broker) {
+    let vhost = broker.vhost("facts").await;
+    let connection = connect(&vhost.uri).await;
+    let (operator, reader) = (
+        confirm_channel(&connection).await,
+        channel(&connection).await,
+    );
+    let get_from_a_new_queue = async || {
+        operator
+            .queue_delete(QueueDelete::new("jobs"))
+            .await
+            .unwrap();
+        declare(&connection, "jobs").await;
+        let confirm = operator.publish("", "jobs", Message::new("job")).await;
+        assert_eq!(soon("an ack", confirm.unwrap()).await, Outcome::Acked);
+        reader.get("jobs").await.unwrap().unwrap().delivery
+    };
+    let (old, new) = (get_from_a_new_queue().await, get_from_a_new_queue().await);
+    old.ack().unwrap();
+    new.requeue().unwrap();
+    assert!(reader.get("jobs").await.unwrap().is_none());
 }
