@@ -4,6 +4,7 @@ use amqp_codec::{ShortStr, Table, exchange, queue, short};
 #[cfg(feature = "tokio")]
 use amqp_codec::{TooLong, basic};
 
+use super::kinds::QueueType;
 use super::{Binding, Destination, ExchangeDeclare, ExchangeDelete, QueueDeclare};
 use crate::error::{OneLine, UsageError};
 #[cfg(feature = "tokio")]
@@ -84,6 +85,18 @@ pub(crate) fn queue_declare(declare: &QueueDeclare) -> Result<queue::Declare<'_>
     }
     check_finite(&method.arguments)?;
     Ok(method.clone())
+}
+
+/// The type that a declaration names or implies. Without one, a new queue gets the default type of
+/// its virtual host.
+pub(crate) fn queue_type(declare: &queue::Declare<'_>) -> Option<QueueType> {
+    let must_be_classic: bool = !declare.durable || declare.exclusive || declare.auto_delete;
+    match declare.arguments.get_str("x-queue-type") {
+        Some("classic") => Some(QueueType::Classic),
+        Some("quorum") => Some(QueueType::Quorum),
+        Some("stream") => Some(QueueType::Stream),
+        _ => (must_be_classic && !declare.passive).then_some(QueueType::Classic),
+    }
 }
 
 /// Describes an argument that RabbitMQ accepts but does not heed. A policy can supply one that is missing, so only

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use amqp_codec::{ShortStr, queue};
 
+use crate::declare::{QueueType, checked};
+
 /// Beyond this number, the type of some queue becomes unknown again.
 const MAX_QUEUES: usize = 4096;
 
@@ -19,14 +21,11 @@ pub(super) enum IsQuorum {
 impl IsQuorum {
     /// What holds if the broker accepts this declaration.
     pub(super) fn after(declare: &queue::Declare<'_>) -> IsQuorum {
-        match declare.arguments.get_str("x-queue-type") {
-            Some("quorum") => IsQuorum::Yes,
-            // The broker compares nothing, and a wrong `No` could cost acks.
-            _ if declare.passive => IsQuorum::Unknown,
-            Some("classic" | "stream") => IsQuorum::No,
-            _ if !declare.durable || declare.exclusive || declare.auto_delete => IsQuorum::No,
-            // The default type of the virtual host applies.
-            _ => IsQuorum::Unknown,
+        match checked::queue_type(declare) {
+            Some(QueueType::Quorum) => IsQuorum::Yes,
+            // The broker does not check a passive one, and a wrong `No` could cost acks.
+            Some(_) if !declare.passive => IsQuorum::No,
+            Some(_) | None => IsQuorum::Unknown,
         }
     }
 }

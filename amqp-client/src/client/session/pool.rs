@@ -95,6 +95,12 @@ impl Pool {
         self.channel_max.into()
     }
 
+    /// How many more channels may be opened only to save time. Three quarters of the numbers stay
+    /// free for those who need one.
+    pub(in crate::client) fn channels_for_speed(&self) -> usize {
+        (self.channel_max() / 4).saturating_sub(self.connection.open_channels())
+    }
+
     /// Returns why the broker takes no publishes on this connection, if it has said so.
     pub(in crate::client) fn blocked(&self) -> Option<ShortStr<'static>> {
         self.connection.blocked().or_else(|| self.low_disk.reason())

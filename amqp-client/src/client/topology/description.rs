@@ -11,7 +11,7 @@ use std::time::Duration;
 use amqp_codec::ShortStr;
 
 use super::key::Key;
-use crate::declare::{Binding, ExchangeDeclare, QueueDeclare, QueueType};
+use crate::declare::{Binding, ExchangeDeclare, QueueDeclare, QueueType, checked};
 use crate::error::OneLine;
 #[cfg(feature = "serde")]
 pub use definitions::DefinitionsError;
@@ -84,14 +84,8 @@ impl QueueFacts {
     pub(super) fn of(declare: &QueueDeclare) -> Self {
         let (method, arguments) = (&declare.method, &declare.method.arguments);
         let number = |name| arguments.get_i64(name).and_then(|it| it.try_into().ok());
-        let must_be_classic = !method.durable || method.exclusive || method.auto_delete;
         let limit = arguments.get_i64("x-delivery-limit");
-        let queue_type = match arguments.get_str("x-queue-type") {
-            Some("classic") => Some(QueueType::Classic),
-            Some("quorum") => Some(QueueType::Quorum),
-            Some("stream") => Some(QueueType::Stream),
-            _ => (must_be_classic && !method.passive).then_some(QueueType::Classic),
-        };
+        let queue_type: Option<QueueType> = checked::queue_type(method);
         QueueFacts {
             is_described: !method.passive || queue_type.is_some(),
             queue_type,

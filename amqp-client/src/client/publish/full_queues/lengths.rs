@@ -65,13 +65,10 @@ impl Lengths {
         answers
     }
 
-    /// There is always one slot. Further ones only save time, so they are added only while three
-    /// quarters of the channel numbers stay free.
+    /// There is always one slot. Further ones only save time.
     fn make_slots(&mut self, questions: &[Question<'_>]) {
         self.0.retain(Slot::is_open);
-        let spare_of = |(_, pool): &Question<'_>| {
-            (pool.channel_max() / 4).saturating_sub(pool.connection.open_channels())
-        };
+        let spare_of = |(_, pool): &Question<'_>| pool.channels_for_speed();
         let spare: usize = questions.iter().map(spare_of).min().unwrap_or(0);
         let wanted: usize = questions.len().clamp(self.0.len(), self.0.len() + spare);
         self.0

@@ -43,9 +43,7 @@ impl Pool {
         self: &Arc<Self>,
         queue: &ShortStr<'static>,
     ) -> Result<GetCall, Error> {
-        // Speed is no reason to take channels that others may need.
-        let can_spare: bool =
-            self.connection.open_channels() + MAX_CHANNELS_PER_QUEUE < self.channel_max() / 4;
+        let can_spare: bool = self.channels_for_speed() > MAX_CHANNELS_PER_QUEUE;
         let max_channels: usize = if can_spare { MAX_CHANNELS_PER_QUEUE } else { 1 };
         let share: Arc<GetChannel> = self.gets.choose(queue, max_channels);
         let _under_way: Weak<()> = Arc::downgrade(&share.calls);
