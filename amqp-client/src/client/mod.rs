@@ -456,7 +456,7 @@ impl Client {
     /// deliveries. With `no_ack`, unread deliveries are lost. Last, it waits for the confirms and commits in flight.
     ///
     /// The close deadline, 30 seconds by default, applies once to the consumers and once to the rest. If the client is
-    /// reconnecting and no subscription has resumed yet, it stops immediately.
+    /// reconnecting and no subscription or call has resumed yet, it stops immediately.
     ///
     /// # Errors
     /// Fails if the connection did not close cleanly. The client is closed regardless.
@@ -468,10 +468,11 @@ impl Client {
     pub async fn close(&self) -> Result<(), Error> {
         let (connections, consume) = (&self.parts.connections, &self.parts.consume);
         let subscriptions = &consume.subscriptions;
-        // Subscriptions resume before the client is ready.
+        // Subscriptions and calls resume before the client is ready.
         let is_in_use = connections.state.borrow().is_ready()
             || subscriptions.all().iter().any(|it| it.has_consumer());
-        let session = connections.session.borrow().clone().filter(|_| is_in_use);
+        let session = connections.session.borrow().clone();
+        let session = session.filter(|session| is_in_use || session.main.was_used());
         let connection = session.map(|it| it.main.connection.clone());
         connections.consuming.replace(false);
         for feed in subscriptions.all() {

@@ -1,12 +1,13 @@
 //! The recovery task, which reconnects when the connection is lost and restores the topology and the consumers.
 //!
-//! The task sets `Connections::session` after it has restored the topology, so that the subscriptions can restart their
-//! consumers.
+//! On a new connection, the topology comes first, then the subscriptions, then the calls of the
+//! application. Whatever answers slowly is left behind, and only readiness waits for it.
 
 mod disk_probe;
 mod upkeep;
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use super::options::{ClientOptions, Link};
 use super::parts::Parts;
 use super::session::links::Session;
 use super::session::mistakes::is_mistake;
-use super::topology::plan::SILENT_QUEUE;
+use super::topology::plan::{SILENT_QUEUE, SLOW_ANSWER};
 use crate::error::Error;
 
 /// Opens the first connection. Retries for as long as [`ClientOptions::first_connect`] allows.
@@ -60,6 +61,7 @@ pub(super) fn start(parts: &Arc<Parts>, first: Option<Link>) {
     let first = first.map(|link| {
         let session = new_session(parts, 1, &link);
         connections.session.replace(Some(session.clone()));
+        connections.admit_calls(&session);
         connections.set_state(State::Ready(link.connection.clone()));
         (link, session)
     });
@@ -153,12 +155,7 @@ async fn connect_again(parts: &Parts, backoff: &mut Backoff) -> Link {
 async fn become_ready(parts: &Parts, session: &Arc<Session>) -> Infallible {
     let connections = &parts.connections;
     let (options, connection) = (&connections.options, &session.main.connection);
-    parts.topology.restored().await;
-    if connection.is_open() {
-        connections.session.replace(Some(session.clone()));
-        wait_for_consume_attempts(parts, session.number).await;
-        connections.wait_for_second(session).await;
-    }
+    resume(parts, session).await;
     let state: State = connections.state.borrow().clone();
     if let State::Recovering(closed) = &state {
         // The report must outlast the recovery, however long that has taken.
@@ -172,13 +169,33 @@ async fn become_ready(parts: &Parts, session: &Arc<Session>) -> Infallible {
             parts.recorder.reconnected();
         }
         options.report(ClientEvent::Ready);
-        parts.topology.admit_calls();
+        parts.topology.end_restoration();
     }
     std::future::pending().await
 }
 
-/// Waits until each subscription has tried to consume on this session. Otherwise the application could publish an RPC
-/// request before the consumer of its reply queue is restored.
+/// Lets the subscriptions and then the calls use a session, and waits for all that is restored.
+async fn resume(parts: &Parts, session: &Arc<Session>) {
+    let (connections, topology) = (&parts.connections, &parts.topology);
+    let is_restored: bool = topology.restored_quickly().await;
+    if !session.main.connection.is_open() {
+        return;
+    }
+    connections.session.replace(Some(session.clone()));
+    let mut rest = pin!(async {
+        topology.restored().await;
+        wait_for_consume_attempts(parts, session.number).await;
+        connections.wait_for_second(session).await;
+    });
+    let is_complete: bool = is_restored && timeout(SLOW_ANSWER, &mut rest).await.is_ok();
+    topology.admit_calls();
+    connections.admit_calls(session);
+    if !is_complete {
+        rest.await;
+    }
+}
+
+/// Waits until each subscription has tried to consume on this session.
 async fn wait_for_consume_attempts(parts: &Parts, session: u64) {
     let all_attempted = async {
         for feed in parts.consume.subscriptions.all() {

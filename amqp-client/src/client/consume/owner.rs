@@ -282,6 +282,7 @@ impl Owner {
             }
             self.feed
                 .change(|life| life.tried_session = Some(session.number));
+            shared.topology.note_consume_attempt(&key);
             let error = match started {
                 Ok(source) => return Ok(source),
                 Err(error) => error,
@@ -322,6 +323,8 @@ impl Owner {
                 pause(quarantine.delay(&suspect), until).await;
                 session = wait_for_session(&self.shared).await;
             }
+            let queue = Key::Queue(self.feed.queue().clone());
+            self.shared.topology.readable(&queue).await;
             let route = Route::Reading(&self.reading);
             if let Some(pool) = self.shared.connections.pool_of(&session, route).await {
                 self.pool = pool;
@@ -358,7 +361,7 @@ impl Drop for Owner {
     }
 }
 
-/// Waits for an open connection whose topology is restored.
+/// Waits for an open connection on which subscriptions may resume.
 async fn wait_for_session(shared: &ConsumeState) -> Arc<Session> {
     let open = |it: &Option<Arc<Session>>| it.clone().filter(|it| it.main.connection.is_open());
     shared.connections.session.find(open).await

@@ -50,7 +50,10 @@ impl ConsumeState {
             may_be_cause: self.may_be_cause(reading, &error),
             error,
         };
-        let attempt = |pool: Arc<Pool>| async { act(pool).await.map_err(failed) };
+        let attempt = |pool: Arc<Pool>| async {
+            self.topology.readable(&queue).await;
+            act(pool).await.map_err(failed)
+        };
         match self.connections.on_connection(route, attempt).await {
             Err(error) if Verdict::of(&error) == Verdict::Gone && self.topology.check(&queue) => {}
             done => return done,

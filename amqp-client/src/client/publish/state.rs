@@ -83,9 +83,15 @@ impl PublishState {
         let _ = timeout_at(until, self.topology.repaired(publication)).await;
         match self.is_repairing(publication) {
             false => Ok(()),
-            true if self.connections.pool_now().is_some() => Err(NotSentReason::NotRestored),
+            true if self.is_connected_for(publication) => Err(NotSentReason::NotRestored),
             true => Err(self.why_no_connection()),
         }
+    }
+
+    /// Whether the client has a connection, and has come far enough on it for this message.
+    pub(super) fn is_connected_for(&self, publication: &Publication) -> bool {
+        let is_ready: bool = self.connections.state.borrow().is_ready();
+        self.connections.pool_now().is_some() && (is_ready || !self.is_repairing(publication))
     }
 
     #[inline]

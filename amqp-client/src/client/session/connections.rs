@@ -66,8 +66,8 @@ pub(in crate::client) struct Connections {
     pub(in crate::client) runtime: runtime::Handle,
     is_abandoned: AtomicBool,
     pub(in crate::client) state: Watched<State>,
-    /// The current connection, set once its topology is restored. Subscriptions restart their consumers on this
-    /// connection before the client becomes ready.
+    /// The current connection, set once subscriptions may resume on it. Calls follow when they are
+    /// [admitted](Self::admit_calls), and then the state becomes ready.
     pub(in crate::client) session: Watched<Option<Arc<Session>>>,
     pub(in crate::client) quarantine: Arc<Quarantine>,
     /// Becomes `false` when the client begins to close. Publishes go on for a while, but no queue is read any more.
@@ -213,11 +213,17 @@ impl Connections {
         self.consuming.wait_for(|consuming| !consuming).await;
     }
 
-    /// Returns the session if the client is ready.
-    pub(in crate::client) fn ready_session(&self) -> Option<Arc<Session>> {
-        let session = self.session.borrow().clone()?;
-        // The state stays `Ready` until the recovery task notices that the connection has ended.
-        (self.state.borrow().is_ready() && session.main.connection.is_open()).then_some(session)
+    pub(in crate::client) fn admit_calls(&self, session: &Session) {
+        session.takes_calls.store(true, Ordering::SeqCst);
+        self.state.wake();
+    }
+
+    /// Returns the session if it takes calls.
+    pub(in crate::client) fn open_session(&self) -> Option<Arc<Session>> {
+        let session: Arc<Session> = self.session.borrow().clone()?;
+        // The session stays until the recovery task notices that its connection or client has ended.
+        let has_ended: bool = self.state.borrow().is_closed() || !session.main.connection.is_open();
+        (session.takes_calls.load(Ordering::SeqCst) && !has_ended).then_some(session)
     }
 
     /// With separate connections, waits for the first attempt to open the second one.
@@ -245,22 +251,22 @@ impl Connections {
         }
     }
 
-    /// Returns the pool for the application's publishes, if the client is ready for them.
+    /// Returns the pool for the application's publishes, if the client takes them now.
     pub(in crate::client) fn pool_now(&self) -> Option<Arc<Pool>> {
-        let session: Arc<Session> = self.ready_session()?;
+        let session: Arc<Session> = self.open_session()?;
         let pool = self.with_publishing_pool(Route::Publishing, |pool| Some(pool.clone()));
         let main = || (!self.options.publishes_separately()).then(|| session.main.clone());
         pool.filter(|pool| pool.connection.is_open()).or_else(main)
     }
 
-    /// Waits until the client is ready, and returns the pool for this route. Returns `None` if the client is closed.
+    /// Waits until a session takes calls, and returns the pool for this route. Returns `None` if the client is closed.
     pub(in crate::client) async fn pool(&self, route: Route<'_>) -> Option<Arc<Pool>> {
         loop {
             let changed = self.state.changed();
             if self.state.borrow().is_closed() {
                 return None;
             }
-            if let Some(session) = self.ready_session()
+            if let Some(session) = self.open_session()
                 && let Some(pool) = self.pool_of(&session, route).await
             {
                 return Some(pool);
@@ -317,7 +323,10 @@ impl Connections {
                 error,
                 may_be_cause,
             } = match act(pool.clone()).await {
-                Ok(done) => return Ok(done),
+                Ok(done) => {
+                    pool.note_use();
+                    return Ok(done);
+                }
                 Err(failed) => failed.into(),
             };
             let is_lost = !pool.connection.is_open();

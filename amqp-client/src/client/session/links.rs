@@ -22,6 +22,8 @@ pub(in crate::client) struct Session {
     /// For the calls that have cost a connection before.
     pub(in crate::client) spare: Side,
     has_stalled: AtomicBool,
+    /// Set when the application's calls may use the session, which can be before it is ready.
+    pub(super) takes_calls: AtomicBool,
 }
 
 /// A connection that is opened when somebody wants it.
@@ -48,6 +50,7 @@ impl Session {
             second: Side::default(),
             spare: Side::default(),
             has_stalled: AtomicBool::new(false),
+            takes_calls: AtomicBool::new(false),
         })
     }
 

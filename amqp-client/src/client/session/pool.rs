@@ -8,7 +8,7 @@ mod publishing;
 mod shared;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use amqp_codec::ShortStr;
@@ -46,6 +46,7 @@ pub(in crate::client) struct Pool {
     /// The number of quarantined messages that were sent on this connection and have no answer.
     pub(in crate::client) suspects: AtomicUsize,
     pub(in crate::client) low_disk: Arc<LowDisk>,
+    was_used: AtomicBool,
     /// How long a caller waits for a free channel.
     max_wait: Duration,
     channel_max: u16,
@@ -80,6 +81,7 @@ impl Pool {
             stalled: Notify::new(),
             suspects: AtomicUsize::new(0),
             low_disk: Arc::default(),
+            was_used: AtomicBool::new(false),
             max_wait,
             publishing: Arc::default(),
             shared: SharedChannels::default(),
@@ -99,6 +101,15 @@ impl Pool {
     /// free for those who need one.
     pub(in crate::client) fn channels_for_speed(&self) -> usize {
         (self.channel_max() / 4).saturating_sub(self.connection.open_channels())
+    }
+
+    /// Whether a call of the application has got a channel here.
+    pub(in crate::client) fn was_used(&self) -> bool {
+        self.was_used.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn note_use(&self) {
+        self.was_used.store(true, Ordering::Relaxed);
     }
 
     /// Returns why the broker takes no publishes on this connection, if it has said so.

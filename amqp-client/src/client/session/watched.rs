@@ -56,6 +56,11 @@ impl<T> Watched<T> {
         has_changed
     }
 
+    /// Makes the waiters look again, although the value is the same.
+    pub(super) fn wake(&self) {
+        self.changed.notify_waiters();
+    }
+
     /// Completes at the first change after this call.
     pub(in crate::client) fn changed(&self) -> Notified<'_> {
         self.changed.notified()

@@ -249,6 +249,17 @@ impl Item {
         millis.try_into().ok().map(Duration::from_millis)
     }
 
+    pub(super) fn dead_letter_exchange(&self) -> Option<Key> {
+        let Item::Queue { declare, .. } = self else {
+            return None;
+        };
+        let name: &[u8] = declare
+            .method
+            .arguments
+            .get_bytes("x-dead-letter-exchange")?;
+        Some(Key::Exchange(ShortStr::try_from(name).ok()?.into_owned()))
+    }
+
     pub(super) fn delays_messages(&self) -> bool {
         matches!(self, Item::Exchange(declare) if declare.method.kind == "x-delayed-message")
     }

@@ -7,6 +7,7 @@
 //! broker, and that name can change after a reconnect.
 
 pub(super) mod description;
+pub(super) mod destinations;
 mod job;
 pub(super) mod key;
 mod order;

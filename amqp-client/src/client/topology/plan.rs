@@ -1,13 +1,14 @@
 //! Decides what to declare or delete next. There is no I/O here, and time is an argument.
 //!
 //! A *step* declares or deletes one item, for a call of the application or as a *repair* of a recorded item. A new
-//! connection begins with a repair of every item. The steps of calls follow when the client is ready.
+//! connection begins with the [`restoration`], which is a repair of every item.
 
 mod endings;
+mod holds;
 mod jobs;
 mod missed;
+mod restoration;
 mod returns;
-mod streams;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Range;
@@ -18,6 +19,8 @@ use amqp_codec::MethodId;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use self::restoration::Restoration;
+pub(in crate::client) use self::restoration::{SILENT_QUEUE, SLOW_ANSWER};
 use super::description::Item;
 pub(in crate::client) use super::job::Action;
 use super::key::Key;
@@ -30,12 +33,8 @@ use crate::client::session::quarantine::{Quarantine, Suspect};
 use crate::declare::Binding;
 use crate::error::{Error, Operation};
 
-/// The ids below are for the repairs that are made before the client is ready, which come before all calls.
+/// The ids below are for the first attempts on a new connection, which come before all calls.
 const FIRST_CALL: Id = 1 << 63;
-
-/// How long a queue that does not answer keeps the client from getting ready. A quorum queue without a majority stays
-/// silent for half a minute.
-pub(in crate::client) const SILENT_QUEUE: Duration = Duration::from_secs(5);
 
 /// The items of a call that have failed, or why the call has ended without a connection.
 pub(in crate::client) type Report = Result<Vec<(Arc<Item>, Error)>, Error>;
@@ -79,16 +78,18 @@ struct Link {
     trials: BTreeSet<Id>,
     sleeping: BTreeSet<(Instant, Id)>,
     running: BTreeMap<Id, Running>,
-    /// When the broker has last answered.
-    answered_at: Option<Instant>,
+    /// `None` once the client is ready.
+    restoration: Option<Restoration>,
 }
 
 #[derive(Default, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     #[default]
     Disconnected,
+    /// Only the first attempts run.
     Restoring,
-    Ready,
+    /// Calls and retries run too.
+    Open,
 }
 
 struct Step {
@@ -220,7 +221,7 @@ impl Plan {
                 ..Step::new(key, item, action)
             };
             self.steps.insert(id, step);
-            if self.link.phase == Phase::Ready {
+            if self.link.phase == Phase::Open {
                 self.line_up(id);
             }
         }
@@ -237,7 +238,7 @@ impl Plan {
 
     /// Ends the calls that have waited too long for a connection.
     pub(super) fn end_overdue_calls(&mut self, now: Instant) {
-        if self.link.phase == Phase::Ready || self.next_overdue.is_none_or(|at| at > now) {
+        if self.link.phase == Phase::Open || self.next_overdue.is_none_or(|at| at > now) {
             return;
         }
         let overdue = self.calls.iter().filter(|(_, call)| call.until <= now);
@@ -254,7 +255,10 @@ impl Plan {
     /// Begins to restore the record on a new connection.
     pub(super) fn connected(&mut self, now: Instant) {
         self.link.phase = Phase::Restoring;
-        self.link.answered_at = Some(now);
+        self.link.restoration = Some(Restoration {
+            answered_at: now,
+            unread: self.readers.keys().cloned().collect(),
+        });
         self.record.forget_exclusive_names();
         self.forget_repaired();
         for (key, repair) in self.repairs.iter_mut() {
@@ -273,21 +277,10 @@ impl Plan {
         }
     }
 
-    /// Returns until when the client waits for the restoration if no more answers come, or `None` if it is complete.
-    pub(super) fn restoring_until(&self) -> Option<Instant> {
-        self.steps.range(..FIRST_CALL).next()?;
-        let mut running = self.link.running.keys().filter_map(|id| self.steps.get(id));
-        let patience = match running.all(|step| matches!(step.key, Key::Queue(_))) {
-            true => SILENT_QUEUE,
-            false => self.deadline,
-        };
-        Some(self.link.answered_at? + patience.min(self.deadline / 4 * 3))
-    }
-
     /// Lets the steps of calls start.
     pub(super) fn admit_calls(&mut self, now: Instant) {
         self.end_overdue_calls(now);
-        self.link.phase = Phase::Ready;
+        self.link.phase = Phase::Open;
         let waiting = self.steps.range(FIRST_CALL..).map(|(id, _)| *id);
         for id in waiting.collect::<Vec<_>>() {
             self.line_up(id);
@@ -308,13 +301,13 @@ impl Plan {
         true
     }
 
-    /// The items that the broker may lack. While the client is not ready, only those that have failed.
+    /// The items that the broker may lack. Until calls are admitted, only those that have failed.
     pub(super) fn not_restored(&self) -> Vec<Arc<Item>> {
-        let is_ready = self.link.phase == Phase::Ready;
+        let is_open = self.link.phase == Phase::Open;
         let keys = self
             .repairs
             .iter()
-            .filter(|(_, repair)| repair.has_failed || is_ready && !repair.is_precaution);
+            .filter(|(_, repair)| repair.has_failed || is_open && !repair.is_precaution);
         let mut keys: Vec<&Key> = keys.map(|(key, _)| key).collect();
         keys.sort_unstable();
         let nodes = keys.into_iter().filter_map(|key| self.record.get(key));
@@ -347,7 +340,7 @@ impl Plan {
         let next_id = match self.link.phase {
             Phase::Disconnected => return,
             Phase::Restoring => &mut self.next_early_id,
-            Phase::Ready => &mut self.next_id,
+            Phase::Open => &mut self.next_id,
         };
         // An item in quarantine keeps to its delay.
         let is_waiting = self.repairs.get(key).is_some_and(|it| it.is_waiting());

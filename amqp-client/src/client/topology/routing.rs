@@ -21,12 +21,13 @@ thread_local! {
     pub(super) static COMPARISONS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
-/// What exchanges look at.
+/// The parts of a message that name exchanges and queues.
 pub(super) struct Envelope<'a> {
     pub(super) exchange: &'a ShortStr<'static>,
     pub(super) routing_key: &'a ShortStr<'static>,
     /// `None` if they are unknown.
     pub(super) headers: Option<Table<'a>>,
+    pub(super) reply_to: Option<ShortStr<'a>>,
 }
 
 /// Whether a message passes a binding.
@@ -41,13 +42,13 @@ pub(super) enum Match {
 
 /// Why a route is looked up. That decides which bindings count.
 #[derive(Clone, Copy)]
-pub(super) enum Purpose<'a> {
+pub(super) enum Purpose {
     /// All declared bindings.
     Commit,
     /// The same, without those that could only get a precaution which is not due at this time.
     Return(Instant),
-    /// The declared and assumed bindings that can lead to this stream.
-    Stream(&'a Key),
+    /// The declared and assumed bindings.
+    Publish,
 }
 
 #[derive(Clone, Copy)]
@@ -73,6 +74,17 @@ impl<'a> Envelope<'a> {
             exchange: &publication.exchange,
             routing_key: &publication.routing_key,
             headers: headers.map(Option::unwrap_or_default),
+            reply_to: publication.message.properties().reply_to,
+        }
+    }
+
+    /// For a message whose properties are unknown.
+    pub(super) fn to(exchange: &'a ShortStr<'static>, routing_key: &'a ShortStr<'static>) -> Self {
+        Envelope {
+            exchange,
+            routing_key,
+            headers: None,
+            reply_to: None,
         }
     }
 
@@ -93,7 +105,7 @@ impl<'a> Envelope<'a> {
     }
 
     /// Returns the bindings that the message may pass.
-    pub(super) fn bindings(&self, record: &Record, purpose: Purpose<'_>) -> Vec<(Key, Match)> {
+    pub(super) fn bindings(&self, record: &Record, purpose: Purpose) -> Vec<(Key, Match)> {
         let keys: Vec<ShortStr<'static>> = self.routing_keys();
         let mut passed: Vec<(Key, Match)> = Vec::new();
         let mut seen: HashSet<(Key, Match)> = HashSet::new();
@@ -121,7 +133,7 @@ impl<'a> Envelope<'a> {
             if best != Match::Yes {
                 let reached: Match = match purpose {
                     // Bindings that others have made may well take the message.
-                    Purpose::Stream(_) => Match::Unlikely,
+                    Purpose::Publish => Match::Unlikely,
                     Purpose::Commit | Purpose::Return(_) => reached,
                 };
                 pending.extend(alternate(&exchange, record).map(|next| (next, reached)));
@@ -131,7 +143,7 @@ impl<'a> Envelope<'a> {
     }
 
     /// The routing key, and those in the headers `CC` and `BCC`.
-    fn routing_keys(&self) -> Vec<ShortStr<'static>> {
+    pub(super) fn routing_keys(&self) -> Vec<ShortStr<'static>> {
         let mut keys: Vec<ShortStr<'static>> = vec![self.routing_key.clone()];
         let lists = ["CC", "BCC"].map(|name| self.headers.as_ref()?.get_array(name));
         for value in lists.iter().flatten().flat_map(|list| list.iter()) {
@@ -165,11 +177,11 @@ impl<'a> Envelope<'a> {
     }
 }
 
-impl Purpose<'_> {
+impl Purpose {
     fn concerns(self, binding: &Key, record: &Record) -> bool {
         match self {
             Purpose::Commit | Purpose::Return(_) => !record.is_assumed(binding),
-            Purpose::Stream(stream) => binding.queue().is_none_or(|queue| queue == stream),
+            Purpose::Publish => true,
         }
     }
 }
@@ -181,7 +193,7 @@ impl From<bool> for Match {
 }
 
 impl Kind {
-    fn of(exchange: &Key, record: &Record, purpose: Purpose<'_>) -> Kind {
+    fn of(exchange: &Key, record: &Record, purpose: Purpose) -> Kind {
         let name: &[u8] = match (record.item(exchange), exchange) {
             // The broker ignores the type in a passive declaration.
             (Some(Item::Exchange(declare)), _) if !declare.method.passive => {
@@ -195,8 +207,8 @@ impl Kind {
             b"fanout" => Kind::Fanout,
             b"topic" => Kind::Topic,
             b"headers" | b"match" => Kind::Headers,
-            // The message may reach the stream later, or at once if it has no delay.
-            b"x-delayed-message" if matches!(purpose, Purpose::Stream(_)) => Kind::Unknown {
+            // The message may reach its queues later, or at once if it has no delay.
+            b"x-delayed-message" if matches!(purpose, Purpose::Publish) => Kind::Unknown {
                 other_key: Match::Unlikely,
             },
             b"x-delayed-message" => Kind::Delayed,
@@ -206,17 +218,17 @@ impl Kind {
     }
 
     /// The type in a passive declaration is a hint, which the broker has not checked.
-    fn undeclared(exchange: &Key, record: &Record, purpose: Purpose<'_>) -> Kind {
+    fn undeclared(exchange: &Key, record: &Record, purpose: Purpose) -> Kind {
         let hint: &[u8] = match record.item(exchange) {
             Some(Item::Exchange(declare)) => declare.method.kind.as_bytes(),
             Some(Item::Queue { .. } | Item::Binding(_)) | None => b"",
         };
         let keys: usize = record.outgoing(exchange).map_or(0, Outgoing::distinct_keys);
         let other_key: Match = match (hint, purpose) {
-            (b"headers", Purpose::Stream(_)) => return Kind::Headers,
+            (b"headers", Purpose::Publish) => return Kind::Headers,
             // To overlook a full queue would lose the message.
             (_, Purpose::Commit) => Match::Maybe,
-            (b"direct" | b"topic", Purpose::Stream(_)) => Match::No,
+            (b"direct" | b"topic", Purpose::Publish) => Match::No,
             (b"direct" | b"topic" | b"", _) if keys > MANY_KEYS => Match::No,
             (b"", _) => Match::Unlikely,
             _ => Match::Maybe,
@@ -229,7 +241,7 @@ impl Kind {
         self,
         outgoing: &'r Outgoing,
         keys: &[ShortStr<'_>],
-        purpose: Purpose<'_>,
+        purpose: Purpose,
     ) -> BTreeSet<&'r Key> {
         let by_key = keys
             .iter()

@@ -1,12 +1,13 @@
 //! The one writer of the topology. Calls add to its plan, and one task runs the plan's jobs.
 
+mod messages;
+
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use amqp_codec::ShortStr;
-use amqp_codec::content::Property;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
@@ -17,7 +18,6 @@ use super::job::Ending;
 use super::key::Key;
 use super::plan::{Action, Effect, Plan, Report};
 use super::record::Node;
-use super::routing::Envelope;
 use super::undeclared::{TopologyError, unnamed_queue_error};
 use crate::api::Channel;
 use crate::client::session::connections::Connections;
@@ -26,7 +26,6 @@ use crate::client::session::pool::Pool;
 use crate::config::NEVER;
 use crate::declare::Binding;
 use crate::error::{Chain, Closed, Error, ErrorKind, Operation};
-use crate::message::{Message, Publication};
 
 /// The number of channels on which the writer works at the same time, if the connection has four times as many.
 const LANES: usize = 32;
@@ -38,18 +37,11 @@ pub(in crate::client) struct Writer {
     has_server_named: AtomicBool,
     has_delayed: AtomicBool,
     has_rejecting: AtomicBool,
-    has_missed: AtomicBool,
+    may_hold_messages: AtomicBool,
     /// Wakes the task.
     work: Notify,
     /// Wakes those who wait for an item.
     progress: Notify,
-}
-
-/// A queue with `reject-publish` that a message of a transaction may reach.
-pub(in crate::client) struct RejectingQueue {
-    pub(in crate::client) local: ShortStr<'static>,
-    pub(in crate::client) facts: QueueFacts,
-    pub(in crate::client) is_first_use: bool,
 }
 
 /// A subscription or a get that reads a queue.
@@ -78,7 +70,7 @@ impl Writer {
             has_server_named: AtomicBool::new(false),
             has_delayed: AtomicBool::new(false),
             has_rejecting: AtomicBool::new(false),
-            has_missed: AtomicBool::new(false),
+            may_hold_messages: AtomicBool::new(false),
             work: Notify::new(),
             progress: Notify::new(),
         }
@@ -114,7 +106,7 @@ impl Writer {
             if let Ending::NoChannel(error) = &ending
                 && error.kind() == ErrorKind::Timeout
                 && !has_had_channel
-                && self.plan.lock().restoring_until().is_some()
+                && self.plan.lock().is_restoring()
             {
                 tracing::warn!(error = %format_args!("{error:#}"), "closing the connection: the broker does not answer");
                 // The connection is closed even if `close` returns an error.
@@ -137,6 +129,13 @@ impl Writer {
         self.update(Plan::connected);
     }
 
+    /// Like [`restored`](Self::restored), but ends at the first slow answer. Returns whether all
+    /// items have had their first attempt.
+    pub(in crate::client) async fn restored_quickly(&self) -> bool {
+        self.wait(|plan| plan.all_wait_until()).await;
+        !self.plan.lock().is_restoring()
+    }
+
     /// Waits until each recorded item is declared or has failed, or until the broker has been silent for too long.
     pub(in crate::client) async fn restored(&self) {
         self.wait(|plan| plan.restoring_until()).await;
@@ -147,8 +146,14 @@ impl Writer {
         self.work.notify_one();
     }
 
+    pub(in crate::client) fn end_restoration(&self) {
+        self.update(|plan, _| plan.end_restoration());
+        self.progress.notify_waiters();
+    }
+
     pub(in crate::client) fn disconnected(&self, closed: &Arc<Closed>) {
         self.update(|plan, now| plan.disconnected(closed, now));
+        self.progress.notify_waiters();
     }
 
     // ----- changes -----
@@ -216,51 +221,6 @@ impl Writer {
         is_coming
     }
 
-    /// Declares again what should have routed a message that the broker has returned.
-    pub(in crate::client) fn check_route(
-        &self,
-        exchange: &ShortStr<'static>,
-        routing_key: &ShortStr<'static>,
-    ) {
-        let returned = Envelope {
-            exchange,
-            routing_key,
-            headers: None,
-        };
-        if self.update(|plan, now| plan.check_route(&returned, now)) {
-            self.work.notify_one();
-        }
-    }
-
-    /// Whether the broker might drop a message because an exchange or queue on its way was gone, and is not yet back
-    /// with its bindings.
-    #[inline]
-    pub(in crate::client) fn is_repairing(&self, publication: &Publication) -> bool {
-        self.has_missed.load(Ordering::Relaxed)
-            && self.update(|plan, now| plan.held_until(&Envelope::of(publication), now).is_some())
-    }
-
-    /// Whether a message waits for a queue that others of its exchange may not need.
-    pub(in crate::client) fn awaits_queue(&self, publication: &Publication) -> bool {
-        if publication.exchange.is_empty() {
-            return self.is_repairing(publication);
-        }
-        self.has_missed.load(Ordering::Relaxed)
-            && self.update(|plan, now| {
-                plan.awaits_stream(&Envelope::of(publication), now)
-                    .is_some()
-            })
-    }
-
-    /// Waits until [`is_repairing`](Self::is_repairing) is false or the client is closed. The caller sets the deadline.
-    pub(in crate::client) async fn repaired(&self, publication: &Publication) {
-        tokio::select! {
-            biased;
-            () = self.wait(|plan| plan.held_until(&Envelope::of(publication), Instant::now())) => {}
-            () = self.connections.closed() => {}
-        }
-    }
-
     /// Like [`repaired`](Self::repaired), for an exchange or queue.
     pub(in crate::client) async fn healed(&self, key: &Key) {
         let never = Instant::now() + NEVER;
@@ -269,6 +229,21 @@ impl Writer {
             () = self.wait(|plan| plan.is_repairing(key).then_some(never)) => {}
             () = self.connections.closed() => {}
         }
+    }
+
+    /// After a reconnect, waits for the part of the restoration that a reader of this queue needs.
+    pub(in crate::client) async fn readable(&self, queue: &Key) {
+        tokio::select! {
+            biased;
+            () = self.wait(|plan| plan.unreadable_until(queue)) => {}
+            () = self.connections.closed() => {}
+        }
+    }
+
+    /// Lets the requests go that name this queue in `reply_to`.
+    pub(in crate::client) fn note_consume_attempt(&self, queue: &Key) {
+        self.update(|plan, _| plan.note_consume_attempt(queue));
+        self.progress.notify_waiters();
     }
 
     /// Waits for the next successful declaration of an item.
@@ -307,7 +282,8 @@ impl Writer {
             (self.has_delayed).store(plan.record.has_delayed, Ordering::Relaxed);
             self.has_rejecting
                 .store(plan.record.has_rejecting, Ordering::Relaxed);
-            (self.has_missed).store(!plan.missed.is_empty(), Ordering::Relaxed);
+            self.may_hold_messages
+                .store(plan.may_hold_messages(), Ordering::Relaxed);
             (result, std::mem::take(&mut plan.effects))
         };
         for effect in effects {
@@ -364,34 +340,10 @@ impl Writer {
             .unwrap_or_default()
     }
 
-    /// Returns the queues with `reject-publish` that a message of a transaction may reach.
-    pub(in crate::client) fn rejecting_queues(
-        &self,
-        publication: &Publication,
-    ) -> Vec<RejectingQueue> {
-        if !self.has_rejecting.load(Ordering::Relaxed) {
-            return Vec::new();
-        }
-        let envelope = Envelope::of(publication);
-        let record = &mut self.plan.lock().record;
-        let reached: Vec<Key> = envelope.queues(record);
-        let rejecting = |key: Key| {
-            let (Some(node), Key::Queue(local)) = (record.get_mut(&key), key) else {
-                return None;
-            };
-            Some(RejectingQueue {
-                local,
-                facts: node.item.facts().filter(|facts| facts.rejects_publish)?,
-                is_first_use: !std::mem::replace(&mut node.is_used_in_transaction, true),
-            })
-        };
-        reached.into_iter().filter_map(rejecting).collect()
-    }
-
     /// Returns the only connection that may ask about a queue, if the queue is exclusive.
     pub(in crate::client) fn exclusive_owner(&self, local: &ShortStr<'_>) -> Option<Arc<Pool>> {
         self.queue(local, |node| node.item.is_exclusive().then_some(()))?;
-        Some(self.connections.ready_session()?.main.clone())
+        Some(self.connections.open_session()?.main.clone())
     }
 
     fn queue<T>(&self, local: &ShortStr<'_>, read: impl FnOnce(&Node) -> Option<T>) -> Option<T> {
@@ -406,37 +358,6 @@ impl Writer {
             Key::Queue(_) | Key::Binding(_) => None,
         };
         keys.into_iter().filter_map(name).collect()
-    }
-
-    /// Whether the client has declared this exchange as one of the delayed-message plugin.
-    #[inline]
-    pub(in crate::client) fn delays(&self, exchange: &ShortStr<'static>) -> bool {
-        let is_delayed = || {
-            let (key, plan) = (Key::Exchange(exchange.clone()), self.plan.lock());
-            (plan.record.get(&key)).is_some_and(|node| node.item.delays_messages())
-        };
-        self.has_delayed.load(Ordering::Relaxed) && is_delayed()
-    }
-
-    /// Whether [`rename`](Self::rename) may be needed: the message has a `reply_to`, and a server-named queue was
-    /// declared.
-    #[inline]
-    pub(in crate::client) fn may_rename(&self, message: &Message) -> bool {
-        self.has_server_named.load(Ordering::Relaxed)
-            && message.encoded_properties().has(Property::ReplyTo)
-    }
-
-    /// If `reply_to` is the local name of a server-named queue, replaces it with the queue's name at the broker.
-    /// Returns `None` if that queue is not restored.
-    pub(in crate::client) fn rename(&self, publication: Publication) -> Option<Publication> {
-        let reply_to = publication.message.properties().reply_to;
-        match reply_to.and_then(|local| self.server_named(&local)) {
-            Some(name) => Some(Publication {
-                message: publication.message.reply_to(name?),
-                ..publication
-            }),
-            None => Some(publication),
-        }
     }
 
     /// Returns a description of each item that the broker may lack.

@@ -17,6 +17,7 @@ mod consumers;
 mod copies;
 mod costly_messages;
 mod errors;
+mod lost_node;
 mod publishing;
 mod races;
 mod refusals;

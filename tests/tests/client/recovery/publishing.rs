@@ -252,8 +252,8 @@ async fn no_request_is_published_before_the_reply_consumer_is_back() {
     let publisher = client.publisher();
     let answered = Arc::new(Mutex::new(false));
     let request = async {
-        let published = publisher.publish("", "requests", message("tea")).await;
-        published.unwrap();
+        let request = message("tea").reply_to("replies");
+        publisher.publish("", "requests", request).await.unwrap();
     };
     let server = async {
         let channel = peer.open_channel().await;

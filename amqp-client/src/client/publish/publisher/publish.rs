@@ -100,7 +100,7 @@ impl Publish {
     pub(super) async fn pool(&self, route: Route<'_>) -> Result<Arc<Pool>, NotSentReason> {
         let Publisher { client, options } = &self.publisher;
         let connections: &Connections = &client.connections;
-        if !options.policy.waits_for_connection && connections.pool_now().is_none() {
+        if !options.policy.waits_for_connection && !client.is_connected_for(self.publication()) {
             return Err(client.why_no_connection());
         }
         let pool = before(self.attempts.until, pin!(connections.pool(route))).await;

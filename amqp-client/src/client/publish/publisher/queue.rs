@@ -30,8 +30,10 @@ use crate::message::Publication;
 pub(super) enum LaneKey {
     /// The publishes for a shared channel.
     Shared { channel: u64 },
-    /// Those whose routing key must not hold up the others of the exchange: it is in quarantine, or
-    /// it names a queue that is being declared again. Later ones follow while the lane exists.
+    /// Those that wait for the same slow queues, and must not hold up the others of the exchange.
+    /// Later ones for these queues follow while the lane exists.
+    Queues { channel: u64, queues: u64 },
+    /// The same for a routing key that is in quarantine.
     Destination {
         channel: u64,
         routing_key: ShortStr<'static>,
@@ -69,7 +71,10 @@ struct Lane {
 impl LaneKey {
     /// Whether a publish on the fast path could overtake those of this lane.
     fn can_be_overtaken(&self) -> bool {
-        matches!(self, LaneKey::Shared { .. } | LaneKey::Destination { .. })
+        matches!(
+            self,
+            LaneKey::Shared { .. } | LaneKey::Queues { .. } | LaneKey::Destination { .. }
+        )
     }
 
     /// Returns the lane that a publish joins.
@@ -125,6 +130,12 @@ impl Queue {
         let channel: u64 = options.channel_key(&publication.exchange);
         self.has_lane(&LaneKey::Shared { channel })
             || self.has_lane(&LaneKey::destination(channel, publication))
+            || self.has_slow_queues(channel)
+    }
+
+    fn has_slow_queues(&self, channel: u64) -> bool {
+        let [first, last] = [0, u64::MAX].map(|queues| LaneKey::Queues { channel, queues });
+        self.lanes.lock().range(first..=last).next().is_some()
     }
 
     fn has_lane(&self, key: &LaneKey) -> bool {
@@ -133,14 +144,21 @@ impl Queue {
 
     /// Returns the lane to which the first publish of `current` has to move, if any.
     pub(super) fn other_lane(&self, current: &LaneKey, publish: &Publish) -> Option<LaneKey> {
-        let LaneKey::Shared { channel } = current else {
+        let LaneKey::Shared { channel } = *current else {
             return None;
         };
         let publication: &Publication = publish.publication();
         let client: &PublishState = &publish.publisher.client;
-        let is_held_up: bool =
-            client.is_suspect(publication) || client.topology.awaits_queue(publication);
-        let key: LaneKey = LaneKey::destination(*channel, publication);
+        let key: LaneKey = LaneKey::destination(channel, publication);
+        if client.is_suspect(publication) || self.has_lane(&key) {
+            return Some(key);
+        }
+        let is_held_up: bool = client.topology.awaits_queue(publication);
+        if !is_held_up && !self.has_slow_queues(channel) {
+            return None;
+        }
+        let queues: u64 = client.topology.needed_queues(publication);
+        let key = LaneKey::Queues { channel, queues };
         (is_held_up || self.has_lane(&key)).then_some(key)
     }
 

@@ -20,6 +20,7 @@ use crate::api::Confirm;
 use crate::client::publish::attempts::Next;
 use crate::client::publish::failure::{FailureReason, NotSentReason};
 use crate::client::session::pool::Pool;
+use crate::client::topology::writer::Writer;
 
 pub(super) struct Sender {
     pub(super) queue: Arc<Queue>,
@@ -84,10 +85,15 @@ impl Sender {
         publish.attempts.wait().await.map_err(Setback::Expired)?;
         let pool: Arc<Pool> = publish.pool(placement.route).await?;
         check_place()?;
+        let topology: &Writer = &publish.publisher.client.topology;
+        let holds_up_others: bool = matches!(self.key, LaneKey::Shared { .. });
         let channel: AttemptChannel = tokio::select! {
             biased;
             channel = publish.channel(&pool, placement) => channel?,
             () = pool.stalled.notified() => return Err(Setback::NotItsTurn),
+            () = topology.begins_to_await_queue(publish.publication()), if holds_up_others => {
+                return Err(Setback::NotItsTurn);
+            }
         };
         check_place().map(|()| channel)
     }

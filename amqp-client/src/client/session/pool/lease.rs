@@ -64,7 +64,7 @@ impl Pool {
             Err(error) => Err(error),
         };
         self.note_opening(leased.as_ref().err());
-        leased
+        leased.inspect(|_| self.note_use())
     }
 
     /// Whether the connection has a channel that is not idle.

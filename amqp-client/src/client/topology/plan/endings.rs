@@ -323,8 +323,10 @@ impl Plan {
     }
 
     fn note_answer(&mut self, id: Id, now: Instant) {
-        if id < super::FIRST_CALL {
-            self.link.answered_at = Some(now);
+        if id < super::FIRST_CALL
+            && let Some(restoration) = &mut self.link.restoration
+        {
+            restoration.answered_at = now;
         }
         let call = self.steps.get(&id).and_then(|step| step.call);
         if let Some(call) = call.and_then(|call| self.calls.get_mut(&call)) {

@@ -65,7 +65,7 @@ impl Plan {
         let due = self
             .repairs
             .next_due()
-            .filter(|_| link.phase == Phase::Ready);
+            .filter(|_| link.phase == Phase::Open);
         let is_trying = link.running.values().any(|job| job.is_trial);
         let turn = link.trials.first().filter(|_| !is_trying);
         let turn = turn.map(|_| now + self.quarantine.losses.delay(now));
@@ -80,7 +80,7 @@ impl Plan {
 
     fn wake(&mut self, now: Instant) {
         // Retries must not keep the client from getting ready.
-        while self.link.phase == Phase::Ready
+        while self.link.phase == Phase::Open
             && let Some(key) = self.repairs.take_due(now)
         {
             self.repair(&key);

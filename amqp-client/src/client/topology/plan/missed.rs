@@ -3,12 +3,8 @@
 
 use std::collections::HashSet;
 
-use tokio::time::Instant;
-
 use super::Plan;
 use crate::client::topology::key::Key;
-use crate::client::topology::routing::Envelope;
-use crate::config::NEVER;
 
 impl Plan {
     /// Notes that the broker may lack an exchange or queue, and finds the exchanges that route to it.
@@ -23,20 +19,8 @@ impl Plan {
         self.missed.insert(key.clone(), senders);
     }
 
-    /// Returns until when a message waits if no repair ends before that.
-    pub(in crate::client::topology) fn held_until(
-        &mut self,
-        message: &Envelope<'_>,
-        now: Instant,
-    ) -> Option<Instant> {
-        match self.is_repairing(&Key::of_target(message.exchange, message.routing_key)) {
-            true => Some(now + NEVER),
-            false => self.awaits_stream(message, now),
-        }
-    }
-
-    /// Whether a message for this exchange or queue should wait for a repair. For a stream behind
-    /// the exchange, that [depends on the message](Self::awaits_stream).
+    /// Whether this exchange or queue, or one behind it, is coming back. A stream behind the
+    /// exchange does not count.
     pub(in crate::client::topology) fn is_repairing(&mut self, key: &Key) -> bool {
         self.forget_repaired();
         let is_refused = |key| self.repairs.get(key).is_some_and(|it| it.is_refused);

@@ -223,6 +223,7 @@ fn returns_cause_few_repairs_and_hold_up_messages_only_for_a_broken_route() {
             exchange: &short!("x"),
             routing_key: &key.try_into().unwrap(),
             headers: None,
+            reply_to: None,
         };
         let mut repairs = 0;
         for _ in 0..600 {
@@ -263,6 +264,7 @@ fn returns_are_not_compared_with_each_binding() {
                 exchange: &short!("x"),
                 routing_key: &format!("order.{number}").try_into().unwrap(),
                 headers: None,
+                reply_to: None,
             };
             stage.plan.check_route(&returned, stage.now);
             assert_eq!(COMPARISONS.get(), expected, "{kind:?}");
@@ -301,6 +303,7 @@ fn messages_wait_for_a_stream_that_has_not_started() {
                     exchange: &exchange,
                     routing_key: &short!("q"),
                     headers: None,
+                    reply_to: None,
                 };
                 stage.plan.held_until(&message, stage.now).is_some()
             })

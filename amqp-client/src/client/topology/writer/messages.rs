@@ -1,0 +1,127 @@
+//! What the ways to publish ask about a message, and what they report.
+
+use std::sync::atomic::Ordering;
+
+use amqp_codec::ShortStr;
+use amqp_codec::content::Property;
+use tokio::time::Instant;
+
+use super::Writer;
+use crate::client::topology::description::QueueFacts;
+use crate::client::topology::key::Key;
+use crate::client::topology::routing::Envelope;
+use crate::message::{Message, Publication};
+
+/// A queue with `reject-publish` that a message of a transaction may reach.
+pub(in crate::client) struct RejectingQueue {
+    pub(in crate::client) local: ShortStr<'static>,
+    pub(in crate::client) facts: QueueFacts,
+    pub(in crate::client) is_first_use: bool,
+}
+
+impl Writer {
+    /// Declares again what should have routed a message that the broker has returned.
+    pub(in crate::client) fn check_route(
+        &self,
+        exchange: &ShortStr<'static>,
+        routing_key: &ShortStr<'static>,
+    ) {
+        let returned = Envelope::to(exchange, routing_key);
+        if self.update(|plan, now| plan.check_route(&returned, now)) {
+            self.work.notify_one();
+        }
+    }
+
+    /// Whether the broker might drop a message because something on its way is not back yet.
+    #[inline]
+    pub(in crate::client) fn is_repairing(&self, publication: &Publication) -> bool {
+        self.may_hold_messages.load(Ordering::Relaxed)
+            && self.update(|plan, now| plan.held_until(&Envelope::of(publication), now).is_some())
+    }
+
+    /// Whether a message waits for a queue that others of its exchange may not need.
+    pub(in crate::client) fn awaits_queue(&self, publication: &Publication) -> bool {
+        self.may_hold_messages.load(Ordering::Relaxed)
+            && self.update(|plan, now| plan.awaits_queue(&Envelope::of(publication), now))
+    }
+
+    /// Waits until [`awaits_queue`](Self::awaits_queue) is true.
+    pub(in crate::client) async fn begins_to_await_queue(&self, publication: &Publication) {
+        loop {
+            let progress = self.progress.notified();
+            if self.awaits_queue(publication) {
+                return;
+            }
+            progress.await;
+        }
+    }
+
+    /// Returns a number that is the same for the messages that need the same queues.
+    pub(in crate::client) fn needed_queues(&self, publication: &Publication) -> u64 {
+        self.plan.lock().needed_queues(&Envelope::of(publication))
+    }
+
+    /// Waits until [`is_repairing`](Self::is_repairing) is false or the client is closed. The caller sets the deadline.
+    pub(in crate::client) async fn repaired(&self, publication: &Publication) {
+        tokio::select! {
+            biased;
+            () = self.wait(|plan| plan.held_until(&Envelope::of(publication), Instant::now())) => {}
+            () = self.connections.closed() => {}
+        }
+    }
+
+    /// Returns the queues with `reject-publish` that a message of a transaction may reach.
+    pub(in crate::client) fn rejecting_queues(
+        &self,
+        publication: &Publication,
+    ) -> Vec<RejectingQueue> {
+        if !self.has_rejecting.load(Ordering::Relaxed) {
+            return Vec::new();
+        }
+        let envelope = Envelope::of(publication);
+        let record = &mut self.plan.lock().record;
+        let reached: Vec<Key> = envelope.queues(record);
+        let rejecting = |key: Key| {
+            let (Some(node), Key::Queue(local)) = (record.get_mut(&key), key) else {
+                return None;
+            };
+            Some(RejectingQueue {
+                local,
+                facts: node.item.facts().filter(|facts| facts.rejects_publish)?,
+                is_first_use: !std::mem::replace(&mut node.is_used_in_transaction, true),
+            })
+        };
+        reached.into_iter().filter_map(rejecting).collect()
+    }
+
+    /// Whether the client has declared this exchange as one of the delayed-message plugin.
+    #[inline]
+    pub(in crate::client) fn delays(&self, exchange: &ShortStr<'static>) -> bool {
+        let is_delayed = || {
+            let (key, plan) = (Key::Exchange(exchange.clone()), self.plan.lock());
+            (plan.record.get(&key)).is_some_and(|node| node.item.delays_messages())
+        };
+        self.has_delayed.load(Ordering::Relaxed) && is_delayed()
+    }
+
+    /// Whether [`rename`](Self::rename) may be needed: the message has a `reply_to`, and a server-named queue was
+    /// declared.
+    #[inline]
+    pub(in crate::client) fn may_rename(&self, message: &Message) -> bool {
+        self.has_server_named.load(Ordering::Relaxed)
+            && message.encoded_properties().has(Property::ReplyTo)
+    }
+
+    /// If `reply_to` is the local name of a server-named queue, replaces it with the queue's name at the broker.
+    /// Returns `None` if that queue is not restored.
+    pub(in crate::client) fn rename(&self, publication: Publication) -> Option<Publication> {
+        let reply_to = publication.message.properties().reply_to;
+        match reply_to.and_then(|local| self.server_named(&local)) {
+            Some(name) => Some(Publication {
+                message: publication.message.reply_to(name?),
+                ..publication
+            }),
+            None => Some(publication),
+        }
+    }
+}
