@@ -95,6 +95,16 @@ impl Losses {
     }
 }
 
+/// Returns the delay before the first of `attempts` that have to last for `time`. Each delay is
+/// about three times the one before, and the last one ends with the time.
+pub(super) fn spread(attempts: u32, time: Duration) -> Duration {
+    if attempts <= 1 {
+        return time;
+    }
+    let parts: u32 = 3_u32.saturating_pow(attempts) / 2;
+    (time / parts).mul_f64(0.5 + fastrand::f64())
+}
+
 /// Sleeps for `delay`, but not beyond `until`. Returns whether `until` is still in the future.
 pub(super) async fn pause(delay: Duration, until: Instant) -> bool {
     tokio::time::sleep_until((Instant::now() + delay).min(until)).await;

@@ -114,6 +114,16 @@ pub enum ClientEvent {
         /// What is known about the message.
         message: MessageTooLarge,
     },
+    /// The confirms of a [`Publisher`](super::Publisher) keep timing out, although the connection
+    /// is open. In a cluster, a queue may have lost its majority, or the client's node may be cut
+    /// off. The event comes at the second timeout within ten minutes, and at most once a minute.
+    #[non_exhaustive]
+    ConfirmsTimedOut {
+        /// The exchange of the latest such message.
+        exchange: ShortStr<'static>,
+        /// Its routing key.
+        routing_key: ShortStr<'static>,
+    },
 }
 
 impl ClientEvent {
@@ -144,6 +154,17 @@ impl ClientEvent {
             }
             ClientEvent::MessageTooLarge { queue, message } => {
                 tracing::warn!(queue = %OneLine(queue), error = %message, "a delivery was skipped");
+            }
+            ClientEvent::ConfirmsTimedOut {
+                exchange,
+                routing_key,
+            } => {
+                tracing::warn!(
+                    exchange = %OneLine(exchange),
+                    routing_key = %OneLine(routing_key),
+                    "confirms keep timing out: the broker is overloaded or blocked, a queue has no \
+                     majority, or this node is cut off"
+                );
             }
             ClientEvent::NotRenewed { error } => {
                 tracing::warn!(error = %Chain(error), "cannot renew the secret");

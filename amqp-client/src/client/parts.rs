@@ -13,6 +13,7 @@ use super::metrics::recorder::Recorder;
 use super::options::ClientOptions;
 use super::publish::full_queues::Gates;
 use super::publish::state::PublishState;
+use super::publish::warnings::Warnings;
 use super::session::connections::{Connections, Handle};
 use super::topology::writer::Writer;
 use super::worker::obstacles::Obstacles;
@@ -59,6 +60,7 @@ impl Parts {
             topology: self.topology.clone(),
             ids: self.consume.ids.clone(),
             recorder: self.recorder.clone(),
+            warnings: Warnings::default(),
         }
     }
 }

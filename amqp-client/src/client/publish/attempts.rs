@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::decision::{Decision, History, Missing, Neighbours, Phase, Policy, Scope, Then};
 use super::failure::{FailureReason, NotSentReason};
 use super::state::PublishState;
-use crate::client::backoff::{Backoff, pause};
+use crate::client::backoff::{Backoff, pause, spread};
 use crate::client::broker_errors::Verdict;
 use crate::client::session::quarantine::{Quarantine, Suspect};
 use crate::client::topology::key::Key;
@@ -18,6 +18,12 @@ use crate::message::Publication;
 
 /// The most time that is kept free before the deadline for the answer to the last retry.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
+
+/// How often a nacked message is sent by default, if each attempt may leave a copy in other queues.
+const COPIES: u32 = 8;
+
+/// The longest delay between those attempts. A distant deadline therefore gets more of them.
+const LONGEST_DELAY: Duration = Duration::from_secs(300);
 
 /// An exchange and a routing key.
 pub(super) type Destination<'d> = (&'d ShortStr<'static>, &'d ShortStr<'static>);
@@ -135,11 +141,28 @@ impl Attempts {
         }
         client.recorder.retry();
         let due: Instant = now + self.backoff.next();
-        // A retry whose answer comes too late would turn a known nack into an unknown outcome.
-        let is_too_late: bool = matches!(self.history.last, Some(FailureReason::Rejected))
-            && due + ANSWER_TIME.min(self.limit / 10) > self.until;
+        let is_too_late: bool =
+            matches!(self.history.last, Some(FailureReason::Rejected)) && due > self.last_chance();
         self.due = Some(if is_too_late { self.until } else { due });
         Next::SendAgain
+    }
+
+    /// Sets the next attempt so that [`COPIES`] of them last until the deadline.
+    pub(super) fn spread_out(&mut self) {
+        let now: Instant = Instant::now();
+        let time: Duration = self.last_chance().saturating_duration_since(now);
+        let left: u32 = COPIES.saturating_sub(self.history.attempts);
+        self.due = Some(
+            match time.is_zero() || left == 0 && self.limit <= LONGEST_DELAY {
+                true => self.until,
+                false => now + spread(left, time.min(LONGEST_DELAY)),
+            },
+        );
+    }
+
+    /// A later retry could get its answer too late, and turn a known nack into an unknown outcome.
+    fn last_chance(&self) -> Instant {
+        self.until - ANSWER_TIME.min(self.limit / 10)
     }
 
     /// Waits until the next attempt is due. Fails if the deadline comes first.

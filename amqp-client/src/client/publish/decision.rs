@@ -138,7 +138,7 @@ pub(super) enum Phase {
 pub(super) struct History {
     pub(super) phase: Phase,
     /// The number of attempts that may have left a copy in a queue.
-    attempts: u32,
+    pub(super) attempts: u32,
     /// How many of them were nacked. If the message has several queues, some may still have it.
     nacks: u32,
     /// The most recent unknown outcome. A later nack does not prove that this attempt has failed:

@@ -17,3 +17,4 @@ pub(super) mod prepare;
 pub(super) mod publisher;
 pub(super) mod state;
 pub(super) mod transaction;
+pub(super) mod warnings;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use super::failure::{FailureReason, NotSentReason};
+use super::warnings::Warnings;
 use crate::api::{Channel, Mode};
 use crate::client::ids::Ids;
 use crate::client::metrics::recorder::Recorder;
@@ -23,6 +24,7 @@ pub(in crate::client) struct PublishState {
     pub(in crate::client) topology: Arc<Writer>,
     pub(in crate::client) ids: Arc<Ids>,
     pub(in crate::client) recorder: Arc<Recorder>,
+    pub(in crate::client) warnings: Warnings,
 }
 
 impl PublishState {

@@ -103,6 +103,7 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
         loop {
             sleep(TIDY).await;
             pool.trim(TIDY);
+            pool.discard_silent_channels();
             parts.connections.quarantine.forget_old();
         }
     };

@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use amqp_codec::ShortStr;
 use parking_lot::Mutex;
@@ -12,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::accepted::Accepted;
 use crate::api::{self, Channel, Confirm, ConfirmChannel, Consume, Consumer};
-use crate::client::publish::failure::{FailureReason, needs_new_channel};
+use crate::client::publish::failure::FailureReason;
 use crate::client::publish::state::PublishState;
 use crate::client::session::pool::{Pool, PublishChannel};
 use crate::declare::QueueDeclare;
@@ -26,8 +25,6 @@ pub(super) struct RequestChannel {
     reply_queue: Option<ShortStr<'static>>,
     pub(super) accepted: Arc<Accepted>,
     waiting: Arc<PendingRequests>,
-    /// Set when the channel is full of requests whose confirms are overdue.
-    is_discarded: AtomicBool,
     /// The task that receives the replies. Dropping the `JoinSet` aborts the task.
     _reader: JoinSet<()>,
 }
@@ -73,7 +70,6 @@ impl RequestChannel {
             reply_queue,
             accepted,
             waiting,
-            is_discarded: AtomicBool::new(false),
             _reader: reader,
         })
     }
@@ -81,7 +77,7 @@ impl RequestChannel {
     pub(super) fn is_usable(&self) -> bool {
         self.channel.close_reason().is_none()
             && !self.channel.is_stalled()
-            && !self.is_discarded.load(Ordering::Relaxed)
+            && !self.channel.has_overdue_confirm()
             && self.waiting.lock().is_some()
     }
 
@@ -106,11 +102,7 @@ impl RequestChannel {
         }
         match timeout_at(until, self.channel.publish_again(copy)).await {
             Ok(Ok(confirm)) => Ok((confirm, reply)),
-            Ok(Err(error)) => {
-                self.is_discarded
-                    .fetch_or(needs_new_channel(&error.reason), Ordering::Relaxed);
-                Err(error.reason.into())
-            }
+            Ok(Err(error)) => Err(error.reason.into()),
             Err(_) => Err(FailureReason::NotSent(client.why_waiting())),
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::key::Key;
 use super::record::Record;
-use super::routing::{Envelope, Match, Purpose};
+use super::routing::{Envelope, Kind, Match, Purpose};
 
 /// The exchanges, bindings and queues that a message may pass, and how sure each is.
 pub(super) struct Destinations(BTreeMap<Key, Match>);
@@ -41,4 +41,19 @@ impl Destinations {
     pub(super) fn reaches(&self, key: &Key) -> Match {
         self.0.get(key).copied().unwrap_or(Match::No)
     }
+}
+
+/// Whether a message goes to one work queue. An exchange that is not direct, or a temporary queue,
+/// points to further subscribers, whose queues the record does not show.
+pub(super) fn has_one_queue(message: &Envelope<'_>, record: &Record) -> bool {
+    let destinations = Destinations::of(message, record);
+    let is_for_subscribers = |key: &Key| match key {
+        Key::Exchange(_) => Kind::of(key, record, Purpose::Publish) != Kind::Direct,
+        Key::Queue(_) => record
+            .item(key)
+            .is_some_and(|queue| queue.is_exclusive() || queue.is_auto_delete()),
+        Key::Binding(_) => false,
+    };
+    destinations.queues().count() == 1
+        && (message.exchange.is_empty() || !destinations.items().any(is_for_subscribers))
 }

@@ -51,8 +51,8 @@ pub(super) enum Purpose {
     Publish,
 }
 
-#[derive(Clone, Copy)]
-enum Kind {
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Kind {
     Direct,
     Fanout,
     Topic,
@@ -193,7 +193,7 @@ impl From<bool> for Match {
 }
 
 impl Kind {
-    fn of(exchange: &Key, record: &Record, purpose: Purpose) -> Kind {
+    pub(super) fn of(exchange: &Key, record: &Record, purpose: Purpose) -> Kind {
         let name: &[u8] = match (record.item(exchange), exchange) {
             // The broker ignores the type in a passive declaration.
             (Some(Item::Exchange(declare)), _) if !declare.method.passive => {

@@ -24,6 +24,8 @@ pub(in crate::client) struct Options {
     pub(super) policy: Policy,
     pub(super) confirm: ConfirmOptions,
     pub(super) route: Route<'static>,
+    /// False if the application has set its own limit of attempts.
+    pub(super) limits_copies: bool,
     pub(super) mark_duplicates: bool,
     pub(super) new_channel_after_nack: bool,
     pub(super) on_unroutable: Option<Arc<OnUnroutable>>,
@@ -43,6 +45,7 @@ impl Options {
                 .timeout(DEFAULT_DEADLINE)
                 .wait(DEFAULT_DEADLINE),
             route: Route::Publishing,
+            limits_copies: true,
             mark_duplicates: false,
             new_channel_after_nack: false,
             on_unroutable: None,
@@ -129,18 +132,29 @@ impl Publisher {
         })
     }
 
-    /// Limits how often a message is sent to the broker. The lowest limit is 1. By default only the
-    /// deadline limits the attempts.
+    /// Limits how often a message is sent to the broker. The lowest limit is 1.
     ///
-    /// Each attempt can leave a copy. If one queue of an exchange is full, the broker nacks the
-    /// message although the other queues have it. With one attempt, no queue gets the message
+    /// Each attempt can leave a copy. If one queue of an exchange is full or down, the broker nacks
+    /// the message although the other queues have it. With one attempt, no queue gets the message
     /// twice.
+    ///
+    /// By default, a nacked message that may have several queues gets 8 attempts, spread over the
+    /// deadline. They are at most five minutes apart, so a longer deadline can bring more. Only the
+    /// deadline limits any other retries. A message counts as having one queue if it goes to the
+    /// default exchange with one key, or to a direct exchange that the client's topology routes to
+    /// one queue, which is neither exclusive nor auto-delete.
+    ///
+    /// Your own limit replaces that rule, and the delays then grow to at most 5 seconds. With
+    /// `u32::MAX`, every message is retried in this way until its deadline.
     ///
     /// An attempt does not count if the message was not sent, or if it was
     /// [rerouted](Self::on_unroutable).
     #[must_use]
     pub fn attempts(self, attempts: u32) -> Self {
-        self.with(|options| options.policy.attempts = attempts.max(1))
+        self.with(|options| {
+            options.policy.attempts = attempts.max(1);
+            options.limits_copies = false;
+        })
     }
 
     /// Limits the number and the total body size of the messages in flight to each exchange. When a

@@ -20,6 +20,7 @@ use crate::client::session::lazy::Opened;
 use crate::client::session::pool::{Lease, Pool};
 use crate::error::{Error, NotSent};
 use crate::message::{IdOrigin, Publication};
+use crate::outcome::UnknownReason;
 
 /// The header that marks a message as a possible duplicate: see [`Publisher::mark_duplicates`].
 pub const POSSIBLE_DUPLICATE: &str = "x-possible-duplicate";
@@ -190,6 +191,7 @@ impl Publish {
                 lease.discard();
                 neighbours.unconfirmed = lease.status().counts.unknown as usize;
             }
+            Err(FailureReason::Unknown(UnknownReason::TimedOut)) => self.note_timeout(lease),
             Err(_) => {}
         }
         match (spare, &outcome) {
@@ -208,16 +210,39 @@ impl Publish {
         }
     }
 
+    fn note_timeout(&self, lease: &Lease) {
+        let Publisher { client, options } = &self.publisher;
+        client
+            .warnings
+            .timed_out(&client.connections.options, self.publication());
+        // A message that was sent just before its deadline says nothing about a new channel.
+        if lease.age() >= options.deadline / 2 {
+            lease.discard_as_silent();
+        }
+    }
+
     /// Ends an attempt that has sent nothing.
     pub(super) fn settle_unsent(&mut self, reason: FailureReason) -> Next {
         self.settle(Err(reason), Neighbours::default())
     }
 
     fn settle(&mut self, outcome: Result<(), FailureReason>, neighbours: Neighbours) -> Next {
+        let Publisher { client, options } = &self.publisher;
         let sent: &Publication = self.rerouted.as_deref().unwrap_or(&self.original);
         let destination = (&sent.exchange, &sent.routing_key);
-        self.attempts
-            .settle_among(&self.publisher.client, destination, outcome, neighbours)
+        // A subscriber that leaves can cause one nack, so the first retry is always quick.
+        let is_nacked_again: bool =
+            matches!(outcome, Err(FailureReason::Rejected)) && self.attempts.history.was_nacked();
+        let next: Next = self
+            .attempts
+            .settle_among(client, destination, outcome, neighbours);
+        if is_nacked_again && !client.topology.has_one_queue(sent) {
+            client.warnings.nacked_again(sent);
+            if options.limits_copies {
+                self.attempts.spread_out();
+            }
+        }
+        next
     }
 
     /// Returns `None` if the message stays unroutable.

@@ -21,6 +21,7 @@ pub(in crate::client) struct Lease {
     channel: PublishChannel<ConfirmChannel>,
     options: ConfirmOptions,
     pool: Weak<Pool>,
+    since: Instant,
     is_discarded: AtomicBool,
 }
 
@@ -125,6 +126,7 @@ impl Lease {
             channel,
             options,
             pool,
+            since: Instant::now(),
             is_discarded: AtomicBool::new(false),
         }
     }
@@ -138,6 +140,19 @@ impl Lease {
             let holds_this = |shared: &Opening<Lease>| shared.value().is_some_and(is_this);
             drop(pool.shared.retire(holds_this));
         }
+    }
+
+    /// Discards a channel whose confirms time out, unless an alarm explains that. After a partition,
+    /// a channel of RabbitMQ can go on writing to the former leader of a stream for good.
+    pub(in crate::client) fn discard_as_silent(&self) {
+        if self.pool().is_some_and(|pool| pool.blocked().is_none()) {
+            self.discard();
+        }
+    }
+
+    /// How long ago the pool has lent the channel.
+    pub(in crate::client) fn age(&self) -> Duration {
+        self.since.elapsed()
     }
 
     pub(in crate::client) fn is_usable(&self) -> bool {

@@ -11,9 +11,10 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Pool, Purpose};
-use crate::api::Channel;
+use crate::api::{Channel, ConfirmChannel};
 use crate::client::broker_errors::{Verdict, is_low_on_disk};
 use crate::client::session::low_disk::{LowDisk, Refusal};
+use crate::counts::Counts;
 use crate::error::{Closed, Error, Initiator, Operation, UsageError, short_text};
 use crate::proto::ChannelId;
 
@@ -95,6 +96,14 @@ impl PublishChannel<Channel> {
             record.has_consumer = true;
         }
         self.share()
+    }
+}
+
+impl PublishChannel<ConfirmChannel> {
+    /// Whether a publish has timed out, and its confirm has not come since.
+    pub(in crate::client) fn has_overdue_confirm(&self) -> bool {
+        let counts: Counts = self.status().counts;
+        counts.unknown > counts.late
     }
 }
 

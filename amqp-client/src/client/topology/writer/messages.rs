@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::Writer;
 use crate::client::topology::description::QueueFacts;
+use crate::client::topology::destinations::has_one_queue;
 use crate::client::topology::key::Key;
 use crate::client::topology::routing::Envelope;
 use crate::message::{Message, Publication};
@@ -59,6 +60,11 @@ impl Writer {
     /// Returns a number that is the same for the messages that need the same queues.
     pub(in crate::client) fn needed_queues(&self, publication: &Publication) -> u64 {
         self.plan.lock().needed_queues(&Envelope::of(publication))
+    }
+
+    /// Whether a retry of this message can leave no copy in another queue.
+    pub(in crate::client) fn has_one_queue(&self, publication: &Publication) -> bool {
+        has_one_queue(&Envelope::of(publication), &self.plan.lock().record)
     }
 
     /// Waits until [`is_repairing`](Self::is_repairing) is false or the client is closed. The caller sets the deadline.

@@ -1,0 +1,63 @@
+//! Warnings about troubles that many publishes meet at once.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::client::event::ClientEvent;
+use crate::client::options::ClientOptions;
+use crate::error::OneLine;
+use crate::message::Publication;
+
+/// The least time between two reports of one trouble.
+const INTERVAL: Duration = Duration::from_secs(60);
+
+/// Two cases that are further apart than this do not count as a repeat.
+const UNRELATED: Duration = Duration::from_secs(600);
+
+#[derive(Default)]
+pub(in crate::client) struct Warnings {
+    copies: Throttle,
+    timeouts: Throttle,
+    last_timeout: Mutex<Option<Instant>>,
+}
+
+/// When a trouble was last reported.
+#[derive(Default)]
+struct Throttle(Mutex<Option<Instant>>);
+
+impl Warnings {
+    /// The broker has nacked a message again that may have several queues.
+    pub(super) fn nacked_again(&self, publication: &Publication) {
+        if self.copies.allows() {
+            tracing::warn!(
+                exchange = %OneLine(&publication.exchange),
+                routing_key = %OneLine(&publication.routing_key),
+                "the broker keeps nacking a message: a bound queue is full or its node is down, \
+                 and each attempt leaves a copy in the other queues"
+            );
+        }
+    }
+
+    pub(super) fn timed_out(&self, options: &ClientOptions, publication: &Publication) {
+        let previous: Option<Instant> = self.last_timeout.lock().replace(Instant::now());
+        if previous.is_some_and(|at| at.elapsed() < UNRELATED) && self.timeouts.allows() {
+            options.report(ClientEvent::ConfirmsTimedOut {
+                exchange: publication.exchange.clone(),
+                routing_key: publication.routing_key.clone(),
+            });
+        }
+    }
+}
+
+impl Throttle {
+    fn allows(&self) -> bool {
+        let mut last = self.0.lock();
+        let is_due: bool = last.is_none_or(|at| at.elapsed() >= INTERVAL);
+        if is_due {
+            *last = Some(Instant::now());
+        }
+        is_due
+    }
+}
