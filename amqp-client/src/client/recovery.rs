@@ -107,7 +107,7 @@ async fn recover(parts: &Parts, mut first: Option<(Link, Arc<Session>)>) {
         };
         options.report(ClientEvent::Connected);
         let began = Instant::now();
-        parts.topology.connected();
+        parts.topology.connected(link.connection.broker());
         let run = async {
             let upkeep = upkeep::tend(parts, &session, &session.main, link.expires);
             tokio::join!(parts.topology.write(&session), upkeep)

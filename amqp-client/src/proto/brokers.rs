@@ -57,6 +57,11 @@ pub(crate) struct Behaviour {
     pub(crate) counts_streams: bool,
     /// A stream may accept an exclusive consumer without keeping others out.
     pub(crate) streams_ignore_exclusive: bool,
+    /// When a stream gets a new leader, a channel sends its unconfirmed messages again under the
+    /// channel's numbers instead of the stream's. If those are higher, because the channel has also
+    /// served other queues, the stream takes the next messages for duplicates: it confirms them,
+    /// and drops them.
+    pub(crate) misnumbers_stream_messages: bool,
 }
 
 impl Default for Behaviour {
@@ -92,6 +97,7 @@ impl Behaviour {
         first_offset: 0,
         counts_streams: false,
         streams_ignore_exclusive: true,
+        misnumbers_stream_messages: true,
     };
 
     pub(super) fn of(broker: BrokerKind) -> Behaviour {
@@ -120,6 +126,7 @@ impl Behaviour {
                 first_offset: 0,
                 counts_streams: false,
                 streams_ignore_exclusive: true,
+                misnumbers_stream_messages: major < 4,
             },
             BrokerKind::LavinMq => Behaviour {
                 returns_before_ack: true,
@@ -145,6 +152,7 @@ impl Behaviour {
                 first_offset: 1,
                 counts_streams: true,
                 streams_ignore_exclusive: false,
+                misnumbers_stream_messages: false,
             },
             BrokerKind::Other => Behaviour::CAREFUL,
         }

@@ -33,7 +33,7 @@ use super::outcomes::PublishRecord;
 use super::prepare::id_origin;
 use super::state::PublishState;
 use crate::client::session::lazy::Opened;
-use crate::client::session::pool::{Lease, Pool};
+use crate::client::session::pool::{Lease, Pool, StreamId};
 use crate::error::NotSent;
 use crate::message::{IdOrigin, Message, Publication, Unsent};
 use crate::names::placeholder_error;
@@ -246,7 +246,8 @@ impl Publisher {
         if options.own_lane.is_some() || options.queue.holds_back(options, publication) {
             return None;
         }
-        let cached = |pool: &Arc<Pool>| pool.cached(&publication.exchange, confirm);
+        let stream: Option<StreamId> = self.client.stream_of(publication);
+        let cached = |pool: &Arc<Pool>| pool.cached(&publication.exchange, confirm, stream);
         self.client.connections.with_publishing_pool(*route, cached)
     }
 

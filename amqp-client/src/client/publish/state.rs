@@ -11,8 +11,9 @@ use crate::api::{Channel, Mode};
 use crate::client::ids::Ids;
 use crate::client::metrics::recorder::Recorder;
 use crate::client::session::connections::{Connections, Handle, Route};
-use crate::client::session::pool::PublishChannel;
+use crate::client::session::pool::{PublishChannel, StreamId};
 use crate::client::session::quarantine::Suspect;
+use crate::client::topology::stream_route::StreamRoute;
 use crate::client::topology::writer::Writer;
 use crate::error::{Error, ErrorKind};
 use crate::message::Publication;
@@ -99,6 +100,16 @@ impl PublishState {
     #[inline]
     pub(super) fn is_repairing(&self, publication: &Publication) -> bool {
         self.topology.is_repairing(publication)
+    }
+
+    /// Returns the stream whose channel a message takes. Warns if no channel can make it safe.
+    #[inline]
+    pub(super) fn stream_of(&self, publication: &Publication) -> Option<StreamId> {
+        let route: StreamRoute = self.topology.stream_route(publication);
+        if route.is_mixed {
+            self.warnings.mixed_with_stream(publication);
+        }
+        route.stream
     }
 
     /// Whether a message with this exchange and routing key may have cost a connection.

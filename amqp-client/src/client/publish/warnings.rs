@@ -1,5 +1,6 @@
 //! Warnings about troubles that many publishes meet at once.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -21,6 +22,8 @@ pub(in crate::client) struct Warnings {
     copies: Throttle,
     timeouts: Throttle,
     last_timeout: Mutex<Option<Instant>>,
+    /// This one is about the program, so once is enough.
+    has_warned_of_stream: AtomicBool,
 }
 
 /// When a trouble was last reported.
@@ -36,6 +39,18 @@ impl Warnings {
                 routing_key = %OneLine(&publication.routing_key),
                 "the broker keeps nacking a message: a bound queue is full or its node is down, \
                  and each attempt leaves a copy in the other queues"
+            );
+        }
+    }
+
+    #[cold]
+    pub(super) fn mixed_with_stream(&self, publication: &Publication) {
+        if !self.has_warned_of_stream.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                exchange = %OneLine(&publication.exchange),
+                routing_key = %OneLine(&publication.routing_key),
+                "a stream shares a route, a batch or an ordered publisher with other queues: in a \
+                 cluster, RabbitMQ before 4.0 can lose confirmed messages when its leader changes"
             );
         }
     }

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use self::gets::GetChannels;
 pub(in crate::client) use self::gets::{GetCall, GetChannel};
 use self::lease::IdleChannels;
-pub(in crate::client) use self::lease::Lease;
+pub(in crate::client) use self::lease::{Lease, StreamId};
 pub(in crate::client) use self::publishing::PublishChannel;
 use self::publishing::Registry;
 use self::shared::SharedChannels;

@@ -7,7 +7,7 @@
 //! broker, and that name can change after a reconnect.
 
 pub(super) mod description;
-pub(super) mod destinations;
+mod destinations;
 mod job;
 pub(super) mod key;
 mod order;
@@ -16,5 +16,6 @@ pub(super) mod plan;
 mod record;
 mod repairs;
 mod routing;
+pub(super) mod stream_route;
 pub(super) mod undeclared;
 pub(super) mod writer;

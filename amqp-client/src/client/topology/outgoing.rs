@@ -15,6 +15,8 @@ pub(super) struct Outgoing {
     /// Paths with the same first words are neighbours, so the map serves as a trie.
     by_path: BTreeMap<Path, BTreeSet<Key>>,
     to_exchanges: BTreeSet<Key>,
+    /// Whether a stream is or was bound.
+    pub(super) has_stream: bool,
     /// When a returned message may next repair the bindings that it may or may not match.
     pub(super) next_precaution: Option<Instant>,
 }
@@ -42,6 +44,10 @@ impl Outgoing {
 
     pub(super) fn distinct_keys(&self) -> usize {
         self.by_path.len()
+    }
+
+    pub(super) fn may_lead_to_stream(&self) -> bool {
+        self.has_stream || !self.to_exchanges.is_empty()
     }
 
     pub(super) fn is_precaution_due(&self, now: Instant) -> bool {

@@ -29,6 +29,7 @@ pub(super) struct Record {
     pub(super) has_server_named: bool,
     pub(super) has_delayed: bool,
     pub(super) has_rejecting: bool,
+    pub(super) has_stream: bool,
 }
 
 pub(super) struct Node {
@@ -36,7 +37,7 @@ pub(super) struct Node {
     /// The name that the server has chosen for a queue. `None` while such a queue is not restored.
     pub(super) name: Option<ShortStr<'static>>,
     /// When the item was first declared, and when last, by the clock of the record.
-    first: u64,
+    pub(super) first: u64,
     pub(super) last: u64,
     expires_at: Option<Instant>,
     /// For a binding, when a returned message may next cause its repair.
@@ -136,6 +137,7 @@ impl Record {
             self.assumed.remove(key);
             self.index(key);
         }
+        self.note_stream(key);
         true
     }
 
@@ -146,7 +148,26 @@ impl Record {
             let is_stream = |queue: &Key| self.item(queue).is_some_and(Item::is_stream);
             if key.queue().is_none_or(is_stream) && self.binding(&key).is_none() {
                 self.index(&key);
+                self.note_stream(&key);
                 self.assumed.insert(key, Item::Binding(binding));
+            }
+        }
+    }
+
+    /// Notes that an item is a stream or binds one, so that other messages need no lookup.
+    fn note_stream(&mut self, key: &Key) {
+        if key
+            .queue()
+            .and_then(|queue| self.item(queue))
+            .is_some_and(Item::is_stream)
+        {
+            self.has_stream = true;
+            if let Some(outgoing) = key
+                .ends()
+                .first()
+                .and_then(|source| self.outgoing_mut(source))
+            {
+                outgoing.has_stream = true;
             }
         }
     }

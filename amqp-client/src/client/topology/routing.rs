@@ -226,6 +226,7 @@ impl Kind {
         let keys: usize = record.outgoing(exchange).map_or(0, Outgoing::distinct_keys);
         let other_key: Match = match (hint, purpose) {
             (b"headers", Purpose::Publish) => return Kind::Headers,
+            (b"fanout", Purpose::Publish) => return Kind::Fanout,
             // To overlook a full queue would lose the message.
             (_, Purpose::Commit) => Match::Maybe,
             (b"direct" | b"topic", Purpose::Publish) => Match::No,

@@ -26,6 +26,7 @@ use crate::client::session::pool::Pool;
 use crate::config::NEVER;
 use crate::declare::Binding;
 use crate::error::{Chain, Closed, Error, ErrorKind, Operation};
+use crate::proto::Behaviour;
 
 /// The number of channels on which the writer works at the same time, if the connection has four times as many.
 const LANES: usize = 32;
@@ -38,6 +39,9 @@ pub(in crate::client) struct Writer {
     has_delayed: AtomicBool,
     has_rejecting: AtomicBool,
     may_hold_messages: AtomicBool,
+    has_stream: AtomicBool,
+    /// Whether the broker needs a channel for each stream.
+    separates_streams: AtomicBool,
     /// Wakes the task.
     work: Notify,
     /// Wakes those who wait for an item.
@@ -70,6 +74,8 @@ impl Writer {
             has_server_named: AtomicBool::new(false),
             has_delayed: AtomicBool::new(false),
             has_rejecting: AtomicBool::new(false),
+            has_stream: AtomicBool::new(false),
+            separates_streams: AtomicBool::new(false),
             may_hold_messages: AtomicBool::new(false),
             work: Notify::new(),
             progress: Notify::new(),
@@ -125,7 +131,9 @@ impl Writer {
         }
     }
 
-    pub(in crate::client) fn connected(&self) {
+    pub(in crate::client) fn connected(&self, broker: Behaviour) {
+        self.separates_streams
+            .store(broker.misnumbers_stream_messages, Ordering::Relaxed);
         self.update(Plan::connected);
     }
 
@@ -284,6 +292,8 @@ impl Writer {
                 .store(plan.record.has_rejecting, Ordering::Relaxed);
             self.may_hold_messages
                 .store(plan.may_hold_messages(), Ordering::Relaxed);
+            self.has_stream
+                .store(plan.record.has_stream, Ordering::Relaxed);
             (result, std::mem::take(&mut plan.effects))
         };
         for effect in effects {

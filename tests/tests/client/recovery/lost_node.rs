@@ -1,28 +1,39 @@
 //! What goes on while one node of a cluster is away. The server is scripted, and time is virtual.
 
-use amqp_client::client::{FailureReason, NotSentReason};
-use amqp_client::codec::Method;
-use amqp_client::{Consume, Message};
+use amqp_client::client::{FailureReason, NotSentReason, Publisher};
+use amqp_client::codec::{Array, Method, table};
+use amqp_client::{Consume, Message, QueueType};
+use amqp_tests::Log;
+use amqp_tests::peer::Greeting;
 use amqp_tests::server::{FOREVER, Received, Server};
 use futures_util::future::join_all;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::Level;
 
 use super::*;
-use crate::scripted::{connected, ready};
+use crate::scripted::{connected, ready, scripted};
 
-/// Answers each method that `answers` allows, until `work` is done.
+enum Answer {
+    Ok,
+    Nack,
+    Silence,
+}
+
+/// Answers each method as `answers` says, until `work` is done.
 async fn serve<T>(
     server: &mut Server,
     work: impl Future<Output = T>,
-    mut answers: impl FnMut(u16, &Method<'_>) -> bool,
+    mut answers: impl FnMut(u16, &Method<'_>) -> Answer,
 ) -> T {
     let serve = async {
         loop {
             let Received::Method(channel, method) = server.receive(FOREVER).await else {
                 panic!("the client has left");
             };
-            if answers(channel, &method) {
-                server.answer(channel, method).await;
+            match answers(channel, &method) {
+                Answer::Ok => _ = server.answer(channel, method).await,
+                Answer::Nack => server.nack(channel).await,
+                Answer::Silence => {}
             }
         }
     };
@@ -59,7 +70,7 @@ async fn after_a_reconnect_work_waits_only_for_the_queues_that_it_needs() {
             join_all(["well", "sick", "deaf", "rejecting"].map(|queue| consume(&client, queue)))
                 .await
         };
-        let _subscriptions = serve(&mut Server::new(peer), start, |_, _| true).await;
+        let _subscriptions = serve(&mut Server::new(peer), start, |_, _| Answer::Ok).await;
         let mut server = Server::new(servers.accept().await);
 
         let publisher = client.publisher().deadline(Duration::from_secs(20));
@@ -98,13 +109,15 @@ async fn after_a_reconnect_work_waits_only_for_the_queues_that_it_needs() {
             let second = began.elapsed().as_secs();
             let seen = if second == 0 { &mut early } else { &mut late };
             match method {
-                Method::QueueDeclare(declare) => return declare.queue != "sick" || second > 0,
-                Method::BasicConsume(consume) if consume.queue == "deaf" => return false,
+                Method::QueueDeclare(declare) if declare.queue == "sick" && second == 0 => {
+                    return Answer::Silence;
+                }
+                Method::BasicConsume(consume) if consume.queue == "deaf" => return Answer::Silence,
                 Method::BasicConsume(consume) => seen.push(format!("read {}", consume.queue)),
                 Method::BasicPublish(publish) => seen.push(publish.routing_key.to_string()),
                 _ => {}
             }
-            true
+            Answer::Ok
         })
         .await;
 
@@ -124,4 +137,235 @@ async fn after_a_reconnect_work_waits_only_for_the_queues_that_it_needs() {
         late.retain(|key| key.starts_with("sick."));
         assert_eq!(late, ["sick.1", "sick.2", "sick.1"]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_nacked_message_that_may_have_several_queues_is_sent_eight_times() {
+    let exchange = |kind| durable("q").exchange(ExchangeDeclare::new("x", kind));
+    let bind = |queue| Binding::queue(queue).to("x").key("q");
+    let direct = || exchange("direct").binding(bind("q"));
+    let subscriber = direct().queue(QueueDeclare::new("q").exclusive());
+    let copied = message("").header("CC", Array::from_iter(["other"]));
+    // The last column is the number of attempts. `None` stands for more than eight.
+    let cases = [
+        (exchange("fanout"), "x", message(""), None, Some(8)),
+        (
+            exchange("fanout").binding(bind("q")),
+            "x",
+            message(""),
+            None,
+            Some(8),
+        ),
+        (exchange("direct"), "x", message(""), None, Some(8)),
+        (
+            direct().binding(bind("other")),
+            "x",
+            message(""),
+            None,
+            Some(8),
+        ),
+        (subscriber, "x", message(""), None, Some(8)),
+        (Topology::new(), "", copied, None, Some(8)),
+        (exchange("fanout"), "x", message(""), Some(10), Some(10)),
+        (Topology::new(), "", message(""), None, None),
+        (direct(), "x", message(""), None, None),
+    ];
+    let log = Log::of_this_thread(Level::WARN);
+    for (row, (topology, exchange, message, limit, expected)) in cases.into_iter().enumerate() {
+        let (client, peer, _servers) = connected().await;
+        let publisher = limit
+            .into_iter()
+            .fold(client.publisher(), Publisher::attempts);
+        let work = async {
+            client.declare(topology).await.unwrap();
+            publisher.publish(exchange, "q", message).await.unwrap_err()
+        };
+        let (began, mut seconds) = (Instant::now(), Vec::new());
+        let failure = serve(&mut Server::new(peer), work, |_, method| match method {
+            Method::BasicPublish(_) => {
+                seconds.push(began.elapsed().as_secs());
+                Answer::Nack
+            }
+            _ => Answer::Ok,
+        })
+        .await;
+
+        assert!(
+            matches!(failure.reason, FailureReason::Rejected),
+            "row {row}"
+        );
+        let is_right = match expected {
+            Some(8) => matches!(seconds[..], [0, 0, 0, _, _, _, 4..15, 29]),
+            Some(attempts) => seconds.len() == attempts,
+            None => seconds.len() > 8,
+        };
+        assert!(is_right, "row {row}: {seconds:?}");
+        let warnings = log.take().matches("its node is down").count();
+        assert_eq!(warnings, usize::from(expected.is_some()), "row {row}");
+    }
+}
+
+/// The first channel confirms one message, and then no more.
+#[tokio::test(start_paused = true)]
+async fn a_channel_whose_confirms_time_out_is_replaced() {
+    let deadline = Duration::from_secs(3);
+    for is_dropped in [false, true] {
+        let (client, peer, _servers) = connected().await;
+        let publisher = client.publisher().deadline(deadline);
+        let publish = |key| publisher.publish("", key, message(""));
+        let work = async {
+            publish("first").await.unwrap();
+            if is_dropped {
+                timeout(deadline / 2, publish("log")).await.unwrap_err();
+                sleep(Duration::from_secs(10)).await;
+            } else {
+                publish("log").await.unwrap_err();
+            }
+            publish("log").await.unwrap();
+        };
+        let mut silent = None;
+        serve(&mut Server::new(peer), work, |channel, method| {
+            match method {
+                Method::BasicPublish(_) if silent == Some(channel) => return Answer::Silence,
+                Method::BasicPublish(_) => silent = Some(channel),
+                Method::ChannelClose(_) => silent = None,
+                _ => {}
+            }
+            Answer::Ok
+        })
+        .await;
+        assert_eq!(client.metrics().reconnects, 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn confirms_that_keep_timing_out_are_reported_once_a_minute() {
+    let log = Log::of_this_thread(Level::WARN);
+    let (options, mut servers) = scripted();
+    let mut events = options.events();
+    let (client, peer) = tokio::join!(connect(options), servers.accept());
+    let publisher = client.publisher();
+    let work = async {
+        for reports in [0, 1, 1, 2] {
+            publisher
+                .publish("x", "log", message(""))
+                .await
+                .unwrap_err();
+            assert_eq!(log.count("confirms keep timing out"), reports);
+            assert!(client.health().is_ready());
+        }
+    };
+    let mut server = Server::new(peer);
+    serve(&mut server, work, |_, method| match method {
+        Method::BasicPublish(_) => Answer::Silence,
+        _ => Answer::Ok,
+    })
+    .await;
+    assert!(server.channels.len() <= 1);
+    let last = std::iter::from_fn(|| events.try_recv().ok()).last();
+    assert_eq!(
+        format!("{:?}", last.unwrap()),
+        r#"ConfirmsTimedOut { exchange: "x", routing_key: "log" }"#
+    );
+}
+
+/// Runs `work` on this version of RabbitMQ. Returns the routing keys that each channel has carried,
+/// and whether the client has warned.
+async fn keys_by_channel(
+    version: &'static str,
+    topology: Topology,
+    work: impl AsyncFnOnce(Publisher),
+) -> (Vec<String>, bool) {
+    let log = Log::of_this_thread(Level::WARN);
+    let greeting = Greeting {
+        server_properties: table! { "product" => "RabbitMQ", "version" => version },
+        ..Greeting::default()
+    };
+    let (options, mut servers) = scripted();
+    let (client, peer) = tokio::join!(connect(options), servers.accept_as(greeting));
+    let work = async {
+        client.declare(topology).await.unwrap();
+        work(client.publisher()).await;
+    };
+    let mut channels: Vec<(u16, Vec<String>)> = Vec::new();
+    serve(&mut Server::new(peer), work, |channel, method| {
+        match method {
+            Method::ConfirmSelect(_) => channels.push((channel, Vec::new())),
+            Method::BasicPublish(publish) => {
+                let (_, keys) = channels
+                    .iter_mut()
+                    .rfind(|(number, _)| *number == channel)
+                    .unwrap();
+                keys.push(publish.routing_key.to_string());
+            }
+            _ => {}
+        }
+        Answer::Ok
+    })
+    .await;
+    let keys = channels.iter().map(|(_, keys)| keys.join(" ")).collect();
+    (keys, log.count("RabbitMQ before 4.0") == 1)
+}
+
+fn streams() -> Topology {
+    let stream = |name| {
+        QueueDeclare::new(name)
+            .durable()
+            .queue_type(QueueType::Stream)
+    };
+    let exchange = ExchangeDeclare::new("x", "topic");
+    let items = durable("q")
+        .exchange(exchange)
+        .queue(stream("s"))
+        .queue(stream("t"));
+    let bindings = ["q", "s", "t"].map(|queue| Binding::queue(queue).to("x").key(queue));
+    bindings.into_iter().fold(items, Topology::binding)
+}
+
+#[tokio::test(start_paused = true)]
+async fn before_rabbitmq_4_a_stream_has_channels_that_nothing_else_has_used() {
+    let for_all = |queue| streams().binding(Binding::queue(queue).to("x").key("#"));
+    let cases = [
+        ("3.10.8", streams(), "", "q q, s s, t", false),
+        ("3.13.7", streams(), "x", "q q, s s, t", false),
+        ("3.10.8", streams().passive(), "x", "q q, s s, t", false),
+        ("4.0.0", streams(), "x", "q s t q s", false),
+        ("3.10.8", for_all("q"), "x", "q s t q s", true),
+        ("3.10.8", for_all("s"), "x", "q, s t q s", true),
+        ("3.10.8", for_all("t"), "x", "q, s t q s", true),
+    ];
+    for (row, (version, topology, exchange, expected, warns)) in cases.into_iter().enumerate() {
+        for is_ordered in [false, true] {
+            let work = async |publisher: Publisher| {
+                // This leaves an idle channel.
+                publisher
+                    .clone()
+                    .ordered()
+                    .publish("", "q", message(""))
+                    .await
+                    .unwrap();
+                let publisher = publisher.when(is_ordered, Publisher::ordered);
+                for key in ["s", "t", "q", "s"] {
+                    publisher.publish(exchange, key, message("")).await.unwrap();
+                }
+            };
+            let (keys, has_warned) = keys_by_channel(version, topology.clone(), work).await;
+            assert_eq!(
+                (&*keys.join(", "), has_warned),
+                (expected, warns),
+                "row {row}"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_ordered_publisher_that_mixes_a_stream_with_a_queue_is_warned_and_does_not_wait() {
+    let work = async |publisher: Publisher| {
+        let ordered = publisher.clone().ordered();
+        join_all(["s", "q", "s"].map(|key| ordered.publish("", key, message("")))).await;
+        publisher.publish("", "s", message("")).await.unwrap();
+    };
+    let (keys, has_warned) = keys_by_channel("3.10.8", streams(), work).await;
+    assert_eq!((&*keys.join(", "), has_warned), ("s q s, s", true));
 }

@@ -17,7 +17,7 @@ use crate::client::publish::decision::{Neighbours, Phase};
 use crate::client::publish::failure::{FailureReason, NotSentReason, needs_new_channel};
 use crate::client::session::connections::{Connections, Route};
 use crate::client::session::lazy::Opened;
-use crate::client::session::pool::{Lease, Pool};
+use crate::client::session::pool::{Lease, Pool, StreamId};
 use crate::error::{Error, NotSent};
 use crate::message::{IdOrigin, Publication};
 use crate::outcome::UnknownReason;
@@ -117,12 +117,16 @@ impl Publish {
         let (publication, until) = (self.publication(), self.attempts.until);
         // The repair may need the channel that this attempt would hold.
         client.repaired(publication, until).await?;
+        let stream: Option<StreamId> = client.stream_of(publication);
         let lease = async {
             match placement.window {
-                None => pool.shared(&publication.exchange, &options.confirm).await,
+                None => {
+                    pool.shared(&publication.exchange, &options.confirm, stream)
+                        .await
+                }
                 // The rest of a late batch would open a channel for each message.
                 Some(_) if Instant::now() >= until => Err(pool.timeout_error(options.deadline)),
-                Some(_) => pool.lease(&options.confirm).await.map(Opened::new),
+                Some(_) => pool.lease(&options.confirm, stream).await.map(Opened::new),
             }
         };
         let lease: Opened<Lease> = before(until, pin!(lease))
@@ -186,6 +190,12 @@ impl Publish {
             Ok(()) => lease.note_success(),
             Err(FailureReason::Rejected) if self.publisher.options.new_channel_after_nack => {
                 lease.discard();
+            }
+            // The channel has counted a message that its stream has not.
+            Err(FailureReason::Rejected | FailureReason::Unroutable { .. })
+                if lease.stream().is_some() =>
+            {
+                lease.discard()
             }
             Err(FailureReason::Unknown(reason)) if reason.closed().is_some() => {
                 lease.discard();

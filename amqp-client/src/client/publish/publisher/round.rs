@@ -77,12 +77,30 @@ impl Round<'_> {
         let publish: &Publish = &entry.publish;
         self.takes_more = publish.placement() == self.placement
             && publish.publisher.options.confirm == self.options.confirm
-            && !publish.publisher.client.is_repairing(publish.publication());
+            && !publish.publisher.client.is_repairing(publish.publication())
+            && self.admit_stream(publish);
         if self.takes_more {
             return Some(entry);
         }
         self.sender.put_back(entry);
         None
+    }
+
+    /// Returns `false` if the message should begin a round on the channel of its stream, or leave
+    /// that of another. Behind messages in flight it stays, because each change would cost a wait.
+    fn admit_stream(&self, publish: &Publish) -> bool {
+        let (client, lease) = (&publish.publisher.client, &self.channel.lease);
+        if client.stream_of(publish.publication()) == lease.stream() {
+            return true;
+        }
+        if self.in_flight.is_empty() {
+            return false;
+        }
+        client.warnings.mixed_with_stream(publish.publication());
+        if lease.stream().is_some() {
+            lease.discard();
+        }
+        true
     }
 
     async fn send(&mut self, mut entry: Entry) {

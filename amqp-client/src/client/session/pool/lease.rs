@@ -16,10 +16,21 @@ use crate::client::session::lazy::{Opening, runtime_ended};
 use crate::config::ConfirmOptions;
 use crate::error::Error;
 
+/// Stands for a stream whose channels carry no other messages.
+#[derive(Clone, Copy, PartialEq)]
+pub(in crate::client) struct StreamId(pub(in crate::client) u64);
+
+/// What a channel is for. Only a caller who wants the same gets it again.
+#[derive(Clone, PartialEq)]
+struct Usage {
+    options: ConfirmOptions,
+    stream: Option<StreamId>,
+}
+
 /// A channel in confirm mode that goes back to the pool when it is dropped.
 pub(in crate::client) struct Lease {
     channel: PublishChannel<ConfirmChannel>,
-    options: ConfirmOptions,
+    usage: Usage,
     pool: Weak<Pool>,
     since: Instant,
     is_discarded: AtomicBool,
@@ -31,7 +42,7 @@ pub(super) struct IdleChannels(Mutex<VecDeque<Idle>>);
 
 struct Idle {
     channel: PublishChannel<ConfirmChannel>,
-    options: ConfirmOptions,
+    usage: Usage,
     since: Instant,
 }
 
@@ -46,19 +57,25 @@ impl Pool {
     pub(in crate::client) async fn lease(
         self: &Arc<Self>,
         options: &ConfirmOptions,
+        stream: Option<StreamId>,
     ) -> Result<Lease, Error> {
-        let find = || match self.reuse(options) {
+        let usage = Usage {
+            options: options.clone(),
+            stream,
+        };
+        let find = || match self.reuse(&usage) {
             Some(channel) => Ok(Found::Idle(channel)),
             None => self.start_for_publishing().map(Found::New),
         };
-        let (pool, options) = (Arc::downgrade(self), options.clone());
+        let pool: Weak<Pool> = Arc::downgrade(self);
         let leased: Result<Lease, Error> = match self.in_turn(Purpose::Publishing, find).await {
-            Ok(Found::Idle(channel)) => Ok(Lease::new(channel, options, pool)),
+            Ok(Found::Idle(channel)) => Ok(Lease::new(channel, usage, pool)),
             Ok(Found::New(opening)) => {
                 let task = self.runtime.spawn(async move {
-                    let select = |channel: Channel| channel.confirm_select_with(options.clone());
+                    let select =
+                        |channel: Channel| channel.confirm_select_with(usage.options.clone());
                     let channel = opening.await?.select(select).await?;
-                    Ok(Lease::new(channel, options, pool))
+                    Ok(Lease::new(channel, usage, pool))
                 });
                 task.await.unwrap_or_else(|_| Err(runtime_ended()))
             }
@@ -75,14 +92,14 @@ impl Pool {
         self.connection.open_channels() > all.iter().filter(is_open).count()
     }
 
-    fn reuse(&self, options: &ConfirmOptions) -> Option<PublishChannel<ConfirmChannel>> {
-        let idle: Option<PublishChannel<ConfirmChannel>> = self.idle.take(options);
+    fn reuse(&self, usage: &Usage) -> Option<PublishChannel<ConfirmChannel>> {
+        let idle: Option<PublishChannel<ConfirmChannel>> = self.idle.take(usage);
         if idle.is_some() || self.publishing_channels() < SOFT_CHANNEL_LIMIT {
             return idle;
         }
         drop(self.shared.retire(Opening::is_unused));
-        self.idle.take(options).or_else(|| {
-            // The new channel replaces one with other options, so that those cannot pile up.
+        self.idle.take(usage).or_else(|| {
+            // The new channel replaces one with another usage, so that those cannot pile up.
             self.idle.close_oldest(Duration::ZERO);
             None
         })
@@ -102,12 +119,12 @@ impl IdleChannels {
         oldest.is_some()
     }
 
-    /// Takes the newest channel with these options, so that the surplus ones grow old.
-    fn take(&self, options: &ConfirmOptions) -> Option<PublishChannel<ConfirmChannel>> {
+    /// Takes the newest channel with this usage, so that the surplus ones grow old.
+    fn take(&self, usage: &Usage) -> Option<PublishChannel<ConfirmChannel>> {
         loop {
             let Idle { channel, .. } = {
                 let all: &mut VecDeque<Idle> = &mut self.0.lock();
-                all.remove(all.iter().rposition(|idle| idle.options == *options)?)?
+                all.remove(all.iter().rposition(|idle| idle.usage == *usage)?)?
             };
             if channel.close_reason().is_none() {
                 return Some(channel);
@@ -117,14 +134,10 @@ impl IdleChannels {
 }
 
 impl Lease {
-    fn new(
-        channel: PublishChannel<ConfirmChannel>,
-        options: ConfirmOptions,
-        pool: Weak<Pool>,
-    ) -> Self {
+    fn new(channel: PublishChannel<ConfirmChannel>, usage: Usage, pool: Weak<Pool>) -> Self {
         Lease {
             channel,
-            options,
+            usage,
             pool,
             since: Instant::now(),
             is_discarded: AtomicBool::new(false),
@@ -148,6 +161,10 @@ impl Lease {
         if self.pool().is_some_and(|pool| pool.blocked().is_none()) {
             self.discard();
         }
+    }
+
+    pub(in crate::client) fn stream(&self) -> Option<StreamId> {
+        self.usage.stream
     }
 
     /// How long ago the pool has lent the channel.
@@ -184,7 +201,7 @@ impl Drop for Lease {
         {
             let idle = Idle {
                 channel: self.channel.clone(),
-                options: self.options.clone(),
+                usage: self.usage.clone(),
                 since: Instant::now(),
             };
             pool.idle.0.lock().push_back(idle);

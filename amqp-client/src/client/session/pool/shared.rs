@@ -9,7 +9,7 @@ use std::sync::Arc;
 use amqp_codec::{ReplyCode, ShortStr};
 use parking_lot::Mutex;
 
-use super::{Lease, Pool};
+use super::{Lease, Pool, StreamId};
 use crate::client::session::lazy::{Opened, Opening};
 use crate::config::ConfirmOptions;
 use crate::error::{Error, STALLED};
@@ -27,6 +27,7 @@ struct State {
 
 struct Shared {
     options: ConfirmOptions,
+    stream: Option<StreamId>,
     channel: Opening<Lease>,
 }
 
@@ -38,12 +39,13 @@ impl Pool {
         &self,
         exchange: &ShortStr<'static>,
         options: &ConfirmOptions,
+        stream: Option<StreamId>,
     ) -> Option<Opened<Lease>> {
         if self.low_disk.is_low() {
             return None;
         }
         let state = self.shared.0.lock();
-        with_options(state.by_exchange.get(exchange)?, options)?.opened()
+        with_options(state.by_exchange.get(exchange)?, options, stream)?.opened()
     }
 
     /// Returns the shared channel for this exchange, and opens it if necessary.
@@ -51,12 +53,13 @@ impl Pool {
         self: &Arc<Self>,
         exchange: &ShortStr<'static>,
         options: &ConfirmOptions,
+        stream: Option<StreamId>,
     ) -> Result<Opened<Lease>, Error> {
-        let (channel, is_new) = self.shared.find_or_add(exchange, options);
+        let (channel, is_new) = self.shared.find_or_add(exchange, options, stream);
         if is_new {
             let (pool, options, this) = (self.clone(), options.clone(), channel.clone());
             channel.start(&self.runtime, async move {
-                let leased: Result<Lease, Error> = pool.lease(&options).await;
+                let leased: Result<Lease, Error> = pool.lease(&options, stream).await;
                 if leased.is_err() {
                     drop(pool.shared.retire(|channel| channel.is(&this)));
                 }
@@ -132,18 +135,20 @@ impl SharedChannels {
         &self,
         exchange: &ShortStr<'static>,
         options: &ConfirmOptions,
+        stream: Option<StreamId>,
     ) -> (Opening<Lease>, bool) {
         // Declared before the guard, and therefore dropped after it.
         let mut spent: Vec<Shared> = Vec::new();
         let mut state = self.0.lock();
         let all: &mut Vec<Shared> = state.by_exchange.entry(exchange.clone()).or_default();
         spent.extend(all.extract_if(.., |shared| shared.channel.is_spent(Lease::is_usable)));
-        if let Some(channel) = with_options(all, options) {
+        if let Some(channel) = with_options(all, options, stream) {
             return (channel.clone(), false);
         }
         let channel: Opening<Lease> = Opening::new();
         all.push(Shared {
             options: options.clone(),
+            stream,
             channel: channel.clone(),
         });
         (channel, true)
@@ -151,7 +156,13 @@ impl SharedChannels {
 }
 
 #[inline]
-fn with_options<'s>(all: &'s [Shared], options: &ConfirmOptions) -> Option<&'s Opening<Lease>> {
-    let found: &Shared = all.iter().find(|shared| shared.options == *options)?;
+fn with_options<'s>(
+    all: &'s [Shared],
+    options: &ConfirmOptions,
+    stream: Option<StreamId>,
+) -> Option<&'s Opening<Lease>> {
+    let found: &Shared = all
+        .iter()
+        .find(|shared| shared.stream == stream && shared.options == *options)?;
     Some(&found.channel)
 }

@@ -11,6 +11,7 @@ use crate::client::topology::description::QueueFacts;
 use crate::client::topology::destinations::has_one_queue;
 use crate::client::topology::key::Key;
 use crate::client::topology::routing::Envelope;
+use crate::client::topology::stream_route::StreamRoute;
 use crate::message::{Message, Publication};
 
 /// A queue with `reject-publish` that a message of a transaction may reach.
@@ -65,6 +66,16 @@ impl Writer {
     /// Whether a retry of this message can leave no copy in another queue.
     pub(in crate::client) fn has_one_queue(&self, publication: &Publication) -> bool {
         has_one_queue(&Envelope::of(publication), &self.plan.lock().record)
+    }
+
+    #[inline]
+    pub(in crate::client) fn stream_route(&self, publication: &Publication) -> StreamRoute {
+        match self.has_stream.load(Ordering::Relaxed)
+            && self.separates_streams.load(Ordering::Relaxed)
+        {
+            true => StreamRoute::of(&Envelope::of(publication), &self.plan.lock().record),
+            false => StreamRoute::default(),
+        }
     }
 
     /// Waits until [`is_repairing`](Self::is_repairing) is false or the client is closed. The caller sets the deadline.
