@@ -1,6 +1,6 @@
 //! Helpers for the project's tests:
 //!
-//! - [`rabbitmq`]: private RabbitMQ nodes, which a test starts, stops, freezes and kills.
+//! - [`rabbitmq`]: private RabbitMQ nodes and clusters, which a test starts, stops, freezes and kills.
 //! - [`peer`]: a scripted server in raw frames, over TCP or in memory with virtual time.
 //! - [`server`]: a peer that keeps track of its channels, and answers or misbehaves by itself.
 //! - [`raw`]: a client in raw frames, to ask a broker without the client under test. [`drain`] reads a queue.
@@ -35,5 +35,5 @@ pub use log::Log;
 pub use peer::Peer;
 pub use proxy::Proxy;
 pub use queue::{Got, drain};
-pub use rabbitmq::{Broker, Version};
+pub use rabbitmq::{Broker, Cluster, Version};
 pub use raw::RawClient;

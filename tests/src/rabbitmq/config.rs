@@ -21,7 +21,7 @@ pub struct Builder {
     pub(super) plugins: Vec<String>,
     pub(super) tls: Option<Tls>,
     /// The port for connections between the nodes of a cluster.
-    pub(super) cluster: Option<Ports>,
+    pub(super) cluster_port: Option<u16>,
     cookie: String,
     transient_queues: bool,
     config: String,
@@ -33,7 +33,7 @@ impl Builder {
             version,
             plugins: Vec::new(),
             tls: None,
-            cluster: None,
+            cluster_port: None,
             transient_queues: false,
             cookie: Alphanumeric.sample_string(&mut rand::rng(), 32),
             config: String::new(),
@@ -88,14 +88,6 @@ impl Builder {
     pub async fn try_start(self) -> Result<Broker, StartError> {
         let start = move || Inner::start(&self, tempfile::Builder::new().prefix("amqp-broker-"));
         Ok(Broker(Arc::new(blocking(start).await?)))
-    }
-
-    /// Gives the node what it shares with the other nodes of its cluster.
-    pub(super) fn beside(mut self, other: &Broker) -> Self {
-        self.cluster = Some(other.0.ports.clone());
-        self.cookie =
-            fs::read_to_string(other.directory().join(COOKIE)).expect("each node has a cookie");
-        self
     }
 
     /// Writes the files that a node reads at its start.

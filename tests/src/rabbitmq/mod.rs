@@ -4,9 +4,11 @@
 //! nor a system service. It ends with the [`Broker`], or with the test's process, even if that is killed. A
 //! [shared](Broker::shared) node ends with the run of the tests.
 
+mod cluster;
 mod config;
 mod control;
 mod install;
+mod listeners;
 mod node;
 mod operator;
 mod ports;
@@ -21,6 +23,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
+pub use cluster::Cluster;
 pub use config::Builder;
 pub use control::ControlError;
 pub use install::{NotInstalled, Version};
@@ -98,36 +101,6 @@ impl Broker {
     /// Like [`start`](Self::start).
     pub async fn shared(version: Version) -> Self {
         Self::builder(version).shared("default").await
-    }
-
-    /// Starts another node of the same version, which joins the cluster of this one.
-    ///
-    /// # Panics
-    /// Like [`start`](Self::start), and if the nodes refuse.
-    pub async fn start_another(&self) -> Self {
-        let node = Self::builder(self.version()).beside(self).start().await;
-        let cluster = node::name(&self.0.ports);
-        // In a process of its own, because joining may end the connection over which it is asked for.
-        // A node ends if it is stopped before its start is complete, which is after it accepts connections.
-        node.eval(&format!(
-            "Log = whereis(user), \
-             spawn(fun() -> \
-                 group_leader(Log, self()), \
-                 Booted = fun Wait() -> \
-                     whereis(rabbit_boot) =:= undefined orelse begin timer:sleep(50), Wait() end \
-                 end, \
-                 Booted(), \
-                 ok = rabbit:stop(), ok = rabbit_db_cluster:join('{cluster}', disc), ok = rabbit:start() \
-             end)"
-        ))
-        .await;
-        let has_joined = format!("['{cluster}', node()] -- rabbit_nodes:list_running()");
-        let deadline = Instant::now() + START_TIMEOUT;
-        while node.try_eval(&has_joined).await.ok().as_deref() != Some("[]") {
-            let log = excerpt(&node.log());
-            assert!(Instant::now() < deadline, "the node does not join: {log}");
-        }
-        node
     }
 
     /// The version.
@@ -255,7 +228,7 @@ impl Inner {
             let inner = Self {
                 version: builder.version,
                 install: install.clone(),
-                ports: Ports::choose(builder.tls.is_some(), builder.cluster.as_ref())?,
+                ports: Ports::choose(builder.tls.is_some(), builder.cluster_port)?,
                 plugins: !builder.plugins.is_empty(),
                 directory: directory.path().to_owned(),
                 node: Mutex::new(None),

@@ -1,5 +1,6 @@
 use std::fs::{self, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
@@ -274,6 +275,12 @@ fn arguments(ports: &Ports) -> Vec<String> {
         ]
         .map(str::to_owned),
     );
+    if ports.host != Ipv4Addr::LOCALHOST {
+        // In a cluster, the replicas of streams listen too. No setting gives them an address.
+        let on_loopback: &str = r#"[{bind_to_device,<<"lo">>}]"#;
+        arguments
+            .extend(["-kernel", "inet_default_listen_options", on_loopback].map(str::to_owned));
+    }
     arguments
 }
 

@@ -15,9 +15,9 @@ pub(super) struct Ports {
 }
 
 impl Ports {
-    /// Finds free ports, for a node without a cluster, or for one that joins the cluster of `other`.
-    pub(super) fn choose(tls: bool, other: Option<&Ports>) -> io::Result<Self> {
-        let host = match other {
+    /// Finds free ports, for a node without a cluster, or for one whose cluster has this port.
+    pub(super) fn choose(tls: bool, cluster_port: Option<u16>) -> io::Result<Self> {
+        let host = match cluster_port {
             None => Ipv4Addr::LOCALHOST,
             Some(_) => crate::address::private_host(),
         };
@@ -29,7 +29,7 @@ impl Ports {
             host,
             amqp,
             tls: held.map(|(port, _hold)| port),
-            distribution: other.map_or(distribution, |other| other.distribution),
+            distribution: cluster_port.unwrap_or(distribution),
         })
     }
 }

@@ -11,7 +11,7 @@ use amqp_client::client::{Client, ClientOptions, Item};
 use amqp_client::codec::basic;
 use amqp_client::{ConnectOptions, QueueDeclare, QueueType, Topology};
 use amqp_tests::proxy::Ending;
-use amqp_tests::{Broker, Proxy, RawClient, Version};
+use amqp_tests::{Broker, Cluster, Proxy, RawClient, Version};
 
 use crate::consuming::queue::{Queue, ack};
 use crate::load::{Load, number};
@@ -34,12 +34,8 @@ fn quorum(name: &'static str) -> QueueDeclare {
 }
 
 async fn run(version: Version) {
-    let first = Broker::start(version).await;
-    let nodes = [
-        first.clone(),
-        first.start_another().await,
-        first.start_another().await,
-    ];
+    let nodes = Cluster::start(version).await.nodes().clone();
+    let first = nodes[0].clone();
     let options = nodes.iter().fold(ConnectOptions::new(), |options, node| {
         let address = node.address();
         options.address(address.ip().to_string(), address.port())
@@ -184,9 +180,8 @@ async fn probe(node: SocketAddr) -> Instant {
 
 #[tokio::test]
 async fn a_stream_continues_when_another_node_loses_its_replica_on_v4_3() {
-    let first = Broker::start(Version::V4_3).await;
-    let second = first.start_another().await;
-    let _third = first.start_another().await;
+    let cluster = Cluster::start(Version::V4_3).await;
+    let [first, second, _] = cluster.nodes();
     let queue = Queue::on(first.clone(), QueueType::Stream, |it| it).await;
     let client = queue.client().await;
     let mut subscription = client.consume(queue.consume()).await.unwrap();

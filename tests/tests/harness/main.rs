@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests")]
 
 mod broker;
+mod cluster;
 mod peer;
 mod proxy;
 mod raw;
