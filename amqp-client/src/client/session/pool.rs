@@ -12,9 +12,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use amqp_codec::ShortStr;
+use parking_lot::Mutex;
 use tokio::runtime;
 use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use self::gets::GetChannels;
 pub(in crate::client) use self::gets::{GetCall, GetChannel};
@@ -47,6 +48,7 @@ pub(in crate::client) struct Pool {
     pub(in crate::client) suspects: AtomicUsize,
     pub(in crate::client) low_disk: Arc<LowDisk>,
     was_used: AtomicBool,
+    silent_at: Mutex<Option<Instant>>,
     /// How long a caller waits for a free channel.
     max_wait: Duration,
     channel_max: u16,
@@ -82,6 +84,7 @@ impl Pool {
             suspects: AtomicUsize::new(0),
             low_disk: Arc::default(),
             was_used: AtomicBool::new(false),
+            silent_at: Mutex::new(None),
             max_wait,
             publishing: Arc::default(),
             shared: SharedChannels::default(),

@@ -18,7 +18,7 @@ use crate::client::publish::failure::{FailureReason, NotSentReason, needs_new_ch
 use crate::client::session::connections::{Connections, Route};
 use crate::client::session::lazy::Opened;
 use crate::client::session::pool::{Lease, Pool, StreamId};
-use crate::error::{Error, NotSent};
+use crate::error::{Error, ErrorKind, NotSent};
 use crate::message::{IdOrigin, Publication};
 use crate::outcome::UnknownReason;
 
@@ -129,10 +129,18 @@ impl Publish {
                 Some(_) => pool.lease(&options.confirm, stream).await.map(Opened::new),
             }
         };
+        let explain = |error: Error| {
+            // The message has spent most of its time behind those of the channel that was replaced.
+            match error.kind() == ErrorKind::Timeout && pool.was_silent_within(options.deadline / 2)
+            {
+                true => NotSentReason::no_room(Some(pool)),
+                false => NotSentReason::no_channel(&pool.connection, error),
+            }
+        };
         let lease: Opened<Lease> = before(until, pin!(lease))
             .await
             .unwrap_or_else(|| Err(pool.timeout_error(options.deadline)))
-            .map_err(|error: Error| NotSentReason::no_channel(&pool.connection, error))?;
+            .map_err(explain)?;
         let spare: Option<Arc<Pool>> =
             (placement.route == Route::SpareConnection).then(|| pool.clone());
         Ok(AttemptChannel { lease, spare })
@@ -225,8 +233,9 @@ impl Publish {
         client
             .warnings
             .timed_out(&client.connections.options, self.publication());
-        // A message that was sent just before its deadline says nothing about a new channel.
-        if lease.age() >= options.deadline / 2 {
+        // A message that was sent just before its deadline says nothing about a new channel, and one
+        // that waits for a return may have its ack.
+        if lease.age() >= options.deadline / 2 && options.confirm.return_wait.is_none() {
             lease.discard_as_silent();
         }
     }

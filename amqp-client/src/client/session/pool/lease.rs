@@ -85,6 +85,11 @@ impl Pool {
         leased.inspect(|_| self.note_use())
     }
 
+    /// Whether a channel was [discarded as silent](Lease::discard_as_silent) this recently.
+    pub(in crate::client) fn was_silent_within(&self, time: Duration) -> bool {
+        self.silent_at.lock().is_some_and(|at| at.elapsed() < time)
+    }
+
     /// Whether the connection has a channel that is not idle.
     pub(in crate::client) fn is_in_use(&self) -> bool {
         let all = self.idle.0.lock();
@@ -158,7 +163,10 @@ impl Lease {
     /// Discards a channel whose confirms time out, unless an alarm explains that. After a partition,
     /// a channel of RabbitMQ can go on writing to the former leader of a stream for good.
     pub(in crate::client) fn discard_as_silent(&self) {
-        if self.pool().is_some_and(|pool| pool.blocked().is_none()) {
+        if let Some(pool) = self.pool()
+            && pool.blocked().is_none()
+        {
+            *pool.silent_at.lock() = Some(Instant::now());
             self.discard();
         }
     }
