@@ -99,7 +99,7 @@ impl<D> Channel<D> {
 
     /// Sends a method after the channel's backlog.
     pub(super) fn send(&mut self, outgoing: &mut Outgoing, method: &impl MethodFields) {
-        outgoing.frames(&mut self.backlog, |buf| put(self.id.number, method, buf));
+        outgoing.frames(&mut self.backlog, |buf| put(self.id.number(), method, buf));
     }
 
     /// Sends the confirms that have been gathered.
@@ -108,7 +108,7 @@ impl<D> Channel<D> {
     }
 
     fn flush_confirms_below(&mut self, end: Option<u64>, outgoing: &mut Outgoing) {
-        let (number, backlog) = (self.id.number, &mut self.backlog);
+        let (number, backlog) = (self.id.number(), &mut self.backlog);
         if let Mode::Confirm(confirms) = &mut self.mode {
             confirms.flush_below(end, |is_ack, delivery_tag, multiple| {
                 let ack = basic::Ack {

@@ -47,6 +47,8 @@ mod transactions;
 /// ```
 #[derive(Debug)]
 pub struct Connection<D> {
+    /// A part of each [`ChannelId`], and so of the ids of consumers and publishes.
+    id: u64,
     config: Arc<Config>,
     phase: Phase,
     /// The phase when the connection was last told the time.
@@ -143,9 +145,24 @@ enum Stall {
 /// Driving the connection.
 impl<D> Connection<D> {
     /// Returns the connection for a transport that was accepted, and the buffer for received bytes.
+    ///
+    /// Such connections all have the id 0, so one takes the channels, consumers and publishes of
+    /// another for its own. [`accept_with_id`](Self::accept_with_id) prevents that.
     pub fn accept(config: Arc<Config>, now: Instant) -> (Self, Input) {
+        Self::accept_with_id(config, 0, now)
+    }
+
+    /// Like [`accept`](Self::accept), for a connection that refuses the channels, consumers,
+    /// publishes and reservations of others. Give each connection a different `id`, for example
+    /// from a counter. Only its low 48 bits are used.
+    ///
+    /// A command for an item of another connection changes nothing and sends nothing, and a
+    /// delivery returns [`Delivered::Gone`](super::Delivered::Gone). To tell such a mistake from an
+    /// item that has ended, ask [`owns`](Self::owns).
+    pub fn accept_with_id(config: Arc<Config>, id: u64, now: Instant) -> (Self, Input) {
         let input = Input::new(config.handshake_limits(), MethodId::BASIC_PUBLISH);
         let connection = Connection {
+            id,
             phase: Phase::ProtocolHeader,
             deadline: now.checked_add(config.handshake_timeout),
             ending: None,
@@ -176,6 +193,12 @@ impl<D> Connection<D> {
             config,
         };
         (connection, input)
+    }
+
+    /// Whether the channel, open or ended, has this connection's [id](Self::accept_with_id). Always
+    /// true for [`ChannelId::CONNECTION`]. For a consumer or a publish, pass its `channel()`.
+    pub fn owns(&self, channel: ChannelId) -> bool {
+        channel.belongs_to(self.id)
     }
 
     /// Handles received bytes, deadlines and heartbeats, and returns the next event for the broker. After each read,
@@ -435,7 +458,7 @@ impl<D> Connection<D> {
 
     /// The channel with this id, if it is still open.
     fn find(&self, id: ChannelId) -> Option<&Channel<D>> {
-        match self.channels.get(&id.number)? {
+        match self.channels.get(&id.number())? {
             Slot::Open(channel) => (channel.id == id).then_some(channel),
             Slot::Closing => None,
         }
@@ -472,5 +495,5 @@ fn open<D>(channels: &mut BTreeMap<u16, Slot<D>>, number: u16) -> Option<&mut Ch
 
 /// The channel with this id, if it is still open.
 fn by_id<D>(channels: &mut BTreeMap<u16, Slot<D>>, id: ChannelId) -> Option<&mut Channel<D>> {
-    open(channels, id.number).filter(|channel| channel.id == id)
+    open(channels, id.number()).filter(|channel| channel.id == id)
 }

@@ -198,22 +198,46 @@ pub enum Delivered<D> {
 
 /// Identifies a channel from its opening to its end. If a client closes channel 1 and opens it again, the channel has a
 /// new id.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+///
+/// The ids of two connections can be equal, unless the connections come from
+/// [`accept_with_id`](super::Connection::accept_with_id).
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ChannelId {
-    pub(super) number: u16,
-    pub(super) serial: u64,
+    /// The connection's id above the 16 bits of the channel number. They share a word, because ids
+    /// are copied and compared for each message.
+    address: u64,
+    serial: u64,
 }
 
 impl ChannelId {
-    /// Channel 0: the connection itself.
-    pub const CONNECTION: ChannelId = ChannelId {
-        number: 0,
-        serial: 0,
-    };
+    /// Channel 0: the connection itself. It is the same for every connection.
+    pub const CONNECTION: ChannelId = ChannelId::new(0, 0, 0);
+
+    pub(super) const fn new(connection: u64, number: u16, serial: u64) -> Self {
+        ChannelId {
+            address: (connection << u16::BITS) | number as u64,
+            serial,
+        }
+    }
 
     /// The channel number on the wire.
+    #[expect(clippy::cast_possible_truncation, reason = "takes the low 16 bits")]
     pub fn number(self) -> u16 {
-        self.number
+        self.address as u16
+    }
+
+    pub(super) fn belongs_to(self, connection: u64) -> bool {
+        self == Self::CONNECTION || self == Self::new(connection, self.number(), self.serial)
+    }
+}
+
+impl fmt::Debug for ChannelId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ChannelId")
+            .field("connection", &(self.address >> u16::BITS))
+            .field("number", &self.number())
+            .field("serial", &self.serial)
+            .finish()
     }
 }
 

@@ -134,7 +134,7 @@
 //! may put the connection behind a lock and read from the socket without it:
 //!
 //! ```text
-//! let (connection, mut input) = Connection::accept(config, now);
+//! let (connection, mut input) = Connection::accept_with_id(config, id, now);
 //! loop {
 //!     while let Some(event) = connection.poll(&mut input, now) { ... }
 //!     connection.take_output(&mut batch, now);
@@ -155,6 +155,9 @@
 //!
 //! Do not keep a connection locked while you handle its events: release the lock, change queues, and lock again for the
 //! answer. Commands for a channel, consumer or publish that has ended in the meantime send nothing.
+//!
+//! Number your connections with [`accept_with_id`](Connection::accept_with_id). A command that you
+//! give to the wrong connection is then refused, instead of reaching another client.
 //!
 //! # The field type `U`
 //! The grammar of the specification has `U` for a signed 16-bit integer. RabbitMQ follows the

@@ -6,6 +6,7 @@ mod channels;
 mod confirms;
 mod consuming;
 mod features;
+mod foreign_ids;
 mod handshake;
 mod late_commits;
 mod late_deliveries;

@@ -52,7 +52,10 @@ impl Session {
     /// A connection that was just accepted.
     pub(crate) fn accepted(config: Config) -> Self {
         let now = Instant::now();
-        let (connection, input) = Connection::accept(Arc::new(config), now);
+        Self::around(Connection::accept(Arc::new(config), now), now)
+    }
+
+    fn around((connection, input): (Connection<u32>, Input), now: Instant) -> Self {
         Session {
             connection,
             now,
@@ -72,32 +75,44 @@ impl Session {
         session
     }
 
+    /// Like [`open`](Self::open), with an id and the settings of [`late`].
+    pub(crate) fn open_with_id(id: u64) -> Self {
+        let now = Instant::now();
+        let accepted = Connection::accept_with_id(Arc::new(late()), id, now);
+        let mut session = Self::around(accepted, now)
+            .log_in(capabilities())
+            .finish_handshake();
+        session.call(1, channel::Open::default(), channel::OpenOk::default());
+        session
+    }
+
     /// A connection that expects tune-ok, of a client with these properties.
     pub(crate) fn logged_in(config: Config, client_properties: Table<'static>) -> Self {
-        let mut session = Self::accepted(config);
-        session.bytes(b"AMQP\x00\x00\x09\x01");
-        session.quiet();
-        session.send(0, start_ok(client_properties));
-        assert!(matches!(session.event(), Event::Login(_)));
-        session.connection.accept_login();
-        session
+        Self::accepted(config).log_in(client_properties)
+    }
+
+    fn log_in(mut self, client_properties: Table<'static>) -> Self {
+        self.bytes(b"AMQP\x00\x00\x09\x01");
+        self.quiet();
+        self.send(0, start_ok(client_properties));
+        assert!(matches!(self.event(), Event::Login(_)));
+        self.connection.accept_login();
+        self
     }
 
     /// An open connection of a client with these properties.
     pub(crate) fn opened_as(config: Config, client_properties: Table<'static>) -> Self {
-        let mut session = Self::logged_in(config, client_properties);
-        session.send(0, tune_ok());
-        session.send(0, open_host());
-        assert!(matches!(session.event(), Event::Open { .. }));
-        session.connection.accept_open();
-        let names: Vec<_> = session
-            .sent()
-            .iter()
-            .map(|it| it.method.id().to_string())
-            .collect();
+        Self::logged_in(config, client_properties).finish_handshake()
+    }
+
+    fn finish_handshake(mut self) -> Self {
+        self.send(0, tune_ok());
+        self.send(0, open_host());
+        assert!(matches!(self.event(), Event::Open { .. }));
+        self.connection.accept_open();
         let expected = ["connection.start", "connection.tune", "connection.open-ok"];
-        assert_eq!(names, expected);
-        session
+        assert_eq!(self.names(), expected);
+        self
     }
 
     /// Starts a consumer on channel 1 and delivers messages to it. For each, the broker keeps its number.

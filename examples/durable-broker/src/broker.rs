@@ -29,8 +29,8 @@ type Answer = Box<dyn FnOnce(&mut Connection) -> Option<Attempt>>;
 pub(crate) struct Broker {
     store: Store,
     consumers: Consumers,
-    /// Channels with their client's id, from a refused publish until their `ChannelClosed`.
-    refused: BTreeSet<(u64, ChannelId)>,
+    /// Channels from a refused publish until their `ChannelClosed`.
+    refused: BTreeSet<ChannelId>,
     answers: Vec<(Arc<Client>, Answer)>,
 }
 
@@ -86,7 +86,7 @@ impl Broker {
     }
 
     fn handle(&mut self, client: &Arc<Client>, event: Event<EntryId>) -> rusqlite::Result<()> {
-        let is_refused = |channel: ChannelId| self.refused.contains(&(client.id, channel));
+        let is_refused = |channel: ChannelId| self.refused.contains(&channel);
         match event {
             // Nothing behind a refused publish takes effect. `fail_publish` answers all of it.
             Event::Publish(publish) if is_refused(publish.id.channel()) => {}
@@ -114,17 +114,17 @@ impl Broker {
                 deliveries,
                 ..
             } => self.settle(outcome, deliveries)?,
-            Event::Room { consumer } => self.consumers.wake_queue_of(client, consumer),
-            Event::Cancelled { consumer } => self.end_consumer(client, consumer)?,
+            Event::Room { consumer } => self.consumers.wake_queue_of(consumer),
+            Event::Cancelled { consumer } => self.end_consumer(consumer)?,
             Event::ChannelClosed {
                 channel,
                 consumers,
                 unsettled,
                 ..
             } => {
-                self.refused.remove(&(client.id, channel));
+                self.refused.remove(&channel);
                 for consumer in consumers {
-                    self.end_consumer(client, consumer)?;
+                    self.end_consumer(consumer)?;
                 }
                 self.settle(Outcome::Requeued, unsettled)?;
             }

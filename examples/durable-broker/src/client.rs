@@ -33,7 +33,7 @@ impl Client {
         password: Arc<str>,
         permit: OwnedSemaphorePermit,
     ) -> (Arc<Self>, Input) {
-        let (connection, input) = Connection::accept(config, Instant::now());
+        let (connection, input) = Connection::accept_with_id(config, id, Instant::now());
         let client = Self {
             id,
             connection: Mutex::new(connection),

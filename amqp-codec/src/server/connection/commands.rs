@@ -34,7 +34,7 @@ impl<D> Connection<D> {
         let Some(request) = self.take_request(channel, id) else {
             return;
         };
-        let number = channel.number;
+        let number = channel.number();
         let Some(open) = by_id(&mut self.channels, channel) else {
             return self.outgoing.write(|buf| put_any(0, reply, buf));
         };
@@ -77,8 +77,8 @@ impl<D> Connection<D> {
             ChannelId::CONNECTION => self.request.take(),
             channel => by_id(&mut self.channels, channel)?.request.take(),
         };
-        self.getting.remove(&channel.number);
-        self.read_ahead.resume(channel.number);
+        self.getting.remove(&channel.number());
+        self.read_ahead.resume(channel.number());
         let answered = request.filter(|request| request.method.replies().contains(&reply));
         if answered.is_none() {
             let text = match request {
@@ -175,7 +175,7 @@ impl<D> Connection<D> {
                 None => return,
             },
         };
-        self.raise(channel.number, method, &Fault::new(code, text));
+        self.raise(channel.number(), method, &Fault::new(code, text));
     }
 
     /// Ends a consumer, for example because its queue was deleted. Sends basic.cancel to clients

@@ -135,7 +135,7 @@ impl<D> Connection<D> {
             routing_key: message.routing_key(),
             ..Default::default()
         };
-        let number = consumer.channel.number;
+        let number = consumer.channel.number();
         send(
             &mut self.outgoing,
             &self.config,

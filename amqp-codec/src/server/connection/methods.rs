@@ -129,7 +129,7 @@ impl<D> Connection<D> {
         }
         self.counts.channels = count.saturating_add(1);
         let serial = self.next_serial();
-        let mut channel = Channel::new(ChannelId { number, serial });
+        let mut channel = Channel::new(ChannelId::new(self.id, number, serial));
         channel.send(&mut self.outgoing, &channel::OpenOk::default());
         self.channels.insert(number, Slot::Open(Box::new(channel)));
         Ok(())

@@ -35,7 +35,7 @@ impl<D> Connection<D> {
         self.all_answered(publish.channel);
         if self.find(publish.channel).is_some() {
             let fault = Fault::new(code, text);
-            self.raise(publish.channel.number, MethodId::BASIC_PUBLISH, &fault);
+            self.raise(publish.channel.number(), MethodId::BASIC_PUBLISH, &fault);
         }
     }
 
@@ -48,7 +48,7 @@ impl<D> Connection<D> {
             if confirms.gathered() >= GATHERED_MAX {
                 channel.flush_confirms(&mut self.outgoing);
             }
-            self.confirming.insert(publish.channel.number);
+            self.confirming.insert(publish.channel.number());
             self.one_confirmed();
         }
     }

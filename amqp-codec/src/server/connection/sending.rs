@@ -21,7 +21,7 @@ pub(super) fn send_owed<D>(
         outgoing,
         config,
         backlog,
-        channel.id.number,
+        channel.id.number(),
         method,
         message,
     );

@@ -64,7 +64,7 @@ impl<D> Connection<D> {
         let transaction: Transaction<D> = open.take_transaction(&mut self.counts.uncommitted);
         for (method, outcome, mut taken) in transaction.settled {
             taken.sort_by_key(|(tag, _)| *tag);
-            self.settled(channel.number, method, outcome, taken);
+            self.settled(channel.number(), method, outcome, taken);
         }
     }
 
@@ -77,7 +77,7 @@ impl<D> Connection<D> {
         if total > max {
             let text: String = format!("uncommitted messages exceed {max} bytes");
             let fault = Fault::new(ReplyCode::PRECONDITION_FAILED, text);
-            return self.raise(channel.number, MethodId::BASIC_PUBLISH, &fault);
+            return self.raise(channel.number(), MethodId::BASIC_PUBLISH, &fault);
         }
         if let Some(open) = by_id(&mut self.channels, channel)
             && let Mode::Transaction(transaction) = &mut open.mode

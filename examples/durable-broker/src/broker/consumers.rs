@@ -14,35 +14,26 @@ pub(super) struct Consumer {
     pub(super) exclusive: bool,
 }
 
-/// A `ConsumerId` is unique only within its connection, so the client's id goes with it.
-type Key = (u64, ConsumerId);
-
-impl Consumer {
-    fn key(&self) -> Key {
-        (self.client.id, self.id)
-    }
-}
-
 #[derive(Default)]
 pub(super) struct Consumers {
     by_queue: BTreeMap<QueueId, VecDeque<Consumer>>,
-    queue_of: BTreeMap<Key, QueueId>,
+    queue_of: BTreeMap<ConsumerId, QueueId>,
     /// The queues that have gained a message, or a consumer with room.
     woken: BTreeSet<QueueId>,
 }
 
 impl Consumers {
     pub(super) fn add(&mut self, queue: QueueId, consumer: Consumer) {
-        self.queue_of.insert(consumer.key(), queue);
+        self.queue_of.insert(consumer.id, queue);
         self.by_queue.entry(queue).or_default().push_back(consumer);
         self.wake(queue);
     }
 
     /// Returns the queue, if this was its last consumer.
-    pub(super) fn remove(&mut self, client: &Client, id: ConsumerId) -> Option<QueueId> {
-        let queue: QueueId = self.queue_of.remove(&(client.id, id))?;
+    pub(super) fn remove(&mut self, id: ConsumerId) -> Option<QueueId> {
+        let queue: QueueId = self.queue_of.remove(&id)?;
         let consumers: &mut VecDeque<Consumer> = self.by_queue.get_mut(&queue)?;
-        consumers.retain(|consumer| consumer.key() != (client.id, id));
+        consumers.retain(|consumer| consumer.id != id);
         if !consumers.is_empty() {
             return None;
         }
@@ -53,7 +44,7 @@ impl Consumers {
     pub(super) fn remove_all(&mut self, queue: QueueId) -> VecDeque<Consumer> {
         let consumers: VecDeque<Consumer> = self.by_queue.remove(&queue).unwrap_or_default();
         for consumer in &consumers {
-            self.queue_of.remove(&consumer.key());
+            self.queue_of.remove(&consumer.id);
         }
         consumers
     }
@@ -70,8 +61,8 @@ impl Consumers {
         self.woken.insert(queue);
     }
 
-    pub(super) fn wake_queue_of(&mut self, client: &Client, id: ConsumerId) {
-        self.woken.extend(self.queue_of.get(&(client.id, id)));
+    pub(super) fn wake_queue_of(&mut self, id: ConsumerId) {
+        self.woken.extend(self.queue_of.get(&id));
     }
 
     pub(super) fn next_woken(&mut self) -> Option<QueueId> {

@@ -47,8 +47,8 @@ impl Broker {
         Ok(())
     }
 
-    pub(super) fn end_consumer(&mut self, client: &Client, id: ConsumerId) -> rusqlite::Result<()> {
-        match self.consumers.remove(client, id) {
+    pub(super) fn end_consumer(&mut self, id: ConsumerId) -> rusqlite::Result<()> {
+        match self.consumers.remove(id) {
             Some(unused) => self.store.delete_if_auto_delete(unused),
             None => Ok(()),
         }

@@ -28,7 +28,7 @@ impl Broker {
                 self.after_sync(client, move |connection| connection.confirm(id));
             }
             Err(Failure::Refused(code, text)) => {
-                self.refused.insert((client.id, id.channel()));
+                self.refused.insert(id.channel());
                 self.after_sync(client, move |connection| {
                     connection.fail_publish(id, code, &text)
                 });
