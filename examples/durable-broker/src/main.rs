@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_codec::server::{Config, Feature};
+use amqp_codec::{Table, TooLong};
 use clap::Parser;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc};
@@ -68,8 +69,9 @@ async fn run(options: Options) -> Result<(), Box<dyn Error>> {
         .map_err(|error| format!("cannot listen on {}: {error}", options.listen))?;
     println!("amqp://{}", listener.local_addr()?);
 
+    let password: Arc<str> = options.password.into();
     let (events, inbox) = mpsc::channel(MAX_EVENTS);
-    tokio::spawn(accept_clients(listener, options.password.into(), events));
+    tokio::spawn(accept_clients(listener, config()?, password, events));
     // There is no orderly shutdown: all that was confirmed or committed is already on the disk.
     tokio::task::spawn_blocking(|| Broker::new(store).run(inbox))
         .await?
@@ -77,12 +79,21 @@ async fn run(options: Options) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
+fn config() -> Result<Arc<Config>, TooLong> {
+    let mut config = Config::new(&[Feature::Transactions, Feature::Flow]);
+    // Clients and test reports know a broker by these. A copy gets those of its own package.
+    let properties: &mut Table<'static> = &mut config.server_properties;
+    properties.insert("product", env!("CARGO_PKG_NAME"))?;
+    properties.insert("version", env!("CARGO_PKG_VERSION"))?;
+    Ok(Arc::new(config))
+}
+
 async fn accept_clients(
     listener: TcpListener,
+    config: Arc<Config>,
     password: Arc<str>,
     events: mpsc::Sender<ClientEvent>,
 ) {
-    let config = Arc::new(Config::new(&[Feature::Transactions, Feature::Flow]));
     let permits = Arc::new(Semaphore::new(MAX_CLIENTS));
     let mut id: u64 = 0;
     while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {

@@ -56,6 +56,16 @@ fn the_file_of_another_program_is_left_alone() {
 }
 
 #[test]
+fn classic_and_quorum_queues_can_be_declared() {
+    with_pika(&["queue_types"]);
+}
+
+#[test]
+fn the_broker_has_its_own_product_name() {
+    with_pika(&["product"]);
+}
+
+#[test]
 #[cfg(target_os = "linux")]
 #[ignore = "a measurement that takes minutes"]
 fn memory_is_bounded_with_a_slow_disk() {

@@ -1,7 +1,7 @@
 """The durable broker under pika.
 
 usage: with_pika.py PROGRAM kills COUNT
-       with_pika.py PROGRAM restart|refusal|login|damaged|foreign
+       with_pika.py PROGRAM restart|refusal|login|damaged|foreign|queue_types|product
        with_pika.py PROGRAM memory plain|confirms|transactions MESSAGES BYTES
 """
 
@@ -20,7 +20,12 @@ from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import pika
-from pika.exceptions import AMQPConnectionError, ChannelClosedByBroker, UnroutableError
+from pika.exceptions import (
+    AMQPConnectionError,
+    ChannelClosedByBroker,
+    ConnectionClosedByBroker,
+    UnroutableError,
+)
 
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 
@@ -196,6 +201,39 @@ def login():
         broker.channel()
 
 
+def queue_types():
+    """The first row is what RabbitMQ's tutorials declare. A refused queue is not created."""
+    durable, quorum = {"durable": True}, {"x-queue-type": "quorum"}
+    rows = [
+        (durable, quorum, 200),
+        ({}, {"x-queue-type": "classic"}, 200),
+        ({}, quorum, 406),
+        ({**durable, "exclusive": True}, quorum, 406),
+        ({**durable, "auto_delete": True}, quorum, 406),
+        (durable, {"x-queue-type": "stream"}, 540),
+        (durable, {"x-queue-type": 1}, 540),
+        (durable, {**quorum, "x-delivery-limit": 3}, 540),
+    ]
+
+    def declare(queue, **options):
+        try:
+            broker.channel().queue_declare(queue, **options)
+        except (ChannelClosedByBroker, ConnectionClosedByBroker) as error:
+            return error.reply_code
+        return 200
+
+    with Broker() as broker:
+        for row, (flags, arguments, code) in enumerate(rows):
+            assert declare(f"q{row}", arguments=arguments, **flags) == code, rows[row]
+            assert declare(f"q{row}", passive=True) == (200 if code == 200 else 404), rows[row]
+
+
+def product():
+    with Broker() as broker:
+        properties = broker.channel().connection._impl.server_properties
+    assert properties["product"] == "amqp-durable-broker", properties
+
+
 def change_file(sql):
     with contextlib.closing(sqlite3.connect(FILE)) as database:
         database.executescript(sql)
@@ -258,4 +296,5 @@ PROGRAM, scenario, *arguments = sys.argv[1:]
 with tempfile.TemporaryDirectory() as directory:
     FILE = f"{directory}/broker.db"
     scenarios = [kills, restart, refusal, login, damaged, foreign, memory]
+    scenarios += [queue_types, product]
     {function.__name__: function for function in scenarios}[scenario](*arguments)

@@ -1,6 +1,6 @@
 //! The methods of the classes `exchange` and `queue`.
 
-use amqp_codec::{Method, ReplyCode, ShortStr, exchange, queue, routing};
+use amqp_codec::{Method, ReplyCode, ShortStr, Table, exchange, queue, routing};
 
 use super::Broker;
 use super::failure::{Result, refuse, refuse_extensions};
@@ -93,7 +93,7 @@ impl Broker {
             owner: declare.exclusive.then_some(client.id),
         };
         if !declare.passive {
-            refuse_extensions(&declare.arguments)?;
+            check_queue_arguments(declare.arguments, &wanted)?;
             if name.is_empty() {
                 name = ShortStr::cut(&format!("amq.gen-{:x}", fastrand::u128(..))).into_owned();
             } else {
@@ -172,6 +172,24 @@ impl Broker {
             message_count: queue.ready,
         })
     }
+}
+
+/// Every queue syncs before it confirms, so it can stand for a classic queue, or for a quorum queue
+/// with one member. It cannot stand for a stream, whose messages stay after their ack.
+fn check_queue_arguments(mut arguments: Table<'_>, settings: &QueueSettings) -> Result<()> {
+    const QUEUE_TYPE: &str = "x-queue-type";
+    let is_permanent: bool = settings.durable && !settings.auto_delete && settings.owner.is_none();
+    match arguments.get_str(QUEUE_TYPE) {
+        Some("quorum") if !is_permanent => {
+            let text: &str = "a quorum queue must be durable, and not exclusive or auto-delete";
+            return refuse(ReplyCode::PRECONDITION_FAILED, text);
+        }
+        Some("classic" | "quorum") => {
+            arguments.remove(QUEUE_TYPE);
+        }
+        Some(_) | None => {}
+    }
+    refuse_extensions(&arguments)
 }
 
 fn refuse_reserved(name: &ShortStr<'_>) -> Result<()> {
