@@ -3,6 +3,7 @@
 mod messages;
 mod methods;
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
@@ -12,6 +13,7 @@ use super::event::{DeliveryState, Event, PublishState};
 use super::progress::Progress;
 use super::publishes::Publishes;
 use super::rule::Side;
+use super::shrink::Shrink;
 use crate::MethodId;
 
 /// How much the observer knows of a channel's past.
@@ -49,8 +51,8 @@ pub(super) struct Channel {
     pub(super) deliveries: Deliveries,
     mode: Mode,
     endings: VecDeque<Ending>,
-    from_client: Option<Content>,
-    from_server: Option<Content>,
+    from_client: Option<Box<Content>>,
+    from_server: Option<Box<Content>>,
     pub(super) progress: Progress,
 }
 
@@ -76,6 +78,8 @@ impl Channel {
     pub(super) fn len(&self) -> usize {
         [
             1,
+            // The channel's own entry covers one unfinished message.
+            usize::from(self.from_client.is_some() && self.from_server.is_some()),
             self.publishes.len(),
             self.deliveries.len(),
             self.endings.len(),
@@ -116,5 +120,13 @@ impl Channel {
         self.cut_short(Side::Client, events);
         self.cut_short(Side::Server, events);
         self.deliveries.end(DeliveryState::Unknown, events);
+    }
+}
+
+impl Shrink for Channel {
+    fn shrink(&mut self) {
+        self.publishes.shrink();
+        self.deliveries.shrink();
+        self.endings.shrink();
     }
 }

@@ -10,6 +10,7 @@ use super::channel::{Channel, Past};
 use super::content::Content;
 use super::event::{Close, Delivery, Event, Publish};
 use super::rule::{Breach, Rule, Side};
+use super::shrink::Shrink as _;
 use crate::{Frame, Method, MethodId};
 
 const DEFAULT_LIMIT: usize = 1_000_000;
@@ -58,7 +59,8 @@ impl Observer {
     }
 
     /// How many channels, consumers, requests, publishes and deliveries the observer keeps. It keeps
-    /// no bodies, so a message with short names takes about 400 bytes.
+    /// no bodies, so a message with short names takes about 300 bytes. Even with the longest names,
+    /// the observer holds less than 2 KB for each entry.
     pub fn entries(&self) -> usize {
         self.entries
     }
@@ -86,6 +88,9 @@ impl Observer {
                         },
                         &mut events,
                     );
+                }
+                if let Some(channel) = self.channels.get_mut(&number) {
+                    channel.shrink();
                 }
                 self.entries = others.saturating_add(self.entries_of(number));
             }

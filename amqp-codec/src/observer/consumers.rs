@@ -4,6 +4,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 
 use super::event::DeliveryState;
 use super::rule::Rule;
+use super::shrink::Shrink;
 use crate::ShortStr;
 
 type Tag = ShortStr<'static>;
@@ -187,5 +188,12 @@ impl Consumers {
         if let Some(consumer) = tag.and_then(|tag| self.by_tag.get_mut(tag)) {
             consumer.held = consumer.held.saturating_sub(1);
         }
+    }
+}
+
+impl Shrink for Consumers {
+    fn shrink(&mut self) {
+        self.unnamed.shrink();
+        self.ended.shrink();
     }
 }

@@ -1,5 +1,6 @@
 //! The deliveries of one channel, until they are settled.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::mem;
@@ -9,12 +10,13 @@ use super::consumers::{Consumers, Source};
 use super::content::Envelope;
 use super::event::{Delivery, DeliveryState, Event, Message};
 use super::rule::Rule;
+use super::shrink::Shrink;
 use crate::MethodId;
 
 const DIRECT_REPLY_TO: &str = "amq.rabbitmq.reply-to";
 
 /// A delivery that the client has settled, and its state once that takes effect.
-type Settlement = (Delivery, DeliveryState);
+type Settlement = (Box<Delivery>, DeliveryState);
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Deliveries {
@@ -22,7 +24,7 @@ pub(super) struct Deliveries {
     /// The gets that wait for their answers.
     pub(super) gets: VecDeque<Source>,
     last_tag: u64,
-    unsettled: BTreeMap<u64, Delivery>,
+    unsettled: BTreeMap<u64, Box<Delivery>>,
     /// The settlements since the last commit.
     uncommitted: Vec<Settlement>,
     /// Those whose commit waits for its answer.
@@ -53,6 +55,7 @@ impl Deliveries {
         self.unsettled
             .values()
             .chain(settled.map(|(delivery, _)| delivery))
+            .map(Box::as_ref)
     }
 
     /// Whether this is the tag that RabbitMQ would use next.
@@ -102,7 +105,7 @@ impl Deliveries {
         events.push(Event::Delivered(delivery.clone()));
         match state {
             DeliveryState::NoAck => events.push(Event::DeliveryEnded(delivery)),
-            _ => self.keep(delivery, events),
+            _ => self.keep(Box::new(delivery), events),
         }
         match uses_tag && tag <= mem::replace(&mut self.last_tag, tag) {
             true => Err(Rule::RepeatedDeliveryTag(tag)),
@@ -110,10 +113,10 @@ impl Deliveries {
         }
     }
 
-    fn keep(&mut self, delivery: Delivery, events: &mut Vec<Event>) {
+    fn keep(&mut self, delivery: Box<Delivery>, events: &mut Vec<Event>) {
         if let Some(hidden) = self.unsettled.insert(delivery.tag, delivery) {
             self.consumers.release(hidden.consumer.as_ref());
-            events.push(ended(hidden, DeliveryState::Unknown));
+            events.push(ended(*hidden, DeliveryState::Unknown));
         }
     }
 
@@ -149,7 +152,7 @@ impl Deliveries {
         for delivery in mem::take(&mut self.unsettled).into_values() {
             self.consumers.release(delivery.consumer.as_ref());
             let state: DeliveryState = unless_unknown(&delivery, DeliveryState::Requeued);
-            events.push(ended(delivery, state));
+            events.push(ended(*delivery, state));
         }
     }
 
@@ -165,7 +168,7 @@ impl Deliveries {
 
     pub(super) fn committed(&mut self, count: usize, events: &mut Vec<Event>) {
         let settled = self.committing.drain(..count.min(self.committing.len()));
-        events.extend(settled.map(|(delivery, state)| ended(delivery, state)));
+        events.extend(settled.map(|(delivery, state)| ended(*delivery, state)));
     }
 
     pub(super) fn roll_back(&mut self, events: &mut Vec<Event>) {
@@ -179,12 +182,21 @@ impl Deliveries {
     pub(super) fn end(mut self, state: DeliveryState, events: &mut Vec<Event>) {
         self.roll_back(events);
         for (delivery, _) in self.committing {
-            events.push(ended(delivery, DeliveryState::Unknown));
+            events.push(ended(*delivery, DeliveryState::Unknown));
         }
         for delivery in self.unsettled.into_values() {
             let state: DeliveryState = unless_unknown(&delivery, state);
-            events.push(ended(delivery, state));
+            events.push(ended(*delivery, state));
         }
+    }
+}
+
+impl Shrink for Deliveries {
+    fn shrink(&mut self) {
+        self.consumers.shrink();
+        self.gets.shrink();
+        self.unsettled.shrink();
+        self.committing.shrink();
     }
 }
 

@@ -56,6 +56,7 @@ mod event;
 mod progress;
 mod publishes;
 mod rule;
+mod shrink;
 
 pub use connection::Observer;
 pub use event::{Close, Delivery, DeliveryState, Event, Message, Publish, PublishState, Return};

@@ -1,18 +1,20 @@
 //! The publishes of one channel that wait for a confirm, or for the end of their transaction.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use super::content::{Content, Digest};
 use super::event::{Event, Publish, PublishState, Return};
 use super::rule::Rule;
+use super::shrink::Shrink;
 use crate::ReplyCode;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Publishes {
     /// The number of the last publish since confirm.select or tx.select.
     last: u64,
-    open: BTreeMap<u64, (Publish, Option<Digest>)>,
+    open: BTreeMap<u64, (Box<Publish>, Option<Digest>)>,
     /// The open publishes that can still be returned.
     returnable: BTreeSet<(Digest, u64)>,
     /// How many ended publishes can still be returned. Only a confirm rules that out.
@@ -29,7 +31,7 @@ impl Publishes {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Publish> {
-        self.open.values().map(|(publish, _)| publish)
+        self.open.values().map(|(publish, _)| publish.as_ref())
     }
 
     /// Adds a publish that waits for an answer.
@@ -43,7 +45,8 @@ impl Publishes {
         };
         self.returnable
             .extend(content.digest.map(|digest| (digest, self.last)));
-        self.open.insert(self.last, (publish, content.digest));
+        self.open
+            .insert(self.last, (Box::new(publish), content.digest));
     }
 
     /// Reports a publish that waits for nothing.
@@ -125,6 +128,13 @@ impl Publishes {
         if was_returnable && state == PublishState::Committed {
             self.late_returns = self.late_returns.saturating_add(1);
         }
-        events.push(Event::PublishEnded(Publish { state, ..publish }));
+        events.push(Event::PublishEnded(Publish { state, ..*publish }));
+    }
+}
+
+impl Shrink for Publishes {
+    fn shrink(&mut self) {
+        self.open.shrink();
+        self.returnable.shrink();
     }
 }

@@ -107,7 +107,7 @@ fn poison_headers_pass_through() {
 
 #[test]
 fn lengths_of_four_gigabytes() {
-    // A long string, a table and a nested table announce 4 GiB each. `tests/allocations.rs` shows that decoding such
+    // A long string, a table and a nested table announce 4 GiB each. `tests/allocations` shows that decoding such
     // input allocates nothing.
     for payload in [
         &b"\x00\x0a\x00\x14\xff\xff\xff\xff"[..],

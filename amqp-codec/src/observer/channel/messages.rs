@@ -1,5 +1,6 @@
 //! Turns the frames of messages into publishes, returns and deliveries.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -11,7 +12,7 @@ use crate::observer::rule::{Rule, Side};
 use crate::{ContentHeader, Limits};
 
 impl Channel {
-    fn content(&mut self, side: Side) -> &mut Option<Content> {
+    fn content(&mut self, side: Side) -> &mut Option<Box<Content>> {
         match side {
             Side::Client => &mut self.from_client,
             Side::Server => &mut self.from_server,
@@ -27,7 +28,7 @@ impl Channel {
     ) -> Result<(), Rule> {
         let is_inside_message: bool = self.content(side).is_some();
         self.cut_short(side, events);
-        *self.content(side) = content;
+        *self.content(side) = content.map(Box::new);
         match is_inside_message {
             true => Err(Rule::ContentOrder),
             false => Ok(()),
@@ -71,7 +72,7 @@ impl Channel {
 
     fn complete(&mut self, side: Side, events: &mut Vec<Event>) -> Result<(), Rule> {
         match self.content(side).take_if(|content| content.is_complete()) {
-            Some(content) => self.record(content, events),
+            Some(content) => self.record(*content, events),
             None => Ok(()),
         }
     }
@@ -82,7 +83,7 @@ impl Channel {
             let _ = self.deliver(events);
         }
         if let Some(content) = self.content(side).take() {
-            let _ = self.record(content, events);
+            let _ = self.record(*content, events);
         }
     }
 

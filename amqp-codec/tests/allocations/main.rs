@@ -2,6 +2,9 @@
 //! without a test harness or other threads.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
+#[cfg(feature = "observer")]
+mod observer;
+
 use std::alloc::System;
 
 use amqp_codec::basic::{self, Properties};
@@ -46,6 +49,8 @@ fn main() {
     a_large_body_is_copied_only_if_it_comes_in_pieces();
     scratch_space_is_kept_up_to_16_kib();
     announced_sizes_reserve_nothing();
+    #[cfg(feature = "observer")]
+    observer::entries_bound_the_memory();
 }
 
 fn decoding_allocates_nothing() {
