@@ -136,6 +136,32 @@ fn lists_the_same_methods_as_tshark() {
 }
 
 #[test]
+fn a_dash_is_standard_input() {
+    let capture = recorded("lo-ipv4.pcap");
+    assert_eq!(decode(&capture, &["-"]), decode(&capture, &[]));
+    let [same, other] = [
+        "tests/captures/lo-ipv4.pcap",
+        "tests/captures/any-ipv6.pcap",
+    ];
+    let (expected, _) = decode(&[], &[other, same]);
+    assert_eq!(decode(&capture, &[other, "-"]), (expected, None));
+    assert!(
+        decode(&capture, &["-", "-"])
+            .1
+            .unwrap()
+            .contains("only once")
+    );
+}
+
+#[test]
+fn names_a_file_that_cannot_be_read() {
+    for path in ["missing.pcap", "tests"] {
+        let error = decode(&[], &[path]).1.unwrap();
+        assert!(error.starts_with(&format!("error: {path:?}: ")), "{error}");
+    }
+}
+
+#[test]
 fn reads_each_link_type() {
     let ip = segments(&publish(b"hi"), 100);
     let vlan = [&[0; 12][..], &[0x81, 0, 0, 7, 8, 0]].concat();

@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use crate::Failure;
 
+/// The name that stands for standard input.
+const STDIN: &str = "-";
+
 /// The first packet of a file is looked for in so many bytes. tcpdump keeps at most 256 KiB of one.
 const HEAD: u64 = 512 << 10;
 
@@ -60,13 +63,16 @@ impl Part {
 }
 
 pub(crate) fn open(paths: &[PathBuf]) -> Result<Input, Failure> {
-    let source: Source = match paths {
-        [] => Box::new(io::stdin()),
-        [path] => Box::new(File::open(path)?),
+    let path: &Path = match paths {
+        [] => Path::new(STDIN),
+        [path] => path,
         _ => return in_order(paths).map(Input::Capture),
     };
     // No frame is shorter, so this wait delays nothing.
-    let (start, source) = peek(source, 7)?;
+    let (start, source) = peek(path, 7).map_err(|failure| match failure {
+        Failure::Io(_) => failure.in_file(Some(path)),
+        _ => failure,
+    })?;
     Ok(match amqp_capture::is_capture(&start) {
         true => Input::Capture(vec![Part::Only(source)]),
         false => Input::Stream(source),
@@ -75,6 +81,11 @@ pub(crate) fn open(paths: &[PathBuf]) -> Result<Input, Failure> {
 
 /// The names do not tell the order: a shell puts 10 before 2, and `tcpdump -W` reuses names.
 fn in_order(paths: &[PathBuf]) -> Result<Vec<Part>, Failure> {
+    if paths.iter().filter(|path| is_stdin(path)).count() > 1 {
+        return Err(Failure::Unreadable(
+            "standard input (`-`) can be read only once",
+        ));
+    }
     let mut parts: Vec<(Option<Duration>, Part)> = Vec::new();
     for path in paths {
         parts.push(with_first_time(path).map_err(|failure| failure.in_file(Some(path)))?);
@@ -84,22 +95,30 @@ fn in_order(paths: &[PathBuf]) -> Result<Vec<Part>, Failure> {
 }
 
 fn with_first_time(path: &Path) -> Result<(Option<Duration>, Part), Failure> {
-    let (start, source) = peek(Box::new(File::open(path)?), HEAD)?;
+    let (start, source) = peek(path, HEAD)?;
     // The newest file is empty until tcpdump flushes it.
     if !start.is_empty() && !amqp_capture::is_capture(&start) {
         return Err(Failure::Unreadable(
             "this is no capture, and only captures can be read together",
         ));
     }
-    let part: Part = match path.is_file() {
+    let part: Part = match path.is_file() && !is_stdin(path) {
         true => Part::File(path.into()),
         false => Part::Pipe(path.into(), source),
     };
     Ok((amqp_capture::first_time(&start), part))
 }
 
+fn is_stdin(path: &Path) -> bool {
+    path.as_os_str() == STDIN
+}
+
 /// Returns the first bytes, and a source that still has them.
-fn peek(mut source: Source, length: u64) -> Result<(Vec<u8>, Source), Failure> {
+fn peek(path: &Path, length: u64) -> Result<(Vec<u8>, Source), Failure> {
+    let mut source: Source = match is_stdin(path) {
+        true => Box::new(io::stdin()),
+        false => Box::new(File::open(path)?),
+    };
     let mut start: Vec<u8> = Vec::new();
     source.by_ref().take(length).read_to_end(&mut start)?;
     for (magic, format, command) in COMPRESSIONS {
