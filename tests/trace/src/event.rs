@@ -47,7 +47,7 @@ fn describe(event: &Event<'_>, limits: &Limits) -> Option<Described> {
         Kind::Tls => Described::event("tls", "text", "the connection is encrypted with TLS"),
         Kind::Closed => Described::event("closed", "by", sender(event.from)),
         Kind::Forgotten => Described::event("forgotten", "text", "too many open connections"),
-        Kind::Gap | Kind::Ended | Kind::Replaced => return None,
+        Kind::Gap | Kind::Ended | Kind::Replaced | Kind::Duplicate(_) => return None,
     })
 }
 

@@ -18,8 +18,8 @@ struct Arguments {
     /// Print a JSON object for each frame.
     #[arg(long)]
     json: bool,
-    /// Instead of frames, print the messages that were not confirmed, nacked, returned or not
-    /// settled, each close and each broken rule. Ctrl-C prints the totals.
+    /// Instead of frames, print the messages that were not confirmed, nacked, returned, discarded or
+    /// not settled, each close and each broken rule. Ctrl-C prints the totals.
     #[arg(long)]
     summary: bool,
 }

@@ -19,7 +19,7 @@ pub(crate) struct Connection {
     pub(crate) tcp: Tcp,
     queue: Queue,
     framers: [Framer; 2],
-    reporter: Reporter,
+    pub(crate) reporter: Reporter,
     /// After a search without a result: the time, and the memory of the queue, at which to search again. Both double,
     /// so that the same bytes are searched only a few times.
     retry: (Duration, usize),

@@ -5,11 +5,12 @@
 //! |---|---|---|
 //! | `file` | the bytes of a capture | packets |
 //! | `segment`, with `tunnel` | a packet | a TCP segment |
-//! | `table` | segments | the segments of each connection, within the limits on memory |
+//! | `table`, with `duplicates` | segments | the segments of each connection, within the limits on memory |
 //! | `tcp` | the segments of a connection | its bytes in order, and the gaps in them |
 //! | `connection`, with `framer`, `search` and `report` | bytes and gaps | events |
 
 mod connection;
+mod duplicates;
 mod file;
 mod framer;
 mod report;
@@ -150,6 +151,8 @@ pub enum Kind<'a> {
     Replaced,
     /// There are too many connections. If this one goes on, it gets a new number.
     Forgotten,
+    /// The capture has the same segments between these other addresses, as on both sides of a NAT.
+    Duplicate([SocketAddr; 2]),
 }
 
 /// Why a capture cannot be read to its end. Offsets count from the start of the file.

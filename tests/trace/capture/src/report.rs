@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use amqp_codec::{Direction, Limits, RawFrame};
 
+use crate::duplicates::Comparison;
 use crate::search::is_plausible;
 use crate::{Event, Kind, Role, Sink};
 
@@ -27,6 +28,7 @@ pub(crate) struct Reporter {
     announced: Option<usize>,
     /// What each side skipped before the connection was announced.
     skipped: [Option<Kind<'static>>; 2],
+    pub(crate) comparison: Comparison,
 }
 
 impl Reporter {
@@ -37,6 +39,7 @@ impl Reporter {
             client: None,
             announced: None,
             skipped: [None, None],
+            comparison: Comparison::Distinct(0),
         }
     }
 
@@ -101,6 +104,10 @@ impl Reporter {
                 broker: self.addresses[1 - client],
             };
             emit(client, addresses);
+        }
+        if let Comparison::Duplicate(original) = self.comparison {
+            self.comparison = Comparison::Reported;
+            emit(client, Kind::Duplicate(original));
         }
         for (side, skipped) in self.skipped.iter_mut().enumerate() {
             if let Some(skipped) = skipped.take().filter(|_| !matches!(kind, Kind::Tls)) {

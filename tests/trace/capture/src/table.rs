@@ -7,6 +7,7 @@ use std::time::Duration;
 use amqp_codec::Limits;
 
 use crate::connection::Connection;
+use crate::duplicates::{Comparison, FirstSegments};
 use crate::report::Context;
 use crate::segment::Segment;
 use crate::{Kind, Sink};
@@ -35,6 +36,7 @@ pub(crate) struct Table {
     by_deadline: BTreeSet<(Duration, u64)>,
     by_memory: BTreeSet<(usize, u64)>,
     memory: usize,
+    first_segments: FirstSegments,
 }
 
 impl Table {
@@ -50,6 +52,7 @@ impl Table {
             by_deadline: BTreeSet::new(),
             by_memory: BTreeSet::new(),
             memory: 0,
+            first_segments: FirstSegments::default(),
         }
     }
 
@@ -68,6 +71,8 @@ impl Table {
             None if segment.is_empty() => return,
             None => Box::new(Connection::new(key)),
         };
+        let known: &mut Comparison = &mut connection.reporter.comparison;
+        *known = self.first_segments.compare(*known, key, segment);
         connection.add(side, time, segment);
         connection.advance(time, &mut self.context(sink));
         self.insert(key, connection);

@@ -11,6 +11,9 @@ use super::finding::Moment;
 use super::report::Report;
 use crate::{Described, cut};
 
+const DUPLICATE: &str = "the capture has this connection twice, as before and after NAT, so its \
+    messages count twice: capture on one interface, or filter by address";
+
 #[derive(Debug, Default)]
 pub(super) struct Connection {
     pub(super) observer: Observer,
@@ -39,6 +42,13 @@ impl Connection {
             Kind::Cut(start) => self.cut(&start, event, report),
             Kind::Invalid(_) | Kind::Forgotten => report.repeat(event).and(self.gap(event, report)),
             Kind::Gap | Kind::Replaced => self.gap(event, report),
+            Kind::Duplicate([one, other]) => {
+                report.totals.duplicates += 1;
+                let warning = Described::named("duplicate")
+                    .with("of", format!("{one} and {other}"))
+                    .with("text", DUPLICATE);
+                report.note(event, warning)
+            }
             Kind::Closed if !self.has_ending => {
                 self.has_ending = true;
                 report.repeat(event)

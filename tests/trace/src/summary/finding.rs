@@ -109,10 +109,11 @@ impl Moment {
     }
 
     fn delivery_name(self, delivery: &Delivery) -> Option<&'static str> {
-        use DeliveryState::{Unknown, Unsettled};
+        use DeliveryState::{Discarded, Unknown, Unsettled};
         match delivery.state {
             Unsettled if self.is_provisional => Some("pending-delivery"),
             Unsettled => Some("unsettled"),
+            Discarded => Some("discarded"),
             Unknown if !self.after_gap || delivery.queue.is_some() => Some("unknown-delivery"),
             _ => None,
         }

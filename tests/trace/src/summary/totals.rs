@@ -37,6 +37,7 @@ const SIDES: [(&str, Side); 2] = [("client", Side::Client), ("broker", Side::Ser
 pub(super) struct Totals {
     pub(super) connections: u64,
     pub(super) with_gaps: u64,
+    pub(super) duplicates: u64,
     pub(super) confirm_times: ConfirmTimes,
     publishes: HashMap<Option<PublishState>, u64>,
     deliveries: HashMap<Option<DeliveryState>, u64>,
@@ -78,7 +79,11 @@ impl Totals {
         let rows: [Described; 6] = [
             Described::named("connections")
                 .with("total", self.connections)
-                .with("with_gaps", self.with_gaps),
+                .with("with_gaps", self.with_gaps)
+                .with(
+                    "duplicates",
+                    Some(self.duplicates).filter(|&count| count > 0),
+                ),
             row("publishes", &PUBLISHES, &self.publishes),
             Described::named("returns").with("total", self.returns),
             self.confirm_times

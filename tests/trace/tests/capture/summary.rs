@@ -219,6 +219,69 @@ fn names_exactly_the_open_ones_of_100_000_messages() {
 }
 
 #[test]
+fn names_what_the_client_refuses_without_requeue() {
+    let mut talk = Talk::new();
+    talk.open();
+    for (tag, id) in (1..).zip(["a", "b", "c", "d"]) {
+        talk.send(BROKER, &delivered(tag, id));
+    }
+    talk.method(
+        CLIENT,
+        basic::Nack {
+            delivery_tag: 2,
+            multiple: true,
+            ..Default::default()
+        },
+    );
+    for (delivery_tag, requeue) in [(3, true), (4, false)] {
+        talk.method(
+            CLIENT,
+            basic::Reject {
+                delivery_tag,
+                requeue,
+                ..Default::default()
+            },
+        );
+    }
+    let (named, _) = summary(&pcap(101, &talk.packets));
+    assert_eq!(named, ["discarded a", "discarded b", "discarded d"]);
+}
+
+#[test]
+fn warns_once_of_a_connection_that_is_captured_before_and_after_nat() {
+    let mut talk = Talk::new();
+    talk.open();
+    for number in 1..=5 {
+        talk.send(CLIENT, &published("p"));
+        talk.ack(BROKER, number, false);
+    }
+    // With a `shift` of the sequence numbers, the second connection is a real one.
+    let both = |shift: u8| -> Vec<Vec<u8>> {
+        let pairs = talk.packets.iter().map(|packet| {
+            let from_client = packet[20..22] == CLIENT[0].to_be_bytes();
+            let (address, sequence) = if from_client { (19, 24) } else { (15, 28) };
+            let mut copy = packet.clone();
+            copy[address] = 2;
+            copy[sequence] = copy[sequence].wrapping_add(shift);
+            match from_client {
+                true => [packet.clone(), copy],
+                false => [copy, packet.clone()],
+            }
+        });
+        pairs.flatten().collect()
+    };
+    for start in [0, 14, 15, 16] {
+        for (shift, duplicates) in [(0, json!(1)), (1, Value::Null)] {
+            let (_, totals) = summary(&pcap(101, &both(shift)[start..]));
+            assert_eq!(totals["connections"]["duplicates"], duplicates, "{start}");
+        }
+    }
+    let (output, _) = decode(&pcap(101, &both(0)), &["--summary"]);
+    let warning = r#"2 client channel 0  duplicate of="127.0.0.1:2000 and 127.0.0.1:40000" "#;
+    assert!(output.contains(warning), "{output}");
+}
+
+#[test]
 fn a_reset_ends_what_is_open_and_what_crosses_it() {
     let mut talk = Talk::new();
     talk.open();

@@ -30,13 +30,13 @@ use input::Input;
 )]
 struct Arguments {
     /// The capture or recording, or the files of a rotated capture in any order; standard input if
-    /// there is none.
+    /// there is none, or for `-`.
     files: Vec<PathBuf>,
     /// Print a JSON object for each frame.
     #[arg(long)]
     json: bool,
-    /// Instead of frames, print the messages that were not confirmed, nacked, returned or not
-    /// settled, each close and each broken rule. The totals follow at the end, or on Ctrl-C.
+    /// Instead of frames, print the messages that were not confirmed, nacked, returned, discarded or
+    /// not settled, each close and each broken rule. The totals follow at the end, or on Ctrl-C.
     #[arg(long, conflicts_with = "reencode")]
     summary: bool,
     /// Check that encoding each frame anew gives the same bytes.
