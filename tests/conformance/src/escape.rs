@@ -2,9 +2,11 @@
 
 use std::fmt::Write as _;
 
-/// Characters that command a terminal, end a line, or change the direction of writing.
+/// Characters that command a terminal, end a line, change the direction of writing, or are not
+/// allowed in XML.
 fn is_special(char: char) -> bool {
     char.is_control()
+        || matches!(char, '\u{fffe}' | '\u{ffff}')
         || matches!(char, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 

@@ -212,7 +212,7 @@ const PROFILE_MAX_MIB: u64 = 4;
 
 fn read(path: &str) -> Result<String, ProfileError> {
     input::read(Path::new(path), PROFILE_MAX_MIB).map_err(|error| match error.kind() {
-        ErrorKind::FileTooLarge => ProfileError::Toml {
+        ErrorKind::FileTooLarge | ErrorKind::InvalidData => ProfileError::Toml {
             name: path.to_owned(),
             error: Box::new(serde::de::Error::custom(error)),
         },

@@ -12,8 +12,8 @@ use amqp_tests::wrong::{Fault, misreads, replaces, rewrites};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_amqp-conformance");
 const PASSWORD: &str = "s3cret";
-/// C1, bidi and DEL, an escape sequence, and the end of a line.
-const NASTY: &str = "a\u{9b}b\u{202e}c\u{7f}d\u{2066}e\x1b[2Jf\ng";
+/// C1, bidi and DEL, an escape sequence, the end of a line, and what XML forbids.
+const NASTY: &str = "a\u{9b}b\u{202e}c\u{7f}d\u{2066}e\x1b[2Jf\ng\u{fffe}\u{ffff}";
 
 /// Runs a command line as a user would paste it.
 async fn shell(directory: &Path, line: &str, password: &str) -> (Option<i32>, String, String) {
@@ -140,7 +140,9 @@ async fn what_the_broker_says_stays_text() {
     .map(read);
     for text in files.iter().chain([&out]) {
         assert!(
-            !text.contains(['\u{9b}', '\u{202e}', '\u{7f}', '\u{2066}', '\x1b']),
+            !text.contains([
+                '\u{9b}', '\u{202e}', '\u{7f}', '\u{2066}', '\x1b', '\u{fffe}', '\u{ffff}'
+            ]),
             "{text:?}"
         );
         let escaped = ["9b", "202e", "7f", "2066", "[2Jf"];
@@ -148,6 +150,30 @@ async fn what_the_broker_says_stays_text() {
     }
     let report: Report = serde_json::from_str(&files[0]).expect("a report");
     assert!(report.broker.starts_with(NASTY), "{:?}", report.broker);
+}
+
+#[test]
+fn a_profile_is_read_as_windows_saves_it() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let load = |bytes: &[u8]| {
+        std::fs::write(&file, bytes).expect("a file");
+        let profile = amqp_conformance::Profile::load(&file.path().to_string_lossy(), &[]);
+        profile.map_or_else(|error| error.to_string(), |profile| profile.broker)
+    };
+    for mark in ["\u{feff}", ""] {
+        let text = format!("{mark}broker = 'é🐇'\r\n");
+        assert_eq!(load(text.as_bytes()), "é🐇");
+        for order in [u16::to_le_bytes, u16::to_be_bytes] {
+            let bytes: Vec<u8> = text.encode_utf16().flat_map(order).collect();
+            assert_eq!(load(&bytes), "é🐇");
+            assert!(load(&bytes[..9]).contains("not valid UTF-16: save it as UTF-8"));
+        }
+    }
+    let latin = load(b"\nbroker = '\xe9'");
+    assert!(
+        latin.contains("line 2 is not valid UTF-8: save the file as UTF-8"),
+        "{latin}"
+    );
 }
 
 #[tokio::test]
