@@ -2,6 +2,7 @@
 
 mod content;
 mod handshake;
+mod losses;
 mod topology;
 
 use std::rc::Rc;

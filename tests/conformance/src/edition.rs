@@ -4,11 +4,13 @@
 //! A check that is added, or that may judge the same broker differently, needs a new edition.
 
 /// The edition of this program.
-pub(crate) const LATEST: u32 = 5;
+pub(crate) const LATEST: u32 = 6;
 /// The last edition whose profiles and results do not name it.
 pub(crate) const LAST_UNNAMED: u32 = 2;
 /// The first edition that tries an extension which the broker does not announce.
 pub(crate) const TRIES_EXTENSIONS: u32 = 3;
+/// The first edition in which a lost message fails a check of any level.
+pub(crate) const COUNTS_LOSSES: u32 = 6;
 
 /// A change to existing checks. What an older profile says about them may be out of date.
 #[derive(Debug, Clone, Copy)]
@@ -41,3 +43,17 @@ pub(crate) const ALLOWS_HELD_CALL: Change = change(5);
 pub(crate) const IGNORES_FRAME_MAX: Change = change(5);
 /// The check waits for a cancel that comes after the deletion of its queue was answered.
 pub(crate) const AWAITS_LATE_CANCEL: Change = change(5);
+/// The check waits for all messages before it looks at their order and their flags.
+pub(crate) const AWAITS_ALL_MESSAGES: Change = change(6);
+/// The check publishes no empty body, which has its own rule.
+pub(crate) const AVOIDS_EMPTY_BODY: Change = change(6);
+/// The check also publishes an empty body to a direct exchange.
+pub(crate) const EMPTY_BODY_TO_DIRECT: Change = Change {
+    edition: 6,
+    like: Some("routing.direct/empty-key"),
+};
+/// The check also publishes an empty body to a fanout exchange.
+pub(crate) const EMPTY_BODY_TO_FANOUT: Change = Change {
+    edition: 6,
+    like: Some("routing.fanout/ignores-keys"),
+};

@@ -34,6 +34,8 @@ pub(crate) struct Record {
     reached: Cell<bool>,
     /// A connection was given up at [`INPUT_MAX_MIB`].
     flooded: Cell<bool>,
+    /// The check has waited in vain for a message that every broker has to keep.
+    pub(crate) lost_a_message: Cell<bool>,
     /// From the properties of the broker.
     pub(crate) capabilities: RefCell<Table<'static>>,
     endings: RefCell<Vec<Ended>>,
@@ -80,6 +82,7 @@ impl Record {
             watches: RefCell::default(),
             reached: Cell::new(false),
             flooded: Cell::new(false),
+            lost_a_message: Cell::new(false),
             capabilities: RefCell::default(),
             endings: RefCell::default(),
             observed: RefCell::default(),

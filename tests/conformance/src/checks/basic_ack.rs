@@ -426,13 +426,15 @@ fn left() -> Vec<Check> {
             .sends("two messages got; channel.close; a consumer on another channel")
             .expects("both messages in their order, redelivered")
             .harm(Harm::Messages)
+            .changed(&[edition::AWAITS_ALL_MESSAGES])
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1", "2"]).await?;
                 got_all(&mut client, &queue, 2).await?;
                 client.close_channel(1).await?;
                 client.consume(2, &queue, "next", true).await?;
-                for expected in ["1", "2"] {
-                    let delivery = client.expect_delivery(2).await?;
+                let first = client.expect_kept_delivery(2).await?;
+                let second = client.expect_kept_delivery(2).await?;
+                for (delivery, expected) in [(first, "1"), (second, "2")] {
                     ensure_eq("body", &&delivery.body[..], &expected.as_bytes())?;
                     ensure_eq("redelivered", &delivery.method.redelivered, &true)?;
                 }
@@ -456,7 +458,7 @@ fn left() -> Vec<Check> {
                 client.expect_delivery(1).await?;
                 other.consume(1, &queue, "second", true).await?;
                 client.abandon();
-                let delivery = other.expect_delivery(1).await?;
+                let delivery = other.expect_kept_delivery(1).await?;
                 ensure_eq("redelivered", &delivery.method.redelivered, &true)
             }),
     ]

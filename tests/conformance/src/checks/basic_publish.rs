@@ -159,7 +159,7 @@ pub(super) fn checks() -> Vec<Check> {
                     .send_content(1, mandatory(&fanout, "")?, &Properties::EMPTY, b"body")
                     .await?;
                 client.barrier(1).await?;
-                ensure_eq("bodies", &client.drain(1, &queue, 1).await?, &["body"])
+                client.expect_kept_body(1, &queue, "body").await
             }),
     ]
 }

@@ -257,7 +257,7 @@ fn exceptions() -> Vec<Check> {
                 client.declare_queue(1, &queue).await?;
                 returned(cx, &mut client, &Properties::EMPTY, b"first").await?;
                 client.publish(1, "", &queue, "second").await?;
-                ensure_eq("bodies", &client.drain(1, &queue, 1).await?, &["second"])
+                client.expect_kept_body(1, &queue, "second").await
             }),
     ]
 }

@@ -33,7 +33,7 @@ fn races() -> Vec<Check> {
                     client.publish(1, "", &queue, "body").await?;
                 }
                 client.close_channel(1).await?;
-                client.until_ready(2, &queue, 100).await
+                client.expect_kept_count(2, &queue, 100).await
             }),
         check("channel.close/nothing-after-close-ok")
             .must(
@@ -77,7 +77,7 @@ fn races() -> Vec<Check> {
                 client.close_channel(1).await?;
                 client.consume(2, &queue, "next", true).await?;
                 for _ in 0..200 {
-                    client.expect_delivery(2).await?;
+                    client.expect_kept_delivery(2).await?;
                 }
                 Ok(())
             }),

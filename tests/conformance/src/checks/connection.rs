@@ -116,7 +116,7 @@ pub(super) fn checks() -> Vec<Check> {
                     client.publish(1, "", &queue, "body").await?;
                 }
                 client.close().await?;
-                observer.until_ready(1, &queue, 100).await
+                observer.expect_kept_count(1, &queue, 100).await
             }),
         check("connection.close/on-channel-1-refused")
             .must(

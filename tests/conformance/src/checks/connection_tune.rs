@@ -6,7 +6,7 @@ use amqp_codec::{channel, connection, frame, table};
 use super::steps::{ANY_HARD, SLOW, expect_end_without_a_word, open_with, tuned};
 use crate::check::Source::{Spec, Text};
 use crate::harm::Harm;
-use crate::{Check, Context, Failure, check, ensure, ensure_eq};
+use crate::{Check, Context, Failure, check, edition, ensure, ensure_eq};
 
 pub(super) fn checks() -> Vec<Check> {
     vec![
@@ -179,6 +179,7 @@ pub(super) fn checks() -> Vec<Check> {
             )
             .sends("headers of 20,000 octets from one connection; basic.get on one with a frame-max of 8192")
             .expects("a larger frame, or an error; which one is observed")
+            .changed(&[edition::AVOIDS_EMPTY_BODY])
             .run(async |cx| {
                 let mut publisher = cx.open_channel().await?;
                 let mut client = open_with(cx, limits(10, 8192)).await?;
@@ -190,7 +191,7 @@ pub(super) fn checks() -> Vec<Check> {
                     ..Properties::EMPTY
                 };
                 let publish = basic::Publish { routing_key: queue.clone(), ..Default::default() };
-                publisher.send_content(1, publish, &properties, b"").await?;
+                publisher.send_content(1, publish, &properties, b"body").await?;
                 client.until_ready(1, &queue, 1).await?;
                 let get = basic::Get { queue, no_ack: true, ..Default::default() };
                 client.send(1, get).await?;

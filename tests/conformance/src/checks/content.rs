@@ -8,7 +8,7 @@ use crate::check::Source::{Spec, Text};
 use crate::connection::ASKS;
 use crate::harm::Harm;
 use crate::verify::{self, Codes};
-use crate::{Check, Connection, Context, Failure, check, ensure_eq};
+use crate::{Check, Connection, Context, Failure, check, edition, ensure_eq};
 
 const CONTENT: &str = "4.2.6 Content Framing";
 const HEADER: &str = "4.2.6.1 The Content Header";
@@ -200,15 +200,25 @@ pub(super) fn checks() -> Vec<Check> {
                 Text(CONTENT),
                 "a content without a body is its method and its header",
             )
-            .sends("an empty message; basic.get")
+            .sends("an empty message each to the default, a direct and a fanout exchange; basic.get after each")
             .expects("basic.get-ok and a header that announces nothing; no body frame before the next answer")
+            .harm(Harm::Messages)
+            .changed(&[edition::EMPTY_BODY_TO_DIRECT, edition::EMPTY_BODY_TO_FANOUT])
             .run(async |cx| {
                 let queue = cx.name("empty");
                 let mut client = cx.open_channel().await?;
                 client.declare_queue(1, &queue).await?;
                 client.publish(1, "", &queue, "").await?;
                 client.expect_get(1, &queue).await?;
-                client.barrier(1).await
+                client.barrier(1).await?;
+                for kind in ["direct", "fanout"] {
+                    let exchange: ShortStr<'_> = cx.exchange(kind);
+                    client.declare_exchange(1, &exchange, kind).await?;
+                    client.bind_queue(1, &queue, &exchange, "key").await?;
+                    client.publish(1, &exchange, "key", "").await?;
+                    client.expect_kept_body(1, &queue, "").await?;
+                }
+                Ok(())
             }),
         check("content/of-two-channels-interleaved")
             .must(

@@ -55,6 +55,8 @@
 //!   `edition.rs` for it. A script has the keys `harm` and `since`.
 //! - **A change** that may give the same broker another result needs a new edition too. Describe it
 //!   in `edition.rs`, and name it in each check that it affects: `.changed(&[edition::NAME])`.
+//! - **A message that every broker has to keep** is awaited with `expect_kept_delivery`,
+//!   `expect_kept_count` or `expect_kept_body`. Its loss then fails the run at any level.
 //! - `.promised_by(extension::NACK)` makes a check count for every broker that announces the
 //!   extension.
 //! - `.hurts()` is for what others on the broker would notice; `cx.control("raise-alarm")` asks the operator.

@@ -36,6 +36,9 @@ async fn bound(
     Ok((client, exchange, queue))
 }
 
+/// Each body is its message's key, but this stands for the empty key: an empty body has its own rule.
+const NO_KEY: &str = "(no key)";
+
 /// Publishes a message with each of these keys: those in `matching` must reach the queue, once each.
 async fn keys_reach(
     cx: &Context,
@@ -46,9 +49,11 @@ async fn keys_reach(
 ) -> Result<(), Failure> {
     let (mut client, exchange, queue) = bound(cx, kind, bindings).await?;
     for key in others.iter().chain(matching) {
-        client.publish(1, &exchange, key, key).await?;
+        let body: &str = if key.is_empty() { NO_KEY } else { key };
+        client.publish(1, &exchange, key, body).await?;
     }
-    let mut keys = client.drain(1, &queue, matching.len()).await?;
+    let bodies: Vec<String> = client.drain(1, &queue, matching.len()).await?;
+    let mut keys: Vec<String> = bodies.iter().map(|body| body.replace(NO_KEY, "")).collect();
     keys.sort();
     let mut matching = matching.to_vec();
     matching.sort_unstable();
@@ -110,6 +115,7 @@ fn direct() -> Vec<Check> {
             )
             .sends("a binding with key a.b; publishes with that key and with others that resemble it")
             .expects("the first alone")
+            .changed(&[edition::AVOIDS_EMPTY_BODY])
             .run(async |cx| {
                 let others = ["a", "a.b.c", "A.B", "a.*", "#", "", " a.b", "a.b "];
                 keys_reach(cx, "direct", &["a.b"], &["a.b"], &others).await
@@ -121,6 +127,7 @@ fn direct() -> Vec<Check> {
             )
             .sends("bindings with the keys * and #; publishes with these and with a, a.b")
             .expects("the messages with * and # alone")
+            .changed(&[edition::AVOIDS_EMPTY_BODY])
             .run(async |cx| keys_reach(cx, "direct", &["*", "#"], &["*", "#"], &["a", "a.b", ""]).await),
         check("routing.direct/empty-key")
             .must(
@@ -129,6 +136,7 @@ fn direct() -> Vec<Check> {
             )
             .sends("a binding with the empty key; publishes with it and with another")
             .expects("the first alone")
+            .changed(&[edition::AVOIDS_EMPTY_BODY])
             .run(async |cx| keys_reach(cx, "direct", &[""], &[""], &["a", "."]).await),
         check("routing.direct/every-bound-queue")
             .must(
@@ -222,6 +230,7 @@ fn fanout() -> Vec<Check> {
             )
             .sends("a binding without a key; publishes with a, b and no key")
             .expects("all three, once each")
+            .changed(&[edition::AVOIDS_EMPTY_BODY])
             .run(async |cx| keys_reach(cx, "fanout", &[""], &["a", "b", ""], &[]).await),
         check("routing.fanout/every-bound-queue")
             .must(
@@ -359,10 +368,16 @@ fn topic() -> Vec<Check> {
     PATTERNS
         .iter()
         .map(|pattern| {
+            let has_empty_key: bool =
+                pattern.matching.contains(&"") || pattern.others.contains(&"");
             check(pattern.name)
                 .must(Text("3.1.3.3 The Topic Exchange Type"), pattern.rule)
                 .sends(pattern.sends)
                 .expects(pattern.expects)
+                .changed(match has_empty_key {
+                    true => &[edition::AVOIDS_EMPTY_BODY],
+                    false => &[],
+                })
                 .run(async move |cx| {
                     keys_reach(
                         cx,

@@ -131,7 +131,7 @@ pub(super) async fn comes_back(
     client.consume(2, queue, "what comes back", true).await?;
     let mut bodies = Vec::new();
     while bodies.len() <= expected.len() {
-        let delivery = client.expect_delivery(2).await?;
+        let delivery = client.expect_kept_delivery(2).await?;
         bodies.push(String::from_utf8_lossy(&delivery.body).into_owned());
     }
     bodies.extend(delivered(client, 2, queue).await?);

@@ -109,11 +109,24 @@ impl Connection {
         queue: impl AsRef<[u8]>,
         messages: u32,
     ) -> Result<(), Failure> {
+        let ready: u32 = self
+            .wait_for_count(channel, queue.as_ref(), messages)
+            .await?;
+        self.ensure_count("messages ready", ready, messages)
+    }
+
+    /// Returns the queue's message count once that is `messages`, or the time is up.
+    pub(super) async fn wait_for_count(
+        &mut self,
+        channel: u16,
+        queue: &[u8],
+        messages: u32,
+    ) -> Result<u32, Failure> {
         let deadline = Instant::now() + self.patience();
         loop {
-            let ready = self.message_count(channel, queue.as_ref()).await?;
+            let ready = self.message_count(channel, queue).await?;
             if ready == messages || Instant::now() >= deadline {
-                return self.ensure_count("messages ready", ready, messages);
+                return Ok(ready);
             }
             sleep(AGAIN).await;
         }

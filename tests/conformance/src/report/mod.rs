@@ -160,6 +160,13 @@ impl CheckResult {
         }
     }
 
+    /// No level excuses a lost message.
+    pub(crate) fn count_loss(&mut self) {
+        if let Verdict::Extension | Verdict::NonStrict = self.verdict {
+            self.verdict = Verdict::Failed;
+        }
+    }
+
     /// The check does not pass, and is newer than the profile.
     pub(crate) fn is_newer(&self) -> bool {
         self.instead.is_none() && self.reason.as_ref().is_some_and(|it| it.starts_with(NEWER))

@@ -13,6 +13,7 @@ use super::teardown::{Fault, Teardown, TornDown};
 use crate::basics::{Stumble, Usage};
 use crate::check::Check;
 use crate::context::Context;
+use crate::edition;
 use crate::ending::Ended;
 use crate::extension::{NOT_ANNOUNCED, Trials};
 use crate::failure::{Failure, NOT_CLEANED_UP, TIMEOUT};
@@ -108,6 +109,7 @@ impl Run {
             lost,
             fault: torn_down.fault,
             reached: record.reached(),
+            lost_a_message: record.lost_a_message.get(),
             began,
             ended: Instant::now(),
             observed: record.observed(),
@@ -190,6 +192,7 @@ pub(super) struct Ran {
     pub(super) reached: bool,
     pub(super) began: Instant,
     pub(super) ended: Instant,
+    lost_a_message: bool,
     observed: Option<String>,
     transcript: String,
     endings: Vec<Ended>,
@@ -236,6 +239,7 @@ impl Ran {
             capabilities: Table::EMPTY,
             breaches: Vec::new(),
             lost: None,
+            lost_a_message: false,
             fault: None,
             observed: Some(format!("{AFTER}{}", self.label())),
             transcript: self.transcript.clone(),
@@ -269,6 +273,11 @@ impl Ran {
         };
         if check.labels.is_promised(&self.capabilities) {
             result.count_extension();
+        }
+        if self.lost_a_message
+            && profile.is_none_or(|profile| profile.edition() >= edition::COUNTS_LOSSES)
+        {
+            result.count_loss();
         }
         result
     }

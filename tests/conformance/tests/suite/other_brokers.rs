@@ -10,8 +10,8 @@ use amqp_codec::{
 use amqp_conformance::Verdict;
 use amqp_conformance::report::{CheckResult, Report};
 use amqp_tests::wrong::{
-    Action, Fault, Unit, answers, client, duplicates, ignores, method_frame, misreads, postpones,
-    replaces, rewrites, serve,
+    Action, Fault, Passing, Unit, answers, client, duplicates, fault, ignores, method_frame,
+    misreads, postpones, replaces, rewrites, serve, typed,
 };
 use tokio::process::Command;
 
@@ -140,6 +140,94 @@ async fn an_announced_extension_counts_without_a_profile() {
     let broker = broker([rewrites(|ack: &mut basic::Ack| ack.delivery_tag += 1000)]).await;
     let found = run(&broker.url, None, "--filter confirm/unroutable-acked").await;
     found.exits(1).says("1. failed: confirm/unroutable-acked");
+}
+
+#[tokio::test]
+async fn a_lost_message_fails_a_run_without_a_profile() {
+    let unacked = async {
+        let broker = broker([
+            misreads(|consume: &mut basic::Consume<'static>| consume.no_ack = true),
+            misreads(|get: &mut basic::Get<'static>| get.no_ack = true),
+        ])
+        .await;
+        let checks = "--filter basic.ack/unacked-come-back-*";
+        let found = run(&broker.url, None, checks).await;
+        assert_eq!(found.exits(1).report.count(Verdict::Failed), 2);
+    };
+    let published = async |profile, verdict| {
+        let broker = broker([loses(|publish, _| {
+            let queue = publish.routing_key.to_string();
+            queue.ends_with("flushed") || queue.ends_with("routed")
+        })])
+        .await;
+        let checks = "--filter */publishes-before-it-count */what-went-before-counts \
+            basic.return/channel-goes-on";
+        let found = run(&broker.url, profile, checks).await;
+        assert_eq!(found.report.count(verdict), 3, "{}", found.out);
+    };
+    tokio::join!(
+        unacked,
+        published(None, Verdict::Failed),
+        published(Some("broker = 'B'\nedition = 6"), Verdict::Failed),
+        published(Some("broker = 'B'\nedition = 5"), Verdict::NonStrict),
+    );
+}
+
+#[tokio::test]
+async fn a_redelivery_without_its_flag_is_no_loss() {
+    let unflagged = rewrites(|deliver: &mut basic::Deliver<'static>| deliver.redelivered = false);
+    let broker = broker([unflagged]).await;
+    let found = run(&broker.url, None, "--filter */unacked-come-back*").await;
+    assert_eq!(found.exits(0).report.count(Verdict::Extension), 2);
+}
+
+/// The broker routes these messages nowhere. `which` gets the method and the size of the body.
+fn loses(which: fn(&basic::Publish<'_>, u64) -> bool) -> Fault {
+    fault(move || {
+        let mut held: Option<basic::Publish<'static>> = None;
+        move |passing, out| {
+            if let Passing::Client(frame) = &passing {
+                if let Some(mut publish) = held.take() {
+                    let size = frame.payload[4..12].try_into().expect("a header");
+                    if which(&publish, u64::from_be_bytes(size)) {
+                        publish.exchange = Default::default();
+                        publish.routing_key = Default::default();
+                    }
+                    out.tell_server(&method_frame(frame.channel, &publish));
+                }
+                held = typed(frame);
+                if held.is_some() {
+                    return;
+                }
+            }
+            out.pass(passing);
+        }
+    })
+}
+
+#[tokio::test]
+async fn lost_empty_bodies_fail_their_own_check_and_none_of_routing() {
+    const EMPTY: &str = "content/empty-has-no-body-frame";
+    let broker = broker([loses(|publish, size| {
+        size == 0 && !publish.exchange.is_empty()
+    })])
+    .await;
+    let checks = format!("--filter {EMPTY} routing.direct routing.fanout routing.topic");
+    let routing = [
+        "routing.direct/empty-key",
+        "routing.fanout/ignores-keys",
+        "routing.topic/hash-alone",
+    ];
+    let knows = unmarked(&routing.map(|check| (check, "keys that arrived []")));
+    let unaware = unmarked(&[]);
+    let (plain, knows, unaware) = tokio::join!(
+        run(&broker.url, None, &checks),
+        run(&broker.url, Some(&knows), &checks),
+        run(&broker.url, Some(&unaware), &checks),
+    );
+    assert_eq!(plain.exits(1).others(), [(EMPTY, Verdict::Failed)]);
+    assert_eq!(unaware.exits(1).others(), [(EMPTY, Verdict::Failed)]);
+    assert_eq!(knows.exits(0).others(), [(EMPTY, Verdict::Deviation)]);
 }
 
 #[tokio::test]
@@ -357,7 +445,7 @@ async fn newer_checks_fail_a_run_only_on_request() {
 
     // The way that the report names: the new profile has the old reasons and the latest edition.
     let adopted = &found.profile;
-    assert!(adopted.contains("\nedition = 5\n"), "{adopted}");
+    assert!(adopted.contains("\nedition = 6\n"), "{adopted}");
     assert!(adopted.contains("mine") && !adopted.contains("newer"));
     let again = run(&broker.url, Some(adopted), &asked).await;
     assert!(!again.exits(0).out.contains("checks are newer"));
