@@ -66,6 +66,16 @@ fn the_broker_has_its_own_product_name() {
 }
 
 #[test]
+fn no_request_or_close_reads_a_whole_table() {
+    with_pika(&["indexes"]);
+}
+
+#[test]
+fn consumers_take_turns() {
+    with_pika(&["turns"]);
+}
+
+#[test]
 #[cfg(target_os = "linux")]
 #[ignore = "a measurement that takes minutes"]
 fn memory_is_bounded_with_a_slow_disk() {

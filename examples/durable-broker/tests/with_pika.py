@@ -1,7 +1,7 @@
 """The durable broker under pika.
 
 usage: with_pika.py PROGRAM kills COUNT
-       with_pika.py PROGRAM restart|refusal|login|damaged|foreign|queue_types|product
+       with_pika.py PROGRAM restart|refusal|login|damaged|foreign|queue_types|product|indexes|turns
        with_pika.py PROGRAM memory plain|confirms|transactions MESSAGES BYTES
 """
 
@@ -267,6 +267,51 @@ def foreign():
     assert pathlib.Path(FILE).read_bytes() == before
 
 
+def indexes():
+    """No statement of the store reads a whole table, even if the file was made without indexes."""
+    with Broker() as broker:
+        broker.channel().queue_declare("kept", durable=True)
+    change_file("DROP INDEX IF EXISTS bindings_by_queue; DROP INDEX IF EXISTS queues_by_owner")
+    with Broker() as broker:
+        assert count(broker.channel(), "kept") == 0
+
+    source = "".join(path.read_text() for path in pathlib.Path("src/store").glob("*.rs"))
+    statements = re.findall(r'"((?:SELECT|UPDATE|DELETE) [^"]*)"', source)
+    assert len(statements) > 10
+    scans = []
+    with contextlib.closing(sqlite3.connect(FILE)) as database:
+        # With this, a plan includes the search for rows that refer to a deleted one.
+        database.execute("PRAGMA foreign_keys = ON")
+        for sql in statements:
+            plan = database.execute(f"EXPLAIN QUERY PLAN {sql}", [1] * sql.count("?"))
+            scans += [(sql, step) for *_, step in plan if step.startswith("SCAN")]
+    assert not scans, scans
+
+
+def turns():
+    """Consumers take turns, also after the one whose turn it was has left."""
+    with Broker() as broker:
+        channel = broker.channel()
+        channel.queue_declare("shared")
+        tags = []
+
+        def receive(_channel, delivery, *_):
+            tags.append(delivery.consumer_tag)
+
+        def publish_until(total):
+            for _ in range(total - len(tags)):
+                channel.basic_publish("", "shared", b"")
+            while len(tags) < total:
+                channel.connection.process_data_events(None)
+
+        for tag in "abc":
+            channel.basic_consume("shared", receive, auto_ack=True, consumer_tag=tag)
+        publish_until(4)
+        channel.basic_cancel("b")
+        publish_until(7)
+        assert "".join(tags) == "abcacac", tags
+
+
 def memory(mode, messages, size):
     """Publishes to a disk of 10 MB/s as fast as pika can, then consumes without a prefetch."""
     messages, body = int(messages), bytes(int(size))
@@ -296,5 +341,5 @@ PROGRAM, scenario, *arguments = sys.argv[1:]
 with tempfile.TemporaryDirectory() as directory:
     FILE = f"{directory}/broker.db"
     scenarios = [kills, restart, refusal, login, damaged, foreign, memory]
-    scenarios += [queue_types, product]
+    scenarios += [queue_types, product, indexes, turns]
     {function.__name__: function for function in scenarios}[scenario](*arguments)

@@ -1,6 +1,6 @@
 //! Who consumes from which queue, and whose turn it is. None of this outlives the process.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use amqp_codec::server::{ConsumerId, Reservation};
@@ -14,47 +14,63 @@ pub(super) struct Consumer {
     pub(super) exclusive: bool,
 }
 
+/// Counts consumers in the order of their arrival.
+type Position = u64;
+
+/// The consumers of one queue. One of them can leave without a search through the others.
+#[derive(Default)]
+struct RoundRobin {
+    consumers: BTreeMap<Position, Consumer>,
+    /// The first consumer from here on has the next turn.
+    next: Position,
+}
+
 #[derive(Default)]
 pub(super) struct Consumers {
-    by_queue: BTreeMap<QueueId, VecDeque<Consumer>>,
-    queue_of: BTreeMap<ConsumerId, QueueId>,
+    by_queue: BTreeMap<QueueId, RoundRobin>,
+    by_id: BTreeMap<ConsumerId, (QueueId, Position)>,
+    last_position: Position,
     /// The queues that have gained a message, or a consumer with room.
     woken: BTreeSet<QueueId>,
 }
 
 impl Consumers {
     pub(super) fn add(&mut self, queue: QueueId, consumer: Consumer) {
-        self.queue_of.insert(consumer.id, queue);
-        self.by_queue.entry(queue).or_default().push_back(consumer);
+        self.last_position += 1;
+        self.by_id.insert(consumer.id, (queue, self.last_position));
+        let round: &mut RoundRobin = self.by_queue.entry(queue).or_default();
+        round.consumers.insert(self.last_position, consumer);
         self.wake(queue);
     }
 
     /// Returns the queue, if this was its last consumer.
     pub(super) fn remove(&mut self, id: ConsumerId) -> Option<QueueId> {
-        let queue: QueueId = self.queue_of.remove(&id)?;
-        let consumers: &mut VecDeque<Consumer> = self.by_queue.get_mut(&queue)?;
-        consumers.retain(|consumer| consumer.id != id);
-        if !consumers.is_empty() {
+        let (queue, position) = self.by_id.remove(&id)?;
+        let round: &mut RoundRobin = self.by_queue.get_mut(&queue)?;
+        round.consumers.remove(&position);
+        if !round.consumers.is_empty() {
             return None;
         }
         self.by_queue.remove(&queue);
         Some(queue)
     }
 
-    pub(super) fn remove_all(&mut self, queue: QueueId) -> VecDeque<Consumer> {
-        let consumers: VecDeque<Consumer> = self.by_queue.remove(&queue).unwrap_or_default();
-        for consumer in &consumers {
-            self.queue_of.remove(&consumer.id);
+    pub(super) fn remove_all(&mut self, queue: QueueId) -> Vec<Consumer> {
+        let round: RoundRobin = self.by_queue.remove(&queue).unwrap_or_default();
+        for consumer in round.consumers.values() {
+            self.by_id.remove(&consumer.id);
         }
-        consumers
+        round.consumers.into_values().collect()
     }
 
     pub(super) fn count(&self, queue: QueueId) -> usize {
-        self.by_queue.get(&queue).map_or(0, VecDeque::len)
+        self.by_queue
+            .get(&queue)
+            .map_or(0, |round| round.consumers.len())
     }
 
     pub(super) fn first(&self, queue: QueueId) -> Option<&Consumer> {
-        self.by_queue.get(&queue)?.front()
+        self.by_queue.get(&queue)?.consumers.values().next()
     }
 
     pub(super) fn wake(&mut self, queue: QueueId) {
@@ -62,7 +78,9 @@ impl Consumers {
     }
 
     pub(super) fn wake_queue_of(&mut self, id: ConsumerId) {
-        self.woken.extend(self.queue_of.get(&id));
+        if let Some(&(queue, _)) = self.by_id.get(&id) {
+            self.wake(queue);
+        }
     }
 
     pub(super) fn next_woken(&mut self) -> Option<QueueId> {
@@ -75,11 +93,11 @@ impl Consumers {
         queue: QueueId,
         size: usize,
     ) -> Option<(Arc<Client>, Reservation)> {
-        let consumers: &mut VecDeque<Consumer> = self.by_queue.get_mut(&queue)?;
-        for _ in 0..consumers.len() {
-            consumers.rotate_left(1);
-            let Consumer { client, id, .. } = consumers.back()?;
+        let RoundRobin { consumers, next } = self.by_queue.get_mut(&queue)?;
+        let in_turn = consumers.range(*next..).chain(consumers.range(..*next));
+        for (position, Consumer { client, id, .. }) in in_turn {
             if let Some(room) = client.command(|connection| connection.try_reserve(*id, size)) {
+                *next = position + 1;
                 return Some((Arc::clone(client), room));
             }
         }

@@ -23,6 +23,7 @@ CREATE TABLE IF NOT EXISTS queues (
     -- How many of its entries are ready. The triggers below count them.
     ready       INTEGER NOT NULL DEFAULT 0
 );
+CREATE INDEX IF NOT EXISTS queues_by_owner ON queues (owner);
 
 CREATE TABLE IF NOT EXISTS bindings (
     exchange    BLOB NOT NULL REFERENCES exchanges ON DELETE CASCADE,
@@ -31,6 +32,8 @@ CREATE TABLE IF NOT EXISTS bindings (
     arguments   BLOB NOT NULL,
     PRIMARY KEY (exchange, queue, routing_key, arguments)
 );
+-- SQLite does not index foreign keys by itself, and would read all bindings to delete one queue.
+CREATE INDEX IF NOT EXISTS bindings_by_queue ON bindings (queue);
 
 -- A message is stored once, however many queues it is in.
 CREATE TABLE IF NOT EXISTS messages (
