@@ -161,6 +161,7 @@ mod tests {
             (403, "ACCESS_REFUSED - access to queue 'q' in vhost '/' refused for user 'u' by backend b: Provided JWT token has expired at", Expired),
             (403, "ACCESS_REFUSED - access to queue 'q' in vhost '/' refused for user 'u', backend ldap returned an error: timeout", Unavailable),
             (406, "PRECONDITION_FAILED - inequivalent arg 'durable' for queue 'q' in vhost '/'", Refused),
+            (406, "PRECONDITION_FAILED - stream queue 'q' in vhost '/' does not have a running replica on the local node", Unavailable),
             (503, "COMMAND_INVALID - unknown exchange type 'q'", Refused),
             (506, "RESOURCE_ERROR - queue 'q' in vhost '/' does not have a running local replica", Unavailable),
             (540, "NOT_IMPLEMENTED - basic.get not supported by stream queues queue 'q' in vhost '/'", Refused),

@@ -51,6 +51,8 @@ fn reason(code: ReplyCode, text: &str) -> Reason {
             is_cut: ends(CUT),
         },
 
+        // "... does not have a running replica on the local node". No other 406 begins like this.
+        ReplyCode::PRECONDITION_FAILED if starts("stream queue '") => Reason::QueueDown,
         // LavinMQ has no other sign of a full disk.
         ReplyCode::PRECONDITION_FAILED if starts("Server low on disk space") => Reason::LowOnDisk,
         ReplyCode::PRECONDITION_FAILED if starts("invalid arg 'x-stream-offset'") => {
