@@ -3,7 +3,7 @@
 use amqp_codec::{MethodId, ReplyCode, ShortStr};
 
 use crate::error::reason::{Denial, Reason, Subject};
-use crate::error::{Closed, Error, ErrorKind, Initiator};
+use crate::error::{Closed, Error, ErrorKind, Initiator, Operation};
 
 /// What an error says about the next attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,6 +104,20 @@ pub(super) fn refuses_transient_queues(closed: &Closed) -> bool {
 /// Whether the broker refuses all publishes and new queues until it has more disk space.
 pub(super) fn is_low_on_disk(closed: &Closed) -> bool {
     closed.reason == Reason::LowOnDisk
+}
+
+/// Whether a call has failed as it does while the node of its queue is down. After a node was
+/// killed, RabbitMQ 4.3 takes a minute to say so.
+pub(super) fn is_down_or_silent(error: &Error) -> bool {
+    match error.closed() {
+        Some(closed) => matches!(closed.reason, Reason::QueueDown | Reason::QueueBypassed),
+        None => matches!(
+            error.operation(),
+            Some(Operation::Reply(
+                MethodId::QUEUE_DECLARE | MethodId::BASIC_CONSUME
+            ))
+        ),
+    }
 }
 
 /// Whether the broker confirms messages for the queue, although the queue does not get them.

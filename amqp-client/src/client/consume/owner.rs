@@ -7,7 +7,7 @@ mod stall;
 use std::sync::Arc;
 use std::time::Duration;
 
-use amqp_codec::MethodId;
+use amqp_codec::{MethodId, ShortStr};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -20,7 +20,7 @@ use super::life::Trigger;
 use super::state::ConsumeState;
 use super::stream::Bookmark;
 use crate::client::backoff::{Backoff, pause};
-use crate::client::broker_errors::Verdict;
+use crate::client::broker_errors::{Verdict, is_down_or_silent};
 use crate::client::event::ClientEvent;
 use crate::client::session::connections::Route;
 use crate::client::session::links::Session;
@@ -276,6 +276,7 @@ impl Owner {
                 _ = self.pool.connection.closed() => false,
             };
             let session = self.choose_connection(until).await;
+            let name: Option<ShortStr<'static>> = shared.topology.server_named(&queue).flatten();
             let started = self.resume(None).await;
             if let Ok(source) = &started {
                 self.feed.accept(source);
@@ -300,6 +301,11 @@ impl Owner {
             // A queue that vanishes as soon as it is declared must not cause a loop without delays.
             if Verdict::of(&error) == Verdict::Gone && !was_declared {
                 shared.topology.check(&key);
+            } else if let Some(name) = name
+                && is_down_or_silent(&error)
+                && self.pool.connection.blocked().is_none()
+            {
+                shared.topology.replace(&key, &name);
             }
             shared.options.report(ClientEvent::NotConsuming {
                 queue: queue.clone(),

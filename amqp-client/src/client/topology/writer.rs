@@ -229,6 +229,12 @@ impl Writer {
         is_coming
     }
 
+    /// Replaces a server-named auto-delete queue that is down, if it still has this name.
+    pub(in crate::client) fn replace(&self, queue: &Key, name: &ShortStr<'static>) {
+        self.update(|plan, _| plan.replace(queue, name));
+        self.work.notify_one();
+    }
+
     /// Like [`repaired`](Self::repaired), for an exchange or queue.
     pub(in crate::client) async fn healed(&self, key: &Key) {
         let never = Instant::now() + NEVER;

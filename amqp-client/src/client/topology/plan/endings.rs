@@ -8,7 +8,8 @@ use tokio::time::Instant;
 
 use super::{Action, Effect, Link, Plan, Step};
 use crate::client::broker_errors::{
-    Verdict, bypasses_queue, gone_kinds, may_have_caused, refuses_transient_queues,
+    Verdict, bypasses_queue, gone_kinds, is_down_or_silent, may_have_caused,
+    refuses_transient_queues,
 };
 use crate::client::event::{ClientEvent, NotDeclared};
 use crate::client::topology::job::Ending;
@@ -130,6 +131,7 @@ impl Plan {
         if let Some(repair) = self.repair_ends(id, &error) {
             return self.link.order.follow(id, repair);
         }
+        let is_lost: bool = self.restores_replaceable(id) && is_down_or_silent(&error);
         let Some(step) = self.steps.get_mut(&id) else {
             return;
         };
@@ -153,7 +155,7 @@ impl Plan {
             return self.again(id, |_| {});
         }
         let node = self.record.get_mut(&step.key);
-        if verdict == Verdict::Gone
+        if (verdict == Verdict::Gone || is_lost)
             && step.item.is_server_named()
             && node.is_some_and(|node| node.name.take().is_some())
         {

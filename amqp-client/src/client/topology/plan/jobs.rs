@@ -179,7 +179,10 @@ impl Plan {
             earlier: items,
             on_spare: step.is_on_spare(),
             // The client is not ready before the restoration has ended.
-            within: self.deadline / if id < FIRST_CALL { 2 } else { 1 },
+            within: match self.restores_replaceable(id) {
+                true => HANGING.min(self.deadline / 2),
+                false => self.deadline / if id < FIRST_CALL { 2 } else { 1 },
+            },
         };
         let running = Running {
             steps,
