@@ -120,6 +120,11 @@ pub(super) fn is_down_or_silent(error: &Error) -> bool {
     }
 }
 
+/// Whether the queue or exchange exists with other arguments.
+pub(super) fn differs(closed: &Closed) -> bool {
+    matches!(closed.reason, Reason::ArgumentDiffers(_))
+}
+
 /// Whether the broker confirms messages for the queue, although the queue does not get them.
 pub(super) fn bypasses_queue(closed: &Closed) -> bool {
     closed.reason == Reason::QueueBypassed

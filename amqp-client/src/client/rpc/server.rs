@@ -13,6 +13,7 @@ use crate::api::Consume;
 use crate::client::consume::delivery::Delivery;
 use crate::client::publish::failure::FailureReason;
 use crate::client::publish::publisher::Publisher;
+use crate::client::topology::description::Topology;
 use crate::client::worker::existing::{self, Presence};
 use crate::client::worker::handling::{self, Handling};
 use crate::client::worker::obstacles::Obstacle;
@@ -120,7 +121,9 @@ impl Server {
         let queue = QueueDeclare::new(&handling.queue)
             .durable()
             .expires(QUEUE_EXPIRES);
-        if let Presence::Missing(refusal) = existing::declare(&client.consume, queue).await? {
+        if let Presence::Missing(refusal) =
+            existing::declare(&client.consume, queue, Topology::queue_of_any_kind).await?
+        {
             return Err(existing::missing(
                 refusal,
                 "check the name, or have it made",

@@ -55,6 +55,8 @@ pub(in crate::client) enum Item {
         /// The name of the queue in this client.
         local: ShortStr<'static>,
         declare: QueueDeclare,
+        /// Whether a queue of this name with other arguments counts as restored.
+        may_differ: bool,
     },
     Binding(Binding),
 }
@@ -115,7 +117,21 @@ impl Topology {
     /// Adds a queue. To let the server choose the name, use [`server_named_queue`](Self::server_named_queue).
     pub fn queue(self, declare: QueueDeclare) -> Self {
         let local = declare.method.queue.clone();
-        self.with(Item::Queue { local, declare })
+        self.with(Item::Queue {
+            local,
+            declare,
+            may_differ: false,
+        })
+    }
+
+    /// Adds a queue that others may later replace with one that has other arguments.
+    pub(in crate::client) fn queue_of_any_kind(self, declare: QueueDeclare) -> Self {
+        let local: ShortStr<'static> = declare.method.queue.clone();
+        self.with(Item::Queue {
+            local,
+            declare,
+            may_differ: true,
+        })
     }
 
     /// Adds a server-named queue. `local` is its name within this client. The name in `declare` is ignored.
@@ -128,7 +144,11 @@ impl Topology {
         let local: String = local.into();
         let local: ShortStr<'static> = declare.first_error.name("local name", local);
         declare.method.queue = ShortStr::EMPTY;
-        self.with(Item::Queue { local, declare })
+        self.with(Item::Queue {
+            local,
+            declare,
+            may_differ: false,
+        })
     }
 
     /// Adds a binding.
@@ -182,9 +202,10 @@ impl Item {
     pub(super) fn passive(&self) -> Option<Item> {
         match self {
             Item::Exchange(declare) => Some(Item::Exchange(declare.clone().passive())),
-            Item::Queue { local, declare } => Some(Item::Queue {
+            Item::Queue { local, declare, .. } => Some(Item::Queue {
                 local: local.clone(),
                 declare: declare.clone().passive(),
+                may_differ: false,
             }),
             Item::Binding(_) => None,
         }
@@ -205,6 +226,10 @@ impl Item {
             Item::Queue { declare, .. } => declare.method.passive,
             Item::Binding(_) => false,
         }
+    }
+
+    pub(super) fn may_differ(&self) -> bool {
+        matches!(self, Item::Queue { may_differ, .. } if *may_differ)
     }
 
     pub(super) fn is_stream(&self) -> bool {

@@ -25,13 +25,15 @@ pub(in crate::client) enum Presence {
 }
 
 /// Declares a queue. If the user may not, or the queue has other arguments, finds out whether it exists.
+/// `add` decides how the topology records it.
 pub(in crate::client) async fn declare(
     client: &ConsumeState,
     queue: QueueDeclare,
+    add: fn(Topology, QueueDeclare) -> Topology,
 ) -> Result<Presence, Error> {
     let refusal = match client
         .topology
-        .declare(Topology::new().queue(queue.clone()))
+        .declare(add(Topology::new(), queue.clone()))
         .await
     {
         Ok(()) => return Ok(Presence::Declared),

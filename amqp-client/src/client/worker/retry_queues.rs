@@ -151,7 +151,7 @@ impl Places {
         client: &ConsumeState,
         declare: QueueDeclare,
     ) -> Result<Presence, Error> {
-        let presence = existing::declare(client, declare.clone()).await?;
+        let presence = existing::declare(client, declare.clone(), Topology::queue).await?;
         if let Presence::Declared = presence {
             self.declared = std::mem::take(&mut self.declared).queue(declare);
         }

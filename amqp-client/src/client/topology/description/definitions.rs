@@ -276,7 +276,12 @@ impl Queue {
         declare.method.durable = self.durable.unwrap_or(true);
         declare.method.auto_delete = self.auto_delete.unwrap_or(false);
         let local = declare.method.queue.clone();
-        (!is_reserved(&self.name)).then_some((self.vhost, Item::Queue { local, declare }))
+        let queue = Item::Queue {
+            local,
+            declare,
+            may_differ: false,
+        };
+        (!is_reserved(&self.name)).then_some((self.vhost, queue))
     }
 }
 

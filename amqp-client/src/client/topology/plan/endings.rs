@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::{Action, Effect, Link, Plan, Step};
 use crate::client::broker_errors::{
-    Verdict, bypasses_queue, gone_kinds, is_down_or_silent, may_have_caused,
+    Verdict, bypasses_queue, differs, gone_kinds, is_down_or_silent, may_have_caused,
     refuses_transient_queues,
 };
 use crate::client::event::{ClientEvent, NotDeclared};
@@ -135,6 +135,9 @@ impl Plan {
         let Some(step) = self.steps.get_mut(&id) else {
             return;
         };
+        if step.call.is_none() && step.item.may_differ() && error.closed().is_some_and(differs) {
+            return self.succeed(id, None, now);
+        }
         let (mut verdict, kind) = (Verdict::of(&error), error.kind());
         if step.is_trial && kind == ErrorKind::ChannelClosed {
             // Only the connection that owns an exclusive queue can use it.

@@ -133,7 +133,11 @@ impl Plan {
                 if step.item.is_server_named() =>
             {
                 let (local, declare) = (local.clone(), QueueDeclare::new(name).passive());
-                Arc::new(Item::Queue { local, declare })
+                Arc::new(Item::Queue {
+                    local,
+                    declare,
+                    may_differ: false,
+                })
             }
             (Action::Declare, Item::Queue { .. }, _) => step.item.clone(),
             (_, item, Some(name)) => Arc::new(item.with_queue_name(name)),
