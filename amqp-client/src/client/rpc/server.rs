@@ -10,10 +10,12 @@ use tracing::Instrument;
 
 use super::requester::REQUEST_FAILED;
 use crate::api::Consume;
+use crate::client::broker_errors::is_down_or_silent;
 use crate::client::consume::delivery::Delivery;
 use crate::client::publish::failure::FailureReason;
 use crate::client::publish::publisher::Publisher;
 use crate::client::topology::description::Topology;
+use crate::client::topology::undeclared::TopologyError;
 use crate::client::worker::existing::{self, Presence};
 use crate::client::worker::handling::{self, Handling};
 use crate::client::worker::obstacles::Obstacle;
@@ -41,7 +43,7 @@ const QUEUE_EXPIRES: Duration = Duration::from_secs(60);
 /// The server declares its queue. The broker deletes the queue when no server has consumed from it for a minute. During
 /// that minute, requests wait in the queue, so a restarted server can still answer them. Once the queue is deleted,
 /// requests fail immediately. If the queue exists with other arguments, or the user may not declare it, the server uses
-/// it as it is.
+/// it as it is. On a cluster, [make it a quorum queue](crate::guide::requests#the-servers-queue).
 ///
 /// ```no_run
 /// use std::sync::Arc;
@@ -121,8 +123,9 @@ impl Server {
         let queue = QueueDeclare::new(&handling.queue)
             .durable()
             .expires(QUEUE_EXPIRES);
+        let declared = existing::declare(&client.consume, queue, Topology::queue_of_any_kind).await;
         if let Presence::Missing(refusal) =
-            existing::declare(&client.consume, queue, Topology::queue_of_any_kind).await?
+            declared.map_err(|error| with_remedy(error, &handling.queue))?
         {
             return Err(existing::missing(
                 refusal,
@@ -150,6 +153,18 @@ impl Server {
         let tasks = (handling.concurrency, Door::default());
         handling::each(&client, consume, tasks, handle, stop).await
     }
+}
+
+/// Adds what helps to the error for a queue that is down.
+fn with_remedy(error: TopologyError, queue: &str) -> Error {
+    if !existing::cause(&error).is_some_and(is_down_or_silent) {
+        return error.into();
+    }
+    let text: String = format!(
+        "{error} (a classic queue is unavailable while its node is down: on a cluster, \
+         declare {queue:?} as a quorum queue in the client's topology)"
+    );
+    Error::from(error).reworded(text, None)
 }
 
 struct Replies {

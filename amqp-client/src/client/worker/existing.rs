@@ -1,9 +1,12 @@
 //! Gets a worker or a server its queues, whether the client declares them or an operator has.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use amqp_codec::{MethodId, ShortStr};
+use tokio::time::sleep;
 
+use crate::client::backoff::Backoff;
 use crate::client::broker_errors::Verdict;
 use crate::client::consume::state::ConsumeState;
 use crate::client::consume::stream;
@@ -12,7 +15,11 @@ use crate::client::session::pool::Pool;
 use crate::client::topology::description::Topology;
 use crate::client::topology::undeclared::TopologyError;
 use crate::declare::QueueDeclare;
-use crate::error::Error;
+use crate::error::{Chain, Error};
+
+/// How long a queue for failed messages may hold up a worker's other messages. After its node was
+/// killed, RabbitMQ 4.3 does not answer for a minute.
+pub(super) const PATIENCE: Duration = Duration::from_secs(1);
 
 /// What became of a declaration.
 pub(in crate::client) enum Presence {
@@ -30,7 +37,7 @@ pub(in crate::client) async fn declare(
     client: &ConsumeState,
     queue: QueueDeclare,
     add: fn(Topology, QueueDeclare) -> Topology,
-) -> Result<Presence, Error> {
+) -> Result<Presence, TopologyError> {
     let refusal = match client
         .topology
         .declare(add(Topology::new(), queue.clone()))
@@ -39,14 +46,42 @@ pub(in crate::client) async fn declare(
         Ok(()) => return Ok(Presence::Declared),
         Err(TopologyError::Parts(mut parts)) => match parts.pop_if(|it| is_refusal(&it.error)) {
             Some(refusal) => refusal,
-            None => return Err(TopologyError::Parts(parts).into()),
+            None => return Err(TopologyError::Parts(parts)),
         },
-        Err(error) => return Err(error.into()),
+        Err(error) => return Err(error),
     };
     match check(client, queue).await {
         Ok(()) => Ok(Presence::Foreign(refusal)),
         Err(error) if Verdict::of(&error) == Verdict::Gone => Ok(Presence::Missing(refusal)),
-        Err(error) => Err(error),
+        Err(error) => Err(TopologyError::Connection(error)),
+    }
+}
+
+/// Like [`declare`], but tries again for as long as the queue or the broker is unavailable.
+pub(super) async fn declare_patiently(
+    client: &ConsumeState,
+    queue: &QueueDeclare,
+    add: fn(Topology, QueueDeclare) -> Topology,
+) -> Result<Presence, Error> {
+    let may_pass =
+        |error: &Error| matches!(Verdict::of(error), Verdict::Unavailable | Verdict::Expired);
+    let mut backoff = Backoff::steady();
+    loop {
+        match declare(client, queue.clone(), add).await {
+            Err(error) if cause(&error).is_some_and(may_pass) => {
+                tracing::warn!(error = %Chain(&error), "a queue for failed messages is unavailable");
+                sleep(backoff.next()).await;
+            }
+            result => return Ok(result?),
+        }
+    }
+}
+
+/// Why [`declare`] has failed.
+pub(in crate::client) fn cause(error: &TopologyError) -> Option<&Error> {
+    match error {
+        TopologyError::Parts(parts) => parts.first().map(|part| &part.error),
+        TopologyError::Connection(error) => Some(error),
     }
 }
 

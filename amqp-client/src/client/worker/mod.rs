@@ -1,6 +1,7 @@
 //! Handles several messages of a queue concurrently, with retries. If the last retry fails, the worker *parks* the
 //! message, which means that it moves the message to a separate queue for manual inspection.
 
+mod detour;
 pub(super) mod existing;
 pub(super) mod failure;
 pub(super) mod handling;
@@ -17,17 +18,21 @@ pub(super) mod waiting_room;
 
 use std::fmt::Display;
 use std::hash::Hash;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_codec::MethodId;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 use tracing::Instrument;
 
+use self::detour::Detour;
 use self::handling::Handling;
 use self::key_order::{KeyOf, Turns};
 use self::retries::Failures;
 use self::retry_queues::{Places, Schedule};
+use self::room::Room;
 use self::state::WorkerState;
 use self::waiting_room::WaitingRoom;
 use super::consume::delivery::Delivery;
@@ -35,7 +40,7 @@ use super::consume::state::ConsumeState;
 use super::session::pool::Pool;
 use crate::api::Consume;
 use crate::declare::QueueDeclare;
-use crate::error::{Error, ErrorKind, OneLine};
+use crate::error::{Error, OneLine};
 use crate::proto::{Behaviour, STREAM_OFFSET};
 
 /// Handles the messages of a queue. Returned by [`Client::worker`](crate::client::Client::worker).
@@ -86,6 +91,7 @@ pub struct Worker {
     /// `None` is the default.
     schedule: Option<Schedule>,
     dead_letters: bool,
+    parks_in_quorum: bool,
     key_of: Option<KeyOf>,
 }
 
@@ -96,6 +102,7 @@ impl Worker {
             handling: Handling::new(queue),
             schedule: None,
             dead_letters: false,
+            parks_in_quorum: false,
             key_of: None,
         }
     }
@@ -158,6 +165,18 @@ impl Worker {
         self
     }
 
+    /// Creates `NAME.parked` as a quorum queue, which stays available while one node of a cluster
+    /// is down. A queue that exists stays in use, whatever its type. By default, and on brokers
+    /// other than RabbitMQ, the queue gets the default type of its virtual host.
+    ///
+    /// Its delivery limit is a million, so that listing its messages does not drop them. **A policy
+    /// with a lower `delivery-limit` overrides that.** See the
+    /// [guide](crate::guide::retries#on-a-cluster).
+    pub fn quorum_parked_queue(mut self) -> Self {
+        self.parks_in_quorum = true;
+        self
+    }
+
     /// Handles the messages that have the same key one after the other, in the order of their delivery. A retry that
     /// waits in a queue [leaves that order](crate::guide::retries#order).
     ///
@@ -178,7 +197,8 @@ impl Worker {
     /// # Errors
     /// Fails if an option is invalid, if the queue is missing, server-named or cannot be consumed from, if a queue for
     /// failed messages is missing and cannot be declared, or if the broker has refused the consumer for
-    /// [too long](crate::client::ClientOptions::give_up_consuming).
+    /// [too long](crate::client::ClientOptions::give_up_consuming). A queue for failed messages that
+    /// is [only down](crate::guide::retries#on-a-cluster) is no error.
     ///
     /// # Cancel safety
     /// Dropping the future stops the handlers. The broker redelivers the messages that were being handled.
@@ -196,6 +216,7 @@ impl Worker {
             handling,
             schedule,
             dead_letters,
+            parks_in_quorum,
             key_of,
         } = self;
         let consume = handling.consume()?;
@@ -213,29 +234,46 @@ impl Worker {
         let places = match dead_letters && broker.dead_letters {
             true => None,
             false => {
-                let in_queues: Option<&Schedule> = broker.keeps_dead_letters.then_some(&schedule);
-                Some(places(&client.consume, &handling.queue, &consume, in_queues).await?)
+                check_queue(&client.consume, &handling.queue, &consume).await?;
+                Some(Places::new(
+                    &handling.queue,
+                    parks_in_quorum && broker.keeps_dead_letters,
+                ))
             }
         };
+        let drops_head: bool = Room::of(client.consume.topology.facts(&reading.1)).is_some();
         // A retry that keeps its place in an order also keeps its handler.
         let (waiting_room, door) =
             (!broker.keeps_dead_letters && !dead_letters && key_of.is_none())
                 .then(|| WaitingRoom::new(broker, consume.prefetch))
                 .unzip();
         let (stopped, running) = mpsc::channel(1);
-        let stop = async move {
-            stop.await;
-            drop(running);
-        };
         let failures = Arc::new(Failures {
             client: client.clone(),
             publisher: client.publisher.clone().on_second_connection(),
+            detour: (broker.keeps_dead_letters && !drops_head)
+                .then(|| Detour::new(&handling.queue)),
             queue: handling.queue,
             schedule,
             places,
             waiting_room,
             stopped,
         });
+        let mut declaring = pin!(declare_places(failures.clone(), consume.clone(), broker));
+        // Only failed messages need these queues, so the others do not wait for one that is down.
+        let declared: Option<()> = timeout(existing::PATIENCE, &mut declaring)
+            .await
+            .ok()
+            .transpose()?;
+        let mut refusal: Option<Error> = None;
+        let stop = async {
+            tokio::select! {
+                biased;
+                () = stop => {}
+                Err(error) = declaring, if declared.is_none() => refusal = Some(error),
+            }
+            drop(running);
+        };
         let tasks = match key_of {
             Some(_) => handling.concurrency.max(consume.prefetch),
             None => handling.concurrency,
@@ -268,37 +306,37 @@ impl Worker {
             handle,
             stop,
         )
-        .await
+        .await?;
+        refusal.map_or(Ok(()), Err)
     }
 }
 
-/// Declares or finds the queues for the failed messages of `queue`. Without a `schedule`, no retry waits in a queue.
-async fn places(
-    client: &ConsumeState,
-    queue: &str,
-    consume: &Consume,
-    schedule: Option<&Schedule>,
-) -> Result<Places, Error> {
+/// Fails unless `queue` can have queues for its failed messages.
+async fn check_queue(client: &ConsumeState, queue: &str, consume: &Consume) -> Result<(), Error> {
     let (topology, name) = (&client.topology, &consume.method.queue);
     if topology.server_named(name).is_some() {
         let error = "a worker cannot handle a queue that the server names";
         return Err(Error::other(error));
     }
     // A misspelled name must leave no queues behind.
-    existing::check(client, QueueDeclare::new(queue)).await?;
-    let is_stream = topology.facts(name).is_stream == Some(true)
+    existing::check(client, QueueDeclare::new(queue)).await
+}
+
+/// Declares or finds the queues for failed messages.
+async fn declare_places(
+    failures: Arc<Failures>,
+    consume: Consume,
+    broker: Behaviour,
+) -> Result<(), Error> {
+    let Some(places) = &failures.places else {
+        return Ok(());
+    };
+    let client: &ConsumeState = &failures.client.consume;
+    let is_stream: bool = client.topology.facts(&consume.method.queue).is_stream == Some(true)
         || consume.method.arguments.contains_key(STREAM_OFFSET);
-    let schedule: Option<&Schedule> = schedule.filter(|it| it.retries > 0 && !is_stream);
-    match Places::new(client, queue, schedule).await {
-        // A stream needs no retry queue.
-        Err(error)
-            if error.kind() == ErrorKind::Other
-                && existing::is_stream(client, name).await? == Some(true) =>
-        {
-            Places::new(client, queue, None).await
-        }
-        places => places,
-    }
+    let in_queues: bool = broker.keeps_dead_letters && failures.schedule.retries > 0 && !is_stream;
+    let schedule: Option<&Schedule> = in_queues.then_some(&failures.schedule);
+    places.declare(client, &failures.queue, schedule).await
 }
 
 async fn process<H, F, E>(
@@ -312,6 +350,10 @@ async fn process<H, F, E>(
     E: Display + Send + 'static,
 {
     let mut retried = failures.earlier_failures(delivery);
+    if retried > 0 && Box::pin(failures.parks_unhandled(delivery, retried)).await {
+        delivery.ack();
+        return;
+    }
     loop {
         delivery.set_attempt(retried.saturating_add(1).try_into().unwrap_or(u32::MAX));
         let Err(failed) = handling::run(handle, delivery, time_limit).await else {

@@ -3,14 +3,15 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use amqp_codec::Table;
 use amqp_codec::basic::Properties;
+use amqp_codec::{Table, Value};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use super::detour::{self, Detour};
 use super::failure::Failed;
 use super::obstacles::Obstacle;
-use super::retry_queues::{Place, Places, Schedule};
+use super::retry_queues::{Place, Places, RetryQueues, Schedule};
 use super::route;
 use super::state::WorkerState;
 use super::waiting_room::WaitingRoom;
@@ -38,6 +39,8 @@ pub(super) struct Failures {
     pub(super) schedule: Schedule,
     /// `None` if failed messages are left to the queue's dead-letter exchange.
     pub(super) places: Option<Places>,
+    /// `None` if a message that comes back to the queue could be dropped, or push out another.
+    pub(super) detour: Option<Detour>,
     /// For a broker whose queues cannot keep a retry.
     pub(super) waiting_room: Option<WaitingRoom>,
     /// The stop signal. Its receiver is dropped when the worker must stop.
@@ -67,6 +70,19 @@ impl Failures {
                 .find(|it| it.queue == self.queue && it.reason == "rejected")
                 .map_or(0, |it| it.count.try_into().unwrap_or(i64::MAX)),
         }
+    }
+
+    /// Parks a message that has come back from the detour. Returns `false` for any other.
+    pub(super) async fn parks_unhandled(&self, delivery: &Delivery, failures: i64) -> bool {
+        let is_back: bool = detour::was_taken_by(delivery, &self.queue);
+        let Some(places) = self.places.as_ref().filter(|_| is_back) else {
+            return false;
+        };
+        let header: Option<Value<'_>> = delivery.header(ERROR);
+        let error: &str = header.as_ref().and_then(Value::as_str).unwrap_or_default();
+        self.move_to(places, delivery, None, error, failures - 1)
+            .await;
+        true
     }
 
     /// Deals with the failure of a message that has had `retried` retries. Returns `true` if the handler is to get the
@@ -136,6 +152,17 @@ impl Failures {
         timeout(delay, self.stopped.closed()).await.is_err()
     }
 
+    /// Waits until the retry queues are declared. Returns `None` if the worker stops first.
+    async fn retry_queues<'p>(&self, places: &'p Places) -> Option<&'p RetryQueues> {
+        let mut backoff = Backoff::quick();
+        let mut _obstacle: Option<Obstacle> = None;
+        while places.retries().is_none() && self.pause(backoff.next()).await {
+            let why: String = format!("the worker of {:?} waits for its retry queues", self.queue);
+            _obstacle = Some(self.client.obstacles.report(why));
+        }
+        places.retries()
+    }
+
     /// Publishes a copy to a retry queue or, without a `delay`, to the queue for parked messages.
     async fn move_to(
         &self,
@@ -145,18 +172,34 @@ impl Failures {
         error: &str,
         retried: i64,
     ) {
-        let (queues, message) = match delivery.headers() {
+        let (queues, detour): (Vec<Place<'_>>, Option<&Detour>) = match delay {
+            Some(delay) => match self.retry_queues(places).await {
+                Some(retries) => (retries.for_retry(delay), None),
+                None => return delivery.give_up(),
+            },
+            None if delivery.offset_in_stream().is_some() => (vec![places.parked()], None),
+            None => (vec![places.parked()], self.detour.as_ref()),
+        };
+        let (queues, detour, message) = match delivery.headers() {
             Ok(headers) => (
-                delay.map_or_else(|| vec![places.parked()], |delay| places.for_retry(delay)),
+                queues,
+                detour,
                 route::record(copy(delivery, Some(headers)), delivery)
                     .header(RETRIES, retried.saturating_add(1)),
             ),
-            Err(cause) => (vec![places.parked()], without_headers(delivery, &cause)),
+            Err(cause) => (
+                vec![places.parked()],
+                None,
+                without_headers(delivery, &cause),
+            ),
         };
-        let publish = async || match self.publish(places, &queues, message.clone(), error).await {
+        let publish = async || match self
+            .publish(places, &queues, detour, message.clone(), error)
+            .await
+        {
             Err(failure) if is_unsendable(&failure.reason) => {
                 let stripped = without_headers(delivery, &failure);
-                (self.publish(places, &[places.parked()], stripped, error)).await
+                (self.publish(places, &[places.parked()], None, stripped, error)).await
             }
             result => result,
         };
@@ -187,16 +230,17 @@ impl Failures {
         &self,
         places: &Places,
         queues: &[Place<'_>],
+        detour: Option<&Detour>,
         message: Message,
         error: &str,
     ) -> Result<Published, PublishFailure> {
         let start: String = error.chars().take(MAX_ERROR).collect();
         match self
-            .send(places, queues, message.clone().header(ERROR, start))
+            .send(places, queues, detour, message.clone().header(ERROR, start))
             .await
         {
             Err(failure) if matches!(failure.reason, FailureReason::Invalid(_)) => {
-                self.send(places, queues, message.without_header(ERROR))
+                self.send(places, queues, detour, message.without_header(ERROR))
                     .await
             }
             result => result,
@@ -208,13 +252,22 @@ impl Failures {
         &self,
         places: &Places,
         queues: &[Place<'_>],
+        detour: Option<&Detour>,
         message: Message,
     ) -> Result<Published, PublishFailure> {
         let mut queues = queues.iter().peekable();
         let failure = loop {
             let (queue, ttl) = queues.next().copied().unwrap_or(places.parked());
             let message = ttl.into_iter().fold(message.clone(), Message::ttl);
-            match self.publisher.publish("", queue, message).await {
+            let result: Result<Published, PublishFailure> = match detour {
+                Some(detour) => {
+                    detour
+                        .park(&self.client.consume, &self.publisher, message)
+                        .await
+                }
+                None => self.publisher.publish("", queue, message).await,
+            };
+            match result {
                 Err(failure) if matches!(failure.reason, FailureReason::Unroutable { .. }) => {
                     if queues.peek().is_none() {
                         break failure;
@@ -223,13 +276,7 @@ impl Failures {
                 result => return result,
             }
         };
-        if let Err(error) = self
-            .client
-            .consume
-            .topology
-            .declare(places.declared.clone())
-            .await
-        {
+        if let Err(error) = self.client.consume.topology.declare(places.own()).await {
             tracing::warn!(%error, "the queues for failed messages are missing");
             return Err(failure);
         }

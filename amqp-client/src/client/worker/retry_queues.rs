@@ -4,18 +4,25 @@
 //! so on. There the delay is the time to live of the message, so that it can change. `NAME.retry` has its delay as an
 //! argument, and serves a worker with one delay for as long as that argument fits.
 
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+
+use amqp_codec::ShortStr;
 
 use super::existing::{self, Presence};
 use crate::client::consume::state::ConsumeState;
 use crate::client::event::NotDeclared;
 use crate::client::topology::description::Topology;
 use crate::declare::{DeadLetterStrategy, QueueDeclare, QueueOverflow, QueueType};
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::message::MAX_TTL;
 
 /// Each costs a quorum queue.
 const MAX_DELAYS: usize = 20;
+
+/// Each listing can count against the limit. RabbitMQ 3.10 takes -1 for a limit that is exceeded.
+const PARKED_DELIVERY_LIMIT: u32 = 1_000_000;
 
 const REMEDY: &str = "have it made, or use dead_letter_failures";
 
@@ -56,15 +63,23 @@ impl Schedule {
 /// A queue for a copy, and the time to live that the copy needs there.
 pub(super) type Place<'p> = (&'p str, Option<Duration>);
 
-#[derive(Default)]
 pub(super) struct Places {
+    /// Set when the broker has answered for all retry queues.
+    retries: OnceLock<RetryQueues>,
+    parked: String,
+    parks_in_quorum: bool,
+    /// Whether the worker declares the parked queue when it is missing.
+    owns_parked: AtomicBool,
+}
+
+#[derive(Default)]
+pub(super) struct RetryQueues {
     /// The numbered queues that can be used, each with its delay, shortest first.
     numbered: Vec<(Duration, String)>,
     /// `NAME.retry`, if it is used.
     fixed: Option<String>,
-    parked: String,
     /// The queues that the worker has declared itself.
-    pub(super) declared: Topology,
+    declared: Topology,
 }
 
 pub(super) fn parked_name(queue: &str) -> String {
@@ -81,35 +96,93 @@ pub(super) fn belongs_to(queue: &str, other: &str) -> bool {
 }
 
 impl Places {
-    /// Declares or finds the queues. `schedule` is `None` if no retry waits in a queue.
-    pub(super) async fn new(
-        client: &ConsumeState,
-        queue: &str,
-        schedule: Option<&Schedule>,
-    ) -> Result<Self, Error> {
-        let mut places = Places {
+    pub(super) fn new(queue: &str, parks_in_quorum: bool) -> Self {
+        Places {
+            retries: OnceLock::new(),
             parked: parked_name(queue),
-            ..Places::default()
-        };
-        if let Some(schedule) = schedule {
-            places
-                .add_retries(client, queue, &schedule.steps()?)
-                .await?;
-        }
-        let parked = QueueDeclare::new(&places.parked).durable();
-        match places.add(client, parked).await? {
-            Presence::Missing(refusal) => Err(existing::missing(refusal, REMEDY)),
-            Presence::Declared | Presence::Foreign(_) => Ok(places),
+            parks_in_quorum,
+            owns_parked: AtomicBool::new(true),
         }
     }
 
+    /// Declares or finds the queues, and waits for those that are unavailable. `schedule` is `None`
+    /// if no retry waits in a queue.
+    pub(super) async fn declare(
+        &self,
+        client: &ConsumeState,
+        queue: &str,
+        schedule: Option<&Schedule>,
+    ) -> Result<(), Error> {
+        let mut retries = RetryQueues::default();
+        if let Some(schedule) = schedule
+            && let Err(error) = retries.add_retries(client, queue, schedule).await
+        {
+            // A stream needs no retry queue.
+            let name: ShortStr<'static> = QueueDeclare::new(queue).method.queue;
+            if error.kind() != ErrorKind::Other
+                || existing::is_stream(client, &name).await? != Some(true)
+            {
+                return Err(error);
+            }
+        }
+        self.retries.get_or_init(|| retries);
+        let parked: QueueDeclare = self.parked_queue();
+        match existing::declare_patiently(client, &parked, Topology::queue_of_any_kind).await? {
+            Presence::Missing(refusal) => return Err(existing::missing(refusal, REMEDY)),
+            Presence::Foreign(_) if !self.parks_in_quorum => {
+                self.owns_parked.store(false, Ordering::Relaxed)
+            }
+            Presence::Declared | Presence::Foreign(_) => {}
+        }
+        Ok(())
+    }
+
+    fn parked_queue(&self) -> QueueDeclare {
+        let queue = QueueDeclare::new(&self.parked).durable();
+        match self.parks_in_quorum {
+            true => queue
+                .queue_type(QueueType::Quorum)
+                .delivery_limit(PARKED_DELIVERY_LIMIT),
+            false => queue,
+        }
+    }
+
+    /// The queues that the worker declares again when one is missing.
+    pub(super) fn own(&self) -> Topology {
+        let retries: Topology = self
+            .retries()
+            .map(|retries| retries.declared.clone())
+            .unwrap_or_default();
+        match self.owns_parked.load(Ordering::Relaxed) {
+            true => retries.queue_of_any_kind(self.parked_queue()),
+            false => retries,
+        }
+    }
+
+    /// `None` until it is known which of them can be used.
+    pub(super) fn retries(&self) -> Option<&RetryQueues> {
+        self.retries.get()
+    }
+
+    pub(super) fn takes_retries(&self) -> bool {
+        self.retries()
+            .is_none_or(|retries| retries.fixed.is_some() || !retries.numbered.is_empty())
+    }
+
+    pub(super) fn parked(&self) -> Place<'_> {
+        (&self.parked, None)
+    }
+}
+
+impl RetryQueues {
     async fn add_retries(
         &mut self,
         client: &ConsumeState,
         queue: &str,
-        steps: &[Duration],
+        schedule: &Schedule,
     ) -> Result<(), Error> {
-        if let [delay] = steps {
+        let steps: Vec<Duration> = schedule.steps()?;
+        if let [delay] = steps.as_slice() {
             let name = format!("{queue}.retry");
             let declare = retry_queue(&name, queue).message_ttl(*delay);
             let presence = self.add(client, declare).await?;
@@ -151,15 +224,11 @@ impl Places {
         client: &ConsumeState,
         declare: QueueDeclare,
     ) -> Result<Presence, Error> {
-        let presence = existing::declare(client, declare.clone(), Topology::queue).await?;
+        let presence = existing::declare_patiently(client, &declare, Topology::queue).await?;
         if let Presence::Declared = presence {
             self.declared = std::mem::take(&mut self.declared).queue(declare);
         }
         Ok(presence)
-    }
-
-    pub(super) fn takes_retries(&self) -> bool {
-        self.fixed.is_some() || !self.numbered.is_empty()
     }
 
     /// The queues in which a retry can wait, best first. A user without rights on them cannot ask which exist.
@@ -170,14 +239,10 @@ impl Places {
         let numbered = numbered.map(|(_, name)| (name.as_str(), Some(delay)));
         numbered.chain(fixed).collect()
     }
-
-    pub(super) fn parked(&self) -> Place<'_> {
-        (&self.parked, None)
-    }
 }
 
 /// With at-least-once dead-lettering, the retry queue keeps a message while the worker's queue is full.
-fn retry_queue(name: &str, queue: &str) -> QueueDeclare {
+pub(super) fn retry_queue(name: &str, queue: &str) -> QueueDeclare {
     QueueDeclare::new(name)
         .durable()
         .queue_type(QueueType::Quorum)

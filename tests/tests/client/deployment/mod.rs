@@ -3,4 +3,5 @@
 mod errors;
 mod handles;
 mod inputs;
+mod outages;
 mod workers;

@@ -164,3 +164,31 @@ async fn a_message_that_waits_for_its_reply_queue_holds_up_no_other() {
     let (published, ()) = tokio::join!(publisher.publish("", "work", message("tea")), server);
     published.unwrap();
 }
+
+/// RabbitMQ 4.3 takes a minute to say that the node of a queue was killed.
+#[tokio::test(start_paused = true)]
+async fn a_silent_auto_delete_queue_is_replaced_after_a_reconnect() {
+    let (client, mut peer, mut servers) = connected().await;
+    let accept = async |peer: &mut Peer<DuplexStream>, queue: ShortStr<'static>| {
+        let (channel, declare) = next_declare(peer).await.unwrap();
+        assert_eq!(declare.queue, "");
+        let ok = queue::DeclareOk {
+            queue,
+            ..Default::default()
+        };
+        peer.send(channel, ok).await;
+    };
+    let topology = Topology::new().server_named_queue("mine", QueueDeclare::new("").auto_delete());
+    let (declared, ()) = tokio::join!(
+        client.declare(topology),
+        accept(&mut peer, short!("amq.gen-1"))
+    );
+    declared.unwrap();
+    let (_subscription, _) = tokio::join!(consume(&client, "mine"), accept_consumer(&mut peer));
+    drop(peer);
+    let mut peer = servers.accept().await;
+    assert_eq!(next_declare(&mut peer).await.unwrap().1.queue, "amq.gen-1");
+    accept(&mut peer, short!("amq.gen-2")).await;
+    let (_, consume) = next_method::<basic::Consume>(&mut peer).await.unwrap();
+    assert_eq!(consume.queue, "amq.gen-2");
+}

@@ -1,0 +1,106 @@
+//! Keeps a worker going while the node of its parked queue is down.
+//!
+//! A message that cannot be parked waits in `NAME.retry.0`, returns to the worker's queue like a
+//! retry, and is then parked without a call of the handler. That queue must not dead-letter straight
+//! to the parked queue: a policy can turn off at-least-once, and each message would then be lost.
+
+use std::time::Duration;
+
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout};
+
+use super::existing::{self, PATIENCE, Presence};
+use super::retry_queues::{parked_name, retry_queue};
+use crate::client::consume::delivery::Delivery;
+use crate::client::consume::state::ConsumeState;
+use crate::client::publish::failure::{FailureReason, PublishFailure, Published};
+use crate::client::publish::publisher::Publisher;
+use crate::client::topology::description::Topology;
+use crate::declare::QueueDeclare;
+use crate::message::Message;
+
+/// How long a message waits, and how long the parked queue counts as down.
+const ROUND: Duration = Duration::from_secs(30);
+
+pub(super) struct Detour {
+    queue: String,
+    /// When the parked queue was last found down, and whether the detour could then be declared.
+    outage: Mutex<Option<(Instant, bool)>>,
+}
+
+fn name(queue: &str) -> String {
+    format!("{queue}.retry.0")
+}
+
+/// Whether a message has come back to `queue` only to be parked.
+pub(super) fn was_taken_by(delivery: &Delivery, queue: &str) -> bool {
+    delivery
+        .deaths()
+        .first()
+        .is_some_and(|death| death.queue == name(queue))
+}
+
+impl Detour {
+    pub(super) fn new(queue: &str) -> Self {
+        Detour {
+            queue: queue.to_owned(),
+            outage: Mutex::new(None),
+        }
+    }
+
+    /// Publishes a message to the parked queue or, if that is down, to the detour.
+    pub(super) async fn park(
+        &self,
+        client: &ConsumeState,
+        publisher: &Publisher,
+        message: Message,
+    ) -> Result<Published, PublishFailure> {
+        let once: Publisher = publisher.clone().attempts(1);
+        let failure: PublishFailure =
+            match once.publish("", parked_name(&self.queue), message).await {
+                Ok(published) => return Ok(published),
+                Err(failure) => failure,
+            };
+        match &failure.reason {
+            // RabbitMQ 3.10 returns a message for a queue that is down.
+            FailureReason::Rejected | FailureReason::Unroutable { .. }
+                if self.is_open(client).await =>
+            {
+                let message: Message = failure.publication.message.ttl(ROUND);
+                publisher.publish("", name(&self.queue), message).await
+            }
+            // The deadline has passed.
+            FailureReason::Unknown(reason) if reason.closed().is_none() => Err(failure),
+            FailureReason::Rejected | FailureReason::Unknown(_) => {
+                publisher.publish_again(*failure.publication).await
+            }
+            FailureReason::Unroutable { .. }
+            | FailureReason::NotSent(_)
+            | FailureReason::Invalid(_) => Err(failure),
+        }
+    }
+
+    /// Declares the detour if the parked queue is down. One that is full or missing answers at once.
+    async fn is_open(&self, client: &ConsumeState) -> bool {
+        let mut outage = self.outage.lock().await;
+        if let Some((found, is_open)) = *outage
+            && found.elapsed() < ROUND
+        {
+            return is_open;
+        }
+        let parked: String = parked_name(&self.queue);
+        let answer = existing::check(client, QueueDeclare::new(&parked));
+        if timeout(PATIENCE, answer).await.is_ok() {
+            return false;
+        }
+        let detour: String = name(&self.queue);
+        let declared =
+            existing::declare(client, retry_queue(&detour, &self.queue), Topology::queue).await;
+        let is_open: bool = matches!(declared, Ok(Presence::Declared));
+        if is_open {
+            tracing::warn!(queue = ?parked, ?detour, "the parked queue is down, so its messages wait in a retry queue");
+        }
+        *outage = Some((Instant::now(), is_open));
+        is_open
+    }
+}
