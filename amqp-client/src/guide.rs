@@ -11,6 +11,7 @@
 //! | run handlers, and retry the messages that fail | [`retries`] |
 //! | send a request to another service, and wait for the reply | [`requests`] |
 //! | survive lost connections, and stop without losing work | [`running`] |
+//! | run on a cluster, and see what the loss of a node does | [`clusters`] |
 //! | read the URI, the topology and tables from configuration | [`configuring`] |
 //! | use TLS, certificates, passwords and tokens | [`security`] |
 //! | use metrics, alerts, health checks and logs | [`observing`] |
@@ -44,7 +45,7 @@ macro_rules! pages {
 
 pages! {
     publishing outbox consuming losses retries requests running security observing testing tuning queues brokers symptoms
-    guarantees channels without_tokio protocol from_lapin from_amqprs
+    guarantees clusters channels without_tokio protocol from_lapin from_amqprs
 }
 
 // The programs on this page need the feature `serde`.

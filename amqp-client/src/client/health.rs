@@ -94,6 +94,10 @@ impl Health {
                 causes.push(NotReady::Connection("the connection has ended".to_owned()));
             }
             State::Connecting => causes.push(no_connection(client, "connecting")),
+            State::Recovering(closed) if client.open_session().is_some() => {
+                let state: String = format!("{closed}; the new one is still being restored");
+                causes.push(no_connection(client, state));
+            }
             State::Recovering(closed) => causes.push(no_connection(client, closed)),
             State::Closed => causes.push(NotReady::Connection(match client.check_runtime() {
                 Ok(()) => "the client is closed".to_owned(),

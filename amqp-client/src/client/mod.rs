@@ -29,12 +29,12 @@
 //! |---|---|---|---|
 //! | the broker nacks a publish | is repeated after a delay; fails with `Rejected` at the deadline | stays valid | continues |
 //! | the broker returns a publish | fails immediately with `Unroutable`, unless [`Publisher::on_unroutable`] reroutes it | stays valid | continues |
-//! | a confirm or an ack takes too long | fails with `Unknown` at the deadline | if its ack is late, the broker closes the channel (RabbitMQ 4.3 cancels the consumer, and only on a quorum queue): see the next two rows | continues after the broker has closed its channel or cancelled its consumer |
+//! | a confirm or an ack takes too long | fails with `Unknown` at the deadline; later ones get a new channel | if its ack is late, the broker closes the channel (RabbitMQ 4.3 cancels the consumer, and only on a quorum queue): see the next two rows | continues after the broker has closed its channel or cancelled its consumer |
 //! | the broker closes a channel | is repeated with the same id, or fails with `Invalid` if it caused the close | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on a new channel |
 //! | the broker cancels a consumer | continues | stays valid, unless its classic queue went down; on RabbitMQ 4.3 it is delivered again, and an ack returns [`Settled::ComesAgain`] | continues when the queue exists |
-//! | a queue is unavailable | to other queues continues; RabbitMQ may close the connection once | is delivered again if the connection closes | backs off, and continues when the queue is back |
+//! | a queue is unavailable | to other queues continues, [unless RabbitMQ stops reading](crate::guide::clusters#what-the-client-cannot-mend); it may also close the connection once | is delivered again if the connection closes | backs off, and continues when the queue is back |
 //! | the connection is lost, or its token expires | is repeated with the same id on the next connection | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on the next connection |
-//! | the broker restarts | is repeated with the same id, after the topology is restored | is delivered again, if the queue is durable and the message persistent | continues after the topology is restored |
+//! | the broker restarts | is repeated with the same id, after its route is restored | is delivered again, if the queue is durable and the message persistent | continues after its queue is restored |
 //! | the broker blocks publishers | waits; fails at the deadline with [`NotSentReason::Blocked`], or with `Unknown` if it was sent before connection.blocked arrived | can be acked, but see below | continues, but see below |
 //! | LavinMQ is low on disk space | waits, as when the broker blocks publishers | stays valid | continues |
 //! | the client closes | is confirmed if it is in flight, and otherwise fails with [`NotSentReason::ClientClosed`] | the client waits until its ack is in effect | ends, and requeues its unread deliveries |

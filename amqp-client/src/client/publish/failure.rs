@@ -54,7 +54,7 @@ pub enum FailureReason {
         /// The broker's reply text.
         text: ShortStr<'static>,
     },
-    /// The broker refused the message (basic.nack), usually because a queue is full or is being deleted.
+    /// The broker refused the message (basic.nack), usually because a queue is full, down or being deleted.
     ///
     /// If the message was routed to several queues, some of them may have accepted it. Each retry can add another copy
     /// to those queues, with the same id. Because such copies may exist, the reason stays `Rejected` even if a later

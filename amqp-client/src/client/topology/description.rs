@@ -162,7 +162,7 @@ impl Topology {
     /// after each reconnect.
     ///
     /// Bindings are neither made nor checked. They only tell the client which messages
-    /// [wait for a stream](crate::guide::guarantees#which-queues-a-confirm-covers) after a restart.
+    /// [go to a stream](crate::guide::guarantees#which-queues-a-confirm-covers).
     pub fn passive(mut self) -> Self {
         for item in std::mem::take(&mut self.items) {
             match item {

@@ -171,7 +171,7 @@ impl Worker {
     ///
     /// Its delivery limit is a million, so that listing its messages does not drop them. **A policy
     /// with a lower `delivery-limit` overrides that.** See the
-    /// [guide](crate::guide::retries#on-a-cluster).
+    /// [guide](crate::guide::clusters#workers).
     pub fn quorum_parked_queue(mut self) -> Self {
         self.parks_in_quorum = true;
         self
@@ -198,7 +198,7 @@ impl Worker {
     /// Fails if an option is invalid, if the queue is missing, server-named or cannot be consumed from, if a queue for
     /// failed messages is missing and cannot be declared, or if the broker has refused the consumer for
     /// [too long](crate::client::ClientOptions::give_up_consuming). A queue for failed messages that
-    /// is [only down](crate::guide::retries#on-a-cluster) is no error.
+    /// is [only down](crate::guide::clusters#workers) is no error.
     ///
     /// # Cancel safety
     /// Dropping the future stops the handlers. The broker redelivers the messages that were being handled.

@@ -141,8 +141,8 @@ impl Publisher {
     /// By default, a nacked message that may have several queues gets 8 attempts, spread over the
     /// deadline. They are at most five minutes apart, so a longer deadline can bring more. Only the
     /// deadline limits any other retries. A message counts as having one queue if it goes to the
-    /// default exchange with one key, or to a direct exchange that the client's topology routes to
-    /// one queue, which is neither exclusive nor auto-delete.
+    /// default exchange with one key, or to a direct exchange where only one binding that
+    /// this client has made matches, and that queue is neither exclusive nor auto-delete.
     ///
     /// Your own limit replaces that rule, and the delays then grow to at most 5 seconds. With
     /// `u32::MAX`, every message is retried in this way until its deadline.
