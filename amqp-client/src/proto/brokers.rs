@@ -62,6 +62,9 @@ pub(crate) struct Behaviour {
     /// served other queues, the stream takes the next messages for duplicates: it confirms them,
     /// and drops them.
     pub(crate) misnumbers_stream_messages: bool,
+    /// If a channel first publishes to a quorum queue while its leader is down, the channel keeps
+    /// asking that node, and nacks each message for the queue.
+    pub(crate) keeps_asking_lost_leader: bool,
 }
 
 impl Default for Behaviour {
@@ -98,6 +101,7 @@ impl Behaviour {
         counts_streams: false,
         streams_ignore_exclusive: true,
         misnumbers_stream_messages: true,
+        keeps_asking_lost_leader: false,
     };
 
     pub(super) fn of(broker: BrokerKind) -> Behaviour {
@@ -127,6 +131,7 @@ impl Behaviour {
                 counts_streams: false,
                 streams_ignore_exclusive: true,
                 misnumbers_stream_messages: major < 4,
+                keeps_asking_lost_leader: (major, minor) < (3, 13),
             },
             BrokerKind::LavinMq => Behaviour {
                 returns_before_ack: true,
@@ -153,6 +158,7 @@ impl Behaviour {
                 counts_streams: true,
                 streams_ignore_exclusive: false,
                 misnumbers_stream_messages: false,
+                keeps_asking_lost_leader: false,
             },
             BrokerKind::Other => Behaviour::CAREFUL,
         }

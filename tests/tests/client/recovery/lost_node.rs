@@ -269,6 +269,44 @@ async fn confirms_that_keep_timing_out_are_reported_once_a_minute() {
     );
 }
 
+async fn rabbitmq(version: &'static str) -> (Client, Server) {
+    let greeting = Greeting {
+        server_properties: table! { "product" => "RabbitMQ", "version" => version },
+        ..Greeting::default()
+    };
+    let (options, mut servers) = scripted();
+    let (client, peer) = tokio::join!(connect(options), servers.accept_as(greeting));
+    (client, Server::new(peer))
+}
+
+#[tokio::test(start_paused = true)]
+async fn before_rabbitmq_3_13_a_channel_that_keeps_nacking_is_replaced() {
+    for (version, is_ordered, channels) in [
+        ("3.10.8", false, 2),
+        ("3.10.8", true, 2),
+        ("3.13.0", false, 1),
+    ] {
+        let (client, mut server) = rabbitmq(version).await;
+        let publisher = client.publisher().when(is_ordered, Publisher::ordered);
+        let mut opened = 0;
+        let publish = publisher.publish("", "q", message(""));
+        let outcome = serve(&mut server, publish, |_, method| {
+            match method {
+                Method::ConfirmSelect(_) => opened += 1,
+                Method::BasicPublish(_) if opened == 1 => return Answer::Nack,
+                _ => {}
+            }
+            Answer::Ok
+        })
+        .await;
+        assert_eq!(
+            (opened, outcome.is_ok()),
+            (channels, channels == 2),
+            "{version}"
+        );
+    }
+}
+
 /// Runs `work` on this version of RabbitMQ. Returns the routing keys that each channel has carried,
 /// and whether the client has warned.
 async fn keys_by_channel(
@@ -277,18 +315,13 @@ async fn keys_by_channel(
     work: impl AsyncFnOnce(Publisher),
 ) -> (Vec<String>, bool) {
     let log = Log::of_this_thread(Level::WARN);
-    let greeting = Greeting {
-        server_properties: table! { "product" => "RabbitMQ", "version" => version },
-        ..Greeting::default()
-    };
-    let (options, mut servers) = scripted();
-    let (client, peer) = tokio::join!(connect(options), servers.accept_as(greeting));
+    let (client, mut server) = rabbitmq(version).await;
     let work = async {
         client.declare(topology).await.unwrap();
         work(client.publisher()).await;
     };
     let mut channels: Vec<(u16, Vec<String>)> = Vec::new();
-    serve(&mut Server::new(peer), work, |channel, method| {
+    serve(&mut server, work, |channel, method| {
         match method {
             Method::ConfirmSelect(_) => channels.push((channel, Vec::new())),
             Method::BasicPublish(publish) => {

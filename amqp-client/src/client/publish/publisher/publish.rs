@@ -205,6 +205,7 @@ impl Publish {
             {
                 lease.discard()
             }
+            Err(FailureReason::Rejected) => lease.note_nack(),
             Err(FailureReason::Unknown(reason)) if reason.closed().is_some() => {
                 lease.discard();
                 neighbours.unconfirmed = lease.status().counts.unknown as usize;

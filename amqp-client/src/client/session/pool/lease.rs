@@ -16,6 +16,10 @@ use crate::client::session::lazy::{Opening, runtime_ended};
 use crate::config::ConfirmOptions;
 use crate::error::Error;
 
+/// About the time in which a quorum queue elects a leader. A full queue nacks too, and must not
+/// cost a channel for each message.
+const ELECTION: Duration = Duration::from_secs(2);
+
 /// Stands for a stream whose channels carry no other messages.
 #[derive(Clone, Copy, PartialEq)]
 pub(in crate::client) struct StreamId(pub(in crate::client) u64);
@@ -32,7 +36,6 @@ pub(in crate::client) struct Lease {
     channel: PublishChannel<ConfirmChannel>,
     usage: Usage,
     pool: Weak<Pool>,
-    since: Instant,
     is_discarded: AtomicBool,
 }
 
@@ -144,7 +147,6 @@ impl Lease {
             channel,
             usage,
             pool,
-            since: Instant::now(),
             is_discarded: AtomicBool::new(false),
         }
     }
@@ -175,9 +177,12 @@ impl Lease {
         self.usage.stream
     }
 
-    /// How long ago the pool has lent the channel.
-    pub(in crate::client) fn age(&self) -> Duration {
-        self.since.elapsed()
+    /// Discards the channel after a nack, if a new one may do better.
+    pub(in crate::client) fn note_nack(&self) {
+        let may_be_stuck = |pool: Arc<Pool>| pool.connection.broker().keeps_asking_lost_leader;
+        if self.age() >= ELECTION && self.pool().is_some_and(may_be_stuck) {
+            self.discard();
+        }
     }
 
     pub(in crate::client) fn is_usable(&self) -> bool {

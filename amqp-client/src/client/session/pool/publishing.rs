@@ -29,6 +29,7 @@ const ERROR_REPORT_TIME: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub(in crate::client) struct PublishChannel<C> {
     channel: C,
+    opened_at: Instant,
     /// The pool counts its channels for publishing by these references.
     registry: Arc<Registry>,
     exchanges: Arc<Exchanges>,
@@ -68,6 +69,7 @@ impl<C> PublishChannel<C> {
     {
         Ok(PublishChannel {
             channel: select(self.channel).await?,
+            opened_at: self.opened_at,
             registry: self.registry,
             exchanges: self.exchanges,
             low_disk: self.low_disk,
@@ -80,6 +82,10 @@ impl<C> PublishChannel<C> {
         if !exchanges.contains(exchange) && exchanges.len() < MAX_EXCHANGES {
             exchanges.insert(exchange.clone());
         }
+    }
+
+    pub(in crate::client) fn age(&self) -> Duration {
+        self.opened_at.elapsed()
     }
 
     /// Notes a confirm or a commit.
@@ -201,6 +207,7 @@ impl Pool {
             registry.records.lock().insert(record.id.number, record);
             Ok(PublishChannel {
                 channel,
+                opened_at: Instant::now(),
                 registry,
                 exchanges,
                 low_disk,
