@@ -283,6 +283,7 @@ impl<P: PublishData> Channel<P> {
             bytes_in_flight: publishes.bytes_in_flight(),
             last: publishes.next_seq().0.saturating_sub(1),
             counts: publishes.counts(),
+            has_later_confirm: publishes.has_later_confirm(),
         })
     }
 

@@ -48,6 +48,8 @@ pub struct ConfirmStatus {
     pub last: u64,
     /// The number of outcomes of each kind.
     pub counts: Counts,
+    /// Whether the broker has confirmed a publish that followed the oldest unconfirmed one.
+    pub(crate) has_later_confirm: bool,
 }
 
 /// Tracks each publish of one channel until the owner has taken its outcome. A publish is either in `open` or in
@@ -143,6 +145,12 @@ impl<P: PublishData> Publishes<P> {
     #[inline]
     pub(crate) fn in_flight(&self) -> usize {
         self.unsettled() + self.late.len()
+    }
+
+    pub(crate) fn has_later_confirm(&self) -> bool {
+        let oldest: Option<u64> = self.late.first().copied().or_else(|| self.open.first());
+        let unconfirmed: usize = self.open.len().saturating_add(self.late.len());
+        oldest.is_some_and(|oldest| self.next_seq().0.saturating_sub(oldest) > unconfirmed as u64)
     }
 
     /// The number of publishes without an outcome.

@@ -248,7 +248,10 @@ impl Publisher {
         }
         let stream: Option<StreamId> = self.client.stream_of(publication);
         let cached = |pool: &Arc<Pool>| pool.cached(&publication.exchange, confirm, stream);
-        self.client.connections.with_publishing_pool(*route, cached)
+        self.client
+            .connections
+            .with_publishing_pool(*route, cached)
+            .filter(|channel| channel.takes(&publication.routing_key))
     }
 
     /// Makes an ordered publisher send no message from `number` on.

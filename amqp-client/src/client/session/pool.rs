@@ -6,6 +6,7 @@ mod gets;
 mod lease;
 mod publishing;
 mod shared;
+mod timeouts;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

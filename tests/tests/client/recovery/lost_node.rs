@@ -239,6 +239,38 @@ async fn a_channel_whose_confirms_time_out_is_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_channel_that_confirms_other_keys_keeps_them_until_the_timeouts_have_ended() {
+    let (client, peer, _servers) = connected().await;
+    let publisher = client.publisher().deadline(Duration::from_secs(3));
+    let publish = |key| publisher.publish("x", key, message(""));
+    let work = async {
+        for pause in [0, 0, 20, 0] {
+            let (_, well) = tokio::join!(biased; publish("sick"), publish("well"));
+            well.unwrap();
+            sleep(Duration::from_secs(pause)).await;
+        }
+    };
+    let (mut opened, mut sick, mut well) = (Vec::new(), Vec::new(), Vec::new());
+    serve(&mut Server::new(peer), work, |channel, method| {
+        let nth = opened.iter().rposition(|number| *number == channel);
+        match method {
+            Method::ConfirmSelect(_) => opened.push(channel),
+            Method::BasicPublish(publish) if publish.routing_key == "well" => well.extend(nth),
+            Method::BasicPublish(_) => {
+                sick.extend(nth);
+                if sick.len() <= 2 {
+                    return Answer::Silence;
+                }
+            }
+            _ => {}
+        }
+        Answer::Ok
+    })
+    .await;
+    assert_eq!((sick, well), (vec![0, 1, 2, 2], vec![0, 0, 0, 2]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn confirms_that_keep_timing_out_are_reported_once_a_minute() {
     let log = Log::of_this_thread(Level::WARN);
     let (options, mut servers) = scripted();

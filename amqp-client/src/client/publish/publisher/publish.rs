@@ -121,7 +121,8 @@ impl Publish {
         let lease = async {
             match placement.window {
                 None => {
-                    pool.shared(&publication.exchange, &options.confirm, stream)
+                    let shared = pool.shared(&publication.exchange, &options.confirm, stream);
+                    pool.or_substitute(shared.await?, &publication.routing_key)
                         .await
                 }
                 // The rest of a late batch would open a channel for each message.
@@ -237,7 +238,7 @@ impl Publish {
         // A message that was sent just before its deadline says nothing about a new channel, and one
         // that waits for a return may have its ack.
         if lease.age() >= options.deadline / 2 && options.confirm.return_wait.is_none() {
-            lease.discard_as_silent();
+            lease.note_timeout(&self.publication().routing_key);
         }
     }
 

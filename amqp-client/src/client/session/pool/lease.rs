@@ -4,12 +4,13 @@
 use std::collections::VecDeque;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::timeouts::Substitute;
 use super::{Pool, PublishChannel, Purpose, SOFT_CHANNEL_LIMIT};
 use crate::api::{Channel, ConfirmChannel};
 use crate::client::session::lazy::{Opening, runtime_ended};
@@ -18,7 +19,7 @@ use crate::error::Error;
 
 /// About the time in which a quorum queue elects a leader. A full queue nacks too, and must not
 /// cost a channel for each message.
-const ELECTION: Duration = Duration::from_secs(2);
+const ELECTION: Duration = Duration::from_millis(500);
 
 /// Stands for a stream whose channels carry no other messages.
 #[derive(Clone, Copy, PartialEq)]
@@ -37,6 +38,7 @@ pub(in crate::client) struct Lease {
     usage: Usage,
     pool: Weak<Pool>,
     is_discarded: AtomicBool,
+    pub(super) substitute: OnceLock<Substitute>,
 }
 
 /// The oldest comes first. Dropping a channel wakes tasks, so that happens outside of the lock.
@@ -86,11 +88,6 @@ impl Pool {
         };
         self.note_opening(leased.as_ref().err());
         leased.inspect(|_| self.note_use())
-    }
-
-    /// Whether a channel was [discarded as silent](Lease::discard_as_silent) this recently.
-    pub(in crate::client) fn was_silent_within(&self, time: Duration) -> bool {
-        self.silent_at.lock().is_some_and(|at| at.elapsed() < time)
     }
 
     /// Whether the connection has a channel that is not idle.
@@ -148,6 +145,7 @@ impl Lease {
             usage,
             pool,
             is_discarded: AtomicBool::new(false),
+            substitute: OnceLock::new(),
         }
     }
 
@@ -162,15 +160,8 @@ impl Lease {
         }
     }
 
-    /// Discards a channel whose confirms time out, unless an alarm explains that. After a partition,
-    /// a channel of RabbitMQ can go on writing to the former leader of a stream for good.
-    pub(in crate::client) fn discard_as_silent(&self) {
-        if let Some(pool) = self.pool()
-            && pool.blocked().is_none()
-        {
-            *pool.silent_at.lock() = Some(Instant::now());
-            self.discard();
-        }
+    pub(super) fn options(&self) -> &ConfirmOptions {
+        &self.usage.options
     }
 
     pub(in crate::client) fn stream(&self) -> Option<StreamId> {

@@ -69,21 +69,6 @@ impl Pool {
         channel.wait().await
     }
 
-    /// Finds the timeouts that no caller has seen, because each has dropped its publish before.
-    pub(in crate::client) fn discard_silent_channels(&self) {
-        let channels: Vec<Opened<Lease>> = {
-            let state = self.shared.0.lock();
-            let all = state.by_exchange.values().flatten();
-            all.filter_map(|shared| shared.channel.opened()).collect()
-        };
-        for channel in channels
-            .iter()
-            .filter(|channel| channel.has_overdue_confirm())
-        {
-            channel.discard_as_silent();
-        }
-    }
-
     /// Closes the shared channels, so that the publishes whose confirms wait behind a stall are
     /// sent again. These channels have no deliveries.
     pub(in crate::client) fn leave_after_stall(&self) {
@@ -102,6 +87,12 @@ impl Pool {
 }
 
 impl SharedChannels {
+    pub(super) fn opened(&self) -> Vec<Opened<Lease>> {
+        let state = self.0.lock();
+        let all = state.by_exchange.values().flatten();
+        all.filter_map(|shared| shared.channel.opened()).collect()
+    }
+
     /// Retires the next channel that fits, and returns it.
     pub(super) fn retire(&self, fits: impl Fn(&Opening<Lease>) -> bool) -> Option<Opening<Lease>> {
         let state: &mut State = &mut self.0.lock();
