@@ -7,6 +7,7 @@ mod endings;
 mod holds;
 mod jobs;
 mod missed;
+mod replacement;
 mod restoration;
 mod returns;
 
@@ -15,7 +16,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use amqp_codec::{MethodId, ShortStr};
+use amqp_codec::MethodId;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -299,31 +300,6 @@ impl Plan {
             Some(_) | None => self.repair(key),
         }
         true
-    }
-
-    /// Whether a new queue may take the place of one that is down, once its consumer has ended. The
-    /// broker deletes an auto-delete queue at that point anyway, so it is not worth waiting for.
-    fn is_replaceable(&self, queue: &Key) -> bool {
-        let node = self.record.get(queue);
-        node.is_some_and(|node| node.name.is_some() && node.item.is_auto_delete())
-            && self.readers.contains_key(queue)
-    }
-
-    /// Whether a step looks for such a queue after a reconnect.
-    fn restores_replaceable(&self, id: Id) -> bool {
-        let step: Option<&Step> = self.steps.get(&id);
-        id < FIRST_CALL && step.is_some_and(|step| self.is_replaceable(&step.key))
-    }
-
-    /// Replaces a server-named auto-delete queue that is down, if it still has this name.
-    pub(super) fn replace(&mut self, queue: &Key, name: &ShortStr<'static>) {
-        if self.is_replaceable(queue)
-            && let Some(node) = self.record.get_mut(queue)
-            && node.name.take_if(|current| current == name).is_some()
-        {
-            self.miss(queue);
-            self.repair(queue);
-        }
     }
 
     /// The items that the broker may lack. Until calls are admitted, only those that have failed.

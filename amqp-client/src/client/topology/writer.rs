@@ -231,7 +231,7 @@ impl Writer {
 
     /// Replaces a server-named auto-delete queue that is down, if it still has this name.
     pub(in crate::client) fn replace(&self, queue: &Key, name: &ShortStr<'static>) {
-        self.update(|plan, _| plan.replace(queue, name));
+        self.update(|plan, now| plan.replace(queue, name, now));
         self.work.notify_one();
     }
 

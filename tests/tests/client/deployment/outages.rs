@@ -253,5 +253,6 @@ async fn a_server_named_queue_that_is_down_is_replaced_only_if_it_is_auto_delete
             .await
             .unwrap();
         assert_eq!(next(&mut subscription).await.body(), b"tea");
+        assert_eq!(queue.ready(), 0, "a queue without a reader is still bound");
     }
 }

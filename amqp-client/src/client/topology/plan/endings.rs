@@ -152,13 +152,18 @@ impl Plan {
         {
             verdict = Verdict::Unavailable;
         }
+        if is_lost {
+            let key: Key = step.key.clone();
+            self.abandon(&key, now);
+            return self.again(id, |_| {});
+        }
         if verdict == Verdict::Gone && step.has_probe {
             let key: Key = step.key.clone();
             self.check(&key);
             return self.again(id, |_| {});
         }
         let node = self.record.get_mut(&step.key);
-        if (verdict == Verdict::Gone || is_lost)
+        if verdict == Verdict::Gone
             && step.item.is_server_named()
             && node.is_some_and(|node| node.name.take().is_some())
         {
