@@ -134,6 +134,33 @@ mod conversations {
         assert_ne!(run(1), run(2));
     }
 
+    /// The sum is that of release aaaa0196.
+    #[test]
+    fn saved_choices_keep_their_meaning() {
+        let mut sum = 0_u32;
+        for number in 0..4 {
+            let (mut client, mut server) = (Peer::client(&seed(number)), Peer::server(&[]));
+            while !client.is_over() {
+                let requests = client.take_output();
+                for byte in &requests {
+                    sum = sum.wrapping_mul(31).wrapping_add(u32::from(*byte));
+                }
+                server.handle_input(&requests);
+                client.handle_input(&server.take_output());
+            }
+        }
+        assert_eq!(sum, 77_305_016);
+    }
+
+    #[test]
+    fn a_header_that_is_cut_short_in_the_transcript_keeps_its_id() {
+        let (client, _) = converse(Peer::client(&seed(1)), Peer::server(&[]));
+        let transcript = client.transcript();
+        let is_cut = |line: &&str| line.starts_with("client") && line.ends_with("xxx");
+        let cut: Vec<_> = transcript.lines().filter(is_cut).collect();
+        assert!(!cut.is_empty() && cut.iter().all(|line| line.contains("message_id=\"m")));
+    }
+
     /// The generated server agrees to everything.
     #[test]
     fn an_ignored_violation_is_a_failure_with_a_transcript() {

@@ -50,6 +50,16 @@ impl Choices {
         usize::from(self.byte()) % count.max(1)
     }
 
+    /// Takes eight bytes.
+    pub(super) fn number(&mut self) -> u64 {
+        u64::from_le_bytes(core::array::from_fn(|_| self.byte()))
+    }
+
+    /// For ranges that one byte does not cover.
+    pub(super) fn up_to(&mut self, most: usize) -> usize {
+        usize::try_from(self.number() % (most as u64 + 1)).unwrap_or(most)
+    }
+
     pub(super) fn one_in(&mut self, count: usize) -> bool {
         self.below(count) == count - 1
     }

@@ -3,11 +3,14 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::choices::Choices;
+use super::choices::{Choices, mix};
 use super::wire::{Wire, name};
 use crate::basic::Properties;
 use crate::frame::FRAME_END;
 use crate::{ContentHeader, Decimal, Frame, Method, ShortStr, Table, Value, short};
+
+/// The delivery mode of a message that survives a restart.
+pub(super) const PERSISTENT: u8 = 2;
 
 /// A method with its content.
 pub(super) struct Message {
@@ -31,6 +34,33 @@ impl Message {
                 true => properties(choices),
                 false => Properties::EMPTY,
             },
+        }
+    }
+
+    /// Makes the message one in which any change shows. `serial` sets it apart from the others.
+    pub(super) fn vary(&mut self, serial: u64, choices: &mut Choices) {
+        let len: usize = match choices.byte() {
+            255 if choices.one_in(16) => (1 << 20) + choices.below(3),
+            254 => choices.up_to(300_000) + 1,
+            248.. => (128 << choices.below(10)) - 1 + choices.below(3),
+            _ => self.body.len(),
+        };
+        // The period is prime, so that no two frames or blocks of a body are equal.
+        let pattern: Vec<u8> = (0..)
+            .flat_map(|index| mix(mix(serial) ^ index).to_le_bytes())
+            .take(len.min(1021))
+            .collect();
+        if !choices.one_in(8) {
+            self.body = pattern.repeat(len.div_ceil(1021));
+            self.body.truncate(len);
+        }
+        if choices.one_in(4) {
+            let properties: &mut Properties<'static> = &mut self.properties;
+            properties.correlation_id = Some(name(format_args!(" Request {serial} ")));
+            properties.content_type = Some(short!("Text/Plain; charset=UTF-8"));
+            properties.timestamp = Some(choices.number() >> 22);
+            properties.priority = choices.one_in(2).then(|| choices.byte() % 10);
+            properties.headers = Some(varied_headers(choices).into());
         }
     }
 
@@ -92,6 +122,32 @@ fn text(choices: &mut Choices) -> ShortStr<'static> {
         short!("größe"),
         name("x".repeat(255)),
     ])
+}
+
+/// Many headers, long ones, and numbers that need all their bits. They take less than 2,000 bytes.
+fn varied_headers(choices: &mut Choices) -> Table<'static> {
+    let mut headers: Vec<(ShortStr<'static>, Value<'static>)> = Vec::new();
+    for index in 0..choices.of([1, 2, 4, 8, 36]) {
+        let prefix: &str = choices.of(["h", "Key_", "x-fuzz-"]);
+        let value: Value<'static> = match choices.below(12) {
+            0 => Value::I64(choices.number().cast_signed()),
+            1 => Value::I32(i32::MIN),
+            2 => Value::U32(u32::MAX),
+            3 => Value::F64(f64::from(choices.byte()) / 7.0),
+            4 => Value::Timestamp(choices.number() >> 22),
+            5 => Value::LongStr(choices.of(["", " Größe\0 "]).into()),
+            6 => Value::LongStr(b"\xff\xfe".into()),
+            _ => value(choices, 0),
+        };
+        headers.push((name(format_args!("{prefix}{index}")), value));
+    }
+    if choices.one_in(8) {
+        headers.push((
+            name("k".repeat(128)),
+            Value::LongStr("v".repeat(1100).into()),
+        ));
+    }
+    headers.into_iter().collect()
 }
 
 fn table(choices: &mut Choices, depth: u8) -> Table<'static> {

@@ -11,6 +11,10 @@
 //! 3. Ask for the [`verdict`](Peer::verdict). A [`Failure`] shows the frames of both sides, and a
 //!    [`Reduction`] makes it short.
 //!
+//! A [`Workload`] is a client whose [`Feature`]s you choose. It can leave out what your broker
+//! lacks, and demand more: whole messages, their order, and no loss when a connection is cut or the
+//! broker restarts.
+//!
 //! # A broker, with cargo-fuzz
 //! ```no_run
 //! # macro_rules! fuzz_target { (|$input:ident: $type:ty| $body:block) => { let _ = |$input: $type| $body; } }
@@ -75,8 +79,8 @@
 //!   commits and rollbacks say.
 //!
 //! The client cannot tell a slow broker from one that has lost something. So it waits, and names
-//! what is missing when you end the stream. It does not check the order of messages, or what
-//! survives a restart. No policy of the broker may drop its messages.
+//! what is missing when you end the stream. No policy of the broker may drop its messages.
+//! [`Feature`] describes the further checks of a workload.
 
 #![expect(
     clippy::arithmetic_side_effects,
@@ -85,16 +89,22 @@
 
 mod choices;
 mod client;
+mod feature;
 mod message;
+mod network;
 mod peer;
 mod reduction;
 mod referee;
 mod server;
 mod violation;
 mod wire;
+mod workload;
 
 pub use choices::seed;
+pub use feature::Feature;
+pub use network::Action;
 pub use peer::Peer;
 pub use reduction::Reduction;
-pub use referee::Failure;
+pub use referee::{Checked, Failure, Harm};
 pub use violation::{Scope, Violation};
+pub use workload::Workload;

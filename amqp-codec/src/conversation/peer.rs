@@ -1,19 +1,20 @@
 //! What both sides share: the public calls, decoding, and the end of the connection.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::{fmt, mem};
 
 use super::client::Client;
-use super::referee::{Failure, Progress, Referee};
+use super::feature::Feature;
+use super::network::{ChannelId, Network};
+use super::referee::{Checked, Failure, Progress, Referee};
 use super::server::Server;
 use super::violation::Violation;
-use super::wire::Wire;
+use super::wire::{Wire, described};
 use crate::content::{ReceiveError, Received};
-use crate::observer::{self, Event};
+use crate::observer::Event;
 use crate::{
     Assembler, Frame, Limits, Method, MethodId, ProtocolHeader, RawFrame, ShortStr, connection,
 };
@@ -25,13 +26,9 @@ const PREFIX_MAX: usize = 100;
 /// One end of a generated conversation. It performs no I/O and reads no clock. The [module](super) shows its use.
 pub struct Peer {
     side: Side,
-    wire: Wire,
+    network: Network,
     referee: Referee,
-    /// An incomplete frame.
-    input: Vec<u8>,
-    received: usize,
     awaits_header: bool,
-    contents: BTreeMap<u16, Assembler<Method<'static>>>,
     is_over: bool,
 }
 
@@ -49,9 +46,12 @@ impl Peer {
     /// behind after a failure or an error that closes the connection. So use a virtual host that you
     /// can throw away, or delete the [`leftovers`](Self::leftovers).
     pub fn client(choices: &[u8]) -> Self {
-        let mut wire = Wire::new(observer::Side::Client);
-        wire.bytes(&ProtocolHeader::AMQP_0_9_1.to_bytes(), "protocol header");
-        Self::new(Side::Client(Box::new(Client::new(choices))), wire)
+        Self::client_with(choices, Feature::BASIC)
+    }
+
+    pub(super) fn client_with(choices: &[u8], features: &[Feature]) -> Self {
+        let client = Client::new(choices, features);
+        Self::new(Side::Client(Box::new(client)), Network::of_client())
     }
 
     /// A server, to test a client. It answers each request, and makes up messages for consumers. Now and then it
@@ -60,21 +60,15 @@ impl Peer {
     /// After a violation, it sends channel.flow, and answers nothing but a close on that channel. A client that ignores
     /// the violation fails when it answers the channel.flow, or else it waits in vain.
     pub fn server(choices: &[u8]) -> Self {
-        Self::new(
-            Side::Server(Server::new(choices)),
-            Wire::new(observer::Side::Server),
-        )
+        Self::new(Side::Server(Server::new(choices)), Network::of_server())
     }
 
-    fn new(side: Side, wire: Wire) -> Self {
+    fn new(side: Side, network: Network) -> Self {
         Self {
             awaits_header: matches!(side, Side::Server(_)),
             side,
-            wire,
+            network,
             referee: Referee::default(),
-            input: Vec::new(),
-            received: 0,
-            contents: BTreeMap::new(),
             is_over: false,
         }
     }
@@ -85,7 +79,10 @@ impl Peer {
     pub fn login(mut self, user: &str, password: &str) -> Self {
         let response = format!("\0{user}\0{password}").into();
         match &mut self.side {
-            Side::Client(client) => client.login = response,
+            Side::Client(client) => {
+                client.login = response;
+                client.user = ShortStr::try_from(String::from(user)).ok();
+            }
             Side::Server(server) => server.login = Some(response),
         }
         self
@@ -139,64 +136,32 @@ impl Peer {
         match violation.into() {
             None => self.referee.progress = Progress::Valid,
             Some(it) if possible.contains(&it) => self.referee.progress = Progress::Planned(it),
-            Some(it) => self.give_up(format!("a {} cannot commit {it:?}", self.wire.side)),
+            Some(it) => self.give_up(format!("a {} cannot commit {it:?}", self.network.side())),
         }
         self
     }
 
     /// Returns all that the peer has to send. After that, the peer waits for input, or the conversation is over.
     pub fn take_output(&mut self) -> Vec<u8> {
-        match &mut self.side {
-            _ if self.is_over => {}
-            Side::Client(client) => client.speak(&mut self.wire, &mut self.referee),
-            Side::Server(server) => server.flush(&mut self.wire),
-        }
-        mem::take(&mut self.wire.output)
+        mem::take(&mut self.speak().wire(0).output)
     }
 
     /// Handles bytes from the other side, in pieces of any size. Malformed frames, or more than 64 MiB in all, end the
     /// conversation with a failure.
     pub fn handle_input(&mut self, bytes: &[u8]) {
-        if self.is_over {
-            return;
-        }
-        self.received = self.received.saturating_add(bytes.len());
-        if self.received > INPUT_MAX {
-            return self.give_up("the other side sent more than 64 MiB");
-        }
-        let mut input = mem::take(&mut self.input);
-        input.extend_from_slice(bytes);
-        let mut used = 0;
-        while !self.is_over {
-            match self.read(input.get(used..).unwrap_or_default()) {
-                Ok(0) => break,
-                Ok(len) => used += len,
-                Err(error) => self.give_up(format_args!(
-                    "the other side sent an invalid frame: {error}"
-                )),
-            }
-        }
-        input.drain(..used);
-        self.input = input;
+        self.handle_input_on(0, bytes);
     }
 
     /// Tells the peer that the other side has ended the stream. This ends the conversation.
     pub fn handle_end_of_stream(&mut self) {
-        if !mem::replace(&mut self.is_over, true) {
-            self.wire.heard("end of stream");
-            if let Side::Client(client) = &self.side
-                && let Some(mistake) = client.missing(&self.wire.observer)
-            {
-                self.referee.fail(mistake);
-            }
-            self.referee.end_of_stream();
-        }
-        self.wire.output.clear();
+        // The owner of a peer reports silence in this way too.
+        self.report_missing();
+        self.handle_end_of(0);
     }
 
     /// Whether the conversation has ended, and all output has been taken.
     pub fn is_over(&self) -> bool {
-        self.is_over && self.wire.output.is_empty()
+        self.is_over && !self.network.has_output()
     }
 
     /// Returns the violation that the peer committed and the other side answered correctly, or `None` if there was none
@@ -223,7 +188,7 @@ impl Peer {
 
     /// The last 4,096 frames of both sides, one on each line, without passwords and bodies.
     pub fn transcript(&self) -> String {
-        self.wire.transcript()
+        self.network.transcript()
     }
 
     /// The methods that delete what a client may have left in the broker. Send them on another
@@ -234,56 +199,159 @@ impl Peer {
             Side::Server(_) => Vec::new(),
         }
     }
+}
+
+/// The same for any number of connections.
+impl Peer {
+    pub(super) fn speak(&mut self) -> &mut Network {
+        match &mut self.side {
+            _ if self.is_over => {}
+            Side::Client(client) => client.speak(&mut self.network, &mut self.referee),
+            Side::Server(server) => server.flush(self.network.wire(0)),
+        }
+        &mut self.network
+    }
+
+    pub(super) fn handle_input_on(&mut self, connection: usize, bytes: &[u8]) {
+        if !self.listens_to(connection) {
+            return;
+        }
+        let wire: &mut Wire = self.network.wire(connection);
+        wire.received = wire.received.saturating_add(bytes.len());
+        if wire.received > INPUT_MAX {
+            return self.give_up("the other side sent more than 64 MiB");
+        }
+        let mut input = mem::take(&mut wire.input);
+        input.extend_from_slice(bytes);
+        let mut used = 0;
+        while self.listens_to(connection) {
+            match self.read(connection, input.get(used..).unwrap_or_default()) {
+                Ok(0) => break,
+                Ok(len) => used += len,
+                Err(error) => self.give_up(format_args!(
+                    "the other side sent an invalid frame: {error}"
+                )),
+            }
+        }
+        input.drain(..used);
+        self.network.wire(connection).input = input;
+    }
+
+    pub(super) fn handle_end_of(&mut self, connection: usize) {
+        if !self.network.is_open(connection) {
+            return;
+        }
+        let wire: &mut Wire = self.network.wire(connection);
+        wire.output.clear();
+        if self.is_over {
+            return;
+        }
+        wire.heard("end of stream");
+        if let Side::Client(client) = &mut self.side {
+            if client.is_restarting() {
+                return self.end(connection);
+            }
+            if let Some(request) = client.request().filter(|_| self.referee.is_judging()) {
+                self.referee
+                    .fail(format_args!("the stream ended: {request} has no answer"));
+            }
+        }
+        self.referee.end_of_stream();
+        self.is_over = true;
+    }
+
+    pub(super) fn handle_silence(&mut self) {
+        self.report_missing();
+        if let (Side::Client(client), false) = (&self.side, self.is_over) {
+            match client.request() {
+                Some(request) => self.give_up(format_args!("the broker never answered {request}")),
+                None => self.give_up("the broker fell silent"),
+            }
+        }
+    }
+
+    pub(super) fn checked(&self) -> Checked {
+        match &self.side {
+            Side::Client(client) => client.checked(),
+            Side::Server(_) => Checked::default(),
+        }
+    }
+
+    fn listens_to(&self, connection: usize) -> bool {
+        !self.is_over && self.network.is_open(connection)
+    }
+
+    fn report_missing(&mut self) {
+        if let (Side::Client(client), false) = (&self.side, self.is_over)
+            && let Some(mistake) = client.missing(&self.network)
+        {
+            mistake.report(&mut self.referee);
+        }
+    }
+
+    /// The conversation ends with this connection, unless a client means to go on without it.
+    fn end(&mut self, connection: usize) {
+        match &mut self.side {
+            Side::Client(client)
+                if client.outlives(connection) && self.referee.failure.is_none() =>
+            {
+                client.disconnect(connection, &mut self.network);
+            }
+            _ => self.is_over = true,
+        }
+    }
 
     fn give_up(&mut self, reason: impl fmt::Display) {
         self.referee.fail(reason);
-        self.wire.output.clear();
+        self.network.take_actions();
         self.is_over = true;
     }
 
     /// Handles the first frame of `input` and returns its length, or 0 if it is incomplete.
-    fn read(&mut self, input: &[u8]) -> Result<usize, ReceiveError> {
+    fn read(&mut self, connection: usize, input: &[u8]) -> Result<usize, ReceiveError> {
         if self.awaits_header {
             return Ok(self.read_header(input));
         }
-        let limits = Limits::client(self.wire.frame_max);
+        let wire: &mut Wire = self.network.wire(connection);
+        let limits = Limits::client(wire.frame_max);
         let Some((raw, len)) = RawFrame::parse(input, &limits)? else {
             return Ok(0);
         };
         let frame = raw.decode(&limits)?;
-        self.wire.heard(format_args!("{frame:#}"));
+        wire.heard(described(&frame));
         if let Some(MethodId::CHANNEL_CLOSE | MethodId::CHANNEL_CLOSE_OK) = raw.method_id() {
             // A close may cut a message short.
-            self.contents.remove(&raw.channel);
+            wire.contents.remove(&raw.channel);
         }
         let content: &mut Assembler<Method<'static>> =
-            self.contents.entry(raw.channel).or_default();
+            wire.contents.entry(raw.channel).or_default();
         let received: Option<Received<'_>> = content.receive(&raw, &limits)?;
-        self.wire.observe(self.wire.other_side(), &frame);
-        self.judge();
+        wire.observe(wire.other_side(), &frame);
+        self.judge(connection);
         match received {
-            Some(received) => self.handle(raw.channel, received),
+            Some(received) => self.handle(ChannelId::new(connection, raw.channel), received),
             // The peer has no clock, so it shows that it is alive by answering.
             None if frame == Frame::Heartbeat && self.answers_heartbeats() => {
-                self.wire.frame(&frame)
+                self.network.wire(connection).frame(&frame)
             }
             None => {}
         }
         Ok(len)
     }
 
-    fn judge(&mut self) {
-        for event in &self.wire.events {
+    fn judge(&mut self, connection: usize) {
+        let wire: &mut Wire = self.network.wire(connection);
+        for event in &wire.events {
             if let Event::Broken(breach) = event
-                && breach.side != self.wire.side
+                && breach.side != wire.side
                 && self.referee.is_judging()
             {
                 self.referee.fail(breach);
             }
         }
         match &mut self.side {
-            Side::Client(client) => client.follow(&mut self.wire, &mut self.referee),
-            Side::Server(_) => self.wire.events.clear(),
+            Side::Client(client) => client.follow(&mut self.network, &mut self.referee),
+            Side::Server(_) => wire.events.clear(),
         }
     }
 
@@ -298,19 +366,20 @@ impl Peer {
         self.awaits_header = false;
         match &mut self.side {
             Side::Server(server) if *header == ProtocolHeader::AMQP_0_9_1.to_bytes() => {
-                self.wire.heard("protocol header");
-                server.start(&mut self.wire);
+                self.network.wire(0).heard("protocol header");
+                server.start(self.network.wire(0));
             }
             _ => self.give_up("the client did not begin with the header of AMQP 0-9-1"),
         }
         header.len()
     }
 
-    fn handle(&mut self, channel: u16, received: Received<'_>) {
-        let (wire, referee) = (&mut self.wire, &mut self.referee);
+    fn handle(&mut self, on: ChannelId, received: Received<'_>) {
+        let (wire, referee) = (self.network.wire(on.connection), &mut self.referee);
         match (received, &mut self.side) {
             (Received::Method(Method::ConnectionClose(close)), side) => {
                 match side {
+                    Side::Client(client) if client.is_restarting() => {}
                     Side::Client(_) => referee.error(0, close.reply_code),
                     Side::Server(server) => {
                         server.flush(wire);
@@ -318,22 +387,22 @@ impl Peer {
                     }
                 }
                 wire.method(0, connection::CloseOk {});
-                self.is_over = true;
+                self.end(on.connection);
             }
             (Received::Method(Method::ConnectionCloseOk(_)), _) => {
                 if !wire.is_closing {
                     referee.fail("the other side sent connection.close-ok without a close");
                 }
-                self.is_over = true;
+                self.end(on.connection);
             }
             (Received::Method(method), Side::Client(client)) => {
-                client.handle(channel, &method, wire, referee)
+                client.handle(on, &method, &mut self.network, referee)
             }
             (Received::Content(content), Side::Client(client)) => {
                 client.compare(&content, referee);
-                client.handle(channel, &content.method, wire, referee)
+                client.handle(on, &content.method, &mut self.network, referee)
             }
-            (received, Side::Server(server)) => server.handle(channel, received, wire, referee),
+            (received, Side::Server(server)) => server.handle(on.number, received, wire, referee),
         }
     }
 }
@@ -341,7 +410,7 @@ impl Peer {
 impl fmt::Debug for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Peer")
-            .field("side", &self.wire.side)
+            .field("side", &self.network.side())
             .field("progress", &self.referee.progress)
             .finish_non_exhaustive()
     }

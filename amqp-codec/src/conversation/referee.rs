@@ -12,8 +12,50 @@ use crate::ReplyCode;
 #[derive(Clone)]
 pub struct Failure {
     reason: String,
+    harm: Harm,
     close: Option<(Scope, ReplyCode)>,
     pub(super) transcript: String,
+}
+
+/// What a [`Failure`] would mean to users. The worst comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum Harm {
+    /// A message does not arrive, and its publisher is not told.
+    Lost,
+    /// A message arrives changed.
+    Changed,
+    /// A message arrives that should not: again, uncommitted, or from the wrong queue.
+    Surplus,
+    /// Messages arrive in the wrong order.
+    Reordered,
+    /// Valid input gets a wrong answer, or none.
+    Protocol,
+    /// A [`Violation`] gets a wrong answer, or none.
+    Violation,
+}
+
+impl fmt::Display for Harm {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Lost => "lost messages",
+            Self::Changed => "changed messages",
+            Self::Surplus => "surplus messages",
+            Self::Reordered => "wrong order",
+            Self::Protocol => "wrong or missing answer",
+            Self::Violation => "wrong answer to invalid input",
+        })
+    }
+}
+
+/// How much a [`Workload`](super::Workload) has checked. A broker that nacks every publish passes with nothing.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Checked {
+    /// The deliveries that it has compared with their publishes.
+    pub deliveries: u64,
+    /// Those of them whose message had to survive a restart.
+    pub after_restart: u64,
 }
 
 impl Failure {
@@ -22,8 +64,13 @@ impl Failure {
         &self.reason
     }
 
+    /// What it would mean to users.
+    pub fn harm(&self) -> Harm {
+        self.harm
+    }
+
     /// Whether both have the same reason, apart from numbers and the details after a colon.
-    pub(super) fn is_like(&self, other: &Self) -> bool {
+    pub fn is_like(&self, other: &Self) -> bool {
         let kind = |failure: &Self| -> String {
             let general = failure.reason.chars().take_while(|letter| *letter != ':');
             general.filter(|letter| !letter.is_ascii_digit()).collect()
@@ -80,20 +127,28 @@ impl Referee {
     }
 
     pub(super) fn fail(&mut self, what: impl fmt::Display) {
-        self.fail_with(what, None);
+        self.fail_with(what, Harm::Protocol, None);
     }
 
-    fn fail_with(&mut self, what: impl fmt::Display, close: Option<(Scope, ReplyCode)>) {
-        let reason = match self.progress {
-            Progress::Committed(violation, _) => {
+    pub(super) fn fail_with(
+        &mut self,
+        what: impl fmt::Display,
+        harm: Harm,
+        close: Option<(Scope, ReplyCode)>,
+    ) {
+        let (reason, harm): (String, Harm) = match self.progress {
+            Progress::Committed(violation, _) if harm == Harm::Protocol => {
                 let (scope, code) = (violation.scope(), violation.reply_code());
-                format!("{what}, but {violation:?} must close the {scope:?} with {code}")
+                let reason =
+                    format!("{what}, but {violation:?} must close the {scope:?} with {code}");
+                (reason, Harm::Violation)
             }
-            _ => format!("{what}"),
+            _ => (format!("{what}"), harm),
         };
         let transcript = String::new();
         self.failure.get_or_insert(Failure {
             reason,
+            harm,
             close,
             transcript,
         });
@@ -114,6 +169,7 @@ impl Referee {
             Progress::Crossed(it) if deserves(it) => self.progress = Progress::Answered(it),
             _ => self.fail_with(
                 format_args!("the other side closed the {scope:?} with {code}"),
+                Harm::Protocol,
                 Some((scope, code)),
             ),
         }

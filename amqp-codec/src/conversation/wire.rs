@@ -1,6 +1,6 @@
-//! The peer's output, and the transcript and the observer of both directions.
+//! One connection: its input and output, and the transcript and the observer of both directions.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use crate::frame::FRAME_OVERHEAD;
 use crate::observer::{Event, Observer, Side};
-use crate::{Frame, Method, MethodId, ShortStr, Table};
+use crate::{Assembler, Frame, Method, MethodId, ShortStr, Table};
 
 /// The largest frame that a peer proposes, accepts as a proposal, or fills.
 pub(super) const FRAME_MAX: u32 = 131_072;
@@ -20,6 +20,12 @@ const LINES: usize = 4096;
 const LINE_MAX: usize = 300;
 
 pub(super) struct Wire {
+    connection: usize,
+    pub(super) is_open: bool,
+    /// An incomplete frame.
+    pub(super) input: Vec<u8>,
+    pub(super) received: usize,
+    pub(super) contents: BTreeMap<u16, Assembler<Method<'static>>>,
     pub(super) output: Vec<u8>,
     pub(super) frame_max: u32,
     /// The peer has sent connection.close, so it may only send close-ok.
@@ -29,12 +35,17 @@ pub(super) struct Wire {
     pub(super) observer: Observer,
     /// What the observer has reported, and nobody has judged yet.
     pub(super) events: Vec<Event>,
-    lines: VecDeque<String>,
+    pub(super) lines: VecDeque<String>,
 }
 
 impl Wire {
-    pub(super) fn new(side: Side) -> Self {
+    pub(super) fn new(side: Side, connection: usize) -> Self {
         Self {
+            connection,
+            is_open: true,
+            input: Vec::new(),
+            received: 0,
+            contents: BTreeMap::new(),
             output: Vec::new(),
             frame_max: FRAME_MAX,
             is_closing: false,
@@ -63,7 +74,7 @@ impl Wire {
 
     pub(super) fn frame(&mut self, frame: &Frame<'_>) {
         if !self.is_closing {
-            self.bytes(&encoded(frame), format_args!("{frame:#}"));
+            self.bytes(&encoded(frame), described(frame));
             self.observe(self.side, frame);
         }
     }
@@ -93,13 +104,23 @@ impl Wire {
         if self.lines.len() == LINES {
             self.lines.pop_front();
         }
-        let line = format!("{who}: {what}");
+        let line: String = match self.connection {
+            0 => format!("{who}: {what}"),
+            connection => format!("{who} {connection}: {what}"),
+        };
         self.lines.push_back(line.chars().take(LINE_MAX).collect());
     }
+}
 
-    pub(super) fn transcript(&self) -> String {
-        self.lines.iter().flat_map(|line| [line, "\n"]).collect()
+/// A header has the message's id before the other properties, since a long line loses its end.
+pub(super) fn described(frame: &Frame<'_>) -> String {
+    let mut rest: Frame<'_> = frame.clone();
+    if let Frame::Header { header, .. } = &mut rest
+        && let Some(id) = header.properties.message_id.take()
+    {
+        return format!("{rest:#}").replacen("header", &format!("header message_id={id:?}"), 1);
     }
+    format!("{frame:#}")
 }
 
 pub(super) fn encoded(frame: &Frame<'_>) -> Vec<u8> {

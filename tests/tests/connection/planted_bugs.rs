@@ -1,11 +1,12 @@
 //! Generated conversations find the bugs of a broker. Each bug changes the frames on their way to or
 //! from the broker in memory. Time is virtual, so a silence is certain.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use amqp_codec::conversation::{Failure, Peer, Reduction, Violation, seed};
-use amqp_codec::{Frame, Limits, Method, MethodId, RawFrame, basic, short, tx};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use amqp_codec::conversation::{Action, Failure, Feature, Reduction, Violation, Workload, seed};
+use amqp_codec::{Frame, Limits, Method, MethodId, RawFrame, basic, frame, short, tx};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
 #[derive(Clone, Copy)]
 enum Bug {
@@ -15,6 +16,12 @@ enum Bug {
     Withholds(MethodId),
     CommitsAtRollback,
     ChangesBodies,
+    ReversesBodies,
+    Stores(fn(&mut basic::Properties<'_>)),
+    /// Of the publishes that arrive together, it takes the first one last.
+    Reorders,
+    AcksAtCut,
+    CommitsAtRestart,
 }
 
 macro_rules! set {
@@ -87,9 +94,63 @@ const BUGS: &[(Bug, &str)] = &[
     (Bug::ChangesBodies, "changed the body"),
 ];
 
-/// The broker with its bug.
+const CUTS: &[Feature] = &[Feature::Connections, Feature::Cuts];
+const WHOLE: &[Feature] = &[Feature::WholeMessages, Feature::Headers];
+const RESTARTS: &[Feature] = &[
+    Feature::Restarts,
+    Feature::DurableQueues,
+    Feature::Transactions,
+];
+const LOSES_PERSISTENCE: Bug = Bug::Stores(|properties| properties.delivery_mode = None);
+
+/// The bugs that need further features.
+const FURTHER_BUGS: &[(Bug, &[Feature], &str)] = &[
+    (Bug::ReversesBodies, WHOLE, "changed the body"),
+    (
+        Bug::Stores(|properties| properties.headers = None),
+        WHOLE,
+        "changed the headers",
+    ),
+    (
+        Bug::Stores(|properties| properties.priority = Some(0)),
+        WHOLE,
+        "changed the priority",
+    ),
+    (
+        Bug::Stores(|properties| properties.message_id = None),
+        WHOLE,
+        "dropped the id",
+    ),
+    (
+        Bug::Misstates(set!(BasicGetOk.routing_key = short!(""))),
+        WHOLE,
+        "changed the routing key",
+    ),
+    (Bug::Reorders, &[Feature::Order], "changed the order"),
+    (
+        Bug::AcksAtCut,
+        CUTS,
+        "that a cut connection had not settled",
+    ),
+    (LOSES_PERSISTENCE, RESTARTS, "had to survive a restart"),
+    (
+        LOSES_PERSISTENCE,
+        &[Feature::Restarts, Feature::DurableQueues, Feature::Confirms],
+        "had to survive a restart",
+    ),
+    (Bug::CommitsAtRestart, RESTARTS, "not committed"),
+    (
+        Bug::Withholds(MethodId::TX_SELECT_OK),
+        &[Feature::Transactions],
+        "never answered tx.select",
+    ),
+];
+
+/// A connection to the broker with its bug.
 struct Tamperer {
     bug: Bug,
+    stream: DuplexStream,
+    channels: BTreeSet<u16>,
     is_rolling_back: bool,
 }
 
@@ -99,9 +160,17 @@ impl Tamperer {
             return input.to_vec();
         }
         let mut output = Vec::new();
+        let mut publishes = Vec::new();
         while let Some((raw, len)) = RawFrame::parse(input, &Limits::UNLIMITED).unwrap() {
             input = &input[len..];
             let ones = vec![1; raw.payload.len()];
+            let mut reversed = raw.payload.to_vec();
+            match raw.method_id() {
+                Some(MethodId::CHANNEL_OPEN) => drop(self.channels.insert(raw.channel)),
+                Some(MethodId::CHANNEL_CLOSE) => drop(self.channels.remove(&raw.channel)),
+                Some(MethodId::BASIC_PUBLISH) => publishes.push(output.len()),
+                _ => {}
+            }
             let mut frame = raw.decode(&Limits::UNLIMITED).unwrap();
             match (self.bug, to_broker, &mut frame) {
                 (Bug::Misreads(change), true, Frame::Method { method, .. })
@@ -113,12 +182,35 @@ impl Tamperer {
                 }
                 (Bug::CommitsAtRollback, _, Frame::Method { method, .. }) => self.commit(method),
                 (Bug::ChangesBodies, false, Frame::Body { payload, .. }) => *payload = &ones,
+                (Bug::ReversesBodies, false, Frame::Body { payload, .. }) => {
+                    reversed.reverse();
+                    *payload = &reversed;
+                }
+                (Bug::Stores(change), true, Frame::Header { header, .. }) => {
+                    change(&mut header.properties)
+                }
                 _ => {}
             }
             frame.encode(&mut output).unwrap();
         }
-        assert!(input.is_empty());
+        if let (Bug::Reorders, 1, &[first, second, .., last]) =
+            (self.bug, self.channels.len(), &publishes[..])
+        {
+            output[first..last].rotate_left(second - first);
+        }
+        // A cut can leave a part of a frame.
+        assert!(to_broker || input.is_empty());
+        output.extend(input);
         output
+    }
+
+    async fn send_on_each_channel(&mut self, method: impl amqp_codec::MethodFields) {
+        let mut bytes = Vec::new();
+        for channel in &self.channels {
+            frame::encode_method(*channel, &method, &mut bytes).unwrap();
+        }
+        let _ = self.stream.write_all(&bytes).await;
+        tokio::time::sleep(Duration::from_millis(10)).await;
     }
 
     fn commit(&mut self, method: &mut Method<'_>) {
@@ -132,40 +224,128 @@ impl Tamperer {
 }
 
 async fn converse(bug: Bug, choices: &[u8]) -> Result<Option<Violation>, Failure> {
+    play(bug, choices, Feature::BASIC).await.verdict()
+}
+
+async fn play(bug: Bug, choices: &[u8], features: &[Feature]) -> Workload {
     let broker = amqp_broker::Broker::start().await.unwrap();
-    let (mut stream, other_end) = tokio::io::duplex(64 << 20);
-    broker.serve(other_end);
-    let mut client = Peer::client(choices);
-    let mut tamperer = Tamperer {
-        bug,
-        is_rolling_back: false,
-    };
-    while !client.is_over() {
-        let _ = stream
-            .write_all(&tamperer.pass(&client.take_output(), true))
-            .await;
-        let mut answer = Vec::new();
-        let _ =
-            tokio::time::timeout(Duration::from_millis(10), stream.read_to_end(&mut answer)).await;
-        match answer.is_empty() {
-            true => client.handle_end_of_stream(),
-            false => client.handle_input(&tamperer.pass(&answer, false)),
+    let mut workload = Workload::new(choices, features);
+    let mut open = BTreeMap::new();
+    while !workload.is_over() {
+        let actions = workload.take_actions();
+        let mut is_silent = actions.is_empty();
+        for action in actions {
+            act(action, bug, &broker, &mut open).await;
+        }
+        for (connection, tamperer) in &mut open {
+            let mut answer = Vec::new();
+            let reading = tamperer.stream.read_to_end(&mut answer);
+            let _ = tokio::time::timeout(Duration::from_millis(10), reading).await;
+            is_silent &= answer.is_empty();
+            workload.handle_input(*connection, &tamperer.pass(&answer, false));
+        }
+        if is_silent {
+            workload.handle_silence();
         }
     }
-    client.verdict()
+    workload
+}
+
+async fn act(
+    action: Action,
+    bug: Bug,
+    broker: &amqp_broker::Broker,
+    open: &mut BTreeMap<usize, Tamperer>,
+) {
+    match action {
+        Action::Connect(connection) => {
+            let (stream, other_end) = tokio::io::duplex(64 << 20);
+            broker.serve(other_end);
+            let tamperer = Tamperer {
+                bug,
+                stream,
+                channels: BTreeSet::new(),
+                is_rolling_back: false,
+            };
+            open.insert(connection, tamperer);
+        }
+        Action::Send(connection, bytes) => {
+            let tamperer = open.get_mut(&connection).unwrap();
+            let bytes = tamperer.pass(&bytes, true);
+            let _ = tamperer.stream.write_all(&bytes).await;
+        }
+        Action::Disconnect(connection) => {
+            let mut tamperer = open.remove(&connection).unwrap();
+            if let Bug::AcksAtCut = bug {
+                let all = basic::Ack {
+                    multiple: true,
+                    ..Default::default()
+                };
+                tamperer.send_on_each_channel(all).await;
+            }
+        }
+        Action::Restart => {
+            if let Bug::CommitsAtRestart = bug {
+                for tamperer in open.values_mut() {
+                    tamperer.send_on_each_channel(tx::Commit {}).await;
+                    // The client must not see the answers.
+                    let _ = tamperer.stream.read(&mut vec![0; 1 << 20]).await;
+                }
+            }
+            broker.restart();
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
 async fn each_is_found() {
     converse(Bug::Misreads(|_| {}), &seed(0)).await.unwrap();
-    'bugs: for (bug, words) in BUGS {
+    let basic = BUGS
+        .iter()
+        .map(|(bug, words)| (*bug, Feature::BASIC, *words));
+    'bugs: for (bug, features, words) in basic.chain(FURTHER_BUGS.iter().copied()) {
         for number in 0..200 {
-            let verdict = converse(*bug, &seed(number)).await;
+            let verdict = play(bug, &seed(number), features).await.verdict();
             if verdict.is_err_and(|failure| failure.reason().contains(words)) {
                 continue 'bugs;
             }
         }
         panic!("no failure says {words:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broker_may_add_to_a_message() {
+    let adds = Bug::Stores(|properties| {
+        let headers = properties.headers.take().unwrap_or_default();
+        let mut headers = headers.into_table(&Limits::UNLIMITED).unwrap();
+        headers.insert("x-seen", true).unwrap();
+        properties.headers = Some(headers.into());
+        properties.timestamp.get_or_insert(1);
+    });
+    let count = std::env::var("AMQP_CONVERSATIONS").map_or(3, |count| count.parse().unwrap());
+    let mut after_restart = 0;
+    for number in 0..count {
+        let workload = play(adds, &seed(number), Feature::ALL).await;
+        workload
+            .verdict()
+            .unwrap_or_else(|failure| panic!("seed {number}: {failure}"));
+        after_restart += workload.checked().after_restart;
+    }
+    assert!(after_restart > 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_is_not_chosen_is_neither_used_nor_demanded() {
+    converse(LOSES_PERSISTENCE, &seed(0)).await.unwrap();
+    let workload = play(Bug::Reorders, &seed(0), &[Feature::DurableQueues]).await;
+    workload.verdict().unwrap();
+    let transcript = workload.transcript();
+    for word in
+        "tx. confirm.select .qos .recover .reject .purge no_wait mandatory exclusive headers="
+            .split(' ')
+    {
+        assert!(!transcript.contains(word), "{word}");
     }
 }
 

@@ -5,7 +5,8 @@ use alloc::vec::Vec;
 
 use super::routes::Name;
 use crate::basic;
-use crate::observer::{DeliveryState, Observer};
+use crate::conversation::network::{ChannelId, Network};
+use crate::observer::DeliveryState;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Mode {
@@ -16,7 +17,7 @@ pub(super) enum Mode {
 }
 
 pub(super) struct Consumer {
-    queue: Name,
+    pub(super) queue: Name,
     no_ack: bool,
     /// How many limits the channel had set when the consumer began.
     limits_before: usize,
@@ -24,7 +25,7 @@ pub(super) struct Consumer {
 
 #[derive(Default)]
 pub(super) struct Channel {
-    pub(super) number: u16,
+    pub(super) id: ChannelId,
     pub(super) mode: Mode,
     /// The broker has stopped publishes with channel.flow.
     pub(super) is_paused: bool,
@@ -50,15 +51,18 @@ impl Channel {
         self.consumers.insert(tag, consumer);
     }
 
+    /// The queue of each consumer.
+    pub(super) fn queues(&self) -> impl Iterator<Item = &Name> {
+        self.consumers.values().map(|consumer| &consumer.queue)
+    }
+
     pub(super) fn consumes(&self, queue: &Name) -> bool {
-        self.consumers
-            .values()
-            .any(|consumer| consumer.queue == *queue)
+        self.queues().any(|consumed| consumed == queue)
     }
 
     /// The tags of the channel's deliveries in this state.
-    pub(super) fn tags(&self, state: DeliveryState, observer: &Observer) -> Vec<u64> {
-        let deliveries = observer.deliveries(self.number);
+    pub(super) fn tags(&self, state: DeliveryState, network: &Network) -> Vec<u64> {
+        let deliveries = network.deliveries(self.id);
         deliveries
             .filter(|delivery| delivery.state == state)
             .map(|delivery| delivery.tag)
@@ -66,14 +70,10 @@ impl Channel {
     }
 
     /// The queue of each consumer that can take a delivery under the narrowest reading of basic.qos.
-    pub(super) fn queues_with_room(
-        &self,
-        observer: &Observer,
-        is_per_consumer: bool,
-    ) -> Vec<&Name> {
+    pub(super) fn queues_with_room(&self, network: &Network, is_per_consumer: bool) -> Vec<&Name> {
         let has_room = |(tag, consumer): &(&Name, &Consumer)| {
-            let held: usize = observer
-                .deliveries(self.number)
+            let held: usize = network
+                .deliveries(self.id)
                 .filter(|delivery| !is_per_consumer || delivery.consumer.as_ref() == Some(*tag))
                 .count();
             let mut limits = self

@@ -9,6 +9,7 @@ use crate::{Method, connection, short, table};
 impl Client {
     pub(super) fn handshake(
         &mut self,
+        connection: usize,
         method: &Method<'_>,
         wire: &mut Wire,
         referee: &mut Referee,
@@ -40,12 +41,13 @@ impl Client {
                     0 => frames,
                     proposed => proposed.clamp(FRAME_MIN_SIZE, frames),
                 };
-                self.channel_max = match tune.channel_max {
+                let channel_max: u16 = match tune.channel_max {
                     0 => channels,
                     proposed => proposed.min(channels),
                 };
+                self.connections.insert(connection, channel_max);
                 let tune_ok = connection::TuneOk {
-                    channel_max: self.channel_max,
+                    channel_max,
                     frame_max: wire.frame_max,
                     heartbeat: 0,
                 };
@@ -59,7 +61,12 @@ impl Client {
                     },
                 );
             }
-            Method::ConnectionOpenOk(_) => self.phase = Phase::Working,
+            Method::ConnectionOpenOk(_) => {
+                self.phase = Phase::Working;
+                if connection != self.main {
+                    self.open_channel(connection);
+                }
+            }
             other => referee.fail(format_args!(
                 "the broker sent {} in the handshake",
                 other.id()

@@ -43,6 +43,8 @@ impl Kind {
 #[derive(Default)]
 pub(super) struct Topology {
     pub(super) queues: BTreeSet<Name>,
+    /// Those that belong to the main connection.
+    pub(super) exclusive: BTreeSet<Name>,
     pub(super) exchanges: BTreeMap<Name, Kind>,
     /// The source, the destination and the routing key.
     pub(super) bindings: BTreeSet<(Name, Name, Name)>,

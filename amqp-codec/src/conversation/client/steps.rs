@@ -3,75 +3,81 @@
 use alloc::vec::Vec;
 
 use super::channel::{Channel, Mode};
-use super::queues::Stage;
-use super::routes::{Name, Route};
 use super::{Client, Phase};
-use crate::conversation::message::Message;
-use crate::conversation::wire::{Wire, name};
+use crate::conversation::feature::Feature;
+use crate::conversation::network::{ChannelId, Network};
 use crate::observer::DeliveryState;
 use crate::{Frame, ReplyCode, ShortStr, basic, channel, confirm, tx};
 
 impl Client {
-    pub(super) fn step(&mut self, wire: &mut Wire) {
-        let Some(number) = self.choices.pick(self.numbers(|_| true)) else {
-            return self.open_channel();
+    pub(super) fn step(&mut self, network: &mut Network) {
+        let Some(on) = self.choices.pick(self.channel_ids(|_| true)) else {
+            return self.open_channel(self.main);
         };
-        let Some(queue) = self.choices.pick(self.topology.queues.clone()) else {
-            return self.declare_queue(number);
+        let Some(queue) = self.any_queue(on) else {
+            return self.declare_queue(on);
         };
         match self.choices.below(48) {
-            0..=8 => self.publish(number, &queue, wire),
-            9 | 10 => (0..4).for_each(|_| self.publish(number, &queue, wire)),
-            11..=14 => self.get(number, queue, wire),
-            15..=23 => self.settle(number, queue, wire),
-            24..=26 => self.consume(number, queue),
-            27 | 28 => self.cancel(number),
-            29..=32 => self.end_work(number, wire),
-            33 | 34 => self.open_channel(),
-            35 => self.close_channel(number),
-            36 => self.limit(number),
-            37 => self.select_late(number),
+            0..=8 => self.publish(on, &queue, network),
+            9 if self.sometimes(Feature::Order, 2) => self.publish_many(on, &queue, network),
+            9 | 10 => (0..4).for_each(|_| self.publish(on, &queue, network)),
+            11..=14 => self.get(on, queue, network),
+            15..=23 => self.settle(on, queue, network),
+            24..=26 => self.consume(on, queue),
+            27 | 28 => self.cancel(on),
+            29..=32 => self.end_work(on, network),
+            33 | 34 => {
+                let connection: Option<usize> = match self.has(Feature::Connections) {
+                    true => self.choices.pick(self.connections.keys().copied()),
+                    false => None,
+                };
+                self.open_channel(connection.unwrap_or(self.main));
+            }
+            35 => self.close_channel(on),
+            36 => self.limit(on),
+            37 => self.select_late(on),
             38..=40 => self.phase = Phase::Pausing,
-            41 => wire.frame(&Frame::Heartbeat),
-            _ => self.change_topology(number, queue, &wire.observer),
+            41 => network.wire(on.connection).frame(&Frame::Heartbeat),
+            _ => self.change_topology(on, queue, network),
         }
     }
 
-    pub(super) fn free_number(&mut self) -> Option<u16> {
-        let numbers = [1, 2, 3, self.channel_max].into_iter();
-        let is_free = |it: &u16| *it <= self.channel_max && !self.channels.contains_key(it);
-        self.choices.pick(numbers.filter(is_free))
+    pub(super) fn free_channel(&mut self, connection: usize) -> Option<ChannelId> {
+        let highest: u16 = self.connections.get(&connection).copied().unwrap_or(1);
+        let ids = [1, 2, 3, highest].map(|number| ChannelId::new(connection, number));
+        let is_free = |id: &ChannelId| id.number <= highest && !self.channels.contains_key(id);
+        self.choices.pick(ids.into_iter().filter(is_free))
     }
 
-    pub(super) fn open(&mut self, number: u16, mode: Mode) {
+    pub(super) fn open(&mut self, on: ChannelId, mode: Mode) {
         self.channels.insert(
-            number,
+            on,
             Channel {
-                number,
+                id: on,
                 ..Default::default()
             },
         );
-        self.send(number, channel::Open::default());
-        self.select(number, mode);
+        self.send(on, channel::Open::default());
+        self.select(on, mode);
     }
 
-    fn select(&mut self, number: u16, mode: Mode) {
-        if let Some(channel) = self.channels.get_mut(&number) {
+    fn select(&mut self, on: ChannelId, mode: Mode) {
+        if let Some(channel) = self.channels.get_mut(&on) {
             channel.mode = mode;
         }
         match mode {
             Mode::Plain => {}
             Mode::Confirms => {
-                let no_wait = self.choices.one_in(4);
+                let no_wait = self.sometimes(Feature::NoWait, 4);
                 self.send(
-                    number,
+                    on,
                     confirm::Select {
                         no_wait,
                         ..Default::default()
                     },
                 );
             }
-            Mode::Transaction => self.send(number, tx::Select {}),
+            Mode::Transaction => self.send(on, tx::Select {}),
         }
     }
 
@@ -80,47 +86,54 @@ impl Client {
             .choices
             .of([Mode::Plain, Mode::Confirms, Mode::Transaction])
         {
-            Mode::Confirms if !self.may_use("publisher_confirms") => Mode::Plain,
+            Mode::Transaction if !self.has(Feature::Transactions) => Mode::Plain,
+            Mode::Confirms if !self.has(Feature::Confirms) => Mode::Plain,
             mode => mode,
         }
     }
 
     /// Selects a mode on a channel that is in use, or selects its mode again.
-    fn select_late(&mut self, number: u16) {
-        let mode: Mode = match self.mode(number) {
+    fn select_late(&mut self, on: ChannelId) {
+        let mode: Mode = match self.mode(on) {
             Mode::Plain => self.any_mode(),
             mode => mode,
         };
-        self.select(number, mode);
+        self.select(on, mode);
     }
 
-    fn open_channel(&mut self) {
+    pub(super) fn open_channel(&mut self, connection: usize) {
         let mode: Mode = self.any_mode();
-        if let Some(number) = self.free_number() {
-            self.open(number, mode);
+        if let Some(on) = self.free_channel(connection) {
+            self.open(on, mode);
         }
     }
 
-    fn limit(&mut self, number: u16) {
-        if let Some(channel) = self.channels.get_mut(&number) {
+    fn limit(&mut self, on: ChannelId) {
+        if self.has(Feature::Prefetch)
+            && let Some(channel) = self.channels.get_mut(&on)
+        {
             channel.limits.push(self.choices.of([1, 1, 2, 2, 3, 10, 0]));
         }
-        self.synchronise(number);
+        self.synchronise(on);
     }
 
     /// Gives up a channel that one of the two sides is about to close.
-    pub(super) fn leave(&mut self, number: u16) {
-        self.queues.close(number);
-        for queue in self.channels.remove(&number).unwrap_or_default().drained {
+    pub(super) fn leave(&mut self, on: ChannelId) {
+        self.queues.close(on);
+        let channel: Channel = self.channels.remove(&on).unwrap_or_default();
+        for queue in channel.queues() {
+            self.queues.order.end_consumer(queue);
+        }
+        for queue in channel.drained {
             self.queues.doubt(&queue);
         }
     }
 
-    pub(super) fn close_channel(&mut self, number: u16) {
-        self.leave(number);
+    pub(super) fn close_channel(&mut self, on: ChannelId) {
+        self.leave(on);
         let reply_code = ReplyCode::REPLY_SUCCESS;
         self.send(
-            number,
+            on,
             channel::Close {
                 reply_code,
                 ..Default::default()
@@ -128,77 +141,26 @@ impl Client {
         );
     }
 
-    /// Publishes on this channel, and sometimes on a second one, with the frames of the two messages interleaved.
-    fn publish(&mut self, number: u16, queue: &ShortStr<'static>, wire: &mut Wire) {
-        let second = self.choices.pick(self.numbers(|_| true));
-        let second = second.filter(|it| *it != number && self.choices.one_in(2));
-        let mut messages = Vec::new();
-        for number in [Some(number), second].into_iter().flatten() {
-            let publish = self.address(queue);
-            messages.extend(self.message(number, publish, wire).map(|it| (number, it)));
-        }
-        let frames = |(number, message)| {
-            Message::frames(message, number, wire, &mut self.choices).into_iter()
-        };
-        let mut left: Vec<_> = messages
-            .iter()
-            .map(|(number, it)| (*number, it))
-            .map(frames)
-            .collect();
-        while !left.is_empty() {
-            left.retain_mut(|frames| frames.next().map(|frame| wire.frame(&frame)).is_some());
-        }
-    }
-
-    /// A message for the channel, unless the broker has paused it.
-    fn message(
-        &mut self,
-        number: u16,
-        publish: basic::Publish<'static>,
-        wire: &Wire,
-    ) -> Option<Message> {
-        let channel = self.channels.get_mut(&number).filter(|it| !it.is_paused)?;
-        if channel.mode == Mode::Plain {
-            channel.unanswered.insert(publish.exchange.clone());
-        }
-        self.published += 1;
-        let mut message = Message::new(publish.clone().into(), wire, &mut self.choices);
-        if self.choices.one_in(16) {
-            message.properties = basic::Properties::EMPTY;
-            return Some(message);
-        }
-        let id: Name = name(format_args!("m{}", self.published));
-        message.properties.message_id = Some(id.clone());
-        let stage: Stage = match channel.mode {
-            Mode::Plain | Mode::Confirms => Stage::Sent,
-            Mode::Transaction => Stage::Uncommitted,
-        };
-        let route: Route = self.topology.route(&publish);
-        self.queues
-            .publish(id, number, publish, &message.body, stage, route);
-        Some(message)
-    }
-
     /// Publishes to the queue, and gets a message from it.
     pub(super) fn fetch(
         &mut self,
-        number: u16,
+        on: ChannelId,
         queue: ShortStr<'static>,
         no_ack: bool,
-        wire: &mut Wire,
+        network: &mut Network,
     ) {
         let publish = basic::Publish {
             routing_key: queue.clone(),
             ..Default::default()
         };
-        if let Some(message) = self.message(number, publish, wire) {
-            message.send(number, wire, &mut self.choices);
+        if let Some(message) = self.message(on, publish, network) {
+            message.send(on.number, network.wire(on.connection), &mut self.choices);
         }
-        if self.mode(number) == Mode::Transaction {
-            self.commit_transaction(number, wire);
+        if self.mode(on) == Mode::Transaction {
+            self.commit_transaction(on, network);
         }
         self.send(
-            number,
+            on,
             basic::Get {
                 queue,
                 no_ack,
@@ -207,29 +169,29 @@ impl Client {
         );
     }
 
-    fn get(&mut self, number: u16, queue: ShortStr<'static>, wire: &mut Wire) {
+    fn get(&mut self, on: ChannelId, queue: ShortStr<'static>, network: &mut Network) {
         let no_ack = self.choices.one_in(4);
         match self.choices.one_in(2) {
             true => self.send(
-                number,
+                on,
                 basic::Get {
                     queue,
                     no_ack,
                     ..Default::default()
                 },
             ),
-            false => self.fetch(number, queue, no_ack, wire),
+            false => self.fetch(on, queue, no_ack, network),
         }
     }
 
-    fn settle(&mut self, number: u16, queue: ShortStr<'static>, wire: &mut Wire) {
-        let has_nack = self.may_use("basic.nack");
+    fn settle(&mut self, on: ChannelId, queue: ShortStr<'static>, network: &mut Network) {
+        let has_nack = self.has(Feature::Nack);
         let unsettled = self.channels.values().flat_map(|channel| {
-            let tags: Vec<u64> = channel.tags(DeliveryState::Unsettled, &wire.observer);
-            tags.into_iter().map(|tag| (channel.number, tag))
+            let tags: Vec<u64> = channel.tags(DeliveryState::Unsettled, network);
+            tags.into_iter().map(|tag| (channel.id, tag))
         });
-        let Some((number, tag)) = self.choices.pick(unsettled) else {
-            return self.fetch(number, queue, false, wire);
+        let Some((on, tag)) = self.choices.pick(unsettled) else {
+            return self.fetch(on, queue, false, network);
         };
         let (multiple, requeue) = (self.choices.one_in(3), self.choices.one_in(2));
         let delivery_tag: u64 = if multiple && self.choices.one_in(6) {
@@ -239,7 +201,7 @@ impl Client {
         };
         match self.choices.below(4) {
             2 if has_nack => self.send(
-                number,
+                on,
                 basic::Nack {
                     delivery_tag,
                     multiple,
@@ -247,8 +209,8 @@ impl Client {
                     ..Default::default()
                 },
             ),
-            3 if !multiple => self.send(
-                number,
+            3 if !multiple && self.has(Feature::Reject) => self.send(
+                on,
                 basic::Reject {
                     delivery_tag,
                     requeue,
@@ -256,7 +218,7 @@ impl Client {
                 },
             ),
             _ => self.send(
-                number,
+                on,
                 basic::Ack {
                     delivery_tag,
                     multiple,
@@ -266,35 +228,36 @@ impl Client {
         }
         // Until a reply comes, nobody knows which deliveries tag 0 has covered.
         if delivery_tag == 0 {
-            self.synchronise(number);
+            self.synchronise(on);
         }
     }
 
-    fn consume(&mut self, number: u16, queue: ShortStr<'static>) {
+    fn consume(&mut self, on: ChannelId, queue: ShortStr<'static>) {
         if !self.choices.one_in(3) {
-            self.limit(number);
+            self.limit(on);
         }
         let mut consume = basic::Consume {
             queue,
-            no_ack: self.choices.one_in(6),
+            no_ack: self.choices.one_in(6) && on.connection == self.main,
             ..Default::default()
         };
         if self.choices.one_in(2) {
             consume.consumer_tag = self.new_name();
-            consume.no_wait = self.choices.one_in(3);
-            if let Some(channel) = self.channels.get_mut(&number) {
+            consume.no_wait = self.sometimes(Feature::NoWait, 3);
+            if let Some(channel) = self.channels.get_mut(&on) {
                 channel.add_consumer(consume.consumer_tag.clone(), &consume);
             }
         }
-        self.send(number, consume);
+        self.send(on, consume);
     }
 
-    fn cancel(&mut self, number: u16) {
-        let channel = self.channels.get_mut(&number);
-        if let Some((consumer_tag, _)) = channel.and_then(|it| it.consumers.pop_first()) {
-            let no_wait = self.choices.one_in(4);
+    fn cancel(&mut self, on: ChannelId) {
+        let channel = self.channels.get_mut(&on);
+        if let Some((consumer_tag, consumer)) = channel.and_then(|it| it.consumers.pop_first()) {
+            self.queues.order.end_consumer(&consumer.queue);
+            let no_wait = self.sometimes(Feature::NoWait, 4);
             self.send(
-                number,
+                on,
                 basic::Cancel {
                     consumer_tag,
                     no_wait,
@@ -304,31 +267,31 @@ impl Client {
         }
     }
 
-    fn commit_transaction(&mut self, number: u16, wire: &Wire) {
-        if let Some(channel) = self.channels.get(&number) {
-            let settled: Vec<u64> = channel.tags(DeliveryState::Uncommitted, &wire.observer);
-            self.queues.commit(number, &settled);
+    pub(super) fn commit_transaction(&mut self, on: ChannelId, network: &Network) {
+        if let Some(channel) = self.channels.get(&on) {
+            let settled: Vec<u64> = channel.tags(DeliveryState::Uncommitted, network);
+            self.queues.commit(on, &settled);
         }
-        self.send(number, tx::Commit {});
+        self.send(on, tx::Commit {});
     }
 
     /// Ends a transaction, or gives all unsettled messages back.
-    fn end_work(&mut self, number: u16, wire: &Wire) {
-        match (self.mode(number), self.choices.one_in(3)) {
-            (Mode::Transaction, false) => self.commit_transaction(number, wire),
-            (Mode::Transaction, true) => self.send(number, tx::Rollback {}),
-            (_, true) => self.send(
-                number,
+    fn end_work(&mut self, on: ChannelId, network: &Network) {
+        match (self.mode(on), self.choices.one_in(3)) {
+            (Mode::Transaction, false) => self.commit_transaction(on, network),
+            (Mode::Transaction, true) => self.send(on, tx::Rollback {}),
+            (_, true) if self.has(Feature::Recover) => self.send(
+                on,
                 basic::Recover {
                     requeue: true,
                     ..Default::default()
                 },
             ),
-            (_, false) => {}
+            _ => {}
         }
     }
 
-    pub(super) fn mode(&self, number: u16) -> Mode {
-        self.channels.get(&number).map_or(Mode::Plain, |it| it.mode)
+    pub(super) fn mode(&self, on: ChannelId) -> Mode {
+        self.channels.get(&on).map_or(Mode::Plain, |it| it.mode)
     }
 }

@@ -5,7 +5,9 @@ use super::Client;
 use super::channel::{Channel, Mode};
 use super::ending::{delete_exchange, delete_queue};
 use super::routes::Name;
+use crate::conversation::feature::Feature;
 use crate::conversation::message::Message;
+use crate::conversation::network::{ChannelId, Network};
 use crate::conversation::violation::{Violation, flow};
 use crate::conversation::wire::{Wire, name};
 use crate::observer::DeliveryState;
@@ -13,15 +15,23 @@ use crate::{basic, channel, confirm, exchange, queue, short, tx};
 
 impl Client {
     /// Returns a channel that is ready for the violation, or takes a step towards one.
-    pub(super) fn prepare(&mut self, violation: Violation, wire: &mut Wire) -> Option<u16> {
+    pub(super) fn prepare(
+        &mut self,
+        violation: Violation,
+        network: &mut Network,
+    ) -> Option<ChannelId> {
+        let features: &[Feature] = match violation {
+            Violation::ConfirmsAndTransaction => &[Feature::Confirms, Feature::Transactions],
+            Violation::CommitWithoutTransaction => &[Feature::Transactions],
+            Violation::ConsumerTagInUse => &[Feature::NoWait],
+            _ => &[],
+        };
+        if !features.iter().all(|feature| self.has(*feature)) {
+            return None;
+        }
         let needed = match violation {
-            Violation::ConfirmsAndTransaction if !self.may_use("publisher_confirms") => {
-                return None;
-            }
             Violation::ConfirmsAndTransaction => Some(Mode::Transaction),
-            Violation::MissingExchange if self.may_use("publisher_confirms") => {
-                Some(Mode::Confirms)
-            }
+            Violation::MissingExchange if self.has(Feature::Confirms) => Some(Mode::Confirms),
             // In a transaction, a broker may report these errors at the commit.
             Violation::UnknownDeliveryTag
             | Violation::AckedTwice
@@ -30,22 +40,20 @@ impl Client {
             _ => None,
         };
         let fits = |it: &Channel| !it.is_paused && needed.is_none_or(|mode| mode == it.mode);
-        let fitting = self.numbers(fits).first().copied();
-        let Some(number) = fitting.filter(|_| violation != Violation::ChannelNotOpen) else {
-            match self.free_number() {
+        let fitting = self.channel_ids(fits).first().copied();
+        let Some(on) = fitting.filter(|_| violation != Violation::ChannelNotOpen) else {
+            match self.free_channel(self.main) {
                 Some(free) if violation == Violation::ChannelNotOpen => return Some(free),
                 Some(free) => self.open(free, needed.unwrap_or_default()),
-                None => self.close_channel(1),
+                None => self.close_channel(ChannelId::new(self.main, 1)),
             }
             return None;
         };
-        let channel = self.channels.get(&number)?;
+        let channel = self.channels.get(&on)?;
         let queue = self.topology.queues.first().cloned();
         match (violation, queue) {
             (Violation::AckedTwice, _)
-                if channel
-                    .tags(DeliveryState::Unsettled, &wire.observer)
-                    .is_empty() =>
+                if channel.tags(DeliveryState::Unsettled, network).is_empty() =>
             {
                 // No consumer must take the message first.
                 let is_free = |queue: &&Name| {
@@ -55,17 +63,22 @@ impl Client {
                         .any(|channel| channel.consumes(queue))
                 };
                 match self.topology.queues.iter().find(is_free).cloned() {
-                    Some(queue) => self.fetch(number, queue, false, wire),
-                    None => self.declare_queue(number),
+                    Some(queue) => self.fetch(on, queue, false, network),
+                    None => self.declare_queue(on),
                 }
             }
-            (Violation::ConsumerTagInUse, None) => self.declare_queue(number),
-            _ => return Some(number),
+            (Violation::ConsumerTagInUse, None) => self.declare_queue(on),
+            _ => return Some(on),
         }
         None
     }
 
-    pub(super) fn commit(&mut self, violation: Violation, number: u16, wire: &mut Wire) {
+    pub(super) fn commit(&mut self, violation: Violation, on: ChannelId, network: &mut Network) {
+        let unsettled: Option<u64> = self
+            .channels
+            .get(&on)
+            .and_then(|channel| channel.tags(DeliveryState::Unsettled, network).pop());
+        let wire: &mut Wire = network.wire(on.connection);
         let unused = self.new_name();
         let ack = |delivery_tag| basic::Ack {
             delivery_tag,
@@ -73,14 +86,14 @@ impl Client {
         };
         match violation {
             Violation::ChannelNotOpen => {
-                wire.method(number, flow());
-                self.send(number, channel::Open::default());
+                wire.method(on.number, flow());
+                self.send(on, channel::Open::default());
             }
-            Violation::ChannelOpenedTwice => self.send(number, channel::Open::default()),
-            Violation::CommitWithoutTransaction => self.send(number, tx::Commit {}),
-            Violation::ConfirmsAndTransaction => self.send(number, confirm::Select::default()),
+            Violation::ChannelOpenedTwice => self.send(on, channel::Open::default()),
+            Violation::CommitWithoutTransaction => self.send(on, tx::Commit {}),
+            Violation::ConfirmsAndTransaction => self.send(on, confirm::Select::default()),
             Violation::MissingQueue => self.send(
-                number,
+                on,
                 basic::Get {
                     queue: unused,
                     ..Default::default()
@@ -90,7 +103,7 @@ impl Client {
                 let queue = name(format_args!("amq.{unused}"));
                 self.leftovers.push(delete_queue(queue.clone()));
                 self.send(
-                    number,
+                    on,
                     queue::Declare {
                         queue,
                         durable: true,
@@ -102,7 +115,7 @@ impl Client {
                 let (exchange, kind) = (unused, short!("unknown"));
                 self.leftovers.push(delete_exchange(exchange.clone()));
                 self.send(
-                    number,
+                    on,
                     exchange::Declare {
                         exchange,
                         kind,
@@ -118,24 +131,19 @@ impl Client {
                     ..Default::default()
                 };
                 wire.method(
-                    number,
+                    on.number,
                     basic::Consume {
                         no_wait: true,
                         ..consume.clone()
                     },
                 );
-                self.send(number, consume);
+                self.send(on, consume);
             }
-            Violation::UnknownDeliveryTag => wire.method(number, ack(1 << 40)),
+            Violation::UnknownDeliveryTag => wire.method(on.number, ack(1 << 40)),
             Violation::AckedTwice => {
-                let channel = self.channels.get(&number);
-                let tag = channel
-                    .and_then(|channel| {
-                        channel.tags(DeliveryState::Unsettled, &wire.observer).pop()
-                    })
-                    .unwrap_or_default();
-                wire.method(number, ack(tag));
-                wire.method(number, ack(tag));
+                let tag: u64 = unsettled.unwrap_or_default();
+                wire.method(on.number, ack(tag));
+                wire.method(on.number, ack(tag));
             }
             Violation::MissingExchange => {
                 let publish = basic::Publish {
@@ -143,17 +151,17 @@ impl Client {
                     ..Default::default()
                 };
                 Message::new(publish.into(), wire, &mut self.choices).send(
-                    number,
+                    on.number,
                     wire,
                     &mut self.choices,
                 );
                 // A broker that looks the exchange up later may answer a request in the meantime.
                 return;
             }
-            shared => shared.write(number, basic::Publish::default().into(), wire),
+            shared => shared.write(on.number, basic::Publish::default().into(), wire),
         }
         if self.plan.is_empty() {
-            self.synchronise(number);
+            self.synchronise(on);
         }
     }
 }

@@ -1,32 +1,27 @@
 //! Holds each outcome, return and delivery against what the queues must hold.
 
+use super::order::Reader;
 use super::{Place, Published, Queues, Stage};
 use crate::basic;
-use crate::conversation::client::mistake::Mistake;
+use crate::conversation::client::mistake::{Mistake, Occasion};
 use crate::conversation::client::routes::Name;
+use crate::conversation::feature::Feature;
+use crate::conversation::message::PERSISTENT;
+use crate::conversation::network::ChannelId;
 use crate::observer::{Delivery, DeliveryState, Event, Message, Publish, PublishState};
 
 impl Queues {
-    pub(in crate::conversation::client) fn judge(&mut self, event: &Event) -> Result<(), Mistake> {
+    pub(in crate::conversation::client) fn judge(
+        &mut self,
+        connection: usize,
+        event: &Event,
+    ) -> Result<(), Mistake> {
         match event {
             Event::PublishEnded(publish) => self.publish_ended(publish),
-            Event::Returned(returned) => self.returned(&returned.message),
-            Event::Delivered(delivery) => self.delivered(delivery),
-            Event::DeliveryEnded(delivery) => self.delivery_ended(delivery),
+            Event::Returned(returned) => self.returned(connection, &returned.message),
+            Event::Delivered(delivery) => self.delivered(connection, delivery),
+            Event::DeliveryEnded(delivery) => self.delivery_ended(connection, delivery),
             _ => Ok(()),
-        }
-    }
-
-    /// Compares the body of a delivery or a return with what was published.
-    pub(in crate::conversation::client) fn compare(
-        &self,
-        id: Name,
-        body: &[u8],
-    ) -> Result<(), Mistake> {
-        match self.messages.get(&id) {
-            Some(message) if message.body == body => Ok(()),
-            Some(_) => Err(Mistake::Changed(id)),
-            None => Err(Mistake::NeverPublished(id)),
         }
     }
 
@@ -45,7 +40,10 @@ impl Queues {
             PublishState::Acked if message.lacks_return() => {
                 return Err(Mistake::AckedBeforeReturn(id));
             }
-            PublishState::Acked | PublishState::Committed => Stage::Routed,
+            PublishState::Acked | PublishState::Committed => {
+                message.is_stored = message.properties.delivery_mode == Some(PERSISTENT);
+                Stage::Routed
+            }
             PublishState::Nacked | PublishState::Unconfirmed | PublishState::Unknown => {
                 message.excuse_all();
                 message.may_return &= publish.state != PublishState::Nacked;
@@ -55,12 +53,12 @@ impl Queues {
         Ok(())
     }
 
-    fn returned(&mut self, returned: &Message) -> Result<(), Mistake> {
+    fn returned(&mut self, connection: usize, returned: &Message) -> Result<(), Mistake> {
         let Some((id, message)) = self.find(returned) else {
             return Ok(());
         };
         let publish: &basic::Publish<'_> = &message.publish;
-        if !message.may_return || message.channel != returned.channel {
+        if !message.may_return || message.channel != ChannelId::new(connection, returned.channel) {
             return Err(Mistake::UnexpectedReturn(id));
         }
         if (&publish.exchange, &publish.routing_key) != (&returned.exchange, &returned.routing_key)
@@ -74,8 +72,8 @@ impl Queues {
         Ok(())
     }
 
-    fn delivered(&mut self, delivery: &Delivery) -> Result<(), Mistake> {
-        let channel: u16 = delivery.message.channel;
+    fn delivered(&mut self, connection: usize, delivery: &Delivery) -> Result<(), Mistake> {
+        let channel = ChannelId::new(connection, delivery.message.channel);
         let (Some(id), Some(queue)) = (delivery.message.message_id.clone(), delivery.queue.clone())
         else {
             return Ok(());
@@ -102,17 +100,29 @@ impl Queues {
             }
             (_, Some(_)) => {}
         }
-        if !message.delivered.insert(queue.clone()) && !delivery.redelivered {
+        let is_first: bool = message.delivered.insert(queue.clone());
+        let follows_restart: bool = message.occasions.remove(&queue) == Some(Occasion::Restart);
+        let held = Place::Held(channel, delivery.tag);
+        let was_owed: bool = message.places.insert(queue.clone(), held) == Some(Place::Ready);
+        self.checked.deliveries += 1;
+        self.checked.after_restart += u64::from(follows_restart && was_owed);
+        if self.judges(Feature::Redelivered)
+            && !is_first
+            && !delivery.redelivered
+            && !follows_restart
+        {
             return Err(Mistake::NotMarkedRedelivered(id, queue));
         }
-        message
-            .places
-            .insert(queue, Place::Held(channel, delivery.tag));
+        if self.judges(Feature::Order) && is_first && !delivery.redelivered {
+            let reader: Reader = delivery.consumer.clone().map(|tag| (channel, tag));
+            self.order.judge(id, queue, reader)?;
+        }
         Ok(())
     }
 
-    fn delivery_ended(&mut self, delivery: &Delivery) -> Result<(), Mistake> {
-        let held = Place::Held(delivery.message.channel, delivery.tag);
+    fn delivery_ended(&mut self, connection: usize, delivery: &Delivery) -> Result<(), Mistake> {
+        let channel = ChannelId::new(connection, delivery.message.channel);
+        let held = Place::Held(channel, delivery.tag);
         let is_committed: bool = self.committing.contains(&held);
         let (Some((id, message)), Some(queue)) = (self.find(&delivery.message), &delivery.queue)
         else {
@@ -124,7 +134,15 @@ impl Queues {
             DeliveryState::Uncommitted | DeliveryState::Unknown => Place::Unknown,
         };
         match message.places.get_mut(queue) {
-            Some(place) if *place == held => *place = next,
+            Some(place) if *place == held => {
+                *place = next;
+                if next == Place::Gone {
+                    self.settling
+                        .entry(channel)
+                        .or_default()
+                        .push((id, queue.clone()));
+                }
+            }
             _ if is_committed && next == Place::Gone => {
                 return Err(Mistake::BackAfterSettlement(id, queue.clone()));
             }
