@@ -53,11 +53,12 @@ enum Command {
     /// Exit status: 0 if no check fails; 1 if one does, if the adapter makes a mistake, or if the run was interrupted; 2 for
     /// wrong arguments and files; 3 if the adapter does not start, or the client does not connect.
     Client(Box<client::ClientArguments>),
-    /// Runs generated conversations against a broker, and reduces the first that fails.
+    /// Checks with generated conversations that a broker keeps its messages.
     ///
-    /// Exit status: 0 if all pass; 1 if one fails, or if the run was interrupted; 2 for wrong
-    /// arguments; 3 if there is no broker, or it went away.
-    Fuzz(fuzz::FuzzArguments),
+    /// Exit status: 0 if all pass; 1 if one fails, if a required feature is missing, if nothing
+    /// was checked, or if the run was interrupted; 2 for wrong arguments; 3 if there is no broker,
+    /// or it went away or could not be restarted.
+    Fuzz(Box<fuzz::FuzzArguments>),
     /// Makes one HTML page of several results: brokers by checks.
     Matrix {
         /// What `--json` has written, up to 128 MiB each.

@@ -1,26 +1,30 @@
 //! The command `fuzz`.
 
+mod features;
+mod report;
+
 use std::convert::Infallible;
 use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use amqp_codec::conversation::{self, Violation};
-use bytes::Bytes;
+use amqp_codec::conversation::{Feature, Violation};
 use clap::{Args, value_parser};
+use futures_util::{StreamExt as _, stream};
 
 use super::common::{factor, interrupt, jobs};
 use super::progress::TICK;
 use super::{Complaint, PASSWORD, broker_at, say, target};
+use crate::control::Control;
 use crate::escape;
-use crate::fuzz::{Finding, Fuzzer, Script};
+use crate::fuzz::{Broker, Case, Cause, Finding, Findings, Fuzzer, Outage, Script};
 use crate::preflight;
-use crate::report::text::{cut, some_of};
+use crate::report::text::cut;
 use crate::target::Target;
 
 const CONVERSATIONS: u64 = 1000;
-/// How many lines of a transcript are shown, from its end.
-const LINES: usize = 60;
+/// `--keep-going` ends at this many causes.
+const CAUSES_MAX: usize = 100;
 
 #[derive(Debug, Args)]
 pub(super) struct FuzzArguments {
@@ -37,8 +41,23 @@ pub(super) struct FuzzArguments {
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     seed: u64,
     /// Repeats a reduced conversation, once unless --conversations or --seconds asks for more.
-    #[arg(long, value_name = "HEX", conflicts_with = "seed", value_parser = choices)]
-    choices: Option<Bytes>,
+    #[arg(long, value_name = "HEX", conflicts_with_all = ["seed", "require", "without"])]
+    choices: Option<Case>,
+    /// Goes on after a failure. Groups the failures by cause, the most harmful first, and reduces
+    /// one of each.
+    #[arg(long)]
+    keep_going: bool,
+    /// Fails if the broker lacks one of these features. Other features that it lacks are left out.
+    #[arg(long, value_name = "FEATURE,...", value_delimiter = ',', value_parser = features::feature)]
+    require: Vec<Feature>,
+    #[arg(help = format!("Leaves out these features: {}", features::names(Feature::ALL, ", ")))]
+    #[arg(long, value_name = "FEATURE,...", value_delimiter = ',', value_parser = features::feature)]
+    without: Vec<Feature>,
+    /// A command for the shell that kills the broker, and starts it in the background with the same
+    /// data. It runs in the midst of the work, and after a crash. Confirmed and committed persistent
+    /// messages of durable queues must survive it.
+    #[arg(long, value_name = "COMMAND")]
+    restart: Option<String>,
     /// Each conversation breaks the protocol once, and the broker must answer with the right
     /// error. Without names, all violations take turns.
     #[arg(long, value_name = "NAME,...", num_args = 0..=1, require_equals = true)]
@@ -62,10 +81,6 @@ pub(super) struct FuzzArguments {
     verbose: bool,
 }
 
-fn choices(digits: &str) -> Result<Bytes, hex::FromHexError> {
-    hex::decode(digits).map(Bytes::from)
-}
-
 fn violation(name: &str) -> Result<Violation, String> {
     let names: Vec<String> = Violation::OF_CLIENTS
         .iter()
@@ -81,6 +96,23 @@ fn violation(name: &str) -> Result<Violation, String> {
 }
 
 impl FuzzArguments {
+    /// Refuses options that contradict each other.
+    fn check(&self) -> Result<(), Complaint> {
+        for feature in &self.require {
+            if let Some(reason) = features::unwanted(self, *feature) {
+                return Err(Complaint::usage(format_args!(
+                    "--require names {feature}, but {reason}"
+                )));
+            }
+        }
+        match (&self.choices, &self.restart) {
+            (Some(case), None) if case.features.contains(&Feature::Restarts) => {
+                Err(Complaint::usage("these choices need --restart"))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// What the conversations commit in turn. This is never empty.
     fn turns(&self) -> Result<Vec<Option<Violation>>, Complaint> {
         let named: &[Violation] = match self.violations.as_deref() {
@@ -100,8 +132,21 @@ impl FuzzArguments {
         }
     }
 
+    fn case(&self, seed: u64, features: &[Feature]) -> Case {
+        let mut case = Case::new(seed, features);
+        // A violation may need any feature.
+        if !seed.is_multiple_of(2) && self.violations.is_none() {
+            case.thin_out();
+        }
+        case
+    }
+
     /// Each with its seed. The time counts from this call.
-    fn scripts(&self, turns: &[Option<Violation>]) -> impl Iterator<Item = (u64, Script)> {
+    fn scripts(
+        &self,
+        turns: &[Option<Violation>],
+        features: &[Feature],
+    ) -> impl Iterator<Item = (u64, Script)> {
         let began = Instant::now();
         let count: u64 = match (self.conversations, self.seconds, &self.choices) {
             (Some(count), _, _) => count,
@@ -116,12 +161,12 @@ impl FuzzArguments {
             })
             .map(|index| {
                 let seed: u64 = self.seed.wrapping_add(index);
-                let choices: Vec<u8> = match &self.choices {
-                    Some(choices) => choices.to_vec(),
-                    None => conversation::seed(seed),
-                };
+                let case: Case = self
+                    .choices
+                    .clone()
+                    .unwrap_or_else(|| self.case(seed, features));
                 let violation: Option<Violation> = turns[(seed % turns.len() as u64) as usize];
-                (seed, Script { choices, violation })
+                (seed, Script { case, violation })
             })
     }
 }
@@ -130,16 +175,18 @@ pub(super) async fn run(
     arguments: &FuzzArguments,
     out: &mut impl Write,
 ) -> Result<ExitCode, Complaint> {
+    arguments.check()?;
     let turns: Vec<Option<Violation>> = arguments.turns()?;
     let target: Target = target(&arguments.url)?;
     let broker: String = broker_at(&target, arguments.timeout_factor).await?;
     say(out, &(cut(&format!("{broker} at {target}"), 120) + "\n"))?;
-    let fuzzer = Fuzzer::new(&target, arguments.timeout_factor);
+    let restart: Option<Control> = arguments.restart.clone().map(Control::command);
+    let fuzzer = Fuzzer::new(Broker::new(&target, arguments.timeout_factor, restart).await);
     let status: Result<ExitCode, Complaint> = tokio::select! {
         status = fuzz(arguments, &turns, &target, &fuzzer, out) => status,
         complaint = interrupt(&fuzzer.interrupted) => Err(complaint),
     };
-    if fuzzer.has_leftovers.get() {
+    if fuzzer.broker.has_leftovers.get() {
         say(
             out,
             "A clean-up failed. Queues and exchanges whose names begin with `fuzz.` may be left.\n",
@@ -155,132 +202,150 @@ async fn fuzz(
     fuzzer: &Fuzzer<'_>,
     out: &mut impl Write,
 ) -> Result<ExitCode, Complaint> {
+    let Chosen { features, broken } = choose_features(arguments, &fuzzer.broker, out).await?;
+    let causes: usize = if arguments.keep_going { CAUSES_MAX } else { 1 };
     let began = Instant::now();
-    let searched: io::Result<Vec<Finding>> = tokio::select! {
-        searched = fuzzer.search(arguments.scripts(turns), arguments.jobs) => searched,
+    let searched: Result<(), Outage> = tokio::select! {
+        searched = fuzzer.search(arguments.scripts(turns, &features), arguments.jobs, causes) => searched,
         never = tick(fuzzer) => match never {},
     };
-    let findings: &[Finding] = searched.as_deref().unwrap_or_default();
-    say(out, &sum(arguments, fuzzer, findings, began.elapsed()))?;
-    if let Some(first) = findings.first() {
-        let time: Duration = match arguments.choices {
-            Some(_) => Duration::ZERO,
-            None => Duration::from_secs(arguments.reduce_seconds),
-        };
-        if !time.is_zero() {
-            let _ = writeln!(io::stderr(), "progress: reducing for up to {time:?}");
-        }
-        let reduced: Option<Finding> = fuzzer.reduce(findings, time).await;
-        if reduced.is_none() && !time.is_zero() {
-            say(
-                out,
-                "No shorter conversation failed again. The failure may depend on timing.\n",
-            )?;
-        }
-        say(
-            out,
-            &page(arguments, target, reduced.as_ref().unwrap_or(first)),
-        )?;
+    let mut findings: Findings = fuzzer.findings.take();
+    let restarts: u64 = fuzzer.broker.restarts.get();
+    say(
+        out,
+        &report::sum(arguments, &findings, restarts, began.elapsed()),
+    )?;
+    findings.causes.truncate(causes);
+    show_reduced(arguments, fuzzer, &findings.causes, out).await?;
+
+    if let Err(outage @ (Outage::NotRestarted(_) | Outage::NotBack)) = searched {
+        return Err(Complaint::unfit(outage));
     }
     if let Some(lost) = preflight::lost(target, arguments.timeout_factor, false).await {
         return Err(Complaint::unfit(format_args!(
             "{lost}; --jobs 1 shows at which conversation"
         )));
     }
-    match searched {
-        Err(error) => Err(Complaint::new(
+    searched.map_err(|outage| Complaint::new(1, outage))?;
+    if !broken.is_empty() {
+        let names: String = features::names(&broken, ",");
+        return Err(Complaint::new(
             1,
-            format_args!("a connection could not be made: {error}"),
+            format!("the probe met a fault; --without {names} accepts that"),
+        ));
+    }
+    if findings.failed() > 0 || fuzzer.interrupted.get() {
+        return Ok(ExitCode::FAILURE);
+    }
+    match unchecked(arguments, &features, &findings) {
+        Some(what) => Err(Complaint::new(
+            1,
+            format_args!("the run proves nothing: {what}"),
         )),
-        Ok(findings) if findings.is_empty() && !fuzzer.interrupted.get() => Ok(ExitCode::SUCCESS),
-        Ok(_) => Ok(ExitCode::FAILURE),
+        None => Ok(ExitCode::SUCCESS),
+    }
+}
+
+struct Chosen {
+    features: Vec<Feature>,
+    /// Those that the broker neither has nor refuses.
+    broken: Vec<Feature>,
+}
+
+/// Probes the broker, and says what the run leaves out.
+async fn choose_features(
+    arguments: &FuzzArguments,
+    broker: &Broker<'_>,
+    out: &mut impl Write,
+) -> Result<Chosen, Complaint> {
+    if let Some(case) = &arguments.choices {
+        return Ok(Chosen {
+            features: case.features.clone(),
+            broken: Vec::new(),
+        });
+    }
+    let mut features: Vec<Feature> = Feature::ALL.to_vec();
+    let mut broken: Vec<Feature> = Vec::new();
+    for (absent, lack) in features::left_out(arguments, broker).await {
+        broken.extend(lack.is_fault.then_some(absent));
+        features.retain(|feature| *feature != absent);
+        say(
+            out,
+            &format!("left out {absent}: {}\n", escape::line(&lack.reason)),
+        )?;
+    }
+    let mut missing: Vec<Feature> = arguments.require.clone();
+    missing.retain(|feature| !features.contains(feature));
+    match missing.is_empty() {
+        true => Ok(Chosen { features, broken }),
+        false => Err(Complaint::new(
+            1,
+            format!(
+                "required, but left out: {}",
+                features::names(&missing, ", ")
+            ),
+        )),
+    }
+}
+
+async fn show_reduced(
+    arguments: &FuzzArguments,
+    fuzzer: &Fuzzer<'_>,
+    causes: &[Cause],
+    out: &mut impl Write,
+) -> Result<(), Complaint> {
+    let time: Duration = match arguments.choices {
+        Some(_) => Duration::ZERO,
+        None => Duration::from_secs(arguments.reduce_seconds),
+    };
+    if !time.is_zero() && !causes.is_empty() {
+        let _ = writeln!(io::stderr(), "progress: reducing for up to {time:?}");
+    }
+    let mut reductions = stream::iter(causes)
+        .map(async |cause| (cause, fuzzer.reduce(&cause.examples, time).await))
+        .buffered(arguments.jobs);
+    while let Some((cause, reduced)) = reductions.next().await {
+        let finding: &Finding = reduced.as_ref().unwrap_or(&cause.examples[0]);
+        say(out, &report::page(arguments, fuzzer.broker.target, finding))?;
+        if reduced.is_none() && !time.is_zero() {
+            say(
+                out,
+                "No shorter conversation failed again. The failure may depend on timing.\n",
+            )?;
+        }
+    }
+    Ok(())
+}
+
+/// Why a run without a failure does not pass.
+fn unchecked(
+    arguments: &FuzzArguments,
+    features: &[Feature],
+    findings: &Findings,
+) -> Option<&'static str> {
+    if arguments.choices.is_some() {
+        // A reduced case checks its own failure, which may need no message.
+        None
+    } else if arguments.violations.is_some() {
+        (findings.answered == 0).then_some("no violation could be committed")
+    } else if findings.deliveries == 0 {
+        Some("no message was delivered")
+    } else {
+        (features.contains(&Feature::Restarts) && findings.after_restart == 0)
+            .then_some("no confirmed or committed message met a restart")
     }
 }
 
 async fn tick(fuzzer: &Fuzzer<'_>) -> Infallible {
     loop {
         tokio::time::sleep(TICK).await;
+        let findings = fuzzer.findings.borrow();
         // The run goes on if nobody reads this.
         let _ = writeln!(
             io::stderr(),
-            "progress: {} conversations passed",
-            fuzzer.passed.get()
+            "progress: {} conversations passed, {} failed",
+            findings.passed,
+            findings.failed()
         );
     }
-}
-
-fn sum(
-    arguments: &FuzzArguments,
-    fuzzer: &Fuzzer<'_>,
-    findings: &[Finding],
-    took: Duration,
-) -> String {
-    let mut line: String = format!(
-        "conversations in {:.1} s: {} passed, {} failed",
-        took.as_secs_f64(),
-        fuzzer.passed.get(),
-        findings.len()
-    );
-    if !findings.is_empty() && arguments.choices.is_none() {
-        let seeds: Vec<String> = findings
-            .iter()
-            .map(|finding| finding.seed.to_string())
-            .collect();
-        line.push_str(&format!(" (seed {})", some_of(&seeds)));
-    }
-    if arguments.violations.is_some() {
-        line.push_str(&format!(
-            "; violations answered correctly: {}",
-            fuzzer.answered.get()
-        ));
-    }
-    line + "\n"
-}
-
-/// The reason, the transcript, and the command that repeats it.
-fn page(arguments: &FuzzArguments, target: &Target, finding: &Finding) -> String {
-    let reason: &str = finding.failure.reason();
-    let whole: String = finding.failure.to_string();
-    let transcript: &str = whole.strip_prefix(reason).unwrap_or(&whole).trim();
-    let left_out: usize = match arguments.verbose {
-        true => 0,
-        false => transcript.lines().count().saturating_sub(LINES),
-    };
-    let mut lines: Vec<String> = vec![String::new(), format!("failed: {reason}")];
-    if left_out > 0 {
-        lines.push(format!(
-            "  | {left_out} lines left out; --verbose shows them"
-        ));
-    }
-    lines.extend(
-        transcript
-            .lines()
-            .skip(left_out)
-            .map(|line| format!("  | {line}")),
-    );
-    if finding.timed_out {
-        lines.push("The client gave up waiting, and ended the stream itself. --timeout-factor gives a slow broker more time.".to_owned());
-    }
-    lines.push(format!("repeat: {}", repeat(arguments, target, finding)));
-    if !target.has_default_password() {
-        lines.push(format!(
-            "This command takes the password from the variable {PASSWORD}."
-        ));
-    }
-    lines.iter().map(|line| escape::line(line) + "\n").collect()
-}
-
-fn repeat(arguments: &FuzzArguments, target: &Target, finding: &Finding) -> String {
-    let Script { choices, violation } = &finding.script;
-    let url: String = target.url();
-    let mut words: Vec<String> = vec![shlex::try_quote(&url).unwrap_or_default().into_owned()];
-    words.push(match *choices == conversation::seed(finding.seed) {
-        true => format!("--seed={} --conversations=1", finding.seed),
-        false => format!("--choices={}", hex::encode(choices)),
-    });
-    words.extend(violation.map(|violation| format!("--violations={violation:?}")));
-    if arguments.timeout_factor != 1.0 {
-        words.push(format!("--timeout-factor={}", arguments.timeout_factor));
-    }
-    format!("amqp-conformance fuzz {}", words.join(" "))
 }

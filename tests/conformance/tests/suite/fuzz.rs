@@ -3,8 +3,10 @@
 use std::sync::{Arc, Mutex};
 
 use amqp_broker::Broker;
-use amqp_codec::{Method, MethodId, ReplyCode, basic, channel};
-use amqp_tests::wrong::{Fault, drops, frames, nothing, rewrites, serve};
+use amqp_codec::{Method, MethodId, ReplyCode, basic, channel, connection, tx};
+use amqp_tests::wrong::{
+    Fault, Unit, client, drops, frames, misreads_properties, nothing, rewrites, serve,
+};
 
 use crate::program::program;
 
@@ -88,4 +90,82 @@ async fn silence_has_an_end() {
     let options = "--choices= --violations=MissingQueue --timeout-factor 0.6";
     let (status, text) = fuzz(drops(MethodId::CHANNEL_CLOSE), options).await;
     assert!(status == 1 && text.contains("gave up waiting"), "{text}");
+}
+
+#[tokio::test]
+async fn a_refused_feature_is_left_out_unless_it_is_required() {
+    for (code, option, expected, words) in [
+        (
+            540,
+            "--require=order",
+            0,
+            "left out transactions: the broker refuses it with 540",
+        ),
+        (
+            540,
+            "--require=transactions",
+            1,
+            "required, but left out: transactions",
+        ),
+        (
+            541,
+            "--require=order",
+            1,
+            "answers tx.select with connection.close 541",
+        ),
+        (541, "--without=transactions", 0, "1 passed"),
+        (
+            540,
+            "--violations=CommitWithoutTransaction",
+            1,
+            "proves nothing",
+        ),
+    ] {
+        let refuses = client(move |_, _: tx::Select, out| {
+            out.tell_client(&Unit::method(
+                0,
+                &connection::Close::new(ReplyCode(code), ""),
+            ));
+        });
+        let options = format!("{option} --conversations=1 --timeout-factor=6");
+        let (status, text) = fuzz(refuses, &options).await;
+        assert!(status == expected && text.contains(words), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn a_run_goes_on_and_puts_the_most_harmful_cause_first() {
+    let broker = Broker::start().await.expect("a free port");
+    let forgets = rewrites(|ok: &mut basic::GetOk<'static>| ok.redelivered = false);
+    let changes = misreads_properties(|properties| properties.app_id = None);
+    let address = serve(serve(broker.address(), forgets).await, changes).await;
+    let line = format!(
+        "fuzz amqp://{address} --keep-going --seed=1 --conversations=8 --jobs=1 --reduce-seconds=0 --timeout-factor=6"
+    );
+    let (status, text) = program(&line.split(' ').collect::<Vec<_>>()).await;
+    assert!(
+        status == 1 && text.matches("\nrepeat: ").count() == 2,
+        "{text}"
+    );
+    assert!(
+        text.contains("\n1. changed messages: the broker changed the app_id"),
+        "{text}"
+    );
+    assert!(text.contains("\n2. wrong or missing answer: "), "{text}");
+}
+
+#[tokio::test]
+async fn a_restart_that_cannot_happen_does_not_pass() {
+    for (option, expected, words) in [
+        ("--restart=false", 3, "the command of --restart failed"),
+        ("--require=restarts", 2, "there is no --restart"),
+        ("--choices=4000000:00", 2, "need --restart"),
+    ] {
+        let (status, text) = fuzz(
+            nothing(),
+            &format!("{option} --conversations=1 --timeout-factor=6"),
+        )
+        .await;
+        assert!(status == expected && text.contains(words), "{text}");
+    }
 }

@@ -1,0 +1,61 @@
+//! Which features a run has.
+
+use amqp_codec::conversation::Feature;
+use futures_util::{StreamExt as _, stream};
+
+use super::FuzzArguments;
+use crate::fuzz::Broker;
+use crate::fuzz::probe::{self, Lack};
+
+/// The first of each pair has no effect without the second.
+const NEEDS: [(Feature, Feature); 2] = [
+    (Feature::Cuts, Feature::Connections),
+    (Feature::Restarts, Feature::DurableQueues),
+];
+
+pub(super) fn feature(name: &str) -> Result<Feature, String> {
+    let mut all = Feature::ALL.iter().copied();
+    all.find(|feature| feature.to_string() == name)
+        .ok_or_else(|| format!("the features are {}", names(Feature::ALL, ", ")))
+}
+
+pub(super) fn names(features: &[Feature], separator: &str) -> String {
+    let names: Vec<String> = features.iter().map(Feature::to_string).collect();
+    names.join(separator)
+}
+
+/// Why the arguments leave this feature out, if they do.
+pub(super) fn unwanted(arguments: &FuzzArguments, feature: Feature) -> Option<&'static str> {
+    match feature {
+        _ if arguments.without.contains(&feature) => Some("--without names it"),
+        Feature::Connections | Feature::Cuts | Feature::Restarts
+            if arguments.violations.is_some() =>
+        {
+            Some("--violations keeps to one connection")
+        }
+        Feature::Restarts if arguments.restart.is_none() => Some("there is no --restart"),
+        _ => None,
+    }
+}
+
+/// Each feature that the run leaves out, with the reason.
+pub(super) async fn left_out(
+    arguments: &FuzzArguments,
+    broker: &Broker<'_>,
+) -> Vec<(Feature, Lack)> {
+    let ask = async |feature: Feature| match unwanted(arguments, feature) {
+        Some(reason) => Some((feature, Lack::new(reason))),
+        None => Some((feature, probe::lack(broker, feature).await?)),
+    };
+    let answers = stream::iter(Feature::ALL.iter().copied())
+        .map(ask)
+        .buffered(arguments.jobs);
+    let mut left_out: Vec<(Feature, Lack)> = answers.flat_map(stream::iter).collect().await;
+    for (feature, needed) in NEEDS {
+        let lacks = |wanted: Feature| left_out.iter().any(|(absent, _)| *absent == wanted);
+        if lacks(needed) && !lacks(feature) {
+            left_out.push((feature, Lack::new(format!("it needs {needed}"))));
+        }
+    }
+    left_out
+}

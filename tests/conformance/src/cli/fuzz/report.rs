@@ -1,0 +1,134 @@
+//! The text that the command prints.
+
+use std::time::Duration;
+
+use amqp_codec::conversation::{self, Feature};
+
+use super::{FuzzArguments, PASSWORD, features};
+use crate::escape;
+use crate::fuzz::{Cause, Finding, Findings, Script};
+use crate::target::Target;
+
+/// How many lines of a transcript are shown, from its end.
+const LINES: usize = 60;
+
+pub(super) fn sum(
+    arguments: &FuzzArguments,
+    findings: &Findings,
+    restarts: u64,
+    took: Duration,
+) -> String {
+    let mut text: String = format!(
+        "conversations in {:.1} s: {} passed, {} failed",
+        took.as_secs_f64(),
+        findings.passed,
+        findings.failed()
+    );
+    if let ([cause], None) = (findings.causes.as_slice(), &arguments.choices) {
+        text.push_str(&seeds(cause));
+    }
+    if arguments.violations.is_some() {
+        text.push_str(&format!(
+            "; violations answered correctly: {}",
+            findings.answered
+        ));
+    }
+    text.push_str(&format!("\ndeliveries checked: {}", findings.deliveries));
+    if arguments.restart.is_some() {
+        text.push_str(&format!(
+            ", of which {} had to survive a restart; restarts: {restarts}",
+            findings.after_restart
+        ));
+    }
+    text.push('\n');
+    if arguments.keep_going || findings.causes.len() > 1 {
+        for (cause, number) in findings.causes.iter().zip(1..) {
+            let (harm, count) = (cause.failure().harm(), cause.count);
+            let reason: &str = cause.failure().reason();
+            let general: &str = reason
+                .split_once(':')
+                .map_or(reason, |(general, _)| general);
+            let seeds: String = if arguments.choices.is_none() {
+                seeds(cause)
+            } else {
+                String::new()
+            };
+            text.push_str(&format!(
+                "{number}. {harm}: {}; {count} failed{seeds}\n",
+                escape::line(general)
+            ));
+        }
+    }
+    text
+}
+
+fn seeds(cause: &Cause) -> String {
+    let mut seeds: Vec<String> = cause
+        .examples
+        .iter()
+        .map(|finding| finding.seed.to_string())
+        .collect();
+    if cause.count > seeds.len() as u64 {
+        seeds.push("...".to_owned());
+    }
+    format!(" (seed {})", seeds.join(", "))
+}
+
+/// The reason, the transcript, and the command that repeats it.
+pub(super) fn page(arguments: &FuzzArguments, target: &Target, finding: &Finding) -> String {
+    let reason: &str = finding.failure.reason();
+    let whole: String = finding.failure.to_string();
+    let transcript: &str = whole.strip_prefix(reason).unwrap_or(&whole).trim();
+    let left_out: usize = match arguments.verbose {
+        true => 0,
+        false => transcript.lines().count().saturating_sub(LINES),
+    };
+    let mut lines: Vec<String> = vec![String::new(), format!("failed: {reason}")];
+    if left_out > 0 {
+        lines.push(format!(
+            "  | {left_out} lines left out; --verbose shows them"
+        ));
+    }
+    lines.extend(
+        transcript
+            .lines()
+            .skip(left_out)
+            .map(|line| format!("  | {line}")),
+    );
+    if finding.timed_out {
+        lines.push("The client gave up waiting, and ended the stream itself. --timeout-factor gives a slow broker more time.".to_owned());
+    }
+    lines.push(format!("repeat: {}", repeat(arguments, target, finding)));
+    if finding.script.case.features.contains(&Feature::Restarts) {
+        // That command may have secrets.
+        lines.push("Add your --restart to this command.".to_owned());
+    }
+    if !target.has_default_password() {
+        lines.push(format!(
+            "This command takes the password from the variable {PASSWORD}."
+        ));
+    }
+    lines.iter().map(|line| escape::line(line) + "\n").collect()
+}
+
+fn repeat(arguments: &FuzzArguments, target: &Target, finding: &Finding) -> String {
+    let Script { case, violation } = &finding.script;
+    let url: String = target.url();
+    let mut words: Vec<String> = vec![shlex::try_quote(&url).unwrap_or_default().into_owned()];
+    if case.choices == conversation::seed(finding.seed) {
+        words.push(format!("--seed={} --conversations=1", finding.seed));
+        if !arguments.without.is_empty() {
+            words.push(format!(
+                "--without={}",
+                features::names(&arguments.without, ",")
+            ));
+        }
+    } else {
+        words.push(format!("--choices={case}"));
+    }
+    words.extend(violation.map(|violation| format!("--violations={violation:?}")));
+    if arguments.timeout_factor != 1.0 {
+        words.push(format!("--timeout-factor={}", arguments.timeout_factor));
+    }
+    format!("amqp-conformance fuzz {}", words.join(" "))
+}

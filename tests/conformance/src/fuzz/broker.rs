@@ -1,0 +1,169 @@
+//! The broker that the conversations share, and its restarts.
+
+use std::cell::Cell;
+use std::io;
+use std::time::Duration;
+
+use tokio::net::TcpStream;
+use tokio::sync::{RwLock, RwLockReadGuard};
+use tokio::time::{sleep, timeout};
+
+use crate::connection::Connection;
+use crate::context::Context;
+use crate::control::Control;
+use crate::record::Leftover;
+use crate::target::Target;
+use crate::wire::Chop;
+use crate::{Failure, preflight, runner};
+
+/// How long a broker may be silent when it owes something.
+pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a broker may take to start, after the command has returned.
+const START_UP: Duration = Duration::from_secs(60);
+
+/// Why a conversation has no verdict.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(crate) enum Outage {
+    #[error("a connection could not be made: {0}")]
+    NoConnection(io::ErrorKind),
+    #[error("the command of --restart failed: {0}")]
+    NotRestarted(String),
+    #[error("the broker did not come back after a restart")]
+    NotBack,
+    #[error("the broker has stopped serving; with --restart the run would go on")]
+    Hangs,
+}
+
+/// While a conversation holds this, the broker is not restarted. It tells how the last restart went.
+pub(super) type Lease<'a> = RwLockReadGuard<'a, Result<(), Outage>>;
+
+pub(crate) struct Broker<'a> {
+    pub(crate) target: &'a Target,
+    timeout_factor: f64,
+    restart: Option<Control>,
+    state: RwLock<Result<(), Outage>>,
+    /// At first it could declare, publish and get. So it is lost once it cannot.
+    has_served: bool,
+    /// A conversation has waited in vain since the last lease.
+    pub(super) was_silent: Cell<bool>,
+    pub(crate) restarts: Cell<u64>,
+    /// A clean-up has failed.
+    pub(crate) has_leftovers: Cell<bool>,
+}
+
+impl<'a> Broker<'a> {
+    pub(crate) async fn new(
+        target: &'a Target,
+        timeout_factor: f64,
+        restart: Option<Control>,
+    ) -> Self {
+        Self {
+            target,
+            timeout_factor,
+            restart,
+            state: RwLock::new(Ok(())),
+            has_served: preflight::lost(target, timeout_factor, true)
+                .await
+                .is_none(),
+            was_silent: Cell::new(false),
+            restarts: Cell::new(0),
+            has_leftovers: Cell::new(false),
+        }
+    }
+
+    pub(super) fn scaled(&self, time: Duration) -> Duration {
+        time.mul_f64(self.timeout_factor)
+    }
+
+    /// A broker that an earlier conversation has crashed or hung is started again, if that is possible.
+    pub(super) async fn lease(&self) -> Result<Lease<'_>, Outage> {
+        let lease: Lease<'_> = self.state.read().await;
+        match &self.restart {
+            Some(_) if self.is_lost().await => self.restart(lease).await,
+            None if self.was_silent.take() && self.is_lost().await => Err(Outage::Hangs),
+            _ => Ok(lease),
+        }
+    }
+
+    /// Waits until each other conversation has ended or asks for the same. One restart serves all.
+    pub(super) async fn restart(&self, lease: Lease<'_>) -> Result<Lease<'_>, Outage> {
+        let before: u64 = self.restarts.get();
+        drop(lease);
+        let mut state = self.state.write().await;
+        if state.is_ok() && self.restarts.get() == before {
+            *state = self.run_command().await;
+        }
+        drop(state);
+        let lease: Lease<'_> = self.state.read().await;
+        lease.clone().map(|()| lease)
+    }
+
+    async fn run_command(&self) -> Result<(), Outage> {
+        if let Some(restart) = &self.restart {
+            let vhost = self.target.vhost.to_string_lossy();
+            restart
+                .ask("restart", &vhost)
+                .await
+                .map_err(Outage::NotRestarted)?;
+            self.restarts.set(self.restarts.get() + 1);
+        }
+        let coming_back = async {
+            while self.is_lost().await {
+                sleep(Duration::from_millis(50)).await;
+            }
+        };
+        timeout(self.scaled(START_UP), coming_back)
+            .await
+            .map_err(|_| Outage::NotBack)
+    }
+
+    async fn is_lost(&self) -> bool {
+        preflight::lost(self.target, self.timeout_factor, self.has_served)
+            .await
+            .is_some()
+    }
+
+    pub(super) async fn connect(&self) -> io::Result<TcpStream> {
+        let connecting = TcpStream::connect(self.target.address());
+        let stream: TcpStream = timeout(self.scaled(PATIENCE), connecting).await??;
+        stream.set_nodelay(true)?;
+        Ok(stream)
+    }
+
+    /// Does some work on channel 1 of a new connection. `None` means that it came to no result.
+    pub(super) async fn on_channel<T>(
+        &self,
+        work: impl AsyncFnOnce(&mut Connection) -> Result<T, Failure>,
+    ) -> Option<T> {
+        let context: Context = preflight::context(self.target, self.timeout_factor, Chop::Nothing);
+        let patience: Duration = self.scaled(PATIENCE);
+        let mut connection: Connection = timeout(patience, context.connect()).await.ok()?.ok()?;
+        connection.set_patience(patience);
+        let working = async {
+            connection.handshake(&context.login()).await?;
+            connection.open_channel(1).await?;
+            work(&mut connection).await
+        };
+        let result: Result<T, Failure> = timeout(3 * patience, working).await.ok()?;
+        let _ = timeout(patience / 10, connection.close()).await;
+        result.ok()
+    }
+
+    pub(super) async fn clean_up(&self, leftovers: &[Leftover]) {
+        let delete = async |connection: &mut Connection| {
+            let mut deleted: Result<(), Failure> = Ok(());
+            for leftover in leftovers {
+                deleted = deleted.and(runner::delete(connection, leftover).await);
+            }
+            deleted
+        };
+        if !leftovers.is_empty() && self.on_channel(delete).await.is_none() {
+            self.has_leftovers.set(true);
+        }
+    }
+}
+
+/// What the names of one conversation begin with.
+pub(super) fn new_prefix() -> String {
+    format!("fuzz.{:08x}", rand::random::<u32>())
+}

@@ -1,0 +1,75 @@
+//! What decides a valid conversation, and its text for `--choices`.
+
+use std::error::Error;
+use std::fmt;
+use std::str::FromStr;
+
+use amqp_codec::conversation::{self, Feature};
+
+/// Its text is `FEATURES:CHOICES` in hexadecimal digits, with a bit for each of [`Feature::ALL`].
+/// The choices alone stand for [`Feature::BASIC`].
+#[derive(Debug, Clone)]
+pub(crate) struct Case {
+    pub(crate) features: Vec<Feature>,
+    pub(crate) choices: Vec<u8>,
+}
+
+impl Case {
+    pub(crate) fn new(seed: u64, features: &[Feature]) -> Self {
+        Self {
+            features: features.to_vec(),
+            choices: conversation::seed(seed),
+        }
+    }
+
+    /// Leaves out about half of the features. Otherwise a bug that ends each conversation early
+    /// would hide all others.
+    pub(crate) fn thin_out(&mut self) {
+        // No step reaches the last choices.
+        for (feature, choice) in Feature::ALL.iter().zip(self.choices.iter().rev()) {
+            // RabbitMQ 4.3 refuses shared queues that are not durable.
+            if choice.is_multiple_of(2)
+                && ![Feature::DurableQueues, Feature::Restarts].contains(feature)
+            {
+                self.features.retain(|kept| kept != feature);
+            }
+        }
+    }
+}
+
+fn bits() -> impl Iterator<Item = (Feature, u64)> {
+    Feature::ALL
+        .iter()
+        .zip(0..)
+        .map(|(feature, position)| (*feature, 1 << position))
+}
+
+impl FromStr for Case {
+    type Err = Box<dyn Error + Send + Sync>;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let Some((mask, choices)) = text.split_once(':') else {
+            return Ok(Self {
+                features: Feature::BASIC.to_vec(),
+                choices: hex::decode(text)?,
+            });
+        };
+        let mask = u64::from_str_radix(mask, 16)?;
+        if mask >> Feature::ALL.len() != 0 {
+            return Err("it needs a feature that this version does not know".into());
+        }
+        let features = bits().filter_map(|(feature, bit)| (mask & bit != 0).then_some(feature));
+        Ok(Self {
+            features: features.collect(),
+            choices: hex::decode(choices)?,
+        })
+    }
+}
+
+impl fmt::Display for Case {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let chosen = bits().filter(|(feature, _)| self.features.contains(feature));
+        let mask: u64 = chosen.map(|(_, bit)| bit).sum();
+        write!(f, "{mask:x}:{}", hex::encode(&self.choices))
+    }
+}

@@ -1,0 +1,206 @@
+//! Finds out which features a broker lacks.
+
+use amqp_codec::basic::Properties;
+use amqp_codec::conversation::Feature;
+use amqp_codec::{Frame, Method, MethodId, ReplyCode, ShortStr, basic, exchange, queue, short, tx};
+
+use super::broker::{Broker, new_prefix};
+use crate::connection::Connection;
+use crate::record::Leftover;
+use crate::{Event, Failure};
+
+type Name = ShortStr<'static>;
+
+/// Why a feature cannot be used.
+pub(crate) struct Lack {
+    pub(crate) reason: String,
+    /// A broker may refuse a feature. Silence or an internal error fails the run.
+    pub(crate) is_fault: bool,
+}
+
+impl Lack {
+    pub(crate) fn new(reason: impl Into<String>) -> Self {
+        Self {
+            reason: reason.into(),
+            is_fault: false,
+        }
+    }
+}
+
+/// What shows that the broker lacks this feature, if it does.
+pub(crate) async fn lack(broker: &Broker<'_>, feature: Feature) -> Option<Lack> {
+    if let Some(capability) = feature.capability() {
+        let ask = async |connection: &mut Connection| Ok(connection.require_capability(capability));
+        let announced: Result<(), Failure> = broker.on_channel(ask).await?;
+        return announced
+            .err()
+            .map(|_| Lack::new(format!("the broker does not announce {capability}")));
+    }
+    let name: Name = ShortStr::cut(&new_prefix()).into_owned();
+    let methods: Vec<Method<'static>> = methods(feature, &name)?;
+    let properties = Properties {
+        user_id: (feature == Feature::UserId).then(|| ShortStr::cut(&broker.target.user)),
+        ..Properties::EMPTY
+    };
+    let attempt = async |connection: &mut Connection| {
+        for method in &methods {
+            if let Some(lack) = try_method(connection, method, &properties).await? {
+                return Ok(Some(lack));
+            }
+        }
+        Ok(None)
+    };
+    let lack: Option<Lack> = broker.on_channel(attempt).await.flatten();
+    let leftovers: Vec<Leftover> = methods.into_iter().filter_map(leftover).collect();
+    broker.clean_up(&leftovers).await;
+    lack
+}
+
+/// The plainest use of a feature, or `None` if every broker must have it. A request comes last.
+fn methods(feature: Feature, name: &Name) -> Option<Vec<Method<'static>>> {
+    macro_rules! method {
+        ($class:ident::$method:ident { $($field:ident: $value:expr),* }) => {
+            Method::from($class::$method { $($field: $value.clone(),)* ..Default::default() })
+        };
+    }
+    let declare = method!(queue::Declare {
+        queue: name,
+        exclusive: true
+    });
+    let get = method!(basic::Get { queue: name });
+    let of_kind = |kind: Name| {
+        vec![
+            method!(exchange::Declare {
+                exchange: name,
+                kind: kind
+            }),
+            method!(exchange::Delete { exchange: name }),
+        ]
+    };
+    let direct: Name = short!("amq.direct");
+    Some(match feature {
+        Feature::Transactions => vec![
+            tx::Select {}.into(),
+            tx::Commit {}.into(),
+            tx::Rollback {}.into(),
+        ],
+        Feature::Recover => vec![method!(basic::Recover { requeue: true })],
+        Feature::Prefetch => vec![method!(basic::Qos { prefetch_count: 1 })],
+        Feature::NoWait => vec![
+            method!(queue::Declare {
+                queue: name,
+                exclusive: true,
+                no_wait: true
+            }),
+            method!(basic::Consume {
+                queue: name,
+                consumer_tag: name,
+                no_wait: true
+            }),
+            method!(basic::Cancel {
+                consumer_tag: name,
+                no_wait: true
+            }),
+            get,
+        ],
+        Feature::Mandatory => vec![
+            declare,
+            method!(basic::Publish {
+                routing_key: name,
+                mandatory: true
+            }),
+            get,
+        ],
+        Feature::UserId => vec![declare, method!(basic::Publish { routing_key: name }), get],
+        Feature::ServerNamedQueues => vec![method!(queue::Declare { exclusive: true })],
+        Feature::DurableQueues => vec![method!(queue::Declare {
+            queue: name,
+            durable: true
+        })],
+        Feature::Purge => vec![declare, method!(queue::Purge { queue: name })],
+        Feature::Unbind => vec![
+            declare,
+            method!(queue::Bind {
+                queue: name,
+                exchange: direct,
+                routing_key: name
+            }),
+            method!(queue::Unbind {
+                queue: name,
+                exchange: direct,
+                routing_key: name
+            }),
+        ],
+        Feature::DirectExchanges => of_kind(short!("direct")),
+        Feature::FanoutExchanges => of_kind(short!("fanout")),
+        Feature::TopicExchanges => of_kind(short!("topic")),
+        Feature::HeadersExchanges => of_kind(short!("headers")),
+        _ => return None,
+    })
+}
+
+/// Sends a method, and returns the lack that its answer shows.
+async fn try_method(
+    connection: &mut Connection,
+    method: &Method<'static>,
+    properties: &Properties<'_>,
+) -> Result<Option<Lack>, Failure> {
+    if let Method::BasicPublish(publish) = method {
+        connection
+            .send_content(1, publish.clone(), properties, b"probe")
+            .await?;
+        return Ok(None);
+    }
+    let mut bytes: Vec<u8> = Vec::new();
+    Frame::Method {
+        channel: 1,
+        method: method.clone(),
+    }
+    .encode(&mut bytes)?;
+    connection.send_bytes(&bytes).await?;
+    if method.no_wait() {
+        return Ok(None);
+    }
+    let event: Event = connection.next_on(1).await;
+    let is_refusal = |code: ReplyCode| {
+        ![ReplyCode::INTERNAL_ERROR, ReplyCode::CONNECTION_FORCED].contains(&code)
+    };
+    let refused =
+        |code: ReplyCode, text: Name| format!("the broker refuses it with {} {text:?}", code.0);
+    let unasked = [
+        MethodId::QUEUE_DECLARE_OK,
+        MethodId::BASIC_CONSUME_OK,
+        MethodId::BASIC_CANCEL_OK,
+    ];
+    let reason: String = match event.method() {
+        Some(Method::QueueDeclareOk(ok)) if ok.queue.is_empty() => {
+            "the broker gives the queue no name".to_owned()
+        }
+        Some(reply) if method.id().replies().contains(&reply.id()) => return Ok(None),
+        Some(Method::ChannelClose(close)) if is_refusal(close.reply_code) => {
+            refused(close.reply_code, close.reply_text)
+        }
+        Some(Method::ConnectionClose(close)) if is_refusal(close.reply_code) => {
+            refused(close.reply_code, close.reply_text)
+        }
+        Some(reply) if unasked.contains(&reply.id()) => {
+            format!("the broker sends {} unasked", reply.id())
+        }
+        _ => {
+            let reason = format!("the broker answers {} with {}", method.id(), event.found());
+            return Ok(Some(Lack {
+                reason,
+                is_fault: true,
+            }));
+        }
+    };
+    Ok(Some(Lack::new(reason)))
+}
+
+fn leftover(method: Method<'static>) -> Option<Leftover> {
+    match method {
+        Method::QueueDeclare(declare) if !declare.exclusive => Some(Leftover::Queue(declare.queue)),
+        Method::ExchangeDeclare(declare) => Some(Leftover::Exchange(declare.exchange)),
+        _ => None,
+    }
+}
