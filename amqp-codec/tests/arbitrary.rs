@@ -161,6 +161,18 @@ mod conversations {
         assert!(!cut.is_empty() && cut.iter().all(|line| line.contains("message_id=\"m")));
     }
 
+    #[test]
+    fn the_end_of_the_stream_names_the_request_that_waits() {
+        let (mut client, mut server) = (Peer::client(&[]), Peer::server(&[]));
+        while !client.transcript().contains("channel.open") {
+            client.handle_input(&server.take_output());
+            server.handle_input(&client.take_output());
+        }
+        client.handle_end_of_stream();
+        let failure = client.verdict().unwrap_err();
+        assert!(failure.reason().ends_with("channel.open has no answer"));
+    }
+
     /// The generated server agrees to everything.
     #[test]
     fn an_ignored_violation_is_a_failure_with_a_transcript() {

@@ -247,16 +247,11 @@ impl Peer {
             return;
         }
         wire.heard("end of stream");
-        if let Side::Client(client) = &mut self.side {
-            if client.is_restarting() {
-                return self.end(connection);
-            }
-            if let Some(request) = client.request().filter(|_| self.referee.is_judging()) {
-                self.referee
-                    .fail(format_args!("the stream ended: {request} has no answer"));
-            }
+        match &self.side {
+            Side::Client(client) if client.is_restarting() => return self.end(connection),
+            Side::Client(client) => self.referee.end_of_stream(client.request()),
+            Side::Server(_) => self.referee.end_of_stream(None),
         }
-        self.referee.end_of_stream();
         self.is_over = true;
     }
 

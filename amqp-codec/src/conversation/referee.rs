@@ -5,7 +5,7 @@ use alloc::string::String;
 use core::fmt;
 
 use super::violation::{Scope, Violation};
-use crate::ReplyCode;
+use crate::{MethodId, ReplyCode};
 
 /// The other side did not behave as the conversation required. `Display` and `Debug` both show the reason and the
 /// transcript, so that `unwrap` prints them readably.
@@ -194,13 +194,17 @@ impl Referee {
     }
 
     /// The stream has ended before the connection was closed.
-    pub(super) fn end_of_stream(&mut self) {
+    pub(super) fn end_of_stream(&mut self, request: Option<MethodId>) {
+        let ended: &str = "the stream ended without connection.close and its close-ok";
         match self.progress {
             // Specification, section 4.2.3.
             Progress::Committed(it @ (Violation::UnknownFrameType | Violation::BadFrameEnd), _) => {
                 self.progress = Progress::Answered(it);
             }
-            _ => self.fail("the stream ended without connection.close and its close-ok"),
+            _ => match request.filter(|_| self.is_judging()) {
+                Some(request) => self.fail(format_args!("{ended}: {request} has no answer")),
+                None => self.fail(ended),
+            },
         }
     }
 }

@@ -323,9 +323,9 @@ async fn a_broker_may_add_to_a_message() {
         properties.headers = Some(headers.into());
         properties.timestamp.get_or_insert(1);
     });
-    let count = std::env::var("AMQP_CONVERSATIONS").map_or(3, |count| count.parse().unwrap());
+    let count = std::env::var("AMQP_CONVERSATIONS").map_or(0, |count| count.parse().unwrap());
     let mut after_restart = 0;
-    for number in 0..count {
+    for number in 0..3 + count / 10 {
         let workload = play(adds, &seed(number), Feature::ALL).await;
         workload
             .verdict()

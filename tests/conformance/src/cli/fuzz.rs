@@ -329,7 +329,7 @@ fn unchecked(
     } else if arguments.violations.is_some() {
         (findings.answered == 0).then_some("no violation could be committed")
     } else if findings.deliveries == 0 {
-        Some("no message was delivered")
+        Some("no delivery was checked")
     } else {
         (features.contains(&Feature::Restarts) && findings.after_restart == 0)
             .then_some("no confirmed or committed message met a restart")

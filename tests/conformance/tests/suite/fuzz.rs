@@ -1,9 +1,10 @@
 //! The command `fuzz`, against the broker in memory.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use amqp_broker::Broker;
-use amqp_codec::{Method, MethodId, ReplyCode, basic, channel, connection, tx};
+use amqp_codec::{Method, MethodId, ReplyCode, basic, channel, connection, table, tx};
 use amqp_tests::wrong::{
     Fault, Unit, client, drops, frames, misreads_properties, nothing, rewrites, serve,
 };
@@ -168,4 +169,52 @@ async fn a_restart_that_cannot_happen_does_not_pass() {
         .await;
         assert!(status == expected && text.contains(words), "{text}");
     }
+}
+
+#[tokio::test]
+#[cfg(unix)]
+async fn a_run_with_restarts_passes_only_if_messages_had_to_survive() {
+    let broker = Broker::start().await.expect("a free port");
+    let directory = tempfile::tempdir().expect("a directory");
+    let request = directory.path().join("restart");
+    let command =
+        format!("--restart=touch {request:?}; while [ -e {request:?} ]; do sleep 0.01; done");
+    let operator = async || loop {
+        if request.exists() {
+            broker.restart();
+            std::fs::remove_file(&request).expect("it exists");
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    };
+    let url = format!("amqp://{}", broker.address());
+    for (options, expected, words) in [
+        ("--conversations=4", 0, "4 passed"),
+        (
+            "--conversations=1 --without=confirms,transactions",
+            1,
+            "proves nothing",
+        ),
+    ] {
+        let mut line = vec!["fuzz", &url, &command, "--timeout-factor=6"];
+        line.extend(options.split(' '));
+        let (status, text) = tokio::select! {
+            ran = program(&line) => ran,
+            never = operator() => never,
+        };
+        assert!(status == expected && text.contains(words), "{text}");
+    }
+}
+
+/// The capability of the generated server turns the checks of messages off.
+#[tokio::test]
+async fn a_run_without_a_checked_delivery_does_not_pass() {
+    let stub = rewrites(|start: &mut connection::Start<'static>| {
+        start.server_properties =
+            table! { "capabilities" => table! { "made_up_messages" => true } };
+    });
+    let (status, text) = fuzz(stub, "--conversations=1 --timeout-factor=6").await;
+    assert!(
+        status == 1 && text.contains("no delivery was checked"),
+        "{text}"
+    );
 }
