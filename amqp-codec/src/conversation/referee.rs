@@ -48,7 +48,8 @@ impl fmt::Display for Harm {
     }
 }
 
-/// How much a [`Workload`](super::Workload) has checked. A broker that nacks every publish passes with nothing.
+/// How much a [`Workload`](super::Workload) has checked. A broker that nacks every publish passes
+/// with nothing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Checked {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use amqp_broker::Broker;
 use amqp_codec::{Method, MethodId, ReplyCode, basic, channel, connection, table, tx};
 use amqp_tests::wrong::{
-    Fault, Unit, client, drops, frames, misreads_properties, nothing, rewrites, serve,
+    Fault, Unit, client, drops, frames, ignores, misreads_properties, nothing, rewrites, serve,
 };
 
 use crate::program::program;
@@ -141,7 +141,7 @@ async fn a_run_goes_on_and_puts_the_most_harmful_cause_first() {
     let changes = misreads_properties(|properties| properties.app_id = None);
     let address = serve(serve(broker.address(), forgets).await, changes).await;
     let line = format!(
-        "fuzz amqp://{address} --keep-going --seed=1 --conversations=8 --jobs=1 --reduce-seconds=0 --timeout-factor=6"
+        "fuzz amqp://{address} --keep-going --seed=5 --conversations=4 --jobs=1 --reduce-seconds=0 --timeout-factor=6"
     );
     let (status, text) = program(&line.split(' ').collect::<Vec<_>>()).await;
     assert!(
@@ -152,7 +152,14 @@ async fn a_run_goes_on_and_puts_the_most_harmful_cause_first() {
         text.contains("\n1. changed messages: the broker changed the app_id"),
         "{text}"
     );
-    assert!(text.contains("\n2. wrong or missing answer: "), "{text}");
+    // The lesser harm was found first.
+    let second = text
+        .lines()
+        .find(|line| line.starts_with("2. wrong or missing answer"));
+    assert!(
+        second.is_some_and(|line| line.contains("(seed 5")),
+        "{text}"
+    );
 }
 
 #[tokio::test]
@@ -215,6 +222,20 @@ async fn a_run_without_a_checked_delivery_does_not_pass() {
     let (status, text) = fuzz(stub, "--conversations=1 --timeout-factor=6").await;
     assert!(
         status == 1 && text.contains("no delivery was checked"),
+        "{text}"
+    );
+}
+
+#[tokio::test]
+async fn the_end_of_a_long_transcript_follows_the_publish_of_its_message() {
+    let options =
+        "--conversations=1 --without=prefetch,transactions --reduce-seconds=0 --timeout-factor=6";
+    let (_, text) = fuzz(ignores::<basic::Ack>(), options).await;
+    let (_, failure) = text.split_once("\nfailed: ").expect(&text);
+    let id = failure.split('"').nth(1).expect(&text);
+    let first = failure.lines().nth(1).expect(&text);
+    assert!(
+        first.starts_with("  | client") && first.contains(&format!("message_id={id:?}")),
         "{text}"
     );
 }

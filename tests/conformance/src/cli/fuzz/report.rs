@@ -85,8 +85,11 @@ pub(super) fn page(arguments: &FuzzArguments, target: &Target, finding: &Finding
     };
     let mut lines: Vec<String> = vec![String::new(), format!("failed: {reason}")];
     if left_out > 0 {
+        let history: Vec<&str> = history(reason, transcript.lines().take(left_out));
+        lines.extend(history.iter().map(|line| format!("  | {line}")));
         lines.push(format!(
-            "  | {left_out} lines left out; --verbose shows them"
+            "  | {} lines left out; --verbose shows them",
+            left_out - history.len()
         ));
     }
     lines.extend(
@@ -109,6 +112,24 @@ pub(super) fn page(arguments: &FuzzArguments, target: &Target, finding: &Finding
         ));
     }
     lines.iter().map(|line| escape::line(line) + "\n").collect()
+}
+
+/// The lines about the message that the reason names, and the cuts and restarts since its publish.
+fn history<'a>(reason: &str, lines: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+    let Some(id) = reason.split('"').nth(1) else {
+        return Vec::new();
+    };
+    let header: String = format!("message_id={id:?}");
+    let marks: [&str; 3] = [
+        &header,
+        ": cuts the connection",
+        ": has the broker restarted",
+    ];
+    lines
+        .skip_while(|line| !line.contains(&header))
+        .filter(|line| marks.iter().any(|mark| line.contains(mark)))
+        .take(LINES / 3)
+        .collect()
 }
 
 fn repeat(arguments: &FuzzArguments, target: &Target, finding: &Finding) -> String {
