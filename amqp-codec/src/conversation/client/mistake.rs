@@ -52,10 +52,8 @@ pub(in crate::conversation) enum Mistake {
     DeliveredTwice(Name, Name),
     #[error("the broker delivered a message again without `redelivered`: {0:?} from {1:?}")]
     NotMarkedRedelivered(Name, Name),
-    #[error("the broker changed the body or the address of a message: {0:?}")]
-    Changed(Name),
     #[error("the broker changed the {0} of a message: {1:?} {2}")]
-    ChangedPart(&'static str, Name, String),
+    Changed(&'static str, Name, String),
     #[error(
         "the broker dropped the id of a message, or changed one without an id: its body has {0} bytes"
     )]
@@ -81,10 +79,7 @@ impl Mistake {
             | Self::NotDelivered(..)
             | Self::NotReturned(_)
             | Self::AckedBeforeReturn(_) => Harm::Lost,
-            Self::Changed(_)
-            | Self::ChangedPart(..)
-            | Self::WithoutId(_)
-            | Self::NeverPublished(_) => Harm::Changed,
+            Self::Changed(..) | Self::WithoutId(_) | Self::NeverPublished(_) => Harm::Changed,
             Self::NotCommitted(..)
             | Self::Misrouted(..)
             | Self::BackAfterSettlement(..)

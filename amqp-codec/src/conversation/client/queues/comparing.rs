@@ -31,16 +31,15 @@ impl Queues {
                 None => Ok(()),
             };
         };
-        if sent.body != content.body() {
-            return Err(Mistake::Changed(id.clone()));
-        }
+        let changed = |(part, how): Difference| Mistake::Changed(part, id.clone(), how);
+        compare_body(&sent.body, content.body()).map_err(changed)?;
         if !self.judges(Feature::WholeMessages) {
             return Ok(());
         }
-        compare_address(&sent.publish, &content.method)
+        compare_method(&sent.publish, &content.method)
             .and_then(|()| compare_properties(&sent.properties, &properties))
             .and_then(|()| compare_headers(&sent.properties, &properties))
-            .map_err(|(part, how)| Mistake::ChangedPart(part, id.clone(), how))
+            .map_err(changed)
     }
 }
 
@@ -59,13 +58,35 @@ fn kept<T: PartialEq + Debug>(
     }
 }
 
-fn compare_address(sent: &Publish<'static>, found: &Method<'static>) -> Result<(), Difference> {
+fn compare_body(sent: &[u8], found: &[u8]) -> Result<(), Difference> {
+    if sent == found {
+        return Ok(());
+    }
+    let pairs = sent.iter().zip(found);
+    let offset: usize = pairs.take_while(|(sent, found)| sent == found).count();
+    let how: String = format!(
+        "first differs at offset {offset}; {} bytes were sent, {} came",
+        sent.len(),
+        found.len()
+    );
+    Err(("body", how))
+}
+
+fn compare_method(sent: &Publish<'static>, found: &Method<'static>) -> Result<(), Difference> {
     let (exchange, routing_key): (&Name, &Name) = match found {
         Method::BasicDeliver(deliver) => (&deliver.exchange, &deliver.routing_key),
         Method::BasicGetOk(ok) => (&ok.exchange, &ok.routing_key),
         Method::BasicReturn(returned) => (&returned.exchange, &returned.routing_key),
         _ => return Ok(()),
     };
+    compare_address(sent, exchange, routing_key)
+}
+
+pub(super) fn compare_address(
+    sent: &Publish<'static>,
+    exchange: &Name,
+    routing_key: &Name,
+) -> Result<(), Difference> {
     kept("exchange", Some(&sent.exchange), Some(exchange))?;
     kept("routing key", Some(&sent.routing_key), Some(routing_key))
 }

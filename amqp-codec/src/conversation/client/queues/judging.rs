@@ -1,8 +1,8 @@
 //! Holds each outcome, return and delivery against what the queues must hold.
 
+use super::comparing::compare_address;
 use super::order::Reader;
 use super::{Place, Published, Queues, Stage};
-use crate::basic;
 use crate::conversation::client::mistake::{Mistake, Occasion};
 use crate::conversation::client::routes::Name;
 use crate::conversation::feature::Feature;
@@ -57,14 +57,11 @@ impl Queues {
         let Some((id, message)) = self.find(returned) else {
             return Ok(());
         };
-        let publish: &basic::Publish<'_> = &message.publish;
         if !message.may_return || message.channel != ChannelId::new(connection, returned.channel) {
             return Err(Mistake::UnexpectedReturn(id));
         }
-        if (&publish.exchange, &publish.routing_key) != (&returned.exchange, &returned.routing_key)
-        {
-            return Err(Mistake::Changed(id));
-        }
+        compare_address(&message.publish, &returned.exchange, &returned.routing_key)
+            .map_err(|(part, how)| Mistake::Changed(part, id.clone(), how))?;
         if message.route.values().any(|must| *must) || !message.delivered.is_empty() {
             return Err(Mistake::ReturnedThoughRouted(id));
         }
