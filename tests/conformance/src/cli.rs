@@ -57,7 +57,7 @@ enum Command {
     ///
     /// Exit status: 0 if all pass; 1 if one fails, if a required feature is missing, if nothing
     /// was checked, or if the run was interrupted; 2 for wrong arguments; 3 if there is no broker,
-    /// or it went away or could not be restarted.
+    /// or it refuses the login, went away or was not restarted.
     Fuzz(Box<fuzz::FuzzArguments>),
     /// Makes one HTML page of several results: brokers by checks.
     Matrix {

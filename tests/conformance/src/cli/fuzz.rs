@@ -40,7 +40,8 @@ pub(super) struct FuzzArguments {
     /// The seed of the first conversation. The others count up from it.
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     seed: u64,
-    /// Repeats a reduced conversation, once unless --conversations or --seconds asks for more.
+    /// Repeats a reduced conversation, as the report of a failure prints it. It runs once, unless
+    /// --conversations or --seconds asks for more.
     #[arg(long, value_name = "HEX", conflicts_with_all = ["seed", "require", "without"])]
     choices: Option<Case>,
     /// Goes on after a failure. Groups the failures by cause, the most harmful first, and reduces
@@ -48,6 +49,7 @@ pub(super) struct FuzzArguments {
     #[arg(long)]
     keep_going: bool,
     /// Fails if the broker lacks one of these features. Other features that it lacks are left out.
+    /// A feature that is not probed counts as present.
     #[arg(long, value_name = "FEATURE,...", value_delimiter = ',', value_parser = features::feature)]
     require: Vec<Feature>,
     #[arg(help = format!("Leaves out these features: {}", features::names(Feature::ALL, ", ")))]
@@ -55,25 +57,28 @@ pub(super) struct FuzzArguments {
     without: Vec<Feature>,
     /// A command for the shell that kills the broker, and starts it in the background with the same
     /// data. It runs in the midst of the work, and after a crash. Confirmed and committed persistent
-    /// messages of durable queues must survive it.
-    #[arg(long, value_name = "COMMAND")]
+    /// messages of durable queues must survive it. It has 60 seconds, and its output is discarded.
+    /// Implies --require restarts, unless --without names them.
+    #[arg(long, value_name = "COMMAND", value_parser = command)]
     restart: Option<String>,
     /// Each conversation breaks the protocol once, and the broker must answer with the right
     /// error. Without names, all violations take turns.
     #[arg(long, value_name = "NAME,...", num_args = 0..=1, require_equals = true)]
     #[arg(value_delimiter = ',', value_parser = violation)]
     violations: Option<Vec<Violation>>,
-    /// Leaves out these violations.
+    #[arg(help = format!("With --violations, leaves out some of them: {}", violation_names().join(", ")))]
     #[arg(long, value_name = "NAME,...", requires = "violations")]
     #[arg(value_delimiter = ',', value_parser = violation)]
     exclude: Vec<Violation>,
     /// How many conversations run side by side.
     #[arg(long, value_name = "NUMBER", default_value_t = 8, value_parser = jobs)]
     jobs: usize,
-    /// How long to look for a shorter conversation with the same failure.
+    /// How long to look for a shorter conversation with the same failure. Raise it if a case is
+    /// still long.
     #[arg(long, value_name = "SECONDS", default_value_t = 30)]
     reduce_seconds: u64,
-    /// Multiplies every deadline, for a slow machine, or a broker that is far away.
+    /// Multiplies the deadlines, for a slow machine, or a broker that is far away. The command of
+    /// --restart keeps its 60 seconds.
     #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = factor)]
     timeout_factor: f64,
     /// Shows more than the last 60 lines of a transcript.
@@ -81,11 +86,22 @@ pub(super) struct FuzzArguments {
     verbose: bool,
 }
 
-fn violation(name: &str) -> Result<Violation, String> {
-    let names: Vec<String> = Violation::OF_CLIENTS
+fn command(text: &str) -> Result<String, &'static str> {
+    match text.trim().is_empty() {
+        true => Err("the command is empty"),
+        false => Ok(text.to_owned()),
+    }
+}
+
+fn violation_names() -> Vec<String> {
+    Violation::OF_CLIENTS
         .iter()
         .map(|violation| format!("{violation:?}"))
-        .collect();
+        .collect()
+}
+
+fn violation(name: &str) -> Result<Violation, String> {
+    let names: Vec<String> = violation_names();
     match names
         .iter()
         .position(|known| known.eq_ignore_ascii_case(name))
@@ -96,6 +112,13 @@ fn violation(name: &str) -> Result<Violation, String> {
 }
 
 impl FuzzArguments {
+    /// Whether the run must check a restart. A case of `--choices` has its own features.
+    fn needs_restarts(&self) -> bool {
+        self.restart.is_some()
+            && self.choices.is_none()
+            && !self.without.contains(&Feature::Restarts)
+    }
+
     /// Refuses options that contradict each other.
     fn check(&self) -> Result<(), Complaint> {
         for feature in &self.require {
@@ -104,6 +127,13 @@ impl FuzzArguments {
                     "--require names {feature}, but {reason}"
                 )));
             }
+        }
+        if self.needs_restarts()
+            && let Some(reason) = features::unwanted(self, Feature::Restarts)
+        {
+            return Err(Complaint::usage(format_args!(
+                "--restart can check no restart: {reason}; --without restarts accepts that"
+            )));
         }
         match (&self.choices, &self.restart) {
             (Some(case), None) if case.features.contains(&Feature::Restarts) => {
@@ -218,7 +248,8 @@ async fn fuzz(
     findings.causes.truncate(causes);
     show_reduced(arguments, fuzzer, &findings.causes, out).await?;
 
-    if let Err(outage @ (Outage::NotRestarted(_) | Outage::NotBack)) = searched {
+    if let Err(outage @ (Outage::NotRestarted(_) | Outage::NotKilled | Outage::NotBack)) = searched
+    {
         return Err(Complaint::unfit(outage));
     }
     if let Some(lost) = preflight::lost(target, arguments.timeout_factor, false).await {
@@ -237,7 +268,7 @@ async fn fuzz(
     if findings.failed() > 0 || fuzzer.interrupted.get() {
         return Ok(ExitCode::FAILURE);
     }
-    match unchecked(arguments, &features, &findings) {
+    match unchecked(arguments, &findings) {
         Some(what) => Err(Complaint::new(
             1,
             format_args!("the run proves nothing: {what}"),
@@ -277,6 +308,12 @@ async fn choose_features(
     let mut missing: Vec<Feature> = arguments.require.clone();
     missing.retain(|feature| !features.contains(feature));
     match missing.is_empty() {
+        true if arguments.needs_restarts() && !features.contains(&Feature::Restarts) => {
+            Err(Complaint::new(
+                1,
+                "--restart can check no restart; --without restarts accepts that",
+            ))
+        }
         true => Ok(Chosen { features, broken }),
         false => Err(Complaint::new(
             1,
@@ -305,33 +342,34 @@ async fn show_reduced(
         .map(async |cause| (cause, fuzzer.reduce(&cause.examples, time).await))
         .buffered(arguments.jobs);
     while let Some((cause, reduced)) = reductions.next().await {
-        let finding: &Finding = reduced.as_ref().unwrap_or(&cause.examples[0]);
+        let finding: &Finding = match &reduced {
+            Ok(Some(shorter)) => shorter,
+            _ => &cause.examples[0],
+        };
         say(out, &report::page(arguments, fuzzer.broker.target, finding))?;
-        if reduced.is_none() && !time.is_zero() {
-            say(
+        match reduced {
+            Err(outage) => say(out, &format!("not reduced: {outage}\n"))?,
+            Ok(None) if !time.is_zero() && !fuzzer.interrupted.get() => say(
                 out,
                 "No shorter conversation failed again. The failure may depend on timing.\n",
-            )?;
+            )?,
+            Ok(_) => {}
         }
     }
     Ok(())
 }
 
 /// Why a run without a failure does not pass.
-fn unchecked(
-    arguments: &FuzzArguments,
-    features: &[Feature],
-    findings: &Findings,
-) -> Option<&'static str> {
+fn unchecked(arguments: &FuzzArguments, findings: &Findings) -> Option<&'static str> {
     if arguments.choices.is_some() {
         // A reduced case checks its own failure, which may need no message.
         None
     } else if arguments.violations.is_some() {
-        (findings.answered == 0).then_some("no violation could be committed")
+        (findings.answered == 0).then_some("no conversation got to break the protocol")
     } else if findings.deliveries == 0 {
         Some("no delivery was checked")
     } else {
-        (features.contains(&Feature::Restarts) && findings.after_restart == 0)
+        (arguments.needs_restarts() && findings.after_restart == 0)
             .then_some("no confirmed or committed message met a restart")
     }
 }

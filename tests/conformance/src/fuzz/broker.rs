@@ -26,8 +26,13 @@ const START_UP: Duration = Duration::from_secs(60);
 pub(crate) enum Outage {
     #[error("a connection could not be made: {0}")]
     NoConnection(io::ErrorKind),
-    #[error("the command of --restart failed: {0}")]
+    // Its output is not captured: the broker would inherit the pipe, and outlive its reader.
+    #[error(
+        "the command of --restart failed: {0}; to see its output, begin it with `exec >>restart.log 2>&1;`"
+    )]
     NotRestarted(String),
+    #[error("the command of --restart did not kill the broker: a connection has stayed open")]
+    NotKilled,
     #[error("the broker did not come back after a restart")]
     NotBack,
     #[error("the broker has stopped serving; with --restart the run would go on")]

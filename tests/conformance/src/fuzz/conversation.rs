@@ -83,11 +83,16 @@ impl Conversation {
     ) -> Result<Lease<'a>, Outage> {
         let mut lease: Lease<'a> = broker.lease().await?;
         let mut began = Instant::now();
+        // After a restart, the workload connects once all its old connections have ended.
+        let mut is_restarting: bool = false;
         while began.elapsed() < broker.scaled(DEADLINE) {
             self.act();
             match self.actions.pop_front() {
                 Some(Action::Connect(connection)) => match broker.connect().await {
-                    Ok(stream) => self.sockets.add(connection, stream),
+                    Ok(stream) => {
+                        self.sockets.add(connection, stream);
+                        is_restarting = false;
+                    }
                     Err(error) if connection == 0 => {
                         return Err(Outage::NoConnection(error.kind()));
                     }
@@ -101,6 +106,7 @@ impl Conversation {
                         lease = broker.restart(lease) => lease?,
                     };
                     began = Instant::now();
+                    is_restarting = true;
                 }
                 _ if self.workload.is_over() && !self.sockets.has_output() => break,
                 _ => {
@@ -111,7 +117,10 @@ impl Conversation {
                 }
             }
         }
-        Ok(lease)
+        match is_restarting && !self.workload.is_over() {
+            true => Err(Outage::NotKilled),
+            false => Ok(lease),
+        }
     }
 
     /// Carries out the actions up to the first one that takes time.

@@ -62,18 +62,26 @@ impl<'a> Fuzzer<'a> {
     }
 
     /// Looks for a shorter conversation with one of these failures, for about this long.
-    pub(crate) async fn reduce(&self, findings: &[Finding], time: Duration) -> Option<Finding> {
+    pub(crate) async fn reduce(
+        &self,
+        findings: &[Finding],
+        time: Duration,
+    ) -> Result<Option<Finding>, Outage> {
         let began = Instant::now();
         for finding in findings {
             let left: Duration = time.saturating_sub(began.elapsed());
-            if let Some(reduced) = self.reduce_one(finding, left).await {
-                return Some(reduced);
+            if let Some(reduced) = self.reduce_one(finding, left).await? {
+                return Ok(Some(reduced));
             }
         }
-        None
+        Ok(None)
     }
 
-    async fn reduce_one(&self, finding: &Finding, time: Duration) -> Option<Finding> {
+    async fn reduce_one(
+        &self,
+        finding: &Finding,
+        time: Duration,
+    ) -> Result<Option<Finding>, Outage> {
         let began = Instant::now();
         let script = |choices: &[u8]| Script {
             case: Case {
@@ -86,8 +94,14 @@ impl<'a> Fuzzer<'a> {
         while began.elapsed() < time
             && !self.interrupted.get()
             && let Some(choices) = reduction.candidate()
-            && let Ok(played) = play(&script(&choices), &self.broker, BRIEF_PATIENCE).await
         {
+            let played: Played = match play(&script(&choices), &self.broker, BRIEF_PATIENCE).await {
+                Ok(played) => played,
+                Err(outage) if reduction.choices() == finding.script.case.choices => {
+                    return Err(outage);
+                }
+                Err(_) => break,
+            };
             let is_only_slow: bool = played.timed_out && !finding.timed_out;
             reduction.report(if is_only_slow {
                 Ok(None)
@@ -97,21 +111,24 @@ impl<'a> Fuzzer<'a> {
         }
         let script: Script = script(reduction.choices());
         if script.case.choices == finding.script.case.choices {
-            return None;
+            return Ok(None);
         }
         let (failure, timed_out): (Failure, bool) = match finding.timed_out {
             false => (reduction.failure().clone(), false),
             // The broker may only have been slower than the brief patience.
             true => {
-                let played: Played = play(&script, &self.broker, PATIENCE).await.ok()?;
-                (played.verdict.err()?, played.timed_out)
+                let played: Played = play(&script, &self.broker, PATIENCE).await?;
+                let Err(failure) = played.verdict else {
+                    return Ok(None);
+                };
+                (failure, played.timed_out)
             }
         };
-        failure.is_like(&finding.failure).then_some(Finding {
+        Ok(failure.is_like(&finding.failure).then_some(Finding {
             seed: finding.seed,
             script,
             failure,
             timed_out,
-        })
+        }))
     }
 }

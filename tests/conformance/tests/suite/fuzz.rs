@@ -6,8 +6,13 @@ use std::time::Duration;
 use amqp_broker::Broker;
 use amqp_codec::{Method, MethodId, ReplyCode, basic, channel, connection, table, tx};
 use amqp_tests::wrong::{
-    Fault, Unit, client, drops, frames, ignores, misreads_properties, nothing, rewrites, serve,
+    Fault, Unit, client, drops, frames, ignores, misreads_properties, nothing, rewrites,
+    rewrites_body, serve,
 };
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
 
 use crate::program::program;
 
@@ -165,7 +170,24 @@ async fn a_run_goes_on_and_puts_the_most_harmful_cause_first() {
 #[tokio::test]
 async fn a_restart_that_cannot_happen_does_not_pass() {
     for (option, expected, words) in [
-        ("--restart=false", 3, "the command of --restart failed"),
+        ("--restart=false", 3, "exit status: 1; to see its output"),
+        ("--restart=", 2, "the command is empty"),
+        (
+            "--restart=true --without=durable-queues",
+            2,
+            "no restart: it needs durable-queues",
+        ),
+        ("--restart=true --violations", 2, "can check no restart"),
+        (
+            "--restart=false --without=restarts,durable-queues",
+            0,
+            "1 passed",
+        ),
+        (
+            "--without=connections --require=cuts",
+            2,
+            "it needs connections",
+        ),
         ("--require=restarts", 2, "there is no --restart"),
         ("--choices=4000000:00", 2, "need --restart"),
     ] {
@@ -238,4 +260,66 @@ async fn the_end_of_a_long_transcript_follows_the_publish_of_its_message() {
         first.starts_with("  | client") && first.contains(&format!("message_id={id:?}")),
         "{text}"
     );
+}
+
+#[tokio::test]
+async fn a_command_that_kills_nothing_is_no_fault_of_the_broker() {
+    let options = "--restart=true --conversations=1 --timeout-factor=0.6";
+    let (status, text) = fuzz(nothing(), options).await;
+    assert!(status == 3 && text.contains("did not kill"), "{text}");
+    assert!(text.contains(" 0 failed"), "{text}");
+}
+
+#[tokio::test]
+async fn a_broker_without_durable_queues_passes_no_run_with_restarts() {
+    let refuses = frames(|frame, out| match frame.method() {
+        Some(Method::QueueDeclare(declare)) if declare.durable => {
+            let close = connection::Close::new(ReplyCode::NOT_IMPLEMENTED, "");
+            out.tell_client(&Unit::method(0, &close));
+        }
+        _ => out.tell_server(&frame),
+    });
+    let options = "--restart=true --conversations=1 --timeout-factor=6";
+    let (status, text) = fuzz(refuses, options).await;
+    assert!(
+        status == 1 && text.contains("can check no restart"),
+        "{text}"
+    );
+}
+
+#[tokio::test]
+async fn a_changed_body_is_reported_with_its_offset() {
+    let flips = rewrites_body(MethodId::BASIC_GET_OK, |body| {
+        body.iter_mut().skip(7).for_each(|byte| *byte ^= 1);
+    });
+    let options = "--jobs=1 --without=whole-messages --reduce-seconds=0 --timeout-factor=6";
+    let (_, text) = fuzz(flips, options).await;
+    assert!(text.contains("changed the body of a message"), "{text}");
+    assert!(text.contains("first differs at offset 7;"), "{text}");
+}
+
+#[tokio::test]
+async fn a_dead_broker_is_not_blamed_on_timing() {
+    let broker = Broker::start().await.expect("a free port");
+    let crash = Arc::new(Notify::new());
+    let trigger = Arc::clone(&crash);
+    let crashes = client(move |_, _: basic::Ack, _| trigger.notify_one());
+    let inner = serve(broker.address(), crashes).await;
+    let address = amqp_tests::address::reserved().to_string();
+    let listener = TcpListener::bind(&address).await.expect("a free port");
+    tokio::spawn(async move {
+        let mut streams = JoinSet::new();
+        loop {
+            let (mut client, _) = tokio::select! {
+                accepted = listener.accept() => accepted.expect("a connection"),
+                () = crash.notified() => return,
+            };
+            let mut server = TcpStream::connect(inner).await.expect("the broker");
+            streams.spawn(async move { copy_bidirectional(&mut client, &mut server).await });
+        }
+    });
+    let url = format!("amqp://{address}");
+    let (status, text) = program(&["fuzz", &url, "--jobs=1", "--timeout-factor=6"]).await;
+    assert!(status == 3 && text.contains("not reduced: "), "{text}");
+    assert!(!text.contains("depend on timing"), "{text}");
 }

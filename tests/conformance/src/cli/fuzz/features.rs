@@ -7,11 +7,14 @@ use super::FuzzArguments;
 use crate::fuzz::Broker;
 use crate::fuzz::probe::{self, Lack};
 
-/// The first of each pair has no effect without the second.
-const NEEDS: [(Feature, Feature); 2] = [
-    (Feature::Cuts, Feature::Connections),
-    (Feature::Restarts, Feature::DurableQueues),
-];
+/// The feature without which this one has no effect.
+fn needed_by(feature: Feature) -> Option<Feature> {
+    match feature {
+        Feature::Cuts => Some(Feature::Connections),
+        Feature::Restarts => Some(Feature::DurableQueues),
+        _ => None,
+    }
+}
 
 pub(super) fn feature(name: &str) -> Result<Feature, String> {
     let mut all = Feature::ALL.iter().copied();
@@ -25,16 +28,20 @@ pub(super) fn names(features: &[Feature], separator: &str) -> String {
 }
 
 /// Why the arguments leave this feature out, if they do.
-pub(super) fn unwanted(arguments: &FuzzArguments, feature: Feature) -> Option<&'static str> {
+pub(super) fn unwanted(arguments: &FuzzArguments, feature: Feature) -> Option<String> {
     match feature {
-        _ if arguments.without.contains(&feature) => Some("--without names it"),
+        _ if arguments.without.contains(&feature) => Some("--without names it".to_owned()),
         Feature::Connections | Feature::Cuts | Feature::Restarts
             if arguments.violations.is_some() =>
         {
-            Some("--violations keeps to one connection")
+            Some("--violations keeps to one connection".to_owned())
         }
-        Feature::Restarts if arguments.restart.is_none() => Some("there is no --restart"),
-        _ => None,
+        Feature::Restarts if arguments.restart.is_none() => {
+            Some("there is no --restart".to_owned())
+        }
+        _ => needed_by(feature)
+            .filter(|needed| arguments.without.contains(needed))
+            .map(|needed| format!("it needs {needed}, which --without names")),
     }
 }
 
@@ -51,9 +58,12 @@ pub(super) async fn left_out(
         .map(ask)
         .buffered(arguments.jobs);
     let mut left_out: Vec<(Feature, Lack)> = answers.flat_map(stream::iter).collect().await;
-    for (feature, needed) in NEEDS {
+    for &feature in Feature::ALL {
         let lacks = |wanted: Feature| left_out.iter().any(|(absent, _)| *absent == wanted);
-        if lacks(needed) && !lacks(feature) {
+        if let Some(needed) = needed_by(feature)
+            && lacks(needed)
+            && !lacks(feature)
+        {
             left_out.push((feature, Lack::new(format!("it needs {needed}"))));
         }
     }
