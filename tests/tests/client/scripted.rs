@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use amqp_client::client::{Client, ClientOptions};
-use amqp_client::codec::{Method, OwnedMethod, ShortStr, basic, confirm, queue};
+use amqp_client::codec::{Method, OwnedMethod, ShortStr, basic, confirm, queue, table};
 use amqp_client::error::Error;
 use amqp_client::{ConnectOptions, Connection};
 use amqp_tests::Peer;
 use amqp_tests::peer::Greeting;
+use amqp_tests::server::Server;
 use amqp_tests::wire::Event;
 use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
@@ -57,6 +58,17 @@ pub(crate) async fn connected() -> (Client, Peer<DuplexStream>, Servers) {
     let (options, mut servers) = scripted();
     let (client, peer) = tokio::join!(connect(options), servers.accept());
     (client, peer, servers)
+}
+
+/// A client whose server calls itself this version of RabbitMQ.
+pub(crate) async fn rabbitmq(version: &'static str) -> (Client, Server) {
+    let greeting = Greeting {
+        server_properties: table! { "product" => "RabbitMQ", "version" => version },
+        ..Greeting::default()
+    };
+    let (options, mut servers) = scripted();
+    let (client, peer) = tokio::join!(connect(options), servers.accept_as(greeting));
+    (client, Server::new(peer))
 }
 
 /// Accepts the next consumer. Returns its channel.

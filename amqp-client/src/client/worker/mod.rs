@@ -12,19 +12,18 @@ mod retries;
 mod retry_queues;
 mod room;
 mod route;
+mod setup;
 pub(super) mod state;
 mod stop;
 pub(super) mod waiting_room;
 
 use std::fmt::Display;
 use std::hash::Hash;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_codec::MethodId;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
 use tracing::Instrument;
 
 use self::detour::Detour;
@@ -33,6 +32,7 @@ use self::key_order::{KeyOf, Turns};
 use self::retries::Failures;
 use self::retry_queues::{Places, Schedule};
 use self::room::Room;
+use self::setup::Setup;
 use self::state::WorkerState;
 use self::waiting_room::WaitingRoom;
 use super::consume::delivery::Delivery;
@@ -41,7 +41,7 @@ use super::session::pool::Pool;
 use crate::api::Consume;
 use crate::declare::QueueDeclare;
 use crate::error::{Error, OneLine};
-use crate::proto::{Behaviour, STREAM_OFFSET};
+use crate::proto::Behaviour;
 
 /// Handles the messages of a queue. Returned by [`Client::worker`](crate::client::Client::worker).
 ///
@@ -259,18 +259,12 @@ impl Worker {
             waiting_room,
             stopped,
         });
-        let mut declaring = pin!(declare_places(failures.clone(), consume.clone(), broker));
-        // Only failed messages need these queues, so the others do not wait for one that is down.
-        let declared: Option<()> = timeout(existing::PATIENCE, &mut declaring)
-            .await
-            .ok()
-            .transpose()?;
-        let mut refusal: Option<Error> = None;
+        let mut setup: Setup = Setup::begin(failures.clone(), consume.clone(), broker).await?;
         let stop = async {
             tokio::select! {
                 biased;
                 () = stop => {}
-                Err(error) = declaring, if declared.is_none() => refusal = Some(error),
+                () = setup.refused() => {}
             }
             drop(running);
         };
@@ -307,7 +301,7 @@ impl Worker {
             stop,
         )
         .await?;
-        refusal.map_or(Ok(()), Err)
+        setup.finish().await
     }
 }
 
@@ -320,23 +314,6 @@ async fn check_queue(client: &ConsumeState, queue: &str, consume: &Consume) -> R
     }
     // A misspelled name must leave no queues behind.
     existing::check(client, QueueDeclare::new(queue)).await
-}
-
-/// Declares or finds the queues for failed messages.
-async fn declare_places(
-    failures: Arc<Failures>,
-    consume: Consume,
-    broker: Behaviour,
-) -> Result<(), Error> {
-    let Some(places) = &failures.places else {
-        return Ok(());
-    };
-    let client: &ConsumeState = &failures.client.consume;
-    let is_stream: bool = client.topology.facts(&consume.method.queue).is_stream == Some(true)
-        || consume.method.arguments.contains_key(STREAM_OFFSET);
-    let in_queues: bool = broker.keeps_dead_letters && failures.schedule.retries > 0 && !is_stream;
-    let schedule: Option<&Schedule> = in_queues.then_some(&failures.schedule);
-    places.declare(client, &failures.queue, schedule).await
 }
 
 async fn process<H, F, E>(

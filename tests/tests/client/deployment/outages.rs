@@ -7,7 +7,9 @@ use std::time::Duration;
 use amqp_broker::{Broker, Version};
 use amqp_client::QueueType::{self, Classic, Quorum, Stream};
 use amqp_client::client::{Client, ClientOptions, Worker};
+use amqp_client::codec::Method;
 use amqp_client::{Binding, ConnectOptions, Connection, Consume, QueueDeclare, Topology};
+use amqp_tests::server::Received;
 use tokio::time::{sleep, timeout};
 
 use crate::consuming::queue::{Running, Seen, number};
@@ -94,6 +96,42 @@ async fn a_worker_goes_on_while_its_parked_queue_is_down() {
         seen.at_least(calls + 30).await;
         running.stop().await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_stops_at_once_has_made_its_queues_even_on_a_slow_broker() {
+    let (client, mut server) = crate::scripted::rabbitmq("4.3.0").await;
+    let mut declared = Vec::new();
+    let serve = async {
+        let mut slow = None;
+        loop {
+            match server.receive(3 * SECOND).await {
+                Received::Method(channel, Method::QueueDeclare(declare))
+                    if declare.queue == "work.retry" =>
+                {
+                    slow = Some((channel, Method::QueueDeclare(declare)));
+                }
+                Received::Method(channel, method) => {
+                    if let Method::QueueDeclare(declare) = &method {
+                        declared.push(declare.queue.to_string());
+                    }
+                    server.answer(channel, method).await;
+                }
+                _ => {
+                    let (channel, method) = slow.take().unwrap();
+                    server.answer(channel, method).await;
+                }
+            }
+        }
+    };
+    let run = client
+        .worker("work")
+        .run(|_| ready(Ok::<(), &str>(())), ready(()));
+    tokio::select! {
+        result = run => result.unwrap(),
+        never = serve => never,
+    }
+    assert_eq!(declared.last().unwrap(), "work.parked");
 }
 
 #[tokio::test(start_paused = true)]

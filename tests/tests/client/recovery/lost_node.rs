@@ -1,17 +1,16 @@
 //! What goes on while one node of a cluster is away. The server is scripted, and time is virtual.
 
 use amqp_client::client::{FailureReason, NotSentReason, Publisher};
-use amqp_client::codec::{Array, Method, table};
+use amqp_client::codec::{Array, Method};
 use amqp_client::{Consume, Message, QueueType};
 use amqp_tests::Log;
-use amqp_tests::peer::Greeting;
 use amqp_tests::server::{FOREVER, Received, Server};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::Level;
 
 use super::*;
-use crate::scripted::{connected, ready, scripted};
+use crate::scripted::{connected, rabbitmq, ready, scripted};
 
 enum Answer {
     Ok,
@@ -299,16 +298,6 @@ async fn confirms_that_keep_timing_out_are_reported_once_a_minute() {
         format!("{:?}", last.unwrap()),
         r#"ConfirmsTimedOut { exchange: "x", routing_key: "log" }"#
     );
-}
-
-async fn rabbitmq(version: &'static str) -> (Client, Server) {
-    let greeting = Greeting {
-        server_properties: table! { "product" => "RabbitMQ", "version" => version },
-        ..Greeting::default()
-    };
-    let (options, mut servers) = scripted();
-    let (client, peer) = tokio::join!(connect(options), servers.accept_as(greeting));
-    (client, Server::new(peer))
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,96 @@
+//! Declares the queues for failed messages. Other messages do not wait for one that is down.
+
+use std::future::pending;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use tokio::time::{Instant, timeout};
+
+use super::existing::PATIENCE;
+use super::retries::Failures;
+use super::retry_queues::{Places, Schedule};
+use crate::api::Consume;
+use crate::client::consume::state::ConsumeState;
+use crate::error::Error;
+use crate::proto::{Behaviour, STREAM_OFFSET};
+
+pub(super) enum Setup {
+    Running {
+        declaring: Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>,
+        failures: Arc<Failures>,
+        began: Instant,
+    },
+    Ended(Result<(), Error>),
+}
+
+impl Setup {
+    /// Waits for the queues, unless one of them is slow.
+    pub(super) async fn begin(
+        failures: Arc<Failures>,
+        consume: Consume,
+        broker: Behaviour,
+    ) -> Result<Self, Error> {
+        let began: Instant = Instant::now();
+        let mut declaring = Box::pin(declare_places(failures.clone(), consume, broker));
+        match timeout(PATIENCE, &mut declaring).await {
+            Ok(result) => result.map(|()| Setup::Ended(Ok(()))),
+            Err(_) => Ok(Setup::Running {
+                declaring,
+                failures,
+                began,
+            }),
+        }
+    }
+
+    /// Goes on declaring. Returns only if the broker refuses a queue. Is cancel safe.
+    pub(super) async fn refused(&mut self) {
+        if let Setup::Running { declaring, .. } = self {
+            *self = Setup::Ended(declaring.await);
+        }
+        if let Setup::Ended(Ok(())) = self {
+            pending().await
+        }
+    }
+
+    /// A program may use the queues after the worker has stopped. So this waits for the retry
+    /// queues until the deadline of a call, and briefly for the parked queue, which comes last.
+    pub(super) async fn finish(self) -> Result<(), Error> {
+        let (mut declaring, failures, began) = match self {
+            Setup::Ended(result) => return result,
+            Setup::Running {
+                declaring,
+                failures,
+                began,
+            } => (declaring, failures, began),
+        };
+        let client: &ConsumeState = &failures.client.consume;
+        while began.elapsed() < client.options.call_deadline()
+            && *client.connections.consuming.borrow()
+        {
+            let is_last: bool = failures.places.as_ref().and_then(Places::retries).is_some();
+            match timeout(PATIENCE, &mut declaring).await {
+                Ok(result) => return result,
+                Err(_) if is_last => break,
+                Err(_) => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Declares or finds the queues for failed messages.
+async fn declare_places(
+    failures: Arc<Failures>,
+    consume: Consume,
+    broker: Behaviour,
+) -> Result<(), Error> {
+    let Some(places) = &failures.places else {
+        return Ok(());
+    };
+    let client: &ConsumeState = &failures.client.consume;
+    let is_stream: bool = client.topology.facts(&consume.method.queue).is_stream == Some(true)
+        || consume.method.arguments.contains_key(STREAM_OFFSET);
+    let in_queues: bool = broker.keeps_dead_letters && failures.schedule.retries > 0 && !is_stream;
+    let schedule: Option<&Schedule> = in_queues.then_some(&failures.schedule);
+    places.declare(client, &failures.queue, schedule).await
+}
