@@ -51,6 +51,8 @@ impl Broker {
         // A node that keeps its metadata in Khepri writes declarations before it answers them.
         self.eval("case whereis(mnesia_sup) of undefined -> ok; _ -> mnesia:sync_log() end")
             .await;
+        // Ra lists its members there. A node that forgets its stream coordinator reads no stream.
+        self.eval("[dets:sync(Table) || Table <- dets:all()]").await;
     }
 
     /// Does what a check of the conformance suite asks of an operator.

@@ -7,6 +7,11 @@ use amqp_tests::{Cluster, Version};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
+const STOPPED_REPLICAS: &str = "[Queue] = rabbit_amqqueue:list_by_type(rabbit_stream_queue), \
+    #{name := Id} = amqqueue:get_type_state(Queue), \
+    {ok, Members} = rabbit_stream_coordinator:members(Id), \
+    [Node || {Node, {undefined, _}} <- maps:to_list(Members)]";
+
 #[tokio::test]
 async fn v3_10() {
     leaders_move_and_nodes_leave(Version::V3_10).await;
@@ -41,15 +46,23 @@ async fn leaders_move_and_nodes_leave(version: Version) {
         }
     }
 
-    cluster.cut_off(2).await;
     let elections = async {
+        // The replicas of a stream start after its declaration.
+        while cluster.node(0).eval(STOPPED_REPLICAS).await != "[]" {}
+        cluster.cut_off(2).await;
         for name in ["quorum", "stream"] {
             while cluster.leader(0, "/", name).await == 2 {
                 sleep(Duration::from_millis(100)).await;
             }
         }
     };
-    timeout(Duration::from_secs(60), elections).await.unwrap();
+    let elected = timeout(Duration::from_secs(60), elections).await;
+    assert!(
+        elected.is_ok(),
+        "{}{}",
+        cluster.node(0).log(),
+        cluster.node(1).log()
+    );
     assert_eq!(cluster.node(2).eval("nodes()").await, "[]");
     cluster.heal(2).await;
     if version != Version::V4_3 {

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::time::Duration;
 
-use amqp_codec::{Table, basic, table};
+use amqp_codec::{ContentHeader, Method, Table, basic, frame, table};
 use amqp_tests::RawClient;
-use tokio::time::timeout;
+use amqp_tests::wire::Event;
+use tokio::time::{sleep, timeout};
 
 use crate::ledger::{Id, Ledger};
 use crate::queues::{Kind, Queue};
@@ -13,7 +15,11 @@ use crate::verdict::{PATIENCE, Verdict};
 
 pub(crate) async fn run(address: SocketAddr, vhost: &str, ledger: &Ledger, verdict: &Verdict) {
     for (queue, mut owed) in ledger.owed() {
-        let search = search(address, vhost, &queue, &mut owed);
+        let search = async {
+            while !search(address, vhost, &queue, &mut owed).await {
+                sleep(Duration::from_millis(200)).await;
+            }
+        };
         if timeout(PATIENCE, search).await.is_err() {
             return verdict.fault(
                 0,
@@ -24,14 +30,27 @@ pub(crate) async fn run(address: SocketAddr, vhost: &str, ledger: &Ledger, verdi
 }
 
 /// Reads until nothing is owed. An empty queue would prove nothing, because the messages of a
-/// closed channel return to it a moment later.
-async fn search(address: SocketAddr, vhost: &str, queue: &Queue, owed: &mut BTreeSet<Id>) {
+/// closed channel return to it a moment later. Returns false if the broker ends the consumer, as
+/// a stream does while it recovers from an outage.
+async fn search(address: SocketAddr, vhost: &str, queue: &Queue, owed: &mut BTreeSet<Id>) -> bool {
     let mut raw = consume(address, vhost, &queue.name, queue.kind).await;
     while !owed.is_empty() {
-        let message = raw.expect_content::<basic::Deliver>(1).await;
-        let id = message.properties.message_id.unwrap();
-        owed.remove(&id.to_string_lossy().parse().unwrap());
+        let Event::Frame(frame) = raw.next_on(1).await else {
+            return false;
+        };
+        match frame.method() {
+            Some(Method::ChannelClose(_) | Method::BasicCancel(_)) => return false,
+            None if frame.kind == frame::HEADER => {
+                let header = ContentHeader::decode(&frame.payload).unwrap();
+                // The messages of a control have no id.
+                if let Some(id) = header.properties.message_id {
+                    owed.remove(&id.to_string_lossy().parse().unwrap());
+                }
+            }
+            _ => {}
+        }
     }
+    true
 }
 
 /// Starts a consumer on channel 1, which gets all messages of the queue.

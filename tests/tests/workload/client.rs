@@ -10,6 +10,7 @@ mod faults;
 mod getting;
 mod history;
 mod leftovers;
+mod placing;
 mod program;
 mod publishing;
 mod service;
@@ -27,15 +28,35 @@ use futures_util::FutureExt as _;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::outage::Node;
 use crate::seed::Seed;
 use program::Program;
-use service::Service;
+use service::{Service, until};
 
 /// The dead letters of a channel that has crashed can come before the close that explains them.
 const NEWS_OF_CRASH: Duration = Duration::from_secs(10);
 
-pub(crate) async fn run(seed: Arc<Seed>, mut rng: Rng) -> Option<()> {
-    let start = Program::start(&seed, &mut rng);
+pub(crate) async fn run(seed: Arc<Seed>, rng: Rng) -> Option<()> {
+    run_on(None, &seed, rng).await
+}
+
+/// The outage of the seed takes the place of the operator. `ready` is called once messages flow.
+pub(crate) async fn run_on_cluster(
+    seed: Arc<Seed>,
+    mut rng: Rng,
+    ready: impl FnOnce(),
+) -> Option<()> {
+    let node = rng.choice([Node::Victim, Node::Third]).unwrap();
+    let services = Box::pin(run_on(Some(node), &seed, rng));
+    let tell = async {
+        until(|| seed.ledger.delivered() > 0).await;
+        ready();
+    };
+    tokio::join!(seed.outage().balance(&seed.proxy, node, services), tell).0
+}
+
+async fn run_on(node: Option<Node>, seed: &Arc<Seed>, mut rng: Rng) -> Option<()> {
+    let start = Program::start(seed, node, &mut rng);
     let (program, events) = seed
         .verdict
         .require(0, "starting the client", start)
@@ -44,7 +65,7 @@ pub(crate) async fn run(seed: Arc<Seed>, mut rng: Rng) -> Option<()> {
     let error = tokio::select! {
         done = &mut services => return done,
         Err(error) = events::judge(&program, events) => error,
-        Err(error) = leftovers::read_dead_letters(&program) => { sleep(NEWS_OF_CRASH).await; error }
+        Err(error) = leftovers::read_dead_letters(&program), if node.is_none() => { sleep(NEWS_OF_CRASH).await; error }
     };
     seed.verdict.call_failed(0, "the client", &error);
     None

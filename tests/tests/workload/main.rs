@@ -2,17 +2,19 @@
 //! lack. docs/testing.md lists the checks.
 //!
 //! The actors in [`channels`] use `Connection` and `Channel`, and those in [`client`] use `Client`.
-//! The other modules serve both kinds.
+//! [`cluster`] runs the latter on three nodes. The other modules serve all of them.
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests")]
 
 mod actors;
 mod audit;
 mod channels;
 mod client;
+mod cluster;
 mod frames;
 mod ledger;
 mod node;
 mod operator;
+mod outage;
 mod queues;
 mod seed;
 mod summary;
@@ -40,6 +42,21 @@ async fn random_calls_on_v4_3() {
     run(Version::V4_3).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn outages_in_a_cluster_of_v4_0() {
+    run_on_cluster(Version::V4_0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn outages_in_a_cluster_of_v4_3() {
+    run_on_cluster(Version::V4_3).await;
+}
+
+async fn run_on_cluster(version: Version) {
+    let duration = Duration::from_secs(variable("AMQP_CLUSTER_SECONDS").unwrap_or(0));
+    cluster::run(version, duration, variable("AMQP_WORKLOAD_SEED")).await;
+}
+
 async fn run(version: Version) {
     let duration = Duration::from_secs(variable("AMQP_WORKLOAD_SECONDS").unwrap_or(15));
     let chosen = variable("AMQP_WORKLOAD_SEED");
@@ -54,7 +71,7 @@ async fn run(version: Version) {
         while Instant::now() < end || summary.needs_more_seeds() {
             let number = chosen.unwrap_or_else(|| fastrand::u64(..1_000_000_000));
             let seed = seed::run(&broker, number, |seed, rng| actors.run(seed, rng)).await;
-            summary.add(actors, &seed);
+            summary.add(&format!("AMQP_WORKLOAD_ACTORS={} ", actors.name()), &seed);
         }
         println!("{version:?}, {}: {summary}", actors.name());
         summaries.push(summary);

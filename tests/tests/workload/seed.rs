@@ -14,6 +14,7 @@ use crate::audit;
 use crate::frames::Frames;
 use crate::ledger::Ledger;
 use crate::operator::Operator;
+use crate::outage::Outage;
 use crate::queues::Queues;
 use crate::verdict::{PATIENCE, Verdict};
 
@@ -35,15 +36,46 @@ pub(crate) struct Seed {
     pub(crate) steps: AtomicUsize,
 }
 
-/// Runs `actors`, which must close their connections. They return `None` after a finding.
+impl Seed {
+    /// Only a seed on a cluster has one.
+    pub(crate) fn outage(&self) -> &Outage {
+        self.verdict.outage.as_ref().unwrap()
+    }
+
+    /// The Erlang expression that deletes its virtual host.
+    pub(crate) fn deletion(&self) -> String {
+        format!(r#"rabbit_vhost:delete(<<"{}">>, <<"guest">>)"#, self.vhost)
+    }
+}
+
+/// Plays a seed on a single node, and cleans up after it.
 pub(crate) async fn run(
     broker: &Broker,
     number: u64,
     actors: impl AsyncFnOnce(Arc<Seed>, Rng) -> Option<()>,
 ) -> Arc<Seed> {
+    let seed = play(broker, number, None, actors).await;
+    // In the background, because the deletion of a crashed queue can take long. And not at once,
+    // because deleting a retry queue while it starts can stop all retry queues of the node.
+    let delete = seed.deletion();
+    broker
+        .eval(&format!(
+            "spawn(fun() -> timer:sleep(3000), {delete} end), ok"
+        ))
+        .await;
+    seed
+}
+
+/// Runs `actors`, which must close their connections. They return `None` after a finding.
+pub(crate) async fn play(
+    broker: &Broker,
+    number: u64,
+    outage: Option<Arc<Outage>>,
+    actors: impl AsyncFnOnce(Arc<Seed>, Rng) -> Option<()>,
+) -> Arc<Seed> {
     let mut rng = Rng::with_seed(number);
     let vhost = broker.vhost("workload").await;
-    let (frames, verdict) = (Frames::new(broker.version()), Verdict::default());
+    let (frames, verdict) = (Frames::new(broker.version()), Verdict::new(outage));
     let proxy = proxy(broker, &mut rng, frames.clone(), verdict.clone()).await;
     let operator = Operator {
         connection: Connection::open(options(&vhost.uri)).await.unwrap(),
@@ -52,7 +84,11 @@ pub(crate) async fn run(
     };
     let seed = Arc::new(Seed {
         number,
-        options: options(&proxy.uri(&vhost.name)),
+        options: match verdict.outage {
+            None => options(&proxy.uri(&vhost.name)),
+            // A cluster leaves some calls without an answer, so the client needs its deadlines.
+            Some(_) => ConnectOptions::try_from(proxy.uri(&vhost.name)).unwrap(),
+        },
         version: broker.version(),
         address: broker.address(),
         vhost: vhost.name.clone(),
@@ -73,14 +109,6 @@ pub(crate) async fn run(
         () = seed.verdict.found() => {}
         () = play => {}
     }
-    // In the background, because the deletion of a crashed queue can take long. And not at once,
-    // because deleting a retry queue while it starts can stop all retry queues of the node.
-    let delete = format!(r#"rabbit_vhost:delete(<<"{}">>, <<"guest">>)"#, vhost.name);
-    broker
-        .eval(&format!(
-            "spawn(fun() -> timer:sleep(3000), {delete} end), ok"
-        ))
-        .await;
     seed
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::Ordering;
 
-use crate::actors::Actors;
 use crate::seed::Seed;
 use crate::verdict::Finding;
 
@@ -26,7 +25,8 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
-    pub(crate) fn add(&mut self, actors: Actors, seed: &Seed) {
+    /// `variables` are those that a repetition of the seed needs besides its number.
+    pub(crate) fn add(&mut self, variables: &str, seed: &Seed) {
         self.seeds += 1;
         match seed.verdict.finding() {
             None => {
@@ -37,11 +37,7 @@ impl Summary {
             }
             Some(Finding::Apart(reason)) => *self.apart.entry(reason).or_default() += 1,
             Some(Finding::Fault { channel, text }) => {
-                let fault = format!(
-                    "AMQP_WORKLOAD_ACTORS={} AMQP_WORKLOAD_SEED={}: {text}",
-                    actors.name(),
-                    seed.number
-                );
+                let fault = format!("{variables}AMQP_WORKLOAD_SEED={}: {text}", seed.number);
                 if self.faults.len() < FAULTS_WITH_FRAMES {
                     println!("{fault}\n{}", seed.frames.tail(channel));
                 }

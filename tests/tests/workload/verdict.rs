@@ -1,11 +1,15 @@
 //! What ends a seed early, and whose fault it is.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_client::Error;
 use amqp_client::error::{CloseCause, Initiator};
 use amqp_codec::ReplyCode;
 use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::outage::{Outage, Phase};
 
 /// What takes longer than this hangs.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
@@ -20,15 +24,54 @@ pub(crate) enum Finding {
 
 /// Keeps the first finding of a seed, because later ones are mostly its consequences.
 #[derive(Clone, Default)]
-pub(crate) struct Verdict(watch::Sender<Option<Finding>>);
+pub(crate) struct Verdict {
+    first: watch::Sender<Option<Finding>>,
+    pub(crate) outage: Option<Arc<Outage>>,
+}
 
 impl Verdict {
+    pub(crate) fn new(outage: Option<Arc<Outage>>) -> Self {
+        Verdict {
+            outage,
+            ..Verdict::default()
+        }
+    }
+
+    /// This stays true, because nothing shows when the last queue has recovered.
+    pub(crate) fn outage_has_begun(&self) -> bool {
+        let outage = self.outage.as_ref();
+        outage.is_some_and(|outage| outage.has_reached(Phase::Leaving))
+    }
+
+    /// Ends when a call that begins now hangs. After an outage, its time begins again.
+    pub(crate) async fn out_of_patience(&self) {
+        let over = async {
+            if let Some(outage) = &self.outage {
+                outage.reached(Phase::Over).await;
+            }
+            sleep(PATIENCE).await;
+        };
+        // An outage waits for its actors, so it never begins if one of them hangs.
+        let never_begun = async {
+            sleep(3 * PATIENCE).await;
+            !self.outage_has_begun()
+        };
+        tokio::select! {
+            () = over => {}
+            true = never_begun => {}
+        }
+    }
+
     pub(crate) fn finding(&self) -> Option<Finding> {
-        self.0.borrow().clone()
+        self.first.borrow().clone()
     }
 
     pub(crate) async fn found(&self) {
-        self.0.subscribe().wait_for(Option::is_some).await.unwrap();
+        self.first
+            .subscribe()
+            .wait_for(Option::is_some)
+            .await
+            .unwrap();
     }
 
     pub(crate) fn fault(&self, channel: u16, text: String) {
@@ -40,7 +83,8 @@ impl Verdict {
     }
 
     fn record(&self, finding: Finding) {
-        self.0.send_modify(|first| _ = first.get_or_insert(finding));
+        self.first
+            .send_modify(|first| _ = first.get_or_insert(finding));
     }
 
     /// Judges the broker's channel.close or connection.close.
@@ -55,6 +99,11 @@ impl Verdict {
             ReplyCode::PRECONDITION_FAILED if has("not have a replica") && has("'disposable-") => {}
             // `Client` asks whether a queue that was declared without a type is a stream.
             ReplyCode::PRECONDITION_FAILED if has("arg 'x-stream-offset'") && has("-classic-") => {}
+            // The node leaves, or a queue is unavailable. The client must get over both.
+            ReplyCode::CONNECTION_FORCED
+            | ReplyCode::INTERNAL_ERROR
+            | ReplyCode::RESOURCE_ERROR
+                if self.outage_has_begun() => {}
             ReplyCode::INTERNAL_ERROR => self.apart("RabbitMQ has crashed (541)"),
             ReplyCode::RESOURCE_ERROR => self.apart("RabbitMQ has crashed (506)"),
             _ => self.fault(channel, format!("the broker blames the client: {text}")),
@@ -82,10 +131,13 @@ impl Verdict {
         call: &str,
         future: impl Future<Output = Result<T, Error>>,
     ) -> Option<T> {
-        match tokio::time::timeout(PATIENCE, future).await {
-            Ok(Ok(value)) => return Some(value),
-            Ok(Err(error)) => self.call_failed(channel, call, &error),
-            Err(_) => self.fault(channel, format!("{call} hangs")),
+        tokio::select! {
+            biased;
+            result = future => match result {
+                Ok(value) => return Some(value),
+                Err(error) => self.call_failed(channel, call, &error),
+            },
+            () = self.out_of_patience() => self.fault(channel, format!("{call} hangs")),
         }
         None
     }

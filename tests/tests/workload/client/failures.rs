@@ -23,6 +23,7 @@ impl History {
         let queue = self.ledger.queue_of(id);
         let is_judged = queue.kind == Kind::Quorum
             && !self.met_deletion(&queue, id)
+            && !self.met_outage(&queue.name)
             && !self.audited.contains(&queue);
         while is_judged && explained(self.message(id)) < failures {
             if let Some(reader) = self.find_reader(&queue, &self.messages[&id], receiver) {

@@ -20,6 +20,9 @@ const CANCEL: Duration = Duration::from_secs(1);
 /// Many seeds have no fault, so that nothing is excused in them.
 pub(super) async fn cause(program: &Program, mut rng: Rng, is_over: impl Fn() -> bool) {
     let seed = &program.seed;
+    if seed.verdict.outage.is_some() {
+        return;
+    }
     let queues = program.queues.iter();
     let mut disposable: Vec<_> = queues
         .filter(|queue| queue.usage == Usage::Disposable)

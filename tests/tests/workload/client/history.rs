@@ -39,6 +39,8 @@ pub(super) struct History {
     pub(super) deleted: BTreeMap<String, Id>,
     /// The queues whose last messages have been judged.
     pub(super) audited: BTreeSet<Queue>,
+    /// The queues that have a member on the victim of an outage, or are reached through it.
+    pub(super) exposed: BTreeSet<String>,
     pub(super) is_closing: bool,
     cut_connections: BTreeSet<usize>,
 }
@@ -151,7 +153,10 @@ impl History {
         self.message(id).removals += 1;
         let message = &self.messages[&id];
         let holders = message.holders.iter().map(|holder| &self.readers[*holder]);
-        let lost_acks = holders.filter(|holder| self.is_cut(holder)).count();
+        let lost_acks = holders
+            .filter(|holder| self.is_cut(holder) || self.may_outrun_acks(queue, holder))
+            .count();
+        let lost_acks = lost_acks + usize::from(self.met_outage(&queue.name));
         if queue.kind == Kind::Stream || message.removals <= message.copies + lost_acks {
             return Ok(());
         }
@@ -160,6 +165,14 @@ impl History {
         }
         let fault = format!("message {id} of {} came again after its ack", queue.name);
         Err(self.unexplained(id, fault))
+    }
+
+    /// A closing channel waits only for the classic queues of its consumers
+    /// (`rabbit_channel:notify_queues`). Its end can reach another node before an ack that follows
+    /// a get or a cancel.
+    fn may_outrun_acks(&self, queue: &Queue, reader: &Reader) -> bool {
+        let is_late = reader.settlements != Settlements::Early;
+        self.verdict.outage.is_some() && queue.kind == Kind::Classic && is_late
     }
 
     /// Counts the seed apart if the close of one of these readers may have overtaken a settlement,
@@ -182,6 +195,18 @@ impl History {
             fault += &format!("\n  {holder}: {:?}, {reader:?}", self.stage(reader));
         }
         Error::other(fault)
+    }
+
+    /// Says what the service of a queue still waits for.
+    pub(super) fn hang(&self, queue: &Queue) -> Error {
+        let mut owed = self.ledger.owed_by(queue);
+        owed.retain(|id| self.messages[id].removals == 0 && !self.messages[id].is_reported);
+        match owed.first() {
+            Some(first) => {
+                self.unexplained(*first, format!("it hangs without the messages {owed:?}"))
+            }
+            None => Error::other("it hangs"),
+        }
     }
 
     /// The client calls a message too large. Returns whether that is true.
@@ -237,6 +262,15 @@ impl History {
         self.readers
             .iter()
             .filter(|reader| reader.no_ack && reader.queue == queue.name)
+    }
+
+    pub(super) fn met_outage(&self, queue: &str) -> bool {
+        self.verdict.outage_has_begun() && self.exposed.contains(queue)
+    }
+
+    /// Whether the broker has had a reason to refuse or end a reader of the queue.
+    pub(super) fn was_disturbed(&self, queue: &str) -> bool {
+        self.was_deleted(queue) || self.met_outage(queue)
     }
 
     pub(super) fn was_deleted(&self, queue: &str) -> bool {

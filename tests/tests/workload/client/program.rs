@@ -9,7 +9,8 @@ use fastrand::Rng;
 use tokio::sync::broadcast::Receiver;
 
 use super::history::History;
-use super::wire;
+use super::{placing, wire};
+use crate::outage::Node;
 use crate::queues::{DEAD_LETTERS, Feature, Kind, Queue, Usage};
 use crate::seed::Seed;
 use crate::verdict::PATIENCE;
@@ -28,8 +29,10 @@ pub(super) struct Program {
 pub(super) const MESSAGE_BYTES: usize = 32 << 10;
 
 impl Program {
+    /// On a cluster, `node` is the one that the client connects to.
     pub(super) async fn start(
         seed: &Arc<Seed>,
+        node: Option<Node>,
         rng: &mut Rng,
     ) -> Result<(Arc<Self>, Receiver<ClientEvent>), Error> {
         let history = Arc::new(Mutex::new(History::new(seed)));
@@ -39,10 +42,16 @@ impl Program {
         let program = Program {
             seed: seed.clone(),
             client: Client::connect(options).await?,
-            queues: (0..rng.u8(2..=4)).map(|_| random_queue(rng)).collect(),
+            queues: match node {
+                None => (0..rng.u8(2..=4)).map(|_| random_queue(rng)).collect(),
+                Some(_) => placing::queues(),
+            },
             results: Queue::private(Kind::Classic),
             history,
         };
+        if let Some(node) = node {
+            placing::place(&program, node, rng).await?;
+        }
         let mut topology = Topology::new().queue(QueueDeclare::new(DEAD_LETTERS).durable());
         for queue in program.queues.iter().chain([&program.results]) {
             topology = topology.queue(queue.declaration());
@@ -78,6 +87,13 @@ impl Program {
             // The client may not have noticed the last cut yet.
             Err(error)
                 if error.kind() == ErrorKind::ConnectionClosed && self.history().cuts() > 0 =>
+            {
+                Ok(())
+            }
+            // The broker does not answer while one of its channels still waits for the lost node.
+            Err(error)
+                if error.kind() == ErrorKind::ConnectionClosed
+                    && self.seed.verdict.outage_has_begun() =>
             {
                 Ok(())
             }

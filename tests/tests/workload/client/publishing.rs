@@ -1,15 +1,16 @@
 //! Fills the queue of a service, in each way that `Client` confirms or commits.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use amqp_client::prelude::*;
 use fastrand::Rng;
 use futures_util::future::join_all;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::program::MESSAGE_BYTES;
 use super::service::Service;
 use crate::ledger::Id;
+use crate::outage::{CONFIRM_DEADLINE, Outage};
 use crate::queues::{Queue, Usage};
 use crate::verdict::ensure;
 
@@ -36,6 +37,7 @@ const WAYS: [Way; 5] = [
 pub(super) async fn run(service: &Service, mut rng: Rng) -> Result<(), Error> {
     let mut sizes = sizes(&service.queue, &mut rng);
     let longest_pause = rng.choice([0, 20, 100]).unwrap();
+    let began = Instant::now();
     let mut failed_calls = 0;
     while !sizes.is_empty() {
         let burst = rng.choice([1, 10, 30, 60]).unwrap().min(sizes.len());
@@ -48,13 +50,25 @@ pub(super) async fn run(service: &Service, mut rng: Rng) -> Result<(), Error> {
             let tries_once = matches!(way, Way::Batch | Way::Transaction);
             failed_calls += 1;
             let cuts = service.program.history().cuts();
-            ensure(tries_once && failed_calls <= cuts, || {
-                format!("{way:?}: {error:#}")
-            })?;
+            ensure(
+                tries_once && (failed_calls <= cuts || service.met_outage()),
+                || format!("{way:?}: {error:#}"),
+            )?;
         }
         sleep(Duration::from_millis(rng.u64(..=longest_pause))).await;
+        if let Some(outage) = service.outage().filter(|_| service.awaits_end_of_outage()) {
+            sizes.resize(MESSAGES / 2, 16);
+            pace(outage, began.elapsed()).await;
+        }
     }
     Ok(())
+}
+
+/// Publishes little while the outage lasts, but meets each of its steps with a burst. The pauses
+/// grow, so that a slow machine does not also leave its readers a long backlog.
+async fn pace(outage: &Outage, elapsed: Duration) {
+    let pause = Duration::from_secs(1).max(elapsed / 4);
+    let _ = timeout(pause, outage.phase.subscribe().changed()).await;
 }
 
 fn sizes(queue: &Queue, rng: &mut Rng) -> Vec<usize> {
@@ -84,9 +98,13 @@ async fn send(
     messages: Vec<Message>,
 ) -> Result<(), Error> {
     let Service { program, queue, .. } = service;
+    let publisher = match service.may_be_silenced() {
+        true => program.publisher().deadline(CONFIRM_DEADLINE),
+        false => program.publisher(),
+    };
     let publisher = match way {
-        Way::Ordered | Way::OrderedBatch => program.publisher().ordered(),
-        Way::Plain | Way::Batch | Way::Transaction => program.publisher(),
+        Way::Ordered | Way::OrderedBatch => publisher.ordered(),
+        Way::Plain | Way::Batch | Way::Transaction => publisher,
     };
     let outcomes = match way {
         Way::Plain | Way::Ordered => {
@@ -108,12 +126,13 @@ async fn send(
         }
     };
     let mut outcomes = ids.iter().zip(outcomes);
-    outcomes.try_for_each(|(id, outcome)| judge(service, *id, outcome))
+    outcomes.try_for_each(|(id, outcome)| judge(service, way, *id, outcome))
 }
 
-/// Passes on a failure, unless a deletion explains it.
+/// Passes on a failure, unless a deletion, an outage or a short deadline explains it.
 fn judge(
     service: &Service,
+    way: Way,
     id: Id,
     outcome: Result<Published, PublishFailure>,
 ) -> Result<(), Error> {
@@ -122,13 +141,24 @@ fn judge(
         return Ok(());
     };
     let is_excused = match failure.reason {
+        // A queue that is away nacks, and a retry could break the order. If an earlier attempt was
+        // cut off, the outcome stays unknown.
+        FailureReason::Rejected
+        | FailureReason::Unknown(_)
+        | FailureReason::NotSent(NotSentReason::EarlierFailed)
+            if matches!(way, Way::Ordered | Way::OrderedBatch) && service.met_outage() =>
+        {
+            true
+        }
         // A quorum queue that is declared again nacks while it starts.
         FailureReason::Rejected
         | FailureReason::Unroutable { .. }
         | FailureReason::NotSent(NotSentReason::EarlierFailed) => service.was_deleted(),
         _ => service.program.history().met_deletion(&service.queue, id),
     };
-    ensure(is_excused, || format!("message {id}: {failure:#}"))
+    ensure(is_excused || service.may_be_silenced(), || {
+        format!("message {id}: {failure:#}")
+    })
 }
 
 async fn commit(service: &Service, ids: &[Id], messages: Vec<Message>) -> Result<(), Error> {

@@ -1,12 +1,14 @@
 //! A service publishes to its queue, and reads it in one way after another until it has handled
 //! every confirmed message. A reader that gets stuck or loses a message therefore hangs.
 
-use std::sync::Arc;
+use std::future::ready;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use amqp_client::prelude::*;
 use amqp_client::{Overflow, proto};
+use amqp_tests::Version;
 use fastrand::Rng;
 use futures_util::FutureExt as _;
 use tokio::time::{sleep, timeout};
@@ -15,7 +17,9 @@ use super::history::{SUBSCRIPTION, Stage, SubscriptionId};
 use super::program::Program;
 use super::{getting, publishing, subscribing, transactions, working};
 use crate::ledger::Id;
+use crate::outage::{Outage, Phase, SILENCE, Trouble};
 use crate::queues::{Kind, Queue};
+use crate::verdict::{PATIENCE, ensure};
 
 /// After this time without a delivery, a reader settles what it holds.
 pub(super) const IDLE: Duration = Duration::from_millis(10);
@@ -30,6 +34,8 @@ pub(super) struct Service {
     /// The percentage of deliveries that are not acked.
     failed: u8,
     has_published: AtomicBool,
+    /// When the reader has started, or has got its last delivery.
+    heard: Mutex<Instant>,
 }
 
 impl Service {
@@ -40,6 +46,7 @@ impl Service {
             dropped: rng.choice([0, 0, 20]).unwrap(),
             failed: rng.choice([0, 5, 25]).unwrap(),
             has_published: AtomicBool::new(false),
+            heard: Mutex::new(Instant::now()),
         })
     }
 
@@ -50,13 +57,23 @@ impl Service {
             self.has_published.store(true, Ordering::SeqCst);
         };
         let read = async {
+            while self.awaits_end_of_outage() {
+                // Each reader reaches the end of its queue, and waits there for more.
+                let backlog = self.program.seed.ledger.owed_by(&self.queue).len();
+                self.read(backlog + rng.usize(..100), rng.fork()).await?;
+                sleep(10 * IDLE).await;
+            }
             if rng.u8(..3) == 0 {
                 until(|| self.has_published.load(Ordering::SeqCst)).await;
             }
             for _ in 0..rng.u8(..6) {
                 self.read(rng.usize(..40), rng.fork()).await?;
             }
+            // A reader that is refused again and again does not hang, but its service does.
+            let end = Instant::now() + 3 * PATIENCE;
             while !self.is_done() {
+                let in_time = ensure(Instant::now() < end, || "it does not finish".into());
+                self.require("the service", ready(in_time)).await?;
                 self.read(ALL, rng.fork()).await?;
             }
             Some(())
@@ -66,6 +83,7 @@ impl Service {
 
     /// Takes about `quota` deliveries.
     async fn read(self: &Arc<Self>, quota: usize, mut rng: Rng) -> Option<()> {
+        *self.heard.lock().unwrap() = Instant::now();
         let is_stream = self.queue.kind == Kind::Stream;
         let (name, reader) = match rng.u8(..8) {
             0 => ("a worker", working::run(self, quota, rng).boxed()),
@@ -76,6 +94,7 @@ impl Service {
         let reader = reader.map(|read| match read {
             // The verdict has judged the broker's reason.
             Err(error) if error.kind() == ErrorKind::ChannelClosed && self.was_deleted() => Ok(()),
+            Err(error) if is_unavailable(&error) && self.met_outage() => Ok(()),
             read => read,
         });
         self.require(name, reader).await
@@ -87,11 +106,52 @@ impl Service {
         task: impl Future<Output = Result<(), Error>>,
     ) -> Option<()> {
         let call = format!("{name} on {}", self.queue.name);
-        self.program.seed.verdict.require(0, &call, task).await
+        let verdict = &self.program.seed.verdict;
+        let task = async {
+            tokio::select! {
+            done = task => done,
+            () = verdict.out_of_patience() => Err(self.program.history().hang(&self.queue)),
+            }
+        };
+        verdict.require(0, &call, task).await
     }
 
     pub(super) fn is_done(&self) -> bool {
         self.has_published.load(Ordering::SeqCst) && !self.program.history().has_work(&self.queue)
+    }
+
+    /// Whether the outage can leave a channel without confirms or deliveries from this queue.
+    pub(super) fn may_be_silenced(&self) -> bool {
+        match (self.queue.kind, self.outage().map(|outage| outage.trouble)) {
+            (Kind::Stream, Some(Trouble::CutOff)) => true,
+            (Kind::Quorum, Some(Trouble::Freeze)) => self.program.seed.version == Version::V4_0,
+            _ => false,
+        }
+    }
+
+    /// Only a new reader helps against such a silence.
+    pub(super) fn should_leave(&self) -> bool {
+        let is_silenced = self.may_be_silenced()
+            && self.met_outage()
+            && self.heard.lock().unwrap().elapsed() > SILENCE;
+        is_silenced || self.is_done()
+    }
+
+    pub(super) fn awaits_end_of_outage(&self) -> bool {
+        self.outage()
+            .is_some_and(|outage| !outage.has_reached(Phase::Over))
+    }
+
+    pub(super) fn outage(&self) -> Option<&Outage> {
+        self.program.seed.verdict.outage.as_deref()
+    }
+
+    pub(super) fn met_outage(&self) -> bool {
+        self.program.history().met_outage(&self.queue.name)
+    }
+
+    pub(super) fn was_disturbed(&self) -> bool {
+        self.program.history().was_disturbed(&self.queue.name)
     }
 
     pub(super) fn was_deleted(&self) -> bool {
@@ -138,6 +198,7 @@ impl Service {
 
     pub(super) fn receive(&self, delivery: &proto::Delivery) -> Result<Id, Error> {
         self.step();
+        *self.heard.lock().unwrap() = Instant::now();
         self.program.seed.ledger.deliver(&self.queue, delivery)
     }
 
@@ -182,6 +243,13 @@ impl Service {
         }
         output
     }
+}
+
+fn is_unavailable(error: &Error) -> bool {
+    use ErrorKind::{ChannelClosed, ConnectionClosed, Timeout};
+    // The error of a worker has no kind of its own.
+    error.to_string().contains("cannot be declared")
+        || matches!(error.kind(), ChannelClosed | ConnectionClosed | Timeout)
 }
 
 pub(super) fn removes(verdict: Verdict) -> bool {

@@ -93,7 +93,7 @@ impl Subscriber<'_> {
                         subscription.error()
                     )));
                 }
-                Err(_) if self.service.is_done() => break,
+                Err(_) if self.service.should_leave() => break,
                 Err(_) => self.settle_down_to(self.held.len() / 3)?,
             }
         }
@@ -136,7 +136,7 @@ impl Subscriber<'_> {
     fn resume(&mut self, why: &Interruption) -> Result<(), Error> {
         let has_cause = match why {
             Interruption::Connection(_) => self.service.program.history().cuts() > 0,
-            _ => self.service.was_deleted(),
+            _ => self.service.was_disturbed(),
         };
         ensure(has_cause, || {
             format!("nothing explains the interruption {why:?}")

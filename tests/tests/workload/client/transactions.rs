@@ -46,7 +46,7 @@ pub(super) async fn run(service: &Service, quota: usize, mut rng: Rng) -> Result
         } else if let Some(error) = commit(service, batch, &mut rng).await? {
             failed_commits += 1;
             let cuts = service.program.history().cuts();
-            ensure(failed_commits <= cuts || service.was_deleted(), || {
+            ensure(failed_commits <= cuts || service.was_disturbed(), || {
                 format!("{error:#}")
             })?;
         }
@@ -55,7 +55,7 @@ pub(super) async fn run(service: &Service, quota: usize, mut rng: Rng) -> Result
     Ok(())
 }
 
-/// Returns no delivery only if the service is done.
+/// Returns no delivery only if the reader should leave.
 async fn collect(
     service: &Service,
     subscription: &mut TxSubscription,
@@ -71,7 +71,7 @@ async fn collect(
                     subscription.error()
                 )));
             }
-            Err(_) if batch.is_empty() && !service.is_done() => {}
+            Err(_) if batch.is_empty() && !service.should_leave() => {}
             Err(_) => break,
         }
     }

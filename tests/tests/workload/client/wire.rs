@@ -1,7 +1,7 @@
 //! Writes into the history what passes the proxy, which includes the deliveries that the program
 //! never gets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -34,6 +34,9 @@ pub(super) fn watch(seed: &Seed, history: Arc<Mutex<History>>) {
         };
         Box::new(move |passing, out| {
             let history = &mut history.lock().unwrap();
+            if verdict.outage_has_begun() {
+                wire.note_outage(history, &passing);
+            }
             let judged = match &passing {
                 Passing::Client(frame) => wire.client_sends(history, frame),
                 Passing::Server(unit) => wire.broker_sends(history, unit),
@@ -52,8 +55,8 @@ pub(super) fn watch(seed: &Seed, history: Arc<Mutex<History>>) {
 struct Wire {
     connection: usize,
     channels: BTreeMap<u16, Channel>,
-    /// The messages that it has carried to their own queues.
-    published: BTreeSet<Id>,
+    /// The messages that it has carried to their own queues, and their channels.
+    published: BTreeMap<Id, u16>,
 }
 
 #[derive(Default)]
@@ -67,6 +70,22 @@ struct Channel {
 }
 
 impl Wire {
+    /// In an outage, the broker ends connections, and gives reasons to send a message again.
+    fn note_outage(&mut self, history: &mut History, passing: &Passing) {
+        let unit = match passing {
+            Passing::Server(unit) => unit,
+            Passing::ServerEnd => return history.cut(self.connection),
+            _ => return,
+        };
+        match unit.frames[0].method() {
+            Some(Method::ConnectionClose(_)) => history.cut(self.connection),
+            Some(Method::BasicNack(_) | Method::BasicReturn(_) | Method::ChannelClose(_)) => {
+                self.published.retain(|_, channel| *channel != unit.channel);
+            }
+            _ => {}
+        }
+    }
+
     fn client_sends(&mut self, history: &mut History, frame: &OwnedFrame) -> Result<(), Error> {
         let channel = self.channels.entry(frame.channel).or_default();
         match frame.method() {
@@ -163,8 +182,8 @@ impl Wire {
         message.copies += 1;
         message.seen = Some(Instant::now());
         let queue = history.ledger.queue_of(id).name;
-        let is_repeated =
-            self.channels[&header.channel].routing_key == queue && !self.published.insert(id);
+        let is_repeated = self.channels[&header.channel].routing_key == queue
+            && self.published.insert(id, header.channel).is_some();
         ensure(!is_repeated || history.was_deleted(&queue), || {
             format!("message {id} for {queue} is published twice on one connection")
         })
@@ -214,7 +233,7 @@ impl Channel {
             let reader = &history.readers[*id];
             let is_wanted =
                 history.stage(reader) == Some(Stage::Running) && reader.cancel == Cancel::NotSent;
-            ensure(!is_wanted || history.was_deleted(&reader.queue), || {
+            ensure(!is_wanted || history.was_disturbed(&reader.queue), || {
                 format!(
                     "the {closer} closes channel {} under a consumer of {}",
                     reader.channel, reader.queue

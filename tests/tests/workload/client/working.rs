@@ -28,7 +28,7 @@ pub(super) async fn run(service: &Arc<Service>, quota: usize, mut rng: Rng) -> R
         rng: Mutex::new(rng),
     });
     let stop = async {
-        until(|| handler.calls.load(Ordering::Relaxed) >= quota || service.is_done()).await;
+        until(|| handler.calls.load(Ordering::Relaxed) >= quota || service.should_leave()).await;
         service.end(id);
     };
     let handler = handler.clone();

@@ -1,0 +1,186 @@
+//! What the broker owes a client, as the proxy sees it.
+//!
+//! An old channel can wait for a lost node while a new one works. The client cannot know that
+//! before its deadline, so such a wait is the broker's, but only for the queue that it concerns.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
+
+use amqp_codec::Method;
+use amqp_tests::proxy::Passing;
+
+use crate::outage::CONFIRM_DEADLINE;
+use crate::seed::Seed;
+
+/// The first and the longest delay before the client asks again for a queue that was refused.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
+
+type Channels = Mutex<BTreeMap<u16, Channel>>;
+
+#[derive(Clone, Default)]
+pub(super) struct Debts {
+    /// Each ends with its hook.
+    connections: Arc<Mutex<Vec<Weak<Channels>>>>,
+    /// The text and the time of each close of a channel by the broker.
+    refusals: Arc<Mutex<Vec<(String, Instant)>>>,
+}
+
+#[derive(Default)]
+struct Channel {
+    is_opening: bool,
+    /// The queue of the declaration or consume that has no answer yet.
+    call: Option<String>,
+    published: u64,
+    /// The routing key and the time of each message without a confirm.
+    unconfirmed: BTreeMap<u64, (String, Instant)>,
+    /// The queue of each consumer, by its tag.
+    consumers: BTreeMap<String, String>,
+    unsettled: BTreeSet<u64>,
+}
+
+impl Debts {
+    pub(super) fn watch(seed: &Seed) -> Self {
+        let debts = Debts::default();
+        let (frames, verdict) = (seed.frames.clone(), seed.verdict.clone());
+        let Debts {
+            connections,
+            refusals,
+        } = debts.clone();
+        seed.proxy.hook(move || {
+            let mut record = frames.hook(&verdict);
+            let channels = Arc::<Channels>::default();
+            connections.lock().unwrap().push(Arc::downgrade(&channels));
+            let refusals = refusals.clone();
+            Box::new(move |passing, out| {
+                if let Passing::Server(unit) = &passing
+                    && let Some(Method::ChannelClose(close)) = unit.frames[0].method()
+                {
+                    refusals
+                        .lock()
+                        .unwrap()
+                        .push((close.reply_text.to_string(), Instant::now()));
+                }
+                note(&mut channels.lock().unwrap(), &passing);
+                record(passing, out);
+            })
+        });
+        debts
+    }
+
+    fn refusals(&self, queue: &str) -> Vec<Instant> {
+        let (refusals, quoted) = (self.refusals.lock().unwrap(), format!("'{queue}'"));
+        let of_queue = refusals.iter().filter(|(text, _)| text.contains(&quoted));
+        of_queue.map(|(_, at)| *at).collect()
+    }
+
+    /// Nothing tells the client that a queue is back, so it asks with delays that double.
+    pub(super) fn allows_backoff(&self, queue: &str) -> bool {
+        let refusals = self.refusals(queue);
+        let delay = BACKOFF.0 * 2_u32.saturating_pow(refusals.len() as u32);
+        refusals
+            .last()
+            .is_some_and(|at| at.elapsed() < delay.min(BACKOFF.1))
+    }
+
+    /// After a channel has crashed, RabbitMQ answers nothing until all others have ended.
+    pub(super) fn owes_channel(&self) -> bool {
+        self.any(|channel| channel.is_opening)
+    }
+
+    pub(super) fn owes_answer(&self, queue: &str) -> bool {
+        self.any(|channel| channel.call.as_deref() == Some(queue))
+    }
+
+    /// A message that is sent after a confirm of its channel has timed out does not count.
+    pub(super) fn owes_confirm(&self, queue: &str) -> bool {
+        self.any(|channel| {
+            let Some((_, oldest)) = channel.unconfirmed.values().next() else {
+                return false;
+            };
+            channel.unconfirmed.values().any(|(key, sent)| {
+                key == queue && (*sent - *oldest).max(sent.elapsed()) < CONFIRM_DEADLINE
+            })
+        })
+    }
+
+    /// Whether the queue has a consumer that has settled all its deliveries.
+    pub(super) fn has_idle_consumer(&self, queue: &str) -> bool {
+        self.any(|channel| {
+            channel.unsettled.is_empty() && channel.consumers.values().any(|read| read == queue)
+        })
+    }
+
+    fn any(&self, holds: impl Fn(&Channel) -> bool) -> bool {
+        let connections = self.connections.lock().unwrap();
+        let mut open = connections.iter().filter_map(Weak::upgrade);
+        open.any(|channels| channels.lock().unwrap().values().any(&holds))
+    }
+}
+
+fn note(channels: &mut BTreeMap<u16, Channel>, passing: &Passing) {
+    let frame = match passing {
+        Passing::Client(frame) => frame,
+        Passing::Server(unit) => &unit.frames[0],
+        Passing::ServerEnd => return channels.clear(),
+        Passing::ClientBytes(_) | Passing::ServerBytes(_) => return,
+    };
+    let channel = channels.entry(frame.channel).or_default();
+    match (frame.method(), passing) {
+        (None, _) => {}
+        (Some(Method::ChannelOpen(_)), _) => {
+            *channel = Channel {
+                is_opening: true,
+                ..Channel::default()
+            };
+        }
+        (
+            Some(Method::ChannelOpenOk(_) | Method::ChannelClose(_) | Method::ChannelCloseOk(_)),
+            _,
+        ) => {
+            *channel = Channel::default();
+        }
+        (Some(Method::BasicCancel(cancel)), _) => {
+            channel.consumers.remove(&cancel.consumer_tag.to_string());
+        }
+        (Some(method), Passing::Client(_)) => channel.client_sends(method),
+        (Some(method), _) => channel.broker_sends(method),
+    }
+}
+
+impl Channel {
+    fn client_sends(&mut self, method: Method<'_>) {
+        match method {
+            Method::QueueDeclare(declare) => self.call = Some(declare.queue.to_string()),
+            Method::BasicConsume(consume) => {
+                let (tag, queue) = (consume.consumer_tag.to_string(), consume.queue.to_string());
+                self.call = Some(queue.clone());
+                self.consumers.insert(tag, queue);
+            }
+            Method::BasicPublish(publish) => {
+                self.published += 1;
+                let message = (publish.routing_key.to_string(), Instant::now());
+                self.unconfirmed.insert(self.published, message);
+            }
+            _ => self.unsettled.retain(|tag| !settles(&method, *tag)),
+        }
+    }
+
+    fn broker_sends(&mut self, method: Method<'_>) {
+        match method {
+            Method::QueueDeclareOk(_) | Method::BasicConsumeOk(_) => self.call = None,
+            Method::BasicDeliver(deliver) => _ = self.unsettled.insert(deliver.delivery_tag),
+            _ => self.unconfirmed.retain(|tag, _| !settles(&method, *tag)),
+        }
+    }
+}
+
+fn settles(method: &Method<'_>, tag: u64) -> bool {
+    let (last, multiple) = match method {
+        Method::BasicAck(ack) => (ack.delivery_tag, ack.multiple),
+        Method::BasicNack(nack) => (nack.delivery_tag, nack.multiple),
+        Method::BasicReject(reject) => (reject.delivery_tag, false),
+        _ => return false,
+    };
+    tag == last || (multiple && tag < last)
+}
