@@ -201,11 +201,7 @@ impl Publish {
                 lease.discard();
             }
             // The channel has counted a message that its stream has not.
-            Err(FailureReason::Rejected | FailureReason::Unroutable { .. })
-                if lease.stream().is_some() =>
-            {
-                lease.discard()
-            }
+            Err(FailureReason::Unroutable { .. }) if lease.stream().is_some() => lease.discard(),
             Err(FailureReason::Rejected) => lease.note_nack(),
             Err(FailureReason::Unknown(reason)) if reason.closed().is_some() => {
                 lease.discard();
