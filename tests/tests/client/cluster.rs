@@ -1,5 +1,4 @@
-//! A queue of a cluster loses members while all nodes run. The random workload has the outages of
-//! whole nodes.
+//! A queue of a cluster loses members or a consumer. The random workload has the other outages.
 //!
 //! `AMQP_CLUSTER_OUTAGE_SECONDS` (default 10) says for how long a queue has no majority. RabbitMQ
 //! needs 65 seconds to answer with an error.
@@ -7,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use amqp_client::client::Item;
-use amqp_client::{QueueDeclare, QueueType, Topology};
+use amqp_client::{Connection, Consume, QueueDeclare, QueueType, Topology};
 use amqp_tests::proxy::Ending;
 use amqp_tests::{Cluster, Proxy, Version};
 
@@ -97,4 +96,42 @@ async fn a_stream_continues_when_another_node_loses_its_replica_on_v4_3() {
     assert!(matches!(item, Some(Item::Interrupted(_))), "{item:?}");
     queue.fill(100..101).await;
     assert_eq!(ack(&mut subscription, 1).await, [100]);
+}
+
+/// `rabbit_fifo` gives up only the active consumers of a lost node. A new leader looks at all.
+#[tokio::test]
+async fn a_cancelled_consumer_of_a_lost_node_keeps_its_messages_on_v4_0() {
+    let cluster = Cluster::start(Version::V4_0).await;
+    let client = connect(options(cluster.node(0).address())).await;
+    client
+        .declare(Topology::new().queue(quorum("q")))
+        .await
+        .unwrap();
+    client
+        .publisher()
+        .publish("", "q", message("held"))
+        .await
+        .unwrap();
+    let uri = format!("amqp://{}", cluster.node(1).address());
+    let connection = Connection::open(uri.as_str()).await.unwrap();
+    let channel = connection.open_channel().await.unwrap();
+    let mut consumer = channel.consume(Consume::new("q")).await.unwrap();
+    let _held = soon("a delivery", consumer.next()).await.unwrap().unwrap();
+    consumer.cancel().await.unwrap();
+
+    cluster.node(1).sync().await;
+    cluster.node(1).kill().await;
+    cluster.node(1).start_again().await;
+    cluster.until_whole().await;
+    client
+        .publisher()
+        .publish("", "q", message("later"))
+        .await
+        .unwrap();
+    let mut subscription = consume(&client, "q").await;
+    let later = next(&mut subscription).await;
+    assert_eq!(later.body(), b"later");
+
+    cluster.move_leader("/", "q", 2).await;
+    assert_eq!(next(&mut subscription).await.body(), b"held");
 }

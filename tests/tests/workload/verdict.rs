@@ -99,6 +99,9 @@ impl Verdict {
             ReplyCode::PRECONDITION_FAILED if has("not have a replica") && has("'disposable-") => {}
             // `Client` asks whether a queue that was declared without a type is a stream.
             ReplyCode::PRECONDITION_FAILED if has("arg 'x-stream-offset'") && has("-classic-") => {}
+            ReplyCode::INTERNAL_ERROR if has("cluster_not_formed") && self.outage_has_begun() => {
+                self.apart("RabbitMQ cannot start a quorum queue that was new in an outage");
+            }
             // The node leaves, or a queue is unavailable. The client must get over both.
             ReplyCode::CONNECTION_FORCED
             | ReplyCode::INTERNAL_ERROR

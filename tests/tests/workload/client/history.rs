@@ -199,14 +199,32 @@ impl History {
 
     /// Says what the service of a queue still waits for.
     pub(super) fn hang(&self, queue: &Queue) -> Error {
-        let mut owed = self.ledger.owed_by(queue);
-        owed.retain(|id| self.messages[id].removals == 0 && !self.messages[id].is_reported);
+        let owed = self.awaited(queue);
         match owed.first() {
             Some(first) => {
                 self.unexplained(*first, format!("it hangs without the messages {owed:?}"))
             }
             None => Error::other("it hangs"),
         }
+    }
+
+    /// Whether all that the queue owes went to cancelled consumers whose channels never closed.
+    pub(super) fn awaits_cancelled_consumers(&self, queue: &Queue) -> bool {
+        let is_stuck = |id| {
+            let holder = self.messages[id]
+                .holders
+                .last()
+                .map(|reader| &self.readers[*reader]);
+            holder.is_some_and(|reader| reader.cancel != Cancel::NotSent && !reader.is_closed)
+        };
+        let owed = self.awaited(queue);
+        !owed.is_empty() && owed.iter().all(is_stuck)
+    }
+
+    fn awaited(&self, queue: &Queue) -> Vec<Id> {
+        let owed = self.ledger.owed_by(queue).into_iter();
+        owed.filter(|id| self.messages[id].removals == 0 && !self.messages[id].is_reported)
+            .collect()
     }
 
     /// The client calls a message too large. Returns whether that is true.

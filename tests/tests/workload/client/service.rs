@@ -109,11 +109,27 @@ impl Service {
         let verdict = &self.program.seed.verdict;
         let task = async {
             tokio::select! {
-            done = task => done,
-            () = verdict.out_of_patience() => Err(self.program.history().hang(&self.queue)),
+                done = task => done,
+                () = verdict.out_of_patience() => Err(self.hang()),
             }
         };
         verdict.require(0, &call, task).await
+    }
+
+    fn hang(&self) -> Error {
+        let seed = &self.program.seed;
+        let loses_node = self
+            .outage()
+            .is_some_and(|outage| matches!(outage.trouble, Trouble::Kill | Trouble::CutOff));
+        let history = self.program.history();
+        if (seed.version, self.queue.kind) == (Version::V4_0, Kind::Quorum)
+            && loses_node
+            && history.awaits_cancelled_consumers(&self.queue)
+        {
+            seed.verdict
+                .apart("a cancelled consumer of a lost node keeps its messages");
+        }
+        history.hang(&self.queue)
     }
 
     pub(super) fn is_done(&self) -> bool {

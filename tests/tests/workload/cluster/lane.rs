@@ -13,7 +13,7 @@ use super::debts::Debts;
 use super::pauses::Pause;
 use super::{control, reading};
 use crate::ledger::Id;
-use crate::outage::{CONFIRM_DEADLINE, Node, Phase};
+use crate::outage::{CONFIRM_DEADLINE, Node, Phase, Trouble};
 use crate::queues::{Kind, Queue};
 use crate::seed::Seed;
 
@@ -207,7 +207,10 @@ impl Lane {
     /// confirm means that the client has put the message behind one for another queue.
     fn is_untouched(&self) -> bool {
         let is_within_reach = match self.first_node {
-            Node::Victim => self.home == Node::Victim && self.seed.outage().strands(Node::Victim),
+            // On a frozen node all confirms time out, so the client replaces its whole channel.
+            Node::Victim => {
+                self.home == Node::Victim && self.seed.outage().trouble == Trouble::CutOff
+            }
             Node::Refuge | Node::Third => self.home != Node::Victim,
         };
         self.queue.kind == Kind::Classic && is_within_reach
