@@ -238,20 +238,14 @@ impl Writer {
     /// Like [`repaired`](Self::repaired), for an exchange or queue.
     pub(in crate::client) async fn healed(&self, key: &Key) {
         let never = Instant::now() + NEVER;
-        tokio::select! {
-            biased;
-            () = self.wait(|plan| plan.is_repairing(key).then_some(never)) => {}
-            () = self.connections.closed() => {}
-        }
+        self.wait_unless_closed(|plan| plan.is_repairing(key).then_some(never))
+            .await;
     }
 
     /// After a reconnect, waits for the part of the restoration that a reader of this queue needs.
     pub(in crate::client) async fn readable(&self, queue: &Key) {
-        tokio::select! {
-            biased;
-            () = self.wait(|plan| plan.unreadable_until(queue)) => {}
-            () = self.connections.closed() => {}
-        }
+        self.wait_unless_closed(|plan| plan.unreadable_until(queue))
+            .await;
     }
 
     /// Lets the requests go that name this queue in `reply_to`.
@@ -324,6 +318,14 @@ impl Writer {
                 Some(until) => drop(timeout_at(until, progress).await),
                 None => return,
             }
+        }
+    }
+
+    async fn wait_unless_closed(&self, until: impl Fn(&mut Plan) -> Option<Instant>) {
+        tokio::select! {
+            biased;
+            () = self.wait(until) => {}
+            () = self.connections.closed() => {}
         }
     }
 

@@ -51,7 +51,7 @@ impl Plan {
             return true;
         }
         let is_slow = |key: &Key| {
-            self.is_left_behind(key)
+            self.is_untried(key)
                 || self
                     .repairs
                     .get(key)

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{FIRST_CALL, Phase, Plan, Step};
+use super::{FIRST_CALL, Plan, Step};
 use crate::client::topology::description::Item;
 use crate::client::topology::destinations::Destinations;
 use crate::client::topology::key::Key;
@@ -112,12 +112,8 @@ impl Plan {
         is_ours.then_some(queue)
     }
 
-    /// Whether other work has begun before the item has finished its first attempt.
-    pub(super) fn is_left_behind(&self, key: &Key) -> bool {
-        self.link.phase == Phase::Open && self.is_untried(key)
-    }
-
-    fn is_untried(&self, key: &Key) -> bool {
+    /// Whether the item has not finished its first attempt on this connection.
+    pub(super) fn is_untried(&self, key: &Key) -> bool {
         let first_step = self.link.order.line(key).next();
         first_step.is_some_and(|id| id < FIRST_CALL)
     }

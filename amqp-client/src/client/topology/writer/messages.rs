@@ -80,11 +80,8 @@ impl Writer {
 
     /// Waits until [`is_repairing`](Self::is_repairing) is false or the client is closed. The caller sets the deadline.
     pub(in crate::client) async fn repaired(&self, publication: &Publication) {
-        tokio::select! {
-            biased;
-            () = self.wait(|plan| plan.held_until(&Envelope::of(publication), Instant::now())) => {}
-            () = self.connections.closed() => {}
-        }
+        self.wait_unless_closed(|plan| plan.held_until(&Envelope::of(publication), Instant::now()))
+            .await;
     }
 
     /// Returns the queues with `reject-publish` that a message of a transaction may reach.
